@@ -36,7 +36,8 @@ pub(crate) use groups::Users;
 pub(crate) use handlers::metrics::metrics_show;
 #[cfg(test)]
 pub(crate) use openapi::tests as openapi_rules;
-pub(crate) use openapi::{Description, ProductAnswer, ProductOperation};
+pub use openapi::{Describe, IntoOperation};
+pub(crate) use openapi::{Description, Operation, Success, Types};
 pub(crate) use routes::Access as CoreAccess;
 pub(crate) use routes::{
     AccessCheck, BODY_MAX, Connection, ErrorForm, Handler, Head, ListenerKind, Owner, Peer, Phase, Route,

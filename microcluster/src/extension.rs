@@ -18,10 +18,12 @@ pub use extract::{Json, Path, Query, Shared};
 pub use feed::feed;
 pub use list::{List, Page};
 pub use metrics::metrics;
-pub use operation::{Describe, IntoOperation, operation};
+pub use operation::operation;
 pub use resources::{Action, Endpoint, IntoAction, Resources, action, service};
 pub use response::Response;
 pub use server::{AdditionalServer, CoreApiServer, Server};
 pub use websocket::{WebSocket, WebSocketUpgrade};
+
+pub use crate::api::{Describe, IntoOperation};
 
 pub(crate) use check::{Additional, Described, check};

@@ -34,7 +34,7 @@ use super::proxy;
 use super::routes::{Access, BODY_MAX, Connection, Head, ListenerKind, Phase, Route, WhileStopping};
 use super::sign_in::{self, SignIn};
 use super::table::{health_routes, table};
-use crate::cluster::{Credential, Peers};
+use crate::cluster::{Credential, Peers, schema};
 use crate::error::Error;
 use crate::metrics::Gauge;
 use crate::state::{NotNow, State};
@@ -383,6 +383,11 @@ async fn check(route: &Route, context: &RequestContext, head: Head<'_>) -> Resul
         Some(node) => drop(node?),
         None => {}
     }
+    if let Some(version) = route.since
+        && !context.state.node()?.db.has_version(version)
+    {
+        return Err(Error::unavailable(schema::UPGRADING));
+    }
     if let Some(check) = &route.check {
         let caller = context.caller.clone().unwrap_or(Caller::Anonymous);
         let checked = AssertUnwindSafe(check(context.state.clone(), caller, head)).catch_unwind();
@@ -577,7 +582,7 @@ mod tests {
             drop(gate.acquire().await);
             StatusCode::OK
         };
-        let route = Route::new(Method::POST, "/token", &[ListenerKind::Tls], handler);
+        let route = Route::new(Method::POST, "/token", handler);
         let route = route.access(Access::Token).phase(Phase::Always).body_max(100);
         (dir, Api::of([route], &state, &Tasks::new("test")))
     }

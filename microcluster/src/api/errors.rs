@@ -143,7 +143,6 @@ impl From<MarkError> for Error {
     fn from(error: MarkError) -> Error {
         let message = error.to_string();
         match error {
-            MarkError::Upgrading => Error::unavailable(message),
             MarkError::NotFound { .. } => Error::not_found(message),
             MarkError::TooManyLabels { .. } => Error::bad_request(message),
             MarkError::LastVoter { .. } => Error::conflict(message),
@@ -156,7 +155,6 @@ impl From<TicketError> for Error {
     fn from(error: TicketError) -> Error {
         let message = error.to_string();
         match error {
-            TicketError::Upgrading => Error::unavailable(message),
             TicketError::NameTaken { .. } => Error::conflict(message),
             TicketError::NotFound { .. } => Error::not_found(message),
             TicketError::NoLimits | TicketError::ExpiresTooLate | TicketError::TooMany { .. } => {
@@ -172,7 +170,7 @@ impl From<RegisterError> for Error {
     fn from(error: RegisterError) -> Error {
         let message = error.to_string();
         match error {
-            RegisterError::Upgrading | RegisterError::TooMany => Error::unavailable(message),
+            RegisterError::TooMany => Error::unavailable(message),
             RegisterError::NoCertificate
             | RegisterError::UnknownTicket
             | RegisterError::ClosedTicket { .. }
@@ -236,7 +234,6 @@ impl From<UserError> for Error {
     fn from(error: UserError) -> Error {
         let message = error.to_string();
         match error {
-            UserError::Upgrading => Error::unavailable(message),
             UserError::Reserved { .. } | UserError::TooLong | UserError::NoCertificate => Error::bad_request(message),
             UserError::OtherGroups { .. } | UserError::TooMany { .. } | UserError::MemberCertificate => {
                 Error::conflict(message)

@@ -25,6 +25,8 @@ impl Users {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::api::routes::Access;
     use crate::api::table::table;
@@ -33,10 +35,10 @@ mod tests {
     #[test]
     fn the_routes_of_viewers_and_approvers_equal_the_reviewed_copy() {
         let of = |group: &str| {
-            let is_for = |users: &Users| matches!(users, Users::In(groups) if groups.iter().any(|own| own == group));
+            let is_for = |users: &Users| matches!(users, Users::In(groups) if groups.iter().any(|name| name == group));
             let routes = table().into_iter().filter(|route| route.access != Access::Open && is_for(&route.users));
             let text = |route: &crate::api::Route| Some(format!("{} {}", route.method.as_ref()?, route.path));
-            routes.filter_map(|route| text(&route)).collect::<Vec<_>>()
+            routes.filter_map(|route| text(&route)).collect::<BTreeSet<_>>()
         };
         let viewers = [
             "GET /core/1.0/ready",
@@ -50,7 +52,7 @@ mod tests {
             "GET /core/1.0/settings",
             "GET /core/1.0/registrations",
         ];
-        assert_eq!(of(VIEWERS), viewers);
+        assert_eq!(of(VIEWERS), viewers.map(String::from).into());
         let approvers = [
             "GET /core/1.0/cluster",
             "PATCH /core/1.0/cluster/{name}",
@@ -58,7 +60,7 @@ mod tests {
             "POST /core/1.0/registrations/{fingerprint}",
             "DELETE /core/1.0/registrations/{fingerprint}",
         ];
-        assert_eq!(of(APPROVERS), approvers);
+        assert_eq!(of(APPROVERS), approvers.map(String::from).into());
     }
 
     #[test]

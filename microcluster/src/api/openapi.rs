@@ -1,14 +1,12 @@
-//! The description of the API in OpenAPI 3.1. A test makes that of the Core API from the route table, `operations.rs`
-//! and the client's types. The daemon serves it, with the operations of the product.
+//! The description of the API in OpenAPI 3.1, from the routes of the Core API and of the product. A test makes the
+//! reference in the handbook from it.
 
 mod describe;
-#[cfg(test)]
 mod document;
 #[cfg(test)]
 mod markdown;
-#[cfg(test)]
-mod operations;
-mod product;
+mod operation;
+mod schemas;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -19,7 +17,9 @@ use super::envelope::json_response;
 use crate::error::{Error, Result};
 use crate::state::State;
 
-pub(crate) use product::{Description, ProductAnswer, ProductOperation};
+pub(crate) use document::Description;
+pub use operation::{Describe, IntoOperation, Types};
+pub(crate) use operation::{Operation, Parameter, Success};
 
 /// GET `/core/1.0/openapi.json`: without an envelope, as tools expect it.
 pub(super) async fn description_show(state: State) -> Result<Response> {

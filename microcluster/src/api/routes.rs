@@ -16,7 +16,7 @@ use microcluster_client::Fingerprint;
 use super::caller::Caller;
 use super::closing::StreamOwner;
 use super::groups::Users;
-use super::openapi::ProductOperation;
+use super::openapi::Operation;
 use super::sign_in::ConnectionUser;
 use crate::error::Error;
 use crate::state::State;
@@ -167,6 +167,8 @@ pub(crate) struct Route {
     /// Runs after the check of `access`.
     pub check: Option<AccessCheck>,
     pub phase: Phase,
+    /// The version of the cluster's own tables that the handler needs.
+    pub since: Option<u64>,
     pub stop: WhileStopping,
     /// Only the leader runs the handler. Other members forward the request.
     pub leader: bool,
@@ -186,11 +188,8 @@ pub(crate) struct Route {
     pub handler: Handler,
     /// `None` for the form of the Core API.
     pub errors: Option<ErrorForm>,
-    /// The description for clients. That of the Core API is in `openapi`.
-    pub operation: Option<Arc<ProductOperation>>,
-    /// The type of the handler, which ends with the handler's name. Empty for handlers of a product.
-    #[cfg(test)]
-    pub handler_type: &'static str,
+    /// The description for clients.
+    pub operation: Option<Arc<Operation>>,
 }
 
 /// All listeners of the Core API.
@@ -203,38 +202,6 @@ pub(super) const UNIX: &[ListenerKind] = &[ListenerKind::Unix];
 pub(crate) const BODY_MAX: usize = 1 << 20;
 
 impl Route {
-    /// A route for members, on a daemon that is a member. Except for GET, the handler continues without its client.
-    pub(super) fn new<H, T>(method: Method, path: &'static str, listeners: &'static [ListenerKind], handler: H) -> Route
-    where
-        H: axum::handler::Handler<T, State>,
-        T: 'static,
-    {
-        Route {
-            owner: Owner::CoreApi,
-            detached: method != Method::GET,
-            // A new route is for admins alone, until its row says more. Below `/core/internal` members call each other.
-            users: if path.starts_with("/core/1.0") { Users::admins_and(&[]) } else { Users::None },
-            method: Some(method),
-            path: Cow::Borrowed(path),
-            listeners: Cow::Borrowed(listeners),
-            access: Access::Member,
-            check: None,
-            phase: Phase::Member,
-            stop: WhileStopping::UntilClosed,
-            leader: false,
-            target: false,
-            bounded: false,
-            body_max: BODY_MAX,
-            timeout: None,
-            traced: true,
-            handler: erase(handler),
-            errors: None,
-            operation: None,
-            #[cfg(test)]
-            handler_type: std::any::type_name::<H>(),
-        }
-    }
-
     pub(super) fn is_core(&self) -> bool {
         self.owner == Owner::CoreApi
     }
@@ -244,66 +211,16 @@ impl Route {
         self.users != Users::None && matches!(self.access, Access::Member | Access::Joiner)
     }
 
-    #[cfg(test)]
-    pub(super) fn handler_name(&self) -> &'static str {
-        self.handler_type.rsplit("::").next().unwrap_or_default()
+    /// Puts the operation of the route into this part of the description.
+    pub fn tag(self, tag: &str) -> Route {
+        self.describe(|operation| tag.clone_into(&mut operation.tag))
     }
 
-    pub(super) fn access(mut self, access: Access) -> Route {
-        self.access = access;
-        self
-    }
-
-    /// Beside admins, users in these groups may use the route.
-    pub(super) fn groups(mut self, groups: &[&str]) -> Route {
-        self.users = Users::admins_and(groups);
-        self
-    }
-
-    /// Admins alone may use the route, beside the callers of its access.
-    pub(super) fn admins(self) -> Route {
-        self.groups(&[])
-    }
-
-    /// All users may use the route.
-    pub(super) fn all_users(mut self) -> Route {
-        self.users = Users::All;
-        self
-    }
-
-    pub(super) fn phase(mut self, phase: Phase) -> Route {
-        self.phase = phase;
-        self
-    }
-
-    pub(super) fn leader(mut self) -> Route {
-        self.leader = true;
-        self
-    }
-
-    pub(super) fn target(mut self) -> Route {
-        self.target = true;
-        self
-    }
-
-    pub(super) fn bounded(mut self) -> Route {
-        self.bounded = true;
-        self
-    }
-
-    pub(super) fn body_max(mut self, bytes: usize) -> Route {
-        self.body_max = bytes;
-        self
-    }
-
-    /// Cancels the handler when the client hangs up.
-    pub(super) fn attached(mut self) -> Route {
-        self.detached = false;
-        self
-    }
-
-    pub(super) fn untraced(mut self) -> Route {
-        self.traced = false;
+    /// Changes the operation of the route, if the description has the route.
+    pub(super) fn describe(mut self, change: impl FnOnce(&mut Operation)) -> Route {
+        if let Some(operation) = &mut self.operation {
+            change(Arc::make_mut(operation));
+        }
         self
     }
 }

@@ -254,11 +254,11 @@ pub(crate) fn restores_version() -> u64 {
 }
 
 /// Why a call needs an upgrade first.
-pub(super) const UPGRADING: &str = "the cluster can do this once all members have this version; \
+pub(crate) const UPGRADING: &str = "the cluster can do this once all members have this version; \
                                     `microctl cluster list` shows those that need the upgrade";
 
 /// The version from which on the cluster has labels, tickets and registrations.
-pub(super) fn fleet_version() -> u64 {
+pub(crate) fn fleet_version() -> u64 {
     version_of(FLEET)
 }
 

@@ -55,11 +55,6 @@ const SLEEP_MAX: Duration = Duration::from_secs(60);
 /// Why a user or a credential was not changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UserError {
-    #[error(
-        "the cluster has users once all members have this version; `microctl cluster list` shows those that need the \
-         upgrade"
-    )]
-    Upgrading,
     #[error("a user cannot be named {name}: the API uses this name")]
     Reserved { name: Name },
     #[error("{name} is in {groups} already; to change that, remove the user and add it again")]
@@ -132,7 +127,6 @@ impl Owner {
 impl Node {
     /// All users with their valid credentials.
     pub async fn user_records(&self) -> Result<Vec<UserRecord>, UserError> {
-        self.check_users()?;
         let (users, credentials) = self.db.read(Consistency::Linearizable, table::all).await?;
         let now = self.now();
         let record = |(name, groups): (Name, Vec<Name>)| {
@@ -145,7 +139,7 @@ impl Node {
 
     /// How many credentials end soon, or have ended without a later one: see [`UserRecord::ending`].
     pub(super) async fn credentials_ending(&self) -> Result<usize, db::Error> {
-        if self.check_users().is_err() {
+        if !self.has_users() {
             return Ok(0);
         }
         let (users, credentials) = self.db.read(Consistency::Local, table::all).await?;
@@ -159,7 +153,6 @@ impl Node {
 
     /// Makes a user, or another credential of a user. Returns an invitation or a bearer token.
     pub async fn add_user(&self, request: UserRequest) -> Result<Secret, UserError> {
-        self.check_users()?;
         let UserRequest { name, groups, token: is_token, expire_after, .. } = request;
         if RESERVED.contains(&name.as_str()) {
             return Err(UserError::Reserved { name });
@@ -192,7 +185,6 @@ impl Node {
 
     /// Removes a user with all credentials.
     pub async fn remove_user(&self, name: Name) -> Result<(), UserError> {
-        self.check_users()?;
         let own = name.clone();
         self.db.transaction(move |tx| table::remove(tx, &own)).await?;
         tracing::info!(user = %name, "a user was removed");
@@ -202,7 +194,6 @@ impl Node {
 
     /// Revokes one credential of a user.
     pub async fn revoke_credential(&self, name: Name, fingerprint: Fingerprint) -> Result<(), UserError> {
-        self.check_users()?;
         let own = name.clone();
         self.db.transaction(move |tx| table::revoke(tx, &own, fingerprint)).await?;
         tracing::info!(user = %name, %fingerprint, "a credential was revoked");
@@ -216,7 +207,6 @@ impl Node {
         secret: &Secret,
         certificate: Option<Fingerprint>,
     ) -> Result<SignedIn, UserError> {
-        self.check_users()?;
         let certificate = certificate.ok_or(UserError::NoCertificate)?;
         if self.trust.is_trusted(&certificate) {
             return Err(UserError::MemberCertificate);
@@ -237,7 +227,6 @@ impl Node {
 
     /// Gives a browser access for an hour, with the rights of a bearer token. Returns the secret of its cookie.
     pub async fn begin_session(&self, token: &Credential) -> Result<(Secret, SignedIn), UserError> {
-        self.check_users()?;
         let secret = token::new_secret();
         let now = self.now();
         let expires_at = until(now, SESSION_TIME)?.min(token.expires_at);
@@ -258,7 +247,7 @@ impl Node {
         kind: CredentialKind,
         fingerprint: Fingerprint,
     ) -> Result<Option<Arc<Credential>>, db::Error> {
-        if self.check_users().is_err() {
+        if !self.has_users() {
             return Ok(None);
         }
         let now = self.now();
@@ -277,7 +266,7 @@ impl Node {
     pub async fn refresh_users(&self) -> Result<(), db::Error> {
         // One at a time, so that an older result does not overwrite a newer one.
         let _reading = self.users.reading().await;
-        if self.check_users().is_ok() {
+        if self.has_users() {
             let (users, credentials) = self.db.read(Consistency::Local, table::all).await?;
             self.users.replace(&users, credentials, self.now());
         }
@@ -299,9 +288,9 @@ impl Node {
         }
     }
 
-    /// Refuses calls about users until all members know them.
-    fn check_users(&self) -> Result<(), UserError> {
-        if self.db.has_version(schema::users_version()) { Ok(()) } else { Err(UserError::Upgrading) }
+    /// Whether all members know users, so that the cluster has their tables.
+    fn has_users(&self) -> bool {
+        self.db.has_version(schema::users_version())
     }
 }
 

@@ -116,12 +116,7 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
                     }
                     described.roots.insert(resources.root());
                 }
-                described.core.extend(server.routes().into_iter().map(|mut route| {
-                    if let Some(operation) = &mut route.operation {
-                        Arc::make_mut(operation).tag = name.to_string();
-                    }
-                    route
-                }));
+                described.core.extend(server.routes().into_iter().map(|route| route.tag(name.as_ref())));
             }
             Place::Own(own) => {
                 let mut paths = Paths::default();

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::extract::Query;
 use super::resources::{Action, action};
 use super::response::Response;
-use crate::api::{ProductAnswer, ProductOperation, ServerSent, answer_events, begins_after};
+use crate::api::{Operation, ServerSent, Success, answer_events, begins_after};
 use crate::changes::FeedChange;
 use crate::error::Error;
 use crate::state::State;
@@ -36,12 +36,12 @@ struct Begin {
 /// ```
 pub fn feed(name: impl Into<String>) -> Action {
     let name = name.into();
-    let operation = ProductOperation {
+    let operation = Operation {
         id: format!("{name}_follow"),
         summary: format!("Follow the changes of the feed {name}"),
         query: vec![Begin::json_schema],
-        answer: ProductAnswer::Events(|generator| generator.subschema_for::<Change>()),
-        ..ProductOperation::default()
+        success: Success::Events(|generator| generator.subschema_for::<Change>()),
+        ..Operation::default()
     };
     let follow = action(move |state: State, headers: HeaderMap, Query(begin): Query<Begin>| {
         let name = name.clone();

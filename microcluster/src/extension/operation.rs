@@ -1,18 +1,13 @@
 //! Actions that the description of the API has, from the types of their handlers.
 
-use std::future::Future;
-
-use axum::handler::Handler;
-use http::{HeaderMap, Method, Uri};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use super::extract::{Json, Path, Query, Shared};
 use super::list::List;
-use super::resources::{Action, action};
+use super::resources::Action;
 use super::response::Response;
 use super::websocket::WebSocketUpgrade;
-use crate::api::{Caller, Notification, ProductAnswer, ProductOperation};
-use crate::state::State;
+use crate::api::{Describe, IntoOperation, Success, Types};
 
 /// Makes an action that `GET /core/1.0/openapi.json` describes, beside the Core API. The summary is for people; the
 /// rest comes from the types of the handler, so it is always true.
@@ -42,96 +37,17 @@ use crate::state::State;
 /// return `Json` where clients need the type. The description has the operations of
 /// [`Server::core_api`](crate::Server::core_api), because it is served there.
 pub fn operation<M>(summary: impl Into<String>, handler: impl IntoOperation<M>) -> Action {
-    handler.into_operation(summary.into())
-}
-
-/// A part of a request or of an answer that the description of the API knows. An extractor of a product for which
-/// clients send nothing of their own needs only `impl Describe for …{}`.
-#[diagnostic::on_unimplemented(
-    message = "the description of an API knows nothing of `{Self}`",
-    note = "write `impl microcluster::Describe for …{{}}` for an extractor of the product, or use `action(..)` instead \
-        of `operation(..)`"
-)]
-pub trait Describe {
-    /// Adds what a handler takes.
-    #[doc(hidden)]
-    fn describe_request(_operation: &mut Types) {}
-
-    /// Adds what a handler returns.
-    #[doc(hidden)]
-    fn describe_answer(_operation: &mut Types) {}
-}
-
-/// What the types of a handler say.
-#[derive(Debug, Default)]
-pub struct Types(ProductOperation);
-
-/// A handler whose types [can be described](Describe).
-#[diagnostic::on_unimplemented(
-    message = "`{Self}` is not a handler that the description of the API can have",
-    label = "this must be an async function of extractors and an answer that can be described",
-    note = "types in `Json` and `Query` need `#[derive(schemars::JsonSchema)]`",
-    note = "`action(..)` instead of `operation(..)` takes every handler, without a description"
-)]
-pub trait IntoOperation<Marker> {
-    /// The action with its description.
-    #[doc(hidden)]
-    fn into_operation(self, summary: String) -> Action;
-}
-
-/// The markers are those of axum's `Handler`.
-macro_rules! handlers {
-    ($([$marker:ty] [$($by:ident)?] $($part:ident)*;)*) => {$(
-        impl<F, Fut, $($by,)? $($part),*> IntoOperation<$marker> for F
-        where
-            F: Handler<$marker, State> + FnOnce($($part),*) -> Fut,
-            Fut: Future,
-            Fut::Output: Describe,
-            $($by: 'static,)?
-            $($part: Describe + 'static,)*
-        {
-            fn into_operation(self, summary: String) -> Action {
-                let mut types = Types::default();
-                $($part::describe_request(&mut types);)*
-                Fut::Output::describe_answer(&mut types);
-                let Types(types) = types;
-                let operation = ProductOperation { id: name::<F>(), summary, ..types };
-                action(self).described(operation)
-            }
-        }
-    )*};
-}
-
-handlers! {
-    [((),)] [];
-    [(M, A,)] [M] A;
-    [(M, A, B,)] [M] A B;
-    [(M, A, B, C,)] [M] A B C;
-    [(M, A, B, C, D,)] [M] A B C D;
-    [(M, A, B, C, D, E,)] [M] A B C D E;
-    [(M, A, B, C, D, E, G,)] [M] A B C D E G;
-    [(M, A, B, C, D, E, G, H,)] [M] A B C D E G H;
-    [(M, A, B, C, D, E, G, H, I,)] [M] A B C D E G H I;
-}
-
-/// The name of a handler; empty for a closure.
-fn name<F>() -> String {
-    let path = std::any::type_name::<F>().split('<').next().unwrap_or_default();
-    let name = path.rsplit("::").next().unwrap_or_default();
-    if name.starts_with('{') { String::new() } else { name.to_owned() }
-}
-
-fn schema<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
-    generator.subschema_for::<T>()
+    let described = handler.into_operation(summary.into());
+    Action::of(described.handler).described(described.operation)
 }
 
 impl<T: JsonSchema> Describe for Json<T> {
     fn describe_request(Types(operation): &mut Types) {
-        operation.body = Some(schema::<T>);
+        operation.body = Some(SchemaGenerator::subschema_for::<T>);
     }
 
     fn describe_answer(Types(operation): &mut Types) {
-        operation.answer = ProductAnswer::Enveloped(schema::<T>);
+        operation.success = Success::of::<T>();
     }
 }
 
@@ -158,23 +74,11 @@ fn list_query(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-impl<T: Describe, E> Describe for Result<T, E> {
-    fn describe_answer(operation: &mut Types) {
-        T::describe_answer(operation);
-    }
-}
-
 // The path of the route names its parts.
 impl<T> Describe for Path<T> {}
 impl<T> Describe for Shared<T> {}
 impl Describe for Response {}
-impl Describe for State {}
-impl Describe for Caller {}
-impl Describe for Notification {}
 impl Describe for WebSocketUpgrade {}
-impl Describe for HeaderMap {}
-impl Describe for Method {}
-impl Describe for Uri {}
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -186,7 +90,7 @@ mod tests {
     use super::*;
     use crate::api::{Description, openapi_rules};
     use crate::extension::{Endpoint, Page, Resources, Server, check, feed};
-    use crate::{Error, Result};
+    use crate::{Error, Result, State};
 
     /// A machine.
     #[derive(Serialize, Deserialize, JsonSchema)]

@@ -16,9 +16,7 @@ use tower::{Layer, Service, ServiceExt};
 
 use super::access::Access;
 use super::layers::Layers;
-use crate::api::{
-    self, BODY_MAX, ErrorForm, ListenerKind, Owner, Phase, ProductOperation, Route, WhileStopping, erase,
-};
+use crate::api::{self, BODY_MAX, ErrorForm, ListenerKind, Operation, Owner, Phase, Route, WhileStopping, erase};
 use crate::error::Error;
 use crate::state::State;
 
@@ -96,7 +94,7 @@ pub struct Action {
     body_max: usize,
     timeout: Option<Duration>,
     errors: Option<ErrorForm>,
-    operation: Option<Arc<ProductOperation>>,
+    operation: Option<Arc<Operation>>,
 }
 
 /// An action for all requests below a path.
@@ -132,18 +130,7 @@ where
     T: 'static,
 {
     fn into_action(self) -> Action {
-        Action {
-            handler: erase(self),
-            access: None,
-            target: false,
-            leader: false,
-            before_init: false,
-            during_shutdown: false,
-            body_max: BODY_MAX,
-            timeout: None,
-            errors: None,
-            operation: None,
-        }
+        Action::of(erase(self))
     }
 }
 
@@ -465,9 +452,24 @@ impl Action {
     }
 
     /// Adds what the description of the API says.
-    pub(super) fn described(mut self, operation: ProductOperation) -> Action {
+    pub(super) fn described(mut self, operation: Operation) -> Action {
         self.operation = Some(Arc::new(operation));
         self
+    }
+
+    pub(super) fn of(handler: api::Handler) -> Action {
+        Action {
+            handler,
+            access: None,
+            target: false,
+            leader: false,
+            before_init: false,
+            during_shutdown: false,
+            body_max: BODY_MAX,
+            timeout: None,
+            errors: None,
+            operation: None,
+        }
     }
 
     fn route(&self, access: Access, method: Option<Method>, path: String, listeners: &[ListenerKind]) -> Route {
@@ -481,6 +483,7 @@ impl Action {
             users,
             check,
             phase: if self.before_init { Phase::Always } else { Phase::Current },
+            since: None,
             owner: Owner::Product,
             bounded: true,
             stop: if self.during_shutdown { WhileStopping::Allowed } else { WhileStopping::Refused },
@@ -492,8 +495,6 @@ impl Action {
             handler: self.handler.clone(),
             errors: self.errors.clone(),
             operation: self.operation.clone(),
-            #[cfg(test)]
-            handler_type: "",
         }
     }
 }

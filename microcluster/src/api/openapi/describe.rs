@@ -1,35 +1,20 @@
-//! Describes one operation in the words of OpenAPI: what follows from its route, and the parts that the caller knows.
+//! Describes one operation in the words of OpenAPI: what follows from its route, and from its handler.
 
 use std::collections::BTreeMap;
 
 use http::Method;
-use schemars::generate::SchemaSettings;
-use schemars::{Schema, SchemaGenerator};
+use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
+use super::operation::{Operation, Success, Type};
+use super::schemas::Schemas;
 use crate::api::groups::Users;
 use crate::api::routes::{Access, ListenerKind, Phase, Route};
 
-/// What the route does not say about an operation.
-pub(super) struct Parts<'a> {
-    /// The name of the handler.
-    pub id: &'a str,
-    /// The part of the API.
-    pub tag: &'a str,
-    pub summary: &'a str,
-    pub details: &'a str,
-    /// The parameters in the path and in the query, except `target`.
-    pub parameters: Vec<Value>,
-    pub body: Option<Schema>,
-    /// The answer after a success.
-    pub success: Value,
-    /// Codes and reasons, except those that follow from the route.
-    pub errors: &'a [(u16, &'a str)],
-}
-
 /// An operation as the document has it.
-pub(super) fn describe(route: &Route, parts: Parts<'_>) -> Value {
-    let mut description = parts.details.to_owned();
+pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: &mut Schemas) -> Value {
+    let mut parameters = parameters(route, operation, &mut schemas.requests);
+    let mut description = operation.details.to_owned();
     for sentence in [over(route), callers(route)] {
         if !description.is_empty() {
             description.push(' ');
@@ -37,31 +22,31 @@ pub(super) fn describe(route: &Route, parts: Parts<'_>) -> Value {
         description.push_str(&sentence);
     }
     let mut responses = Map::new();
-    for (code, reasons) in errors(route, &parts) {
+    for (code, reasons) in errors(route, operation, !parameters.is_empty()) {
         let schema = json!({ "$ref": "#/components/schemas/ErrorEnvelope" });
         let content = json!({ "application/json": { "schema": schema } });
         responses.insert(code.to_string(), json!({ "description": reasons.join(" "), "content": content }));
     }
-    responses.insert("200".into(), parts.success);
+    responses.insert("200".into(), success(operation, &mut schemas.answers));
     let security = match (needs_certificate(route.access), &route.users) {
         (false, _) => json!([]),
         (true, Users::None) => json!([{ "member": [] }]),
         (true, Users::All | Users::In(_)) => json!([{ "member": [] }, { "user": [] }, { "token": [] }]),
     };
     let mut described = json!({
-        "operationId": parts.id,
-        "tags": [parts.tag],
-        "summary": parts.summary,
+        "operationId": id,
+        "tags": [operation.tag],
+        "summary": operation.summary,
         "description": description,
         "security": security,
         "responses": responses,
     });
-    let mut parameters = parts.parameters;
     parameters.extend(route.target.then(target));
     if !parameters.is_empty() {
         described["parameters"] = Value::Array(parameters);
     }
-    if let Some(schema) = parts.body {
+    if let Some(body) = operation.body {
+        let schema = body(&mut schemas.requests);
         described["requestBody"] = json!({ "required": true, "content": { "application/json": { "schema": schema } } });
     }
     described
@@ -72,42 +57,70 @@ pub(super) fn method_name(route: &Route) -> String {
     route.method.as_ref().map(|method| method.as_str().to_ascii_lowercase()).unwrap_or_default()
 }
 
-/// The answer with this content in the envelope.
-pub(super) fn enveloped(metadata: Schema) -> Value {
-    let result = json!({ "properties": { "type": { "const": "sync" }, "metadata": metadata } });
-    let schema = json!({ "allOf": [{ "$ref": "#/components/schemas/Envelope" }, result] });
-    json!({ "description": "Done.", "content": { "application/json": { "schema": schema } } })
-}
-
-/// Two generators, because requests and answers differ in the fields that may be missing.
-pub(super) struct Schemas {
-    pub requests: SchemaGenerator,
-    pub answers: SchemaGenerator,
-}
-
-impl Schemas {
-    /// The arguments are the places in the document at which the schemas refer to each other.
-    pub fn at(requests: &str, answers: &str) -> Schemas {
-        let settings = |place: &str| {
-            SchemaSettings::draft2020_12().with(|settings| {
-                settings.definitions_path = place.to_owned().into();
-                settings.meta_schema = None;
-            })
+/// The parameters in the path and in the query, except `target`.
+fn parameters(route: &Route, operation: &Operation, schemas: &mut SchemaGenerator) -> Vec<Value> {
+    let in_path = route.path.split(['{', '}']).skip(1).step_by(2).map(|name| {
+        let schema = match name {
+            "name" if route.is_core() => json!({ "$ref": "#/components/schemas/Name" }),
+            "fingerprint" if route.is_core() => json!({ "$ref": "#/components/schemas/Fingerprint" }),
+            _ => json!({ "type": "string" }),
         };
-        Schemas {
-            requests: settings(requests).for_deserialize().into_generator(),
-            answers: settings(answers).for_serialize().into_generator(),
-        }
-    }
+        json!({ "name": name.trim_start_matches('*'), "in": "path", "required": true, "schema": schema })
+    });
+    let of_types = operation.query.iter().flat_map(|query| fields_as_parameters(*query, schemas));
+    let of_row = operation.parameters.iter().map(|parameter| {
+        let schema = match parameter.is_flag {
+            true => json!({ "type": "string", "enum": ["1", "true"] }),
+            false => json!({ "type": "string" }),
+        };
+        json!({ "name": parameter.name, "in": "query", "description": parameter.description, "schema": schema })
+    });
+    in_path.chain(of_types).chain(of_row).collect()
 }
 
-/// Removes the example from the description of a type, because it is in Rust.
-pub(super) fn leave_out_example(schema: &mut Value) {
-    if let Some(Value::String(description)) = schema.get_mut("description")
-        && let Some(end) = description.find("\n\n```")
-    {
-        description.truncate(end);
+/// The fields of an object as parameters in the query.
+fn fields_as_parameters(query: Type, generator: &mut SchemaGenerator) -> Vec<Value> {
+    let object = query(generator).to_value();
+    let is_required = |name: &str| object["required"].as_array().is_some_and(|all| all.iter().any(|one| one == name));
+    let fields = object["properties"].as_object().into_iter().flatten();
+    let mut parameters: Vec<Value> = fields
+        .map(|(name, schema)| {
+            let mut parameter = json!({ "name": name, "in": "query", "required": is_required(name), "schema": schema });
+            if let Some(description) = parameter["schema"].as_object_mut().and_then(|s| s.remove("description")) {
+                parameter["description"] = description;
+            }
+            parameter
+        })
+        .collect();
+    if let Some(others) = object.get("additionalProperties").filter(|others| others.is_object()) {
+        let schema = json!({ "type": "object", "additionalProperties": others });
+        let description = &others["description"];
+        parameters.push(json!({ "name": "others", "in": "query", "description": description, "schema": schema }));
     }
+    parameters
+}
+
+fn success(operation: &Operation, schemas: &mut SchemaGenerator) -> Value {
+    let (description, media_type, content) = match operation.success {
+        Success::Any => return json!({ "description": "Done." }),
+        Success::Enveloped(metadata) => {
+            let result = json!({ "properties": { "type": { "const": "sync" }, "metadata": metadata(schemas) } });
+            let schema = json!({ "allOf": [{ "$ref": "#/components/schemas/Envelope" }, result] });
+            ("Done.", "application/json", json!({ "schema": schema }))
+        }
+        Success::Events(event) => {
+            let description = "Server-sent events; `data` of each has this type.";
+            (description, "text/event-stream", json!({ "schema": event(schemas) }))
+        }
+        Success::Json(description) => (description, "application/json", json!({ "schema": { "type": "object" } })),
+        Success::Text(media_type, description) => (description, media_type, json!({ "schema": { "type": "string" } })),
+        Success::File(media_type, description) => (description, media_type, json!({})),
+    };
+    let mut success = json!({ "description": description, "content": { media_type: content } });
+    if let Some((media_type, json_type)) = operation.other_success {
+        success["content"][media_type] = json!({ "schema": { "type": json_type } });
+    }
+    success
 }
 
 fn target() -> Value {
@@ -118,10 +131,10 @@ fn target() -> Value {
 }
 
 /// The errors that follow from the route, and the operation's own.
-fn errors(route: &Route, parts: &Parts<'_>) -> BTreeMap<u16, Vec<String>> {
+fn errors(route: &Route, operation: &Operation, has_parameters: bool) -> BTreeMap<u16, Vec<String>> {
     let mut errors: BTreeMap<u16, Vec<String>> = BTreeMap::new();
     let mut add = |code, reason: &str| errors.entry(code).or_default().push(reason.to_owned());
-    if parts.body.is_some() {
+    if operation.body.is_some() {
         add(400, "The body is not as expected; the message names the field.");
         add(408, "The body did not arrive in time.");
         add(413, &format!("The body is larger than {} bytes.", route.body_max));
@@ -129,7 +142,7 @@ fn errors(route: &Route, parts: &Parts<'_>) -> BTreeMap<u16, Vec<String>> {
     if route.is_core() && route.path.contains("{name}") {
         add(400, "The name in the path is invalid.");
     }
-    if route.path.contains("{fingerprint}") {
+    if route.is_core() && route.path.contains("{fingerprint}") {
         add(400, "The fingerprint in the path is invalid.");
     }
     if route.target {
@@ -159,8 +172,12 @@ fn errors(route: &Route, parts: &Parts<'_>) -> BTreeMap<u16, Vec<String>> {
     if route.method.as_ref().is_some_and(|method| *method != Method::GET) {
         add(504, "A timeout, or the daemon stopped meanwhile; whether the request was done is unknown.");
     }
-    for (code, reason) in parts.errors {
+    for (code, reason) in &operation.errors {
         add(*code, reason);
+    }
+    if !route.is_core() && has_parameters {
+        add(400, "A parameter is wrong.");
+        add(404, "There is no such object.");
     }
     add(500, "A fault of the daemon; its log says more.");
     errors

@@ -1,4 +1,4 @@
-//! Checks that the description is complete, follows the rules of OpenAPI 3.1, and equals the checked-in file.
+//! Checks that the description is complete, follows the rules of OpenAPI 3.1, and agrees with the handbook.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,52 +7,32 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::describe::method_name;
-use super::document::{ambiguous_schemas, document, is_described, text};
+use super::document::document;
 use super::markdown;
-use super::operations::operations as described_operations;
 use crate::api::table::table;
 
-/// If this variable is set, the tests write the files instead of comparing them.
+/// If this variable is set, the tests write the reference instead of comparing it.
 const UPDATE: &str = "MICROCLUSTER_WRITE_DOC";
 
 #[test]
-fn the_checked_in_description_matches_the_code() {
-    is_checked_in("src/api/openapi/openapi.json", &text());
-}
-
-#[test]
 fn the_checked_in_reference_matches_the_code() {
-    is_checked_in("../doc/rest.md", &markdown::reference(&document()));
+    is_checked_in("../doc/rest.md", &markdown::reference(&document(&[])));
 }
 
 #[test]
 fn every_route_for_clients_is_described_and_nothing_else() {
-    let table = table();
-    let routes: Vec<_> = table.iter().filter(|route| is_described(&route.path)).map(|r| r.handler_name()).collect();
-    let described: Vec<_> = described_operations().map(|operation| operation.id).collect();
-    let (route_set, operation_set): (BTreeSet<_>, BTreeSet<_>) =
-        (routes.iter().copied().collect(), described.iter().copied().collect());
-    assert_eq!(route_set, operation_set, "each route has an entry in operations.rs, named as its handler");
-    assert_eq!(
-        (routes.len(), described.len()),
-        (route_set.len(), operation_set.len()),
-        "a handler's name is used once"
-    );
-    let document = document();
-    for route in table.iter().filter(|route| is_described(&route.path)) {
-        assert_eq!(
-            document["paths"][&*route.path][method_name(route)]["operationId"],
-            route.handler_name(),
-            "{}",
-            route.path
-        );
+    let document = document(&[]);
+    for route in table() {
+        let is_for_clients = !route.path.starts_with("/core/internal") || route.path == "/core/internal/sql";
+        let id = document["paths"][&*route.path][method_name(&route)]["operationId"].as_str();
+        assert_eq!(id.is_some(), is_for_clients, "{}", route.path);
+        assert_eq!(id, route.operation.as_ref().map(|operation| &*operation.id), "a handler's name is used once");
     }
-    assert_eq!(operations(&document).count(), routes.len());
 }
 
 #[test]
 fn every_operation_says_what_it_does_and_how_it_fails() {
-    let document = document();
+    let document = document(&[]);
     let tags: Vec<_> = document["tags"].as_array().unwrap().iter().map(|tag| &tag["name"]).collect();
     for (place, operation) in operations(&document) {
         for key in ["operationId", "summary", "description"] {
@@ -78,7 +58,7 @@ fn every_operation_says_what_it_does_and_how_it_fails() {
 
 #[test]
 fn the_document_follows_the_rules_of_openapi() {
-    check_rules(&document());
+    check_rules(&document(&[]));
 }
 
 /// The rules of the specification that a document can break.
@@ -132,7 +112,7 @@ pub(crate) fn check_rules(document: &Value) {
 
 #[test]
 fn every_reference_has_a_schema_and_every_schema_is_used() {
-    check_references(&document());
+    check_references(&document(&[]));
 }
 
 pub(crate) fn check_references(document: &Value) {
@@ -148,18 +128,21 @@ pub(crate) fn check_references(document: &Value) {
 
 #[test]
 fn a_schema_is_the_same_in_requests_and_in_answers() {
-    assert_eq!(ambiguous_schemas(), [""; 0]);
+    // The second form of a type gets a number.
+    let document = document(&[]);
+    let mut names = document["components"]["schemas"].as_object().unwrap().keys();
+    assert_eq!(names.find(|name| name.ends_with(char::is_numeric)), None);
 }
 
 #[test]
 fn errors_include_those_before_the_handler() {
-    let document = document();
+    let document = document(&[]);
     // Their handlers refuse a token or an invitation.
-    let own = ["post /core/control", "post /core/1.0/users/accept"];
+    let refusing = ["post /core/control", "post /core/1.0/users/accept"];
     for (place, operation) in operations(&document) {
         let has = |code: &str| operation["responses"].get(code).is_some();
         let members_only = !operation["security"].as_array().unwrap().is_empty();
-        assert_eq!(has("403"), members_only || own.contains(&place.as_str()), "{place}");
+        assert_eq!(has("403"), members_only || refusing.contains(&place.as_str()), "{place}");
         assert!(!operation.as_object().unwrap().contains_key("requestBody") || has("400") && has("413"), "{place}");
     }
 }
@@ -196,7 +179,7 @@ fn is_checked_in(name: &str, made: &str) {
     let differs = lines.filter(|(_, (old, new))| old != new).map(|(number, (old, new))| (number + 1, old, new)).next();
     assert!(
         checked_in == made,
-        "{name} differs from the code: {differs:?}; write it anew with {UPDATE}=1 cargo test -p microcluster --lib \
+        "{name} differs from the code: {differs:?}; write it anew with {UPDATE}=1 cargo test --workspace --lib \
          openapi, and check what has changed"
     );
 }

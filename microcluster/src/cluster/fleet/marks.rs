@@ -24,8 +24,6 @@ pub(crate) struct Marks {
 /// Why the marks of a member were not changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MarkError {
-    #[error("{}", schema::UPGRADING)]
-    Upgrading,
     #[error("there is no member named {name}; `microctl cluster list` shows the members")]
     NotFound { name: Name },
     #[error("{name} would have {count} labels; at most {LABELS_MAX} are allowed")]
@@ -77,9 +75,6 @@ pub fn labels_json(labels: &Labels) -> String {
 impl Node {
     /// Changes the labels of a member.
     pub async fn change_labels(&self, name: Name, update: MemberUpdate) -> Result<(), MarkError> {
-        if !self.has_fleet() {
-            return Err(MarkError::Upgrading);
-        }
         let change = move |tx: &Transaction<'_>| {
             let row = named(tx, &name)?;
             let mut labels = row.marks.labels.clone();
@@ -100,9 +95,6 @@ impl Node {
 
     /// Decides whether a member may vote. The reconciler then changes the roles.
     pub async fn wish_role(&self, name: Name, wish: RoleWish) -> Result<(), MarkError> {
-        if !self.has_fleet() {
-            return Err(MarkError::Upgrading);
-        }
         let (never_votes, member) = (wish.never_votes, name.clone());
         let change = move |tx: &Transaction<'_>| {
             let row = named(tx, &name)?;

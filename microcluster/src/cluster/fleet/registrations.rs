@@ -79,8 +79,6 @@ pub(crate) struct Approved {
 /// Why a machine was not registered, approved or refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RegisterError {
-    #[error("{}", schema::UPGRADING)]
-    Upgrading,
     #[error("connect with the certificate of the machine that registers")]
     NoCertificate,
     #[error("the ticket is not known here: it was revoked; put a new one from `microctl tickets add` in its place")]
@@ -200,9 +198,6 @@ impl Node {
         machine: Option<Fingerprint>,
         request: RegistrationRequest,
     ) -> Result<RegistrationAnswer, RegisterError> {
-        if !self.has_fleet() {
-            return Err(RegisterError::Upgrading);
-        }
         let machine = machine.ok_or(RegisterError::NoCertificate)?;
         let (asked, now) = (request.clone(), self.now());
         let read = move |db: &Connection| {
@@ -253,9 +248,6 @@ impl Node {
 
     /// The machines that have registered and are no members yet, oldest first.
     pub async fn registrations(&self) -> Result<Vec<RegistrationRecord>, RegisterError> {
-        if !self.has_fleet() {
-            return Err(RegisterError::Upgrading);
-        }
         let now = self.now();
         let rows = self.db.read(Consistency::Linearizable, move |db| all(db, now)).await?;
         Ok(rows.into_iter().map(|row| row.record).collect())
@@ -263,9 +255,6 @@ impl Node {
 
     /// Approves a machine, which then gets a join token. Idempotent.
     pub async fn approve(&self, machine: Fingerprint, given: Approval) -> Result<RegistrationRecord, RegisterError> {
-        if !self.has_fleet() {
-            return Err(RegisterError::Upgrading);
-        }
         let now = self.now();
         let approve = move |tx: &Transaction<'_>| {
             approve(tx, machine, given.name.clone(), now)?;
@@ -279,9 +268,6 @@ impl Node {
 
     /// Refuses a machine. If it is joining, the reconciler drops it.
     pub async fn refuse(&self, machine: Fingerprint) -> Result<(), RegisterError> {
-        if !self.has_fleet() {
-            return Err(RegisterError::Upgrading);
-        }
         let refuse = move |tx: &Transaction<'_>| {
             let is_member = |row: &MemberRow| row.role.is_full() && row.marks.machine == Some(machine);
             if let Some(member) = members::all_in(tx)?.into_iter().find(is_member) {

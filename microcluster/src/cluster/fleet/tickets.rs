@@ -34,8 +34,6 @@ pub struct TicketRow {
 /// Why a ticket was not made or revoked.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TicketError {
-    #[error("{}", schema::UPGRADING)]
-    Upgrading,
     #[error("there is a ticket {name} already; revoke it with `microctl tickets revoke {name}`, or use another name")]
     NameTaken { name: Name },
     #[error("there is no ticket {name}; `microctl tickets list` shows the tickets")]
@@ -73,9 +71,6 @@ impl TicketRow {
 impl Node {
     /// The tickets, by name.
     pub async fn tickets(&self) -> Result<Vec<TicketRecord>, TicketError> {
-        if !self.has_fleet() {
-            return Err(TicketError::Upgrading);
-        }
         let now = self.now();
         let read = move |db: &Connection| Ok((all(db)?, registrations::all(db, now)?));
         let (rows, machines) = self.db.read(Consistency::Linearizable, read).await?;
@@ -88,9 +83,6 @@ impl Node {
 
     /// Makes a ticket, and returns its text.
     pub async fn add_ticket(&self, request: TicketRequest) -> Result<Secret, TicketError> {
-        if !self.has_fleet() {
-            return Err(TicketError::Upgrading);
-        }
         if request.approve && (request.expire_after.is_none() || request.uses == 0) {
             return Err(TicketError::NoLimits);
         }
@@ -161,9 +153,6 @@ impl Node {
 
     /// Revokes a ticket, and forgets the machines that wait with it.
     pub async fn revoke_ticket(&self, name: Name) -> Result<(), TicketError> {
-        if !self.has_fleet() {
-            return Err(TicketError::Upgrading);
-        }
         let revoked = name.clone();
         let revoke = move |tx: &Transaction<'_>| {
             registrations::forget_ticket(tx, &revoked)?;

@@ -1,0 +1,201 @@
+//! What the description of the API says of a route, and how the types of a handler tell it.
+
+use std::future::Future;
+
+use axum::Extension;
+use axum::extract::{Path, Request};
+use axum::response::Response;
+use http::{HeaderMap, Method, Uri};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+
+use crate::api::caller::{Caller, Notification};
+use crate::api::context::RequestContext;
+use crate::api::envelope::Answer;
+use crate::api::extract::{Body, BothBodies, Flags, MapBody, PathName};
+use crate::api::routes::{Handler, erase};
+use crate::state::State;
+
+/// What the route does not say about an operation.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Operation {
+    /// The name of the handler; empty for a closure.
+    pub id: String,
+    /// The chapter of the Core API, or the server of the product.
+    pub tag: String,
+    pub summary: String,
+    pub details: &'static str,
+    /// Objects whose fields are parameters in the query.
+    pub query: Vec<Type>,
+    /// Further parameters in the query, except `target`.
+    pub parameters: Vec<Parameter>,
+    pub body: Option<Type>,
+    pub success: Success,
+    /// The media type and the JSON type of an answer that a parameter selects.
+    pub other_success: Option<(&'static str, &'static str)>,
+    /// Codes and reasons, except those that follow from the route.
+    pub errors: Vec<(u16, &'static str)>,
+}
+
+/// The schema of a type.
+pub(super) type Type = fn(&mut SchemaGenerator) -> Schema;
+
+/// A parameter in the query.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Parameter {
+    pub name: &'static str,
+    pub description: &'static str,
+    /// Flags are set or not. Other parameters have any text.
+    pub is_flag: bool,
+}
+
+/// The answer after a success.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Success {
+    /// The type that the handler returns says nothing of its content.
+    #[default]
+    Any,
+    /// This type in the envelope.
+    Enveloped(Type),
+    /// Server-sent events with this type.
+    Events(Type),
+    /// A JSON object without the envelope, with a description.
+    Json(&'static str),
+    /// A text of this media type, with a description.
+    Text(&'static str, &'static str),
+    /// A file of this media type, with a description.
+    File(&'static str, &'static str),
+}
+
+impl Success {
+    /// `T` in the envelope.
+    pub fn of<T: JsonSchema>() -> Success {
+        Success::Enveloped(SchemaGenerator::subschema_for::<T>)
+    }
+}
+
+/// A part of a request or of an answer that the description of the API knows. An extractor of a product for which
+/// clients send nothing of their own needs only `impl Describe for …{}`.
+#[diagnostic::on_unimplemented(
+    message = "the description of an API knows nothing of `{Self}`",
+    note = "write `impl microcluster::Describe for …{{}}` for an extractor of the product, or use `action(..)` instead \
+        of `operation(..)`"
+)]
+pub trait Describe {
+    /// Adds what a handler takes.
+    #[doc(hidden)]
+    fn describe_request(_operation: &mut Types) {}
+
+    /// Adds what a handler returns.
+    #[doc(hidden)]
+    fn describe_answer(_operation: &mut Types) {}
+}
+
+/// What the types of a handler say.
+#[derive(Debug, Default)]
+pub struct Types(pub(crate) Operation);
+
+/// A handler with its description.
+pub struct Described {
+    pub(crate) handler: Handler,
+    pub(crate) operation: Operation,
+}
+
+/// A handler whose types [can be described](Describe).
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a handler that the description of the API can have",
+    label = "this must be an async function of extractors and an answer that can be described",
+    note = "types in `Json` and `Query` need `#[derive(schemars::JsonSchema)]`",
+    note = "`action(..)` instead of `operation(..)` takes every handler, without a description"
+)]
+pub trait IntoOperation<Marker> {
+    /// The handler with its description.
+    #[doc(hidden)]
+    fn into_operation(self, summary: String) -> Described;
+}
+
+/// The markers are those of axum's `Handler`.
+macro_rules! handlers {
+    ($([$marker:ty] [$($by:ident)?] $($part:ident)*;)*) => {$(
+        impl<F, Fut, $($by,)? $($part),*> IntoOperation<$marker> for F
+        where
+            F: axum::handler::Handler<$marker, State> + FnOnce($($part),*) -> Fut,
+            Fut: Future,
+            Fut::Output: Describe,
+            $($by: 'static,)?
+            $($part: Describe + 'static,)*
+        {
+            fn into_operation(self, summary: String) -> Described {
+                let mut types = Types::default();
+                $($part::describe_request(&mut types);)*
+                Fut::Output::describe_answer(&mut types);
+                let Types(types) = types;
+                let operation = Operation { id: name::<F>(), summary, ..types };
+                Described { handler: erase(self), operation }
+            }
+        }
+    )*};
+}
+
+handlers! {
+    [((),)] [];
+    [(M, A,)] [M] A;
+    [(M, A, B,)] [M] A B;
+    [(M, A, B, C,)] [M] A B C;
+    [(M, A, B, C, D,)] [M] A B C D;
+    [(M, A, B, C, D, E,)] [M] A B C D E;
+    [(M, A, B, C, D, E, G,)] [M] A B C D E G;
+    [(M, A, B, C, D, E, G, H,)] [M] A B C D E G H;
+    [(M, A, B, C, D, E, G, H, I,)] [M] A B C D E G H I;
+}
+
+/// The name of a handler; empty for a closure.
+fn name<F>() -> String {
+    let path = std::any::type_name::<F>().split('<').next().unwrap_or_default();
+    let name = path.rsplit("::").next().unwrap_or_default();
+    if name.starts_with('{') { String::new() } else { name.to_owned() }
+}
+
+impl<T: Describe, E> Describe for Result<T, E> {
+    fn describe_answer(operation: &mut Types) {
+        T::describe_answer(operation);
+    }
+}
+
+impl<T: JsonSchema> Describe for Answer<T> {
+    fn describe_answer(Types(operation): &mut Types) {
+        operation.success = Success::of::<T>();
+    }
+}
+
+impl<T: JsonSchema> Describe for Body<T> {
+    fn describe_request(Types(operation): &mut Types) {
+        operation.body = Some(SchemaGenerator::subschema_for::<T>);
+    }
+}
+
+impl<T: JsonSchema> Describe for MapBody<T> {
+    fn describe_request(types: &mut Types) {
+        Body::<T>::describe_request(types);
+    }
+}
+
+impl<A: JsonSchema, B: JsonSchema> Describe for BothBodies<A, B> {
+    fn describe_request(Types(operation): &mut Types) {
+        operation.body =
+            Some(|schemas| json_schema!({ "allOf": [schemas.subschema_for::<A>(), schemas.subschema_for::<B>()] }));
+    }
+}
+
+// The path of the route names its parts, and its row the parameters in the query.
+impl<T> Describe for Path<T> {}
+impl Describe for PathName {}
+impl Describe for Flags {}
+impl Describe for Extension<RequestContext> {}
+impl Describe for Request {}
+impl Describe for Response {}
+impl Describe for State {}
+impl Describe for Caller {}
+impl Describe for Notification {}
+impl Describe for HeaderMap {}
+impl Describe for Method {}
+impl Describe for Uri {}
