@@ -20,3 +20,4 @@ pub use new_file::NewFile;
 pub(crate) use restore::{Restores, restore, restore_replaced};
 pub(crate) use schedule::{Backups, keep_backups};
 pub(crate) use take::take;
+pub(crate) use turns::Phase as BackupPhase;

@@ -1,6 +1,6 @@
 //! The cluster as one of its members sees it and changes it: member rows, Raft membership, trust.
 
-mod ask;
+pub(crate) mod ask;
 pub(crate) mod certificates;
 mod counters;
 mod events;

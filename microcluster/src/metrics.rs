@@ -165,11 +165,6 @@ impl Metrics {
     }
 }
 
-/// The value of a metric without labels, in the text of another member.
-pub(crate) fn value(text: &str, name: &str) -> Option<f64> {
-    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?.parse().ok()
-}
-
 impl Gauge {
     /// The series with this label. Labels have few values, such as a status, and never a user's input.
     #[must_use]

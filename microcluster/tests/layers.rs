@@ -129,6 +129,20 @@ fn no_room_of_the_database_uses_one_above_it() {
     assert!(wrong.is_empty(), "doors in the wrong direction:\n{}", wrong.join("\n"));
 }
 
+/// Besides `raft`, only the rooms that implement openraft's storage, or read its entries, know its types.
+#[test]
+fn openraft_stays_in_its_rooms() {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut files = Vec::new();
+    collect(&source, &mut files);
+    files.retain(|file| !names_after("openraft::", &fs::read_to_string(file).expect("a source file")).is_empty());
+    assert!(!files.is_empty(), "the source was found");
+    let rooms =
+        ["raft", "entry", "log", "state", "recovery", "bench", "tests"].map(|room| source.join("db").join(room));
+    files.retain(|file| !rooms.iter().any(|room| file.with_extension("").starts_with(room)));
+    assert!(files.is_empty(), "use `Consensus` instead of openraft in {files:?}");
+}
+
 #[test]
 fn no_room_of_the_api_server_uses_one_above_it() {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("apiserver/src");

@@ -13,7 +13,7 @@ use super::new_file::NewFile;
 use super::own_files::{FolderError, OwnFiles};
 use super::room::Bounded;
 use super::take::{TakeError, take};
-use super::turns::Turn;
+use super::turns::{Phase, Turn};
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
 use crate::db::{self, DiskRoom, SnapshotError, check_room};
@@ -34,11 +34,11 @@ const RECORD: &str = "last_backup.json";
 pub(crate) struct Backups {
     turn: Turn,
     begun: Instant,
-    found: Mutex<Found>,
+    last: Mutex<LastTry>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Found {
+struct LastTry {
     newest: Option<Timestamp>,
     /// Why the last try has failed.
     error: Option<String>,
@@ -65,7 +65,7 @@ enum MakeError {
 
 impl Default for Backups {
     fn default() -> Backups {
-        Backups { turn: Turn::default(), begun: Instant::now(), found: Mutex::default() }
+        Backups { turn: Turn::default(), begun: Instant::now(), last: Mutex::default() }
     }
 }
 
@@ -74,9 +74,13 @@ impl Backups {
     pub fn status(&self, state: &State) -> Option<BackupStatus> {
         let schedule = state.settings().backups.as_ref()?;
         let now = state.joined_node().ok()?.now();
-        let Found { newest, error } = self.found.lock().clone();
+        let LastTry { newest, error } = self.last.lock().clone();
         let error = error.or_else(|| late(schedule.interval, newest, self.begun.elapsed(), now));
         Some(BackupStatus::new(newest, error))
+    }
+
+    pub fn phase(&self) -> Phase {
+        self.turn.phase()
     }
 
     /// Adds whether there are backups, and from when the newest one is.
@@ -87,7 +91,6 @@ impl Backups {
         let help = "When the newest of these backups was made, in seconds since 1970; 0 if there is none";
         let newest = status.newest.map_or(0, Timestamp::unix_seconds);
         into.gauge("microcluster_backup_newest_timestamp_seconds", help).set(number(newest.unsigned_abs()));
-        self.turn.measure(into);
     }
 }
 
@@ -170,7 +173,7 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
     let files = OwnFiles::new(dir, node.name.as_str(), state.state_dir().join(RECORD));
     // A folder that cannot be read fails below, with the reason.
     let newest = files.all(node.now()).ok().and_then(|all| Some(all.last()?.0));
-    backups.found.lock().newest = newest;
+    backups.last.lock().newest = newest;
     let age = newest.map(|newest| node.now().since(newest).unwrap_or_default());
     if let Some(left) = age.and_then(|age| schedule.interval.checked_sub(age)).filter(|left| !left.is_zero()) {
         return left.min(PAUSE_MAX);
@@ -182,14 +185,14 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
     match made {
         Ok((path, made_at)) => {
             tracing::info!(path = %path.display(), "made a backup");
-            *backups.found.lock() = Found { newest: Some(made_at), error: None };
+            *backups.last.lock() = LastTry { newest: Some(made_at), error: None };
             node.tell_of(EventKind::Backup, &made_at.to_string()).await;
             schedule.interval.min(PAUSE_MAX)
         }
         Err(e) => {
             let reason = Chain(&e).to_string();
             tracing::error!(error = reason, "the backup that is due could not be made");
-            backups.found.lock().error = Some(reason);
+            backups.last.lock().error = Some(reason);
             schedule.interval.min(RETRY_PAUSE_MAX)
         }
     }
@@ -198,14 +201,14 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
 async fn make(state: &State, node: &Node, files: OwnFiles, kept: usize) -> Result<(PathBuf, Timestamp), MakeError> {
     let (database, now) = (state.dir().database().join("state"), node.now());
     let bytes = node.db.state_size().await?.bytes;
-    let looked = files.clone();
+    let folder = files.clone();
     let has_room = move || -> Result<Option<PathBuf>, MakeError> {
-        looked.prepare()?;
-        make_room(&looked, &database, bytes, kept, now)
+        folder.prepare()?;
+        make_room(&folder, &database, bytes, kept, now)
     };
     let beside = match blocking("room for a backup", has_room.clone()).await? {
         Err(MakeError::Room(_)) if forget_replaced(node) => blocking("room for a backup", has_room).await??,
-        found => found?,
+        beside => beside?,
     };
     let taken = take(state, node, false).await.map_err(|error| match error {
         TakeError::NoQuorum(error) => MakeError::NoQuorum(error),
@@ -239,7 +242,7 @@ fn make_room(
     let device = |dir: &Path| std::fs::metadata(dir).map(|dir| dir.dev()).map_err(io_error);
     let is_beside = device(&files.dir)? == device(database)?;
     let last = files.all(now).map_err(io_error)?.pop();
-    // Nobody knows how small the first one becomes.
+    // The size of the first archive is not known yet.
     let archive_bytes = last.and_then(|(_, path)| Some(path.metadata().ok()?.len())).unwrap_or(copy_bytes);
     let needed = if is_beside { copy_bytes.saturating_add(archive_bytes) } else { archive_bytes };
     let place = if is_beside { database } else { &files.dir };

@@ -1,17 +1,16 @@
 //! Has the members make their backups one after the other, because each copies a whole database.
 
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
+use http::Method;
 use microcluster_client::Name;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Node, members};
+use crate::cluster::members::{self, MemberRow};
+use crate::cluster::{Node, ask};
 use crate::db::Consistency;
-use crate::metrics::{Metrics, number, value};
 
-/// Tells other members whether this one makes a backup.
-const TURN: &str = "microcluster_backup_turn";
 /// How long another member may take to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for another member that asks at the same moment, and for one that makes a backup.
@@ -19,18 +18,19 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from
 /// After this time, a member makes its backup beside another one, which may hang.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
-/// Whether this member makes a backup: a [`Phase`].
+/// Whether this member makes a backup.
 #[derive(Debug, Default)]
-pub(super) struct Turn(AtomicU8);
+pub(super) struct Turn(Mutex<Phase>);
 
-/// What a member does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
-enum Phase {
-    Idle = 0,
-    /// It asks whether another member makes a backup.
-    Asks = 1,
-    Makes = 2,
+/// Where a member stands with its own backup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Phase {
+    #[default]
+    Idle,
+    /// The member asks whether another member makes a backup.
+    Asks,
+    Makes,
 }
 
 /// What follows from the answers of the other members.
@@ -65,13 +65,12 @@ impl Turn {
         held
     }
 
-    pub fn measure(&self, into: &Metrics) {
-        let help = "2 while this member makes a backup by itself, 1 while it is about to";
-        into.gauge(TURN, help).set(number(self.0.load(Ordering::SeqCst).into()));
+    pub fn phase(&self) -> Phase {
+        *self.0.lock()
     }
 
     fn set(&self, phase: Phase) {
-        self.0.store(phase as u8, Ordering::SeqCst);
+        *self.0.lock() = phase;
     }
 }
 
@@ -81,25 +80,21 @@ impl Drop for Held<'_> {
     }
 }
 
-/// What the other members do that answer.
+/// The phases of the other members that answer.
 async fn phases(node: &Node) -> Vec<(Name, Phase)> {
     let rows = node.db.read(Consistency::Local, members::all).await.unwrap_or_default();
     let others = rows.iter().filter(|row| row.id != node.id && row.role.is_full());
-    let asked = others.map(|row| async {
-        let metrics = node.peers.client(row.identity.address).timeout(ASK_TIMEOUT).metrics().await.ok()?;
-        let phase = match value(&metrics, TURN)? {
-            phase if phase >= 2.0 => Phase::Makes,
-            phase if phase >= 1.0 => Phase::Asks,
-            _ => Phase::Idle,
-        };
+    let phase_of = async |row: &MemberRow| {
+        let client = node.peers.client(row.identity.address).timeout(ASK_TIMEOUT);
+        let phase = client.query(Method::GET, "/core/internal/backup", ()).await.ok()?;
         Some((row.identity.name.clone(), phase))
-    });
-    join_all(asked).await.into_iter().flatten().collect()
+    };
+    ask::each(others, phase_of).await.into_values().collect()
 }
 
 /// Of two members that ask at the same moment, at least one sees the other. The first by name goes first.
-fn next(own: &Name, others: &[(Name, Phase)]) -> Next {
-    let is_first = |(name, phase): &(Name, Phase)| *phase == Phase::Makes || (*phase == Phase::Asks && name < own);
+fn next(member: &Name, others: &[(Name, Phase)]) -> Next {
+    let is_first = |(name, phase): &(Name, Phase)| *phase == Phase::Makes || (*phase == Phase::Asks && name < member);
     if others.iter().any(is_first) {
         Next::GiveWay
     } else if others.iter().any(|(_, phase)| *phase == Phase::Asks) {
@@ -116,14 +111,14 @@ mod tests {
 
     #[test]
     fn one_member_at_a_time_makes_a_backup() {
-        let found = |others: &[(&str, Phase)]| {
+        let next_of_c2 = |others: &[(&str, Phase)]| {
             let others: Vec<_> = others.iter().map(|(name, phase)| (name.parse().unwrap(), *phase)).collect();
             next(&"c2".parse().unwrap(), &others)
         };
-        assert_eq!(found(&[]), Next::Make);
-        assert_eq!(found(&[("c1", Phase::Idle), ("c3", Phase::Idle)]), Next::Make);
-        assert_eq!(found(&[("c1", Phase::Idle), ("c3", Phase::Makes)]), Next::GiveWay);
-        assert_eq!(found(&[("c1", Phase::Asks), ("c3", Phase::Idle)]), Next::GiveWay);
-        assert_eq!(found(&[("c1", Phase::Idle), ("c3", Phase::Asks)]), Next::AskAgain);
+        assert_eq!(next_of_c2(&[]), Next::Make);
+        assert_eq!(next_of_c2(&[("c1", Phase::Idle), ("c3", Phase::Idle)]), Next::Make);
+        assert_eq!(next_of_c2(&[("c1", Phase::Idle), ("c3", Phase::Makes)]), Next::GiveWay);
+        assert_eq!(next_of_c2(&[("c1", Phase::Asks), ("c3", Phase::Idle)]), Next::GiveWay);
+        assert_eq!(next_of_c2(&[("c1", Phase::Idle), ("c3", Phase::Asks)]), Next::AskAgain);
     }
 }

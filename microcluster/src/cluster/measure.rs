@@ -10,9 +10,6 @@ use crate::cluster::node::Node;
 use crate::db::{self, Consistency, DiskRoom, Status};
 use crate::metrics::{Metrics, number};
 
-/// Tells whether the disk has too little room for writes.
-pub(super) const DISK_FULL: &str = "microcluster_disk_full";
-
 impl Node {
     /// Adds what this member knows, without asking another one.
     pub async fn measure(&self, into: &Metrics) {
@@ -70,7 +67,7 @@ impl Node {
             DiskRoom::None => 2,
         };
         let help = "1 if the disk has no room for writes of clients, 2 if it has none for log entries either";
-        gauge(DISK_FULL, help, full);
+        gauge("microcluster_disk_full", help, full);
         gauge("microcluster_disk_size_bytes", "Size of the file system of the database", figures.disk.size_bytes);
     }
 

@@ -23,18 +23,16 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::entry::{Body, Error, NodeId, Parameters, QueryResult, Raft, RecoveryMark, Scope, Statement};
+use super::entry::{Body, Error, NodeId, Parameters, QueryResult, RecoveryMark, Scope, Statement};
 use super::log::LogStore;
 use super::peer_calls::{self, Service};
 use super::raft::{
-    Call, CallError, Found, Leadership, PeerStream, Peers, Pong, RecoveryGeneration, Reply, SilenceTimeout,
-    SnapshotTransfers, Status, Timings,
+    Call, CallError, Consensus, Found, PeerStream, Pong, RecoveryGeneration, Reply, SilenceTimeout, Status, Timings,
 };
 use super::sql::prepare_one;
-use super::state::{Digest, DiskRoom, Shared, Watch, Writer, level, query};
+use super::state::{Digest, DiskRoom, Level, Shared, Watch, Writer, level, query};
 use super::write::{Closures, Fence, Forwarder, Transaction, submit};
 use crate::tasks;
-use schema::KnownVersion;
 
 pub(crate) use clock::ClockOffset;
 pub(crate) use copy::{CopyError, DatabaseCopy};
@@ -84,20 +82,15 @@ pub struct Database {
 }
 
 pub(super) struct Inner {
-    pub(super) raft: Raft,
-    pub(super) peers: Arc<Peers>,
+    pub(super) consensus: Arc<Consensus>,
     pub(super) timings: Timings,
-    transfers: SnapshotTransfers,
     pub(super) log: LogStore,
     pub(super) shared: Arc<Shared>,
-    pub(super) leadership: Arc<Leadership>,
     writer: Arc<Writer>,
     forwarder: Forwarder,
     closures: Closures,
     pub(super) service: Arc<Service>,
-    status: watch::Receiver<Status>,
     internal_schema: Vec<&'static str>,
-    pub(super) known_version: KnownVersion,
     pub(super) tasks: TaskTracker,
     pub(super) cancelled: CancellationToken,
 }
@@ -291,14 +284,13 @@ impl Database {
 
     /// The present status of this member's database.
     pub fn status(&self) -> Status {
-        let inner = &self.inner;
-        Status::from_metrics(&inner.raft.metrics().borrow(), inner.timings.quorum(), &inner.leadership.contact)
+        self.inner.consensus.status()
     }
 
     /// The status, for callers that wait for a change of the leader, the members or the quorum. Changes of the indices
     /// alone cause no notification.
     pub fn status_watch(&self) -> watch::Receiver<Status> {
-        self.inner.status.clone()
+        self.inner.consensus.status_watch.clone()
     }
 
     /// A log index that covers all writes and reads that this member has answered. A later read on any member with
@@ -336,9 +328,7 @@ impl Database {
 
     /// Why Raft does not run any more.
     pub(crate) fn stop_reason(&self) -> String {
-        let metrics = self.inner.raft.metrics();
-        let state = &metrics.borrow().running_state;
-        state.as_ref().err().map_or_else(|| "Raft has ended".to_owned(), ToString::to_string)
+        self.inner.consensus.stop_reason()
     }
 
     /// How much room the disk of this member has for writes.
@@ -370,66 +360,20 @@ impl Database {
         }
     }
 
-    /// Pings the member with node `id` at `address`.
-    ///
-    /// # Errors
-    /// If it does not answer within `timeout`, or another server does.
-    pub(crate) async fn ping(&self, id: NodeId, address: &str, timeout: Duration) -> Result<Pong, PingError> {
-        let asked = tokio::time::timeout(timeout, self.inner.peers.call(id, address, Call::Ping));
-        self.pong(id, address, async {
-            asked.await.unwrap_or_else(|_| Err(CallError::Silent { address: address.to_owned() }))
-        })
-        .await
-    }
-
     /// Pings the member with node `id` at `address`, and waits until it counts as silent.
     ///
     /// # Errors
-    /// As [`Database::ping`].
+    /// If it does not answer, or another server does.
     pub(crate) async fn is_there(
         &self,
         id: NodeId,
         address: &str,
         patience: SilenceTimeout,
     ) -> Result<Pong, PingError> {
-        self.pong(id, address, self.inner.peers.ask(id, address, Call::Ping, patience)).await
-    }
-
-    /// The recovery that this database stems from, now and later.
-    pub(crate) fn era(&self) -> Arc<RecoveryGeneration> {
-        Arc::clone(&self.inner.service.generation)
-    }
-
-    /// Whether this database stems from the recovery `other`, like the sender of a request. If not, and if the sender
-    /// `is_member`, the log says once what to do.
-    pub(crate) fn stems_from(&self, other: RecoveryMark, is_member: bool) -> bool {
-        let generation = &self.inner.service.generation;
-        if is_member { generation.check(Some(other)).is_ok() } else { generation.is_same(Some(other)) }
-    }
-
-    /// Pings a member, and returns when it no longer answers.
-    pub(crate) async fn gone(&self, id: NodeId, address: &str, patience: SilenceTimeout) {
-        if id == self.inner.service.node_id {
-            return std::future::pending().await;
-        }
-        self.inner.peers.gone(id, address, patience).await;
-    }
-
-    /// Whether a member has had an unanswered call for `limit`.
-    pub(crate) fn is_silent(&self, id: NodeId, address: &str, limit: Duration) -> bool {
-        id != self.inner.service.node_id && self.inner.peers.is_silent(id, address, limit)
-    }
-
-    async fn pong(
-        &self,
-        id: NodeId,
-        address: &str,
-        asked: impl Future<Output = Result<Reply, CallError>>,
-    ) -> Result<Pong, PingError> {
         if id == self.inner.service.node_id {
             return Ok(Pong { node_id: id, applied_index: *self.inner.shared.applied.borrow() });
         }
-        let error = match asked.await {
+        let error = match self.inner.consensus.peers.ask(id, address, Call::Ping, patience).await {
             Ok(Reply::Pong(pong)) => return Ok(pong),
             Ok(_) => {
                 let detail = format!("the member at {address} gave an answer of the wrong kind");
@@ -446,10 +390,43 @@ impl Database {
         })
     }
 
+    /// Whether the member with node `id` answers within `timeout`, and has room for writes. A member of an earlier
+    /// version cannot tell of its room, so its answer to a ping is enough.
+    pub(crate) async fn has_room(&self, id: NodeId, address: &str, timeout: Duration) -> bool {
+        let call = if self.has_version(Level::BOUNDED) { Call::Room } else { Call::Ping };
+        let reply = tokio::time::timeout(timeout, self.inner.consensus.peers.call(id, address, call)).await;
+        matches!(reply, Ok(Ok(Reply::HasRoom(true) | Reply::Pong(_))))
+    }
+
+    /// The recovery that this database stems from, now and later.
+    pub(crate) fn era(&self) -> Arc<RecoveryGeneration> {
+        Arc::clone(&self.inner.consensus.generation)
+    }
+
+    /// Whether this database stems from the recovery `other`, like the sender of a request. If not, and if the sender
+    /// `is_member`, the log says once what to do.
+    pub(crate) fn stems_from(&self, other: RecoveryMark, is_member: bool) -> bool {
+        let generation = &self.inner.consensus.generation;
+        if is_member { generation.check(Some(other)).is_ok() } else { generation.is_same(Some(other)) }
+    }
+
+    /// Pings a member, and returns when it no longer answers.
+    pub(crate) async fn gone(&self, id: NodeId, address: &str, patience: SilenceTimeout) {
+        if id == self.inner.service.node_id {
+            return std::future::pending().await;
+        }
+        self.inner.consensus.peers.gone(id, address, patience).await;
+    }
+
+    /// Whether a member has had an unanswered call for `limit`.
+    pub(crate) fn is_silent(&self, id: NodeId, address: &str, limit: Duration) -> bool {
+        id != self.inner.service.node_id && self.inner.consensus.peers.is_silent(id, address, limit)
+    }
+
     /// The last log index that was dropped.
     #[cfg(test)]
     pub(crate) fn purged_index(&self) -> u64 {
-        self.inner.raft.metrics().borrow().purged.map_or(0, |log_id| log_id.index)
+        self.inner.consensus.openraft().metrics().borrow().purged.map_or(0, |log_id| log_id.index)
     }
 
     pub(super) async fn submit(&self, body: Body) -> Result<(u64, Vec<QueryResult>), Error> {
@@ -478,7 +455,7 @@ impl Database {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(Error::ShuttingDown),
             Err(_) => {
-                let received = self.inner.raft.metrics().borrow().last_log_index.unwrap_or_default();
+                let received = self.status().last_log_index;
                 if received > *self.inner.shared.applied.borrow() {
                     return Err(Error::Busy { detail: "this member still applies earlier writes" });
                 }

@@ -21,11 +21,9 @@ pub(crate) use error::is_corruption;
 pub use named_parameters::Named;
 pub(crate) use named_parameters::places;
 pub use parameters::Parameters;
-#[cfg(any(test, feature = "bench"))]
-pub(crate) use raft_types::Command;
 pub(crate) use raft_types::{
-    Applied, ERA_TERMS, Entry, LogId, NOBODY, Raft, Snapshot, SnapshotData, SnapshotMeta, StorageError, StorageIOError,
-    StoredMembership, TypeConfig, Vote,
+    Applied, Command, ERA_TERMS, Entry, LogId, NOBODY, Snapshot, SnapshotData, SnapshotMeta, StorageError,
+    StorageIOError, StoredMembership, TypeConfig, Vote,
 };
 pub use raft_types::{NodeId, Peer};
 pub(crate) use recovery_mark::RecoveryMark;

@@ -59,7 +59,7 @@ mod read;
 mod recovery;
 mod state;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod view;
 mod writer;
 
@@ -81,7 +81,7 @@ pub(crate) use files::Storage;
 pub(crate) use tests::{Disk, open as open_on_disk};
 pub(crate) use view::LogView;
 
-use super::entry::{Entry, LogId, NodeId, Vote};
+use super::entry::{Entry, LogId, Vote};
 use crate::metrics::RawHistogram;
 use files::Directory;
 use format::Mark;
@@ -135,31 +135,8 @@ pub(crate) struct LogStats {
 pub(crate) struct LogStore {
     /// The last index that the state machine has applied, once [`follow`](Self::follow) was called.
     applied: Arc<OnceLock<watch::Receiver<u64>>>,
-    leading: Arc<OnceLock<Leading>>,
     owner: Arc<Owner>,
     reader: LogReader,
-}
-
-/// Reports the entries that this node appends as the leader.
-struct Leading {
-    node_id: NodeId,
-    on_queued: OnQueued,
-}
-
-/// Called with the changes that a leader has queued for its disk.
-pub(crate) type OnQueued = Box<dyn Fn(Queued<'_>) + Send + Sync>;
-
-/// Changes that a leader has queued for its disk.
-#[derive(Clone, Copy)]
-pub(crate) struct Queued<'a> {
-    /// The vote of the leader.
-    pub(crate) vote: Vote,
-    /// The log id before the entries.
-    pub(crate) previous: LogId,
-    /// Empty for a purge.
-    pub(crate) entries: &'a [Entry],
-    /// For [`LogStore::is_writing`].
-    pub(crate) ticket: u64,
 }
 
 /// Reads entries. Cheap to clone, and does not keep the writer thread running.
@@ -215,7 +192,7 @@ impl LogStore {
         let (requests, thread) = writer::spawn(shared, options, recovered.tail, recovered.last_group)
             .map_err(LogError::io("start the thread that writes", dir))?;
         let owner = Owner { requests, thread: Mutex::new(thread) };
-        Ok(Self { applied: Arc::default(), leading: Arc::default(), owner: Arc::new(owner), reader })
+        Ok(Self { applied: Arc::default(), owner: Arc::new(owner), reader })
     }
 
     /// Writes all queued changes and ends the writer thread. After that, the log refuses changes, but can still be
@@ -234,16 +211,6 @@ impl LogStore {
     pub(crate) fn follow(&self, applied: watch::Receiver<u64>) {
         // Only the first call counts: the state machine of a log does not change.
         let _ = self.applied.set(applied);
-    }
-
-    /// From now on, calls `on_queued` with the entries that this node appends as the leader, before they are durable.
-    ///
-    /// Followers may then have entries that this log loses in a crash, and new entries of the same term would get the
-    /// same log ids. So a restarted leader must win an election in a later term: the log returns its vote as not
-    /// committed.
-    pub(crate) fn lead(&self, node_id: NodeId, on_queued: OnQueued) {
-        // Only the first call counts: a log belongs to one node.
-        let _ = self.leading.set(Leading { node_id, on_queued });
     }
 
     /// Waits until the state machine has applied the entries. A large snapshot on a slow disk takes long, and an error
@@ -347,6 +314,11 @@ impl LogStore {
         self.change(|state| Ok(Some((Mark::Truncate { since, last }, state.truncate(since, last))))).await
     }
 
+    /// The entries in `range` that the log has.
+    pub(crate) async fn entries(&self, range: Range<u64>) -> Result<Vec<Entry>, LogError> {
+        self.reader.entries(range, u64::MAX).await
+    }
+
     /// The log id at `index`; `None` if the log has no such entry, or cannot be read.
     pub(crate) async fn id_at(&self, index: u64) -> Option<LogId> {
         self.log_id(index).await.ok().flatten()
@@ -357,7 +329,7 @@ impl LogStore {
         if let Some(purged) = self.ends().0.filter(|purged| purged.index == index) {
             return Ok(Some(purged));
         }
-        let entries = self.reader.entries(index..index + 1, u64::MAX).await?;
+        let entries = self.entries(index..index + 1).await?;
         Ok(entries.first().map(|entry| entry.log_id))
     }
 

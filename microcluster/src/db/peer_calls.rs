@@ -11,20 +11,17 @@ use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use openraft::raft::AppendEntriesResponse;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Semaphore;
 use tokio_util::codec::FramedRead;
 
-use super::entry::{NodeId, Raft, SubmitError, Vote, now_ms};
+use super::entry::{Answer, NodeId, SubmitError, Vote, now_ms};
 use super::log::LogStore;
 use super::raft::network::connection::{batch_delay, next_frame};
 use super::raft::network::message::{self, Call, Frame, Hello, Pong, Reply, VERSION, Welcome, kind};
-use super::raft::{
-    Backlog, DirectReplication, Elections, Leadership, PeerStream, ReadIndex, RecoveryGeneration, Route,
-};
-use super::state::{Shared, damage};
+use super::raft::{Consensus, PeerStream, Route};
+use super::state::{DiskRoom, Level, Shared, damage};
 use super::write::{IN_FLIGHT_MAX, Sequencer};
 
 /// How many calls of one connection run at once. Further ones wait unread. A member seldom has more in flight,
@@ -45,17 +42,10 @@ pub(crate) struct Service {
     pub node_id: NodeId,
     /// The folder of the database.
     pub dir: PathBuf,
-    pub raft: Raft,
+    pub consensus: Arc<Consensus>,
     pub log: LogStore,
-    pub replication: Arc<DirectReplication>,
     pub sequencer: Sequencer,
-    pub read_index: ReadIndex,
     pub shared: Arc<Shared>,
-    pub leadership: Arc<Leadership>,
-    pub generation: Arc<RecoveryGeneration>,
-    /// Holds entries back while this member cannot apply them fast enough.
-    pub backlog: Backlog,
-    pub elections: Arc<Elections>,
 }
 
 impl Service {
@@ -74,7 +64,7 @@ pub(crate) async fn serve(service: &Service, stream: PeerStream) -> io::Result<(
     let followed = Mutex::new(None);
     let ended = converse(service, stream, &followed).await;
     if let Some(vote) = followed.into_inner() {
-        service.elections.succeed(vote).await;
+        service.consensus.succeed(vote).await;
     }
     ended
 }
@@ -86,14 +76,14 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
     let mut buffer = Vec::new();
 
     let hello: Hello = next_frame(&mut frames).await?.decode().map_err(io::Error::other)?;
-    let own = service.generation.own();
+    let recovery = service.consensus.generation.own();
     let welcome = if hello.version != VERSION {
         Welcome::WrongVersion { version: VERSION }
     } else if hello.to != service.node_id {
         Welcome::WrongNode { node_id: service.node_id }
-    } else if let Err(reason) = service.generation.check(hello.recovery) {
+    } else if let Err(reason) = service.consensus.generation.check(hello.recovery) {
         tracing::debug!(reason, "a member of another era is sent away");
-        Welcome::WrongRecovery { recovery: own }
+        Welcome::WrongRecovery { recovery }
     } else {
         Welcome::Accepted { version: VERSION }
     };
@@ -186,49 +176,42 @@ async fn run(service: &Service, submits: &Semaphore, followed: Option<&Mutex<Opt
     match call {
         Call::Append(request) | Call::CommitIndex(request) => {
             let vote = request.vote;
-            // Noted before Raft handles the message, because Raft may be waiting for this member's disk.
-            if service.log.vote().is_none_or(|own| vote >= own) {
-                service.leadership.contact.note(vote);
-            }
+            service.consensus.note_leader(vote);
             if let Err(differs) = service.agree_on_entries(&request).await {
                 return Reply::Failed(differs.to_string());
             }
-            match service.backlog.append(&service.raft, &service.shared, request).await {
-                Ok(response) => {
-                    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-                        service.leadership.contact.note(vote);
-                        if let Some(followed) = followed {
-                            *followed.lock() = Some(vote);
-                        }
-                    }
-                    Reply::Append(response)
-                }
-                Err(error) => Reply::Failed(error.to_string()),
+            let reply = service.consensus.append(request).await;
+            if let Some(followed) = followed.filter(|_| reply.accepts_leader()) {
+                *followed.lock() = Some(vote);
             }
+            reply
         }
-        Call::Vote(request) => match service.elections.vote(request).await {
-            Ok(response) => Reply::Vote(response),
-            Err(error) => Reply::Failed(error.to_string()),
-        },
-        Call::PreVote(last) => Reply::WouldVote(service.elections.would_vote(last)),
+        Call::Vote(request) => service.consensus.vote(request).await,
+        Call::PreVote(last) => Reply::WouldVote(service.consensus.would_vote(last)),
         Call::Confirm(vote) => {
-            Reply::Confirmed(service.log.vote().is_some_and(|own| own.leader_id() == vote.leader_id()))
+            Reply::Confirmed(service.log.vote().is_some_and(|stored| stored.leader_id() == vote.leader_id()))
         }
         Call::Submit(submission) => {
-            let _open_call = service.replication.open_call();
+            let _open_call = service.consensus.open_call();
             let submitted = async {
                 // The semaphore is never closed.
                 let _place = submits.acquire().await;
                 service.sequencer.submit(submission).await
             };
             let answer = tokio::time::timeout(SUBMIT_TIMEOUT, submitted).await;
-            Reply::Submit(answer.unwrap_or(Err(SubmitError::Lost)))
+            Reply::Submit(match answer.unwrap_or(Err(SubmitError::Lost)) {
+                Err(SubmitError::NoRoom) if !service.shared.has_version(Level::BOUNDED) => {
+                    Ok(Answer::no_room_for_8040838())
+                }
+                answer => answer,
+            })
         }
         Call::ReadIndex(follower) => {
-            let _open_call = service.replication.open_call();
-            Reply::ReadIndex(service.read_index.for_follower(follower).await)
+            let _open_call = service.consensus.open_call();
+            Reply::ReadIndex(service.consensus.read_index.for_follower(follower).await)
         }
         Call::Ping => Reply::Pong(Pong { node_id: service.node_id, applied_index: *service.shared.applied.borrow() }),
+        Call::Room => Reply::HasRoom(*service.shared.room.borrow() == DiskRoom::Enough),
         Call::Clock => Reply::Clock(now_ms()),
         Call::Digest(index) => Reply::Digest(service.shared.digest(index)),
         Call::Condemn(reason) => {
@@ -239,7 +222,7 @@ async fn run(service: &Service, submits: &Semaphore, followed: Option<&Mutex<Opt
             Reply::Failed("the state of this member is damaged".to_owned())
         }
         Call::Campaign => {
-            service.elections.campaign().await;
+            service.consensus.campaign().await;
             Reply::Campaigning
         }
     }

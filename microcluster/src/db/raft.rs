@@ -1,27 +1,39 @@
-//! Raft between the members: connections, elections, the status, and how long the log is kept.
+//! Raft between the members. This room alone has openraft's handle; the rooms above use [`Consensus`].
+//!
+//! `elections`, `hand_over`, `leading_log` and `network::direct_replication` add what openraft 0.9 lacks. They can go
+//! with a version that has PreVote, a transfer of the lead, and replication beside the leader's own sync.
 
+mod consensus;
 mod elections;
 mod group_commit;
+mod hand_over;
 mod leader_call;
 pub(crate) mod leadership;
+mod leading_log;
 pub(crate) mod log_retention;
+mod membership;
 pub(crate) mod network;
 mod options;
 mod read_index;
-pub(crate) mod status;
+mod status;
 
-pub(crate) use elections::Elections;
+pub(crate) use consensus::{Consensus, Start};
 pub(crate) use group_commit::GroupCommit;
 pub(crate) use leader_call::{Attempt, LeaderCall, NoAnswer, call_leader};
-pub(crate) use leadership::Leadership;
 #[cfg(test)]
 pub(crate) use network::BACKLOG_ENTRIES_MAX;
 #[cfg(feature = "bench")]
 pub(crate) use network::put_call;
 pub(crate) use network::{
-    Backlog, Call, CallError, CallSlot, DirectReplication, Follower, Found, NetworkFactory, NotTrusted, PROTOCOL,
-    PeerConnector, PeerStream, Peers, Pong, RecoveryGeneration, Reply, Route, SilenceTimeout, SnapshotTransfers,
+    Call, CallError, CallSlot, Follower, Found, NotTrusted, PROTOCOL, PeerConnector, PeerStream, Peers, Pong,
+    RecoveryGeneration, Reply, Route, SilenceTimeout,
 };
 pub(crate) use options::{Options, Timings};
-pub(crate) use read_index::{Quorum, ReadIndex, is_majority};
+pub(crate) use read_index::{ReadIndex, is_majority};
 pub use status::{RaftState, Status};
+
+use crate::db::entry::TypeConfig;
+
+type Raft = openraft::Raft<TypeConfig>;
+/// The entries of a leader, or its heartbeat.
+pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;

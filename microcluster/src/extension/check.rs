@@ -1,7 +1,6 @@
 //! Checks the names, addresses and paths of a product's servers before the daemon opens a listener.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster_client::{Address, AddressError, Name, NameError};

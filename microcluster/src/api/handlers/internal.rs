@@ -10,6 +10,7 @@ use microcluster_client::{Empty, HeartbeatInfo, Hook, MemberLocal, NOTIFICATION_
 use crate::api::envelope::{Answer, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::api::forward::{self, Outcome};
+use crate::backup::{BackupPhase, Backups};
 use crate::cluster::HookError;
 use crate::error::Error;
 use crate::jobs::{Progress, Running};
@@ -59,6 +60,11 @@ pub(in crate::api) async fn hook_run(
 /// GET `/core/internal/jobs`: the jobs that run on this member. The next member waits for their end.
 pub(in crate::api) async fn jobs_show(state: State) -> Answer<Running> {
     Answer(state.shared::<Progress>().map(|progress| progress.running()).unwrap_or_default())
+}
+
+/// GET `/core/internal/backup`: whether this member makes a backup by itself. Other members wait for their turn.
+pub(in crate::api) async fn backup_phase_show(state: State) -> Answer<BackupPhase> {
+    Answer(state.shared::<Backups>().map(|backups| backups.phase()).unwrap_or_default())
 }
 
 /// POST `/core/internal/presence`: which of some names this member has heard of lately.

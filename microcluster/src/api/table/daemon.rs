@@ -2,7 +2,7 @@
 
 use super::row::{get, patch, put};
 use crate::api::groups::VIEWERS;
-use crate::api::handlers::{certificates, daemon, log, metrics};
+use crate::api::handlers::{daemon, log, metrics};
 use crate::api::openapi::{self, Success};
 use crate::api::routes::{Access, EVERYWHERE, Phase, Route};
 

@@ -47,6 +47,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::POST, "/core/internal/heartbeat", internal::heartbeat_run),
         Route::new(Method::POST, "/core/internal/hooks/{hook}", internal::hook_run).target(),
         Route::new(Method::GET, "/core/internal/jobs", internal::jobs_show),
+        Route::new(Method::GET, "/core/internal/backup", internal::backup_phase_show),
         Route::new(Method::POST, "/core/internal/presence", internal::presence_show),
         Route::new(Method::POST, "/core/internal/truststore", internal::trust_nudge),
         Route::new(Method::DELETE, "/core/internal/truststore/{name}", internal::trust_nudge_removed),

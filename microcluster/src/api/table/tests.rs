@@ -86,6 +86,7 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/internal/heartbeat", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/hooks/{hook}", "POST", "ut", Access::Member, Phase::Member, Done::Target),
     ("/core/internal/jobs", "GET", "ut", Access::Member, Phase::Member, Done::Here),
+    ("/core/internal/backup", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/presence", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/truststore", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/truststore/{name}", "DELETE", "ut", Access::Member, Phase::Member, Done::Here),

@@ -20,7 +20,6 @@ use crate::cluster::fleet::tickets::{self, TicketRow};
 use crate::cluster::join::tokens::{self, AddError};
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::node::Node;
-use crate::cluster::schema;
 use crate::db::{self, Consistency, Transaction};
 use crate::error::Chain;
 use crate::tasks::Tasks;

@@ -13,7 +13,6 @@ use crate::cluster::fleet::marks::{LABELS_MAX, labels_json};
 use crate::cluster::fleet::registrations;
 use crate::cluster::members::{self, bad_text, parsed};
 use crate::cluster::node::Node;
-use crate::cluster::schema;
 use crate::db::{self, Consistency, Transaction};
 use crate::tls::{Generate, KeyPair, KeyPairError, TICKET_SERVER_NAME};
 use crate::token;

@@ -6,12 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use crate::aligned_timers::due;
 use crate::cluster::ask;
-use crate::cluster::measure::DISK_FULL;
 use crate::cluster::members::MemberRow;
 use crate::cluster::node::Node;
 use crate::db::{DiskRoom, NodeId, StateSize};
 use crate::error::Chain;
-use crate::metrics::value;
 use crate::tasks::Tasks;
 
 /// How often a leader without room looks for a voter with room.
@@ -58,15 +56,9 @@ async fn voters_with_room(node: &Node) -> BTreeSet<NodeId> {
     let (rows, voters) = (node.rows().await.unwrap_or_default(), node.db.status().voters);
     let others = rows.iter().filter(|row| row.id != node.id && voters.contains(&row.id));
     let has_room = async |row: &MemberRow| {
-        let metrics = node.peers.client(row.identity.address).timeout(ASK_TIMEOUT).metrics().await.ok()?;
-        (!is_full(&metrics)).then_some(())
+        node.db.has_room(row.id, &row.identity.address.to_string(), ASK_TIMEOUT).await.then_some(())
     };
     ask::each(others, has_room).await.into_keys().collect()
-}
-
-/// Whether the metrics of a member say that its disk is full. Those of earlier versions do not.
-fn is_full(metrics: &str) -> bool {
-    value(metrics, DISK_FULL).is_some_and(|value| value > 0.0)
 }
 
 /// Gives the space of deleted rows back to the disk, one member after the other.
@@ -96,32 +88,20 @@ fn is_worth_it(size: StateSize) -> bool {
     size.unused >= UNUSED_BYTES_MIN && size.unused >= size.bytes / 4
 }
 
-/// Whether it is the turn of the member `own`, at a time since 1970.
-fn is_turn(now: Duration, nodes: &[NodeId], own: NodeId) -> bool {
+/// Whether it is the turn of the member `id`, at a time since 1970.
+fn is_turn(now: Duration, nodes: &[NodeId], id: NodeId) -> bool {
     let turn = now.as_secs() / TURN.as_secs() % (nodes.len().max(1) as u64);
-    nodes.get(turn as usize).is_none_or(|node| *node == own)
+    nodes.get(turn as usize).is_none_or(|node| *node == id)
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::metrics::Metrics;
-
-    #[test]
-    fn a_member_tells_in_its_metrics_that_its_disk_is_full() {
-        let metrics = Metrics::default();
-        assert!(!is_full(&Metrics::text(&[&metrics]).unwrap()), "an earlier version");
-        let gauge = metrics.gauge(DISK_FULL, "…");
-        gauge.set(0.0);
-        assert!(!is_full(&Metrics::text(&[&metrics]).unwrap()));
-        gauge.set(1.0);
-        assert!(is_full(&Metrics::text(&[&metrics]).unwrap()));
-    }
 
     #[test]
     fn members_take_turns() {
-        let turns = |own| (0..6).filter(|turn| is_turn(TURN * *turn, &[1, 4, 7], own)).collect::<Vec<_>>();
+        let turns = |id| (0..6).filter(|turn| is_turn(TURN * *turn, &[1, 4, 7], id)).collect::<Vec<_>>();
         assert_eq!([turns(1), turns(4), turns(7)], [vec![0, 3], vec![1, 4], vec![2, 5]]);
         assert!(is_turn(TURN, &[], 1) && is_turn(TURN, &[1], 1));
     }

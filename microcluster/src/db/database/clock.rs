@@ -70,7 +70,7 @@ impl Database {
             return None;
         }
         let asked = Instant::now();
-        match self.inner.peers.ask(id, address, Call::Clock, patience).await {
+        match self.inner.consensus.peers.ask(id, address, Call::Clock, patience).await {
             Ok(Reply::Clock(other_ms)) => Some(ClockOffset::new(now_ms(), other_ms, asked.elapsed())),
             _ => None,
         }

@@ -44,32 +44,21 @@ impl Database {
     /// The last entry that each follower has on stable storage, while this member leads. `None` while a member gets a
     /// snapshot, and so stores no entries.
     pub(crate) fn stored(&self) -> Option<BTreeMap<NodeId, u64>> {
-        if self.inner.transfers.is_recent() {
-            return None;
-        }
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
-        let followers = metrics.replication.iter().flatten().filter(|(id, _)| **id != self.inner.node_id());
-        Some(followers.map(|(id, has)| (*id, has.map_or(0, |log_id| log_id.index))).collect())
+        let consensus = &self.inner.consensus;
+        (!consensus.transfers.is_recent()).then(|| consensus.stored_by_followers())
     }
 
     /// Reads the figures. Needs no other member.
     pub(crate) async fn figures(&self) -> Figures {
         let inner = &self.inner;
-        let committed = inner.raft.with_raft_state(|state| state.committed.map_or(0, |log_id| log_id.index));
-        let committed = tokio::time::timeout(COMMIT_TIMEOUT, committed).await;
-        let lag = {
-            let metrics = inner.raft.metrics();
-            let metrics = metrics.borrow();
-            let last = metrics.last_log_index.unwrap_or(0);
-            let followers = metrics.replication.iter().flatten().filter(|(id, _)| **id != inner.node_id());
-            followers.map(|(id, has)| (*id, last.saturating_sub(has.map_or(0, |log_id| log_id.index)))).collect()
-        };
+        let position = tokio::time::timeout(COMMIT_TIMEOUT, inner.consensus.vote_and_committed()).await;
+        let (last, stored) = (self.status().last_log_index, inner.consensus.stored_by_followers());
+        let lag = stored.into_iter().map(|(id, stored)| (id, last.saturating_sub(stored))).collect();
         let dir = inner.service.dir.join("state");
         Figures {
-            commit_index: committed.ok().and_then(Result::ok),
+            commit_index: position.ok().flatten().map(|(_, committed)| committed.map_or(0, |log_id| log_id.index)),
             lag,
-            candidacies: inner.leadership.candidacies.load(Ordering::Relaxed),
+            candidacies: inner.consensus.leadership.candidacies.load(Ordering::Relaxed),
             log_bytes: inner.log.stats().bytes,
             sync_times: inner.log.sync_times().clone(),
             disk: blocking("disk space", move || Disk::of(&dir)).await.unwrap_or_default(),

@@ -130,7 +130,7 @@ impl Database {
         let own = status.node_id;
         let others = status.nodes.iter().filter(|(id, _)| **id != own);
         let sent = join_all(others.map(|(id, peer)| async move {
-            (*id, peer.name.clone(), send_file(&self.inner.peers, *id, &peer.address, start, path).await)
+            (*id, peer.name.clone(), send_file(&self.inner.consensus.peers, *id, &peer.address, start, path).await)
         }));
         let (mut having, mut without) = (BTreeSet::from([own]), BTreeMap::new());
         for (id, name, sent) in sent.await {

@@ -4,8 +4,6 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use rusqlite::Connection;
 
@@ -13,19 +11,13 @@ use super::Consistency;
 use crate::db::Database;
 use crate::db::entry::{Error, Statement};
 use crate::db::state::level::{SELECT, from_row};
-use crate::db::state::{Level, ModuleVersions, SchemaCopy, level};
+use crate::db::state::{Level, ModuleVersions, SchemaCopy};
 use crate::db::write::Transaction;
 
 const TABLE: &str =
     "CREATE TABLE IF NOT EXISTS core_schema(kind TEXT PRIMARY KEY, version INTEGER NOT NULL) STRICT, WITHOUT ROWID";
 /// SQLite's message for the constraint that stops a script.
 const GUARDED: &str = "NOT NULL constraint failed: core_schema.version";
-/// How long it may take to read the version of the cluster's own tables.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The highest version of the cluster's own tables that this member has seen in its replica.
-#[derive(Debug, Default)]
-pub(in crate::db) struct KnownVersion(AtomicU64);
 
 /// One update of a product's schema.
 ///
@@ -128,20 +120,9 @@ impl Database {
     /// Then all members know the calls and log entries that came with it. Cheap: the answer is kept once it is true,
     /// and until then takes a read of a few rows.
     ///
-    /// Code that applies log entries uses [`level`] instead, because the kept version may come from a later entry.
+    /// Code that applies log entries uses [`level`](crate::db::level) instead, because the kept version may come from a later entry.
     pub(crate) fn has_version(&self, version: u64) -> bool {
-        let KnownVersion(known) = &self.inner.known_version;
-        if known.load(Ordering::Relaxed) >= version {
-            return true;
-        }
-        let found = self.inner.shared.readers.with(LOOK_TIMEOUT, |reader| Ok(level(reader.connection())?.internal));
-        match found {
-            Ok(found) => known.fetch_max(found, Ordering::Relaxed).max(found) >= version,
-            Err(error) => {
-                tracing::debug!(%error, "the version of the cluster's own tables cannot be read now");
-                false
-            }
-        }
+        self.inner.shared.has_version(version)
     }
 
     /// Runs statements of a user on a copy of the present schema without rows, and then `look` at that. `None` if they
@@ -272,6 +253,7 @@ fn arrived(to: &Level) -> String {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::db::level;
 
     const INTERNAL: [&str; 2] = ["CREATE TABLE a (x) -- a comment", "ALTER TABLE a ADD COLUMN y"];
 

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use openraft::RaftLogReader;
 use tokio::runtime::Handle;
 
 use super::{Consistency, Database};
@@ -61,7 +60,7 @@ impl Database {
         let size = self.state_size().await?;
         let (inner, dir) = (&self.inner, self.state_dir());
         // The copy needs the log since its beginning.
-        let _log_is_kept = inner.transfers.begin();
+        let _log_is_kept = inner.consensus.transfers.begin();
         let mut read = self.entry_reader();
         let shared = std::sync::Arc::clone(&inner.shared);
         let copy = move || -> Result<IncomingSnapshot, ShrinkError> {
@@ -83,7 +82,7 @@ impl Database {
     }
 
     fn entry_reader(&self) -> Box<ReadEntries> {
-        let (mut log, runtime) = (self.inner.log.clone(), Handle::current());
-        Box::new(move |range| runtime.block_on(log.try_get_log_entries(range)).map_err(std::io::Error::other))
+        let (log, runtime) = (self.inner.log.clone(), Handle::current());
+        Box::new(move |range| runtime.block_on(log.entries(range)).map_err(std::io::Error::other))
     }
 }

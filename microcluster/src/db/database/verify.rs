@@ -147,7 +147,8 @@ impl Database {
             if id == self.inner.node_id() {
                 return self.inner.condemn(&reason);
             }
-            if let Err(error) = self.inner.peers.ask(id, &peer.address, Call::Condemn(reason), PATIENCE).await {
+            if let Err(error) = self.inner.consensus.peers.ask(id, &peer.address, Call::Condemn(reason), PATIENCE).await
+            {
                 tracing::warn!(member = %peer, %error, "this member does not know yet that its database is wrong");
             }
         });
@@ -164,7 +165,7 @@ impl Database {
             let digest = if id == self.inner.node_id() {
                 self.inner.digest(index)
             } else {
-                match self.inner.peers.ask(id, &peer.address, Call::Digest(index), PATIENCE).await {
+                match self.inner.consensus.peers.ask(id, &peer.address, Call::Digest(index), PATIENCE).await {
                     Ok(Reply::Digest(digest)) => digest,
                     Ok(_) => return Err("it gave an answer of the wrong kind".to_owned()),
                     Err(error) => return Err(error.to_string()),

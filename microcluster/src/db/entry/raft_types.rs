@@ -27,7 +27,6 @@ openraft::declare_raft_types!(
 /// begins the next era, so its terms are higher than all earlier votes.
 pub(crate) const ERA_TERMS: u64 = 1_000_000_000;
 
-pub(crate) type Raft = openraft::Raft<TypeConfig>;
 pub(crate) type Entry = openraft::Entry<TypeConfig>;
 pub(crate) type LogId = openraft::LogId<NodeId>;
 pub(crate) type Vote = openraft::Vote<NodeId>;

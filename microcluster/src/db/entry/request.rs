@@ -21,7 +21,7 @@ const MARK_VERSION: u8 = 2;
 /// The version of an entry with a [`Body::Restore`].
 const RESTORE_VERSION: u8 = 3;
 
-/// The refusal of a write by a member without room.
+/// The refusal of a write by a member without room. Version 8040838 compares with this text.
 pub(crate) const NO_ROOM: &str = "the disk of a member is full: make room on it, or delete rows; until then it takes no writes except DELETE and DROP";
 
 /// One SQL statement with its bound parameters, for [`Database::batch`](crate::db::Database::batch).
@@ -233,6 +233,7 @@ impl From<Failure> for Error {
         match failure {
             Failure::Constraint { unique, message } => Error::Constraint { unique, message },
             Failure::Sql { message } => Error::Sql { message },
+            // From a leader of version 8040838.
             Failure::Refused { message } if message == NO_ROOM => Error::NoRoom { message },
             Failure::Refused { message } => Error::Refused { message },
             Failure::ResultTooLarge { size, limit } => {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::raft_types::{NodeId, Peer};
-use super::request::{Outcome, Request, RequestId};
+use super::request::{Failure, NO_ROOM, Outcome, Request, RequestId};
 use super::touched::Touched;
 
 /// A request to the leader's sequencer.
@@ -41,6 +41,9 @@ pub(crate) enum SubmitError {
     /// The leader stopped before it answered.
     #[error("the leader stopped before it answered")]
     Lost,
+    /// The disk of the leader is full. Version 8040838 gets [`Answer::no_room_for_8040838`] instead.
+    #[error("{NO_ROOM}")]
+    NoRoom,
 }
 
 /// The outcome of a request and the log index that it was applied at.
@@ -48,6 +51,13 @@ pub(crate) enum SubmitError {
 pub(crate) struct Answer {
     pub index: u64,
     pub outcome: Outcome,
+}
+
+impl Answer {
+    /// [`SubmitError::NoRoom`] in the form that version 8040838 sends and knows.
+    pub fn no_room_for_8040838() -> Answer {
+        Answer { index: 0, outcome: Outcome::Failed(Failure::Refused { message: NO_ROOM.to_owned() }) }
+    }
 }
 
 /// A request, the log index at which it was applied, and its outcome.

@@ -10,7 +10,7 @@ use super::error::LogError;
 use super::format::Mark;
 use super::state::State;
 use super::writer::{Change, Done};
-use super::{Leading, LogReader, LogStore, Queued};
+use super::{LogReader, LogStore};
 use crate::db::entry::{Entry, LogId, StorageError, StorageIOError, TypeConfig, Vote};
 
 impl RaftLogReader<TypeConfig> for LogReader {
@@ -57,13 +57,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        let vote = self.shared().lock().vote();
-        // See `LogStore::lead`.
-        let own = self.leading.get().map(|leading| leading.node_id);
-        Ok(vote.map(|vote| match vote.leader_id.voted_for() {
-            led if led == own && vote.is_committed() => Vote::new(vote.leader_id.term, vote.leader_id.node_id),
-            _ => vote,
-        }))
+        Ok(self.vote())
     }
 
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), StorageError>
@@ -71,22 +65,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut entries: Vec<Entry> = entries.into_iter().collect();
-        let mut made = None;
-        let queue = self.queue(|state| {
-            if let (Some(leading), (_, Some(previous)), Some(vote)) = (self.leading.get(), state.ends(), state.vote())
-                && leading.made(&vote, &entries)
-            {
-                made = Some((leading, vote, previous, entries.clone()));
-            }
-            let ticket = state.append(&mut entries)?;
-            Ok(Some((Change::Append(entries), ticket, Done::Flushed(callback))))
-        });
-        let queued = queue.await.map_err(write_error)?;
-        if let Some(((leading, vote, previous, entries), ticket)) = made.zip(queued) {
-            (leading.on_queued)(Queued { vote, previous, entries: &entries, ticket });
-        }
-        Ok(())
+        self.queue_entries(entries.into_iter().collect(), callback).await.map(drop)
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
@@ -94,26 +73,33 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
+        self.purge_and_tell(log_id, |_| ()).await
+    }
+}
+
+impl LogStore {
+    /// Queues entries for the disk, and returns their ticket for [`LogStore::is_writing`].
+    pub(crate) async fn queue_entries(
+        &self,
+        mut entries: Vec<Entry>,
+        flushed: LogFlushed<TypeConfig>,
+    ) -> Result<Option<u64>, StorageError> {
+        let queue = self.queue(|state| {
+            let ticket = state.append(&mut entries)?;
+            Ok(Some((Change::Append(entries), ticket, Done::Flushed(flushed))))
+        });
+        Ok(queue.await.map_err(write_error)?)
+    }
+
+    /// Drops the entries up to `log_id`. Calls `on_queued` with the ticket of that change before it is durable.
+    pub(crate) async fn purge_and_tell(&self, log_id: LogId, on_queued: impl FnOnce(u64)) -> Result<(), StorageError> {
         // openraft may purge the log while a snapshot is still being installed. Without this wait, a crash could lose
         // both the entries and the state.
         self.wait_applied(log_id.index).await.map_err(write_error)?;
         let purge = |state: &mut State| Ok(state.purge(log_id).map(|ticket| (Mark::Purge(log_id), ticket)));
         let Some((ticket, durable)) = self.queue_mark(purge).await.map_err(write_error)? else { return Ok(()) };
-        if let (Some(leading), Some(vote), Some(previous)) = (self.leading.get(), self.vote(), self.ends().1)
-            && leading.made(&vote, &[])
-        {
-            (leading.on_queued)(Queued { vote, previous, entries: &[], ticket });
-        }
+        on_queued(ticket);
         Ok(durable.wait().await.map_err(write_error)?)
-    }
-}
-
-impl Leading {
-    /// Whether this node is the leader under `vote`, and has made these entries itself.
-    fn made(&self, vote: &Vote, entries: &[Entry]) -> bool {
-        vote.is_committed()
-            && vote.leader_id.node_id == self.node_id
-            && entries.iter().all(|entry| entry.log_id.leader_id == vote.leader_id)
     }
 }
 

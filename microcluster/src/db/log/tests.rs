@@ -4,7 +4,6 @@
 mod damage;
 mod disk;
 mod faults;
-mod leading;
 mod power_loss;
 mod restart;
 
@@ -12,12 +11,12 @@ use bytes::Bytes;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader};
 
-use super::{LogError, LogOptions, LogStore, Queued};
+use super::{LogError, LogOptions, LogStore};
 use crate::db::entry::{Command, Entry, LogId, Vote};
 pub(crate) use disk::Disk;
 
 /// Small sizes, so that a few entries fill groups, segments and the cache.
-fn tiny() -> LogOptions {
+pub(crate) fn tiny() -> LogOptions {
     LogOptions { segment_bytes: 2000, allocate_bytes: 512, cache_bytes: 600, read_bytes: 500 }
 }
 
@@ -26,12 +25,12 @@ pub(crate) fn open(disk: &Disk, options: LogOptions) -> Result<LogStore, LogErro
     LogStore::open_in(Box::new(disk.clone()), options)
 }
 
-fn log_id(term: u64, index: u64) -> LogId {
+pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(term, 7), index)
 }
 
 /// An entry with `bytes` of payload, which repeats its term and index.
-fn entry(term: u64, index: u64, bytes: usize) -> Entry {
+pub(crate) fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     let payload: Vec<u8> = format!("{term}/{index} ").into_bytes().into_iter().cycle().take(bytes).collect();
     let payload = EntryPayload::Normal(Command(Bytes::from(payload)));
     Entry { log_id: log_id(term, index), payload }

@@ -12,10 +12,9 @@
 
 use std::time::Duration;
 
-use openraft::raft::AppendEntriesRequest;
-
 use super::Service;
-use crate::db::entry::{LogId, TypeConfig, Vote};
+use crate::db::entry::{LogId, Vote};
+use crate::db::raft::AppendRequest;
 
 /// How long to delay the answer that the logs differ, because the leader asks again at once.
 const HOLD: Duration = Duration::from_millis(50);
@@ -48,7 +47,7 @@ impl Service {
     ///
     /// # Errors
     /// If the logs differ. Then Raft must not get the entries, and this member is rebuilt.
-    pub(super) async fn agree_on_entries(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Differs> {
+    pub(super) async fn agree_on_entries(&self, request: &AppendRequest) -> Result<(), Differs> {
         self.agree(request.vote, |committed| telling(request, committed.index)).await
     }
 
@@ -62,12 +61,12 @@ impl Service {
 
     /// `leaders` gets the last committed log id here, and returns the log id of the leader to compare.
     async fn agree(&self, vote: Vote, leaders: impl FnOnce(LogId) -> Option<LogId>) -> Result<(), Differs> {
-        if *self.leadership.agreed.borrow() == Some(vote) {
+        if *self.consensus.leadership.agreed.borrow() == Some(vote) {
             return Ok(());
         }
-        // openraft itself refuses the messages of an earlier leader. An error means that it has stopped.
-        let known = self.raft.with_raft_state(move |state| (vote >= *state.vote_ref()).then_some(state.committed));
-        let Ok(Some(committed)) = known.await else { return Ok(()) };
+        // Raft itself refuses the messages of an earlier leader, and all messages once it has stopped.
+        let position = self.consensus.vote_and_committed().await;
+        let Some((_, committed)) = position.filter(|(stored, _)| vote >= *stored) else { return Ok(()) };
         let compared = match committed {
             None => Compared::Same,
             Some(committed) => match leaders(committed) {
@@ -76,7 +75,7 @@ impl Service {
             },
         };
         match compared {
-            Compared::Same => _ = self.leadership.agreed.send_replace(Some(vote)),
+            Compared::Same => _ = self.consensus.leadership.agreed.send_replace(Some(vote)),
             Compared::Unknown => {}
             Compared::Different(differs) => {
                 if self.shared.damage.borrow().is_none() {
@@ -91,7 +90,7 @@ impl Service {
 }
 
 /// The log id in a leader's message that shows most about the log up to `committed`.
-fn telling(request: &AppendEntriesRequest<TypeConfig>, committed: u64) -> Option<LogId> {
+fn telling(request: &AppendRequest, committed: u64) -> Option<LogId> {
     let previous = request.prev_log_id;
     let ids = request.entries.iter().map(|entry| entry.log_id);
     previous.filter(|id| id.index >= committed).or(ids.take_while(|id| id.index <= committed).last()).or(previous)
@@ -128,7 +127,7 @@ mod tests {
     fn compared(previous: Option<(u64, u64)>, sent: &[(u64, u64)]) -> Compared {
         let entries = sent.iter().map(|at| Entry { log_id: id(*at), payload: EntryPayload::Blank }).collect();
         let vote = Vote::new_committed(3, 2);
-        let request = AppendEntriesRequest { vote, prev_log_id: previous.map(id), entries, leader_commit: None };
+        let request = AppendRequest { vote, prev_log_id: previous.map(id), entries, leader_commit: None };
         let Some(leaders) = telling(&request, 20) else { return Compared::Unknown };
         let term = if leaders.index < 10 { 1 } else { 2 };
         let own = (5..=30).contains(&leaders.index).then(|| id((term, leaders.index)));

@@ -33,9 +33,10 @@ use tokio::time::{sleep, sleep_until, timeout};
 use super::leadership::Leadership;
 use super::network::{Call, Peers, Reply};
 use super::options::Timings;
-use super::read_index::is_majority;
-use crate::db::entry::{LogId, NOBODY, NodeId, Peer, Raft, Vote};
+use super::read_index::{Quorum, is_majority};
+use crate::db::entry::{LogId, NOBODY, NodeId, Peer, Vote};
 use crate::db::log::LogStore;
+use crate::db::raft::Raft;
 use crate::db::state::Shared;
 
 /// How long votes may take, and how long a candidate blocks other elections on this member.
@@ -69,15 +70,8 @@ pub(crate) struct Elections {
 
 impl Elections {
     /// Replaces openraft's own election timer, which must be off.
-    pub fn new(
-        node_id: NodeId,
-        raft: Raft,
-        log: LogStore,
-        peers: Arc<Peers>,
-        shared: Arc<Shared>,
-        leadership: Arc<Leadership>,
-        timings: &Timings,
-    ) -> Elections {
+    pub fn new(quorum: Quorum, leadership: Arc<Leadership>, timings: &Timings) -> Elections {
+        let Quorum { node_id, raft, log, peers, shared } = quorum;
         let (vote, since) = (raft.metrics().borrow().vote, Instant::now());
         let vote = Mutex::new(OwnVote { vote, since, candidacy: None, grants: 0, vote_time_max: Duration::ZERO });
         let (lease, pause) = (timings.election.1, timings.election);

@@ -7,8 +7,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::network::SnapshotTransfers;
-use crate::db::entry::Raft;
 use crate::db::log::LogStore;
+use crate::db::raft::Raft;
 
 /// How large the log may grow.
 const LOG_BYTES_MAX: u64 = 32 << 20;

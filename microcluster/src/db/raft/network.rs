@@ -21,17 +21,17 @@ use std::pin::Pin;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub(crate) use backlog::Backlog;
+pub(super) use backlog::Backlog;
 #[cfg(test)]
 pub(crate) use backlog::ENTRIES_MAX as BACKLOG_ENTRIES_MAX;
 pub(crate) use client::{CallError, CallSlot, Found, Peers, Route};
-pub(crate) use direct_replication::DirectReplication;
+pub(super) use direct_replication::{DirectReplication, OpenCall};
 pub use message::Pong;
 #[cfg(feature = "bench")]
 pub(crate) use message::put_call;
 pub(crate) use message::{Call, Follower, Reply};
 pub(crate) use peer_silence::SilenceTimeout;
-pub(crate) use raft_network::NetworkFactory;
+pub(super) use raft_network::NetworkFactory;
 pub(crate) use recovery_generation::RecoveryGeneration;
 pub(crate) use snapshot::SnapshotTransfers;
 

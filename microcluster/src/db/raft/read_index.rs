@@ -22,8 +22,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::leadership::Leadership;
 use super::network::{Call, Follower, Peers, Reply};
-use crate::db::entry::{NodeId, Peer, Raft, SubmitError, Vote};
+use crate::db::entry::{NodeId, Peer, SubmitError, Vote};
 use crate::db::log::LogStore;
+use crate::db::raft::Raft;
 use crate::db::state::Shared;
 
 /// How many reads may wait for one confirmation.
@@ -129,6 +130,7 @@ async fn run(
 }
 
 /// The voters, which confirm that this member leads.
+#[derive(Clone)]
 pub(crate) struct Quorum {
     pub node_id: NodeId,
     pub raft: Raft,

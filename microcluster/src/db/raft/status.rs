@@ -9,7 +9,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::leadership::{LeaderContact, Leadership};
-use crate::db::entry::{NodeId, Peer, Raft};
+use crate::db::entry::{NodeId, Peer};
+use crate::db::raft::Raft;
 
 /// The Raft state of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

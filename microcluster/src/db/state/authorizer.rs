@@ -172,6 +172,8 @@ struct Inner {
     changes_rows: bool,
     /// The virtual table that the statement creates.
     virtual_table: Option<String>,
+    /// The statement, or one of its views or triggers, has a recursive query.
+    is_recursive: bool,
 }
 
 impl Guard {
@@ -191,9 +193,10 @@ impl Guard {
             writes_sequences: false,
             changes_rows: false,
             virtual_table: None,
+            is_recursive: false,
         })));
-        let own = guard.clone();
-        connection.authorizer(Some(move |context: AuthContext<'_>| own.0.lock().decide(&context)))?;
+        let authorizer = guard.clone();
+        connection.authorizer(Some(move |context: AuthContext<'_>| authorizer.0.lock().decide(&context)))?;
         Ok(guard)
     }
 
@@ -239,6 +242,11 @@ impl Guard {
         self.0.lock().virtual_table.take()
     }
 
+    /// Whether a statement compiled since [`Guard::take_touched`] has a recursive query.
+    pub fn is_recursive(&self) -> bool {
+        self.0.lock().is_recursive
+    }
+
     /// Why the last statement was refused, if it was.
     pub fn take_refusal(&self) -> Option<String> {
         self.0.lock().refusal.take()
@@ -253,6 +261,7 @@ impl Guard {
     pub fn take_touched(&self) -> Touched {
         let mut inner = self.0.lock();
         (inner.is_definition, inner.is_alteration, inner.asks_for_last_write) = (false, false, false);
+        inner.is_recursive = false;
         std::mem::take(&mut inner.touched)
     }
 
@@ -357,7 +366,8 @@ impl Inner {
             {
                 self.touched.schema = true;
             }
-            AuthAction::Select | AuthAction::Pragma { .. } | AuthAction::Recursive => {}
+            AuthAction::Recursive => self.is_recursive = true,
+            AuthAction::Select | AuthAction::Pragma { .. } => {}
             _ => {
                 (self.touched.schema, self.is_definition) = (true, true);
                 if let AuthAction::CreateVtable { table_name, .. } = action {

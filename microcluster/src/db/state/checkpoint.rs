@@ -253,7 +253,7 @@ mod tests {
         assert!(wal_bytes() > ROWS as u64 * ROW_BYTES, "{} bytes", wal_bytes());
         drop(pinned);
         // A snapshot that waits for a silent member pins nothing.
-        let _snapshot = db.inner.raft.get_snapshot().await.unwrap().unwrap();
+        let _snapshot = db.inner.consensus.openraft().get_snapshot().await.unwrap().unwrap();
         for _ in 0..4 {
             fill().await;
         }

@@ -7,6 +7,7 @@ mod outcomes;
 mod request_state;
 mod reserved_names;
 mod rows;
+mod runaway;
 mod sequences;
 mod statements;
 mod virtual_tables;
@@ -38,8 +39,6 @@ pub(crate) use rows::{Queried, query};
 
 /// The size limit of all results of a request.
 pub(crate) const RESULT_BYTES_MAX: usize = 16 << 20;
-/// SQLite calls the progress handler after this many steps.
-const STEPS_PER_CHECK: i32 = 1_000_000;
 /// The size of each connection's statement cache.
 pub(crate) const STATEMENTS_CACHED: usize = 128;
 
@@ -91,19 +90,12 @@ impl Executor {
         let environment = Arc::new(Environment::default());
         let work = Arc::new(Work::default());
         determinism::install(&connection, &environment, &work)?;
-        let counted = Arc::clone(&work);
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
-        connection.progress_handler(
-            STEPS_PER_CHECK,
-            Some(move || !counted.add(STEPS_PER_CHECK as u64) || stopped.load(Ordering::SeqCst)),
-        )?;
         let last_rowid = Arc::new(AtomicBool::new(false));
-        let (own, counted) = (Arc::clone(&last_rowid), Arc::clone(&work));
+        let (is_last, counted) = (Arc::clone(&last_rowid), Arc::clone(&work));
         connection.update_hook(Some(move |_, _: &str, _: &str, rowid: i64| {
             counted.add_changed_row();
             if rowid == i64::MAX {
-                own.store(true, Ordering::Relaxed);
+                is_last.store(true, Ordering::Relaxed);
             }
         }))?;
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
@@ -111,6 +103,8 @@ impl Executor {
         // column exists.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DDL, false)?;
         let guard = Guard::install(&mut connection)?;
+        let stop = Arc::<AtomicBool>::default();
+        runaway::install(&mut connection, Arc::clone(&work), guard.clone(), Arc::clone(&stop))?;
         let nonce = format!("/*{:032x}*/", rand::random::<u128>());
         let executor = Executor {
             connection,

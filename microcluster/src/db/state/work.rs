@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The limit of one statement of the cluster, such as a schema update, and of any statement by earlier rules.
 const STATEMENT_STEPS_MAX: u64 = if cfg!(test) { 3_000_000 } else { 1_000_000_000 };
+/// Version 8040838 ends a statement at the next million steps after that limit. All members must end it there.
+const STATEMENT_STEPS_BEYOND: u64 = 999_999;
 /// The limit of a request of a user by [`Rules::Bounded`](super::authorizer::Rules::Bounded). Other requests wait
 /// meanwhile, so it takes less time than they have.
 const REQUEST_STEPS_MAX: u64 = if cfg!(test) { 3_000_000 } else { 300_000_000 };
@@ -12,11 +14,20 @@ const REQUEST_STEPS_MAX: u64 = if cfg!(test) { 3_000_000 } else { 300_000_000 };
 /// place in the table and the indexes, and to write its pages.
 const STEPS_PER_CHANGED_ROW: u64 = 20;
 
+/// A step takes longer with a larger value, and a recursion without an end may make its values larger in each round,
+/// such as a path through a circle. So in a recursive statement, the steps so far times the bytes of a value have this
+/// limit. It allows some gigabytes of rows.
+const RECURSION_STEP_BYTES_MAX: u64 = if cfg!(test) { 1_000_000_000 } else { 100_000_000_000 };
+/// Values of this size are always allowed. A full-text index has pages of 4 KiB.
+const RECURSION_VALUE_BYTES_MIN: u64 = 8 << 10;
+
 /// Counts the steps of the running request. SQLite counts a call of a function as one step, so functions whose work
 /// grows faster than their arguments add their own steps.
 #[derive(Debug, Default)]
 pub(crate) struct Work {
     steps: AtomicU64,
+    /// The steps of the request before the running statement.
+    steps_before: AtomicU64,
     /// All statements of the request share a limit.
     is_shared: AtomicBool,
 }
@@ -33,12 +44,14 @@ impl Work {
         if !self.is_shared.load(Ordering::Relaxed) {
             self.steps.store(0, Ordering::Relaxed);
         }
+        self.steps_before.store(self.steps.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
     /// Adds steps, and returns whether the statement may go on.
     #[must_use]
     pub fn add(&self, steps: u64) -> bool {
-        self.steps.fetch_add(steps, Ordering::Relaxed).saturating_add(steps) <= self.limit()
+        let beyond = if self.is_shared.load(Ordering::Relaxed) { 0 } else { STATEMENT_STEPS_BEYOND };
+        self.steps.fetch_add(steps, Ordering::Relaxed).saturating_add(steps) <= self.limit() + beyond
     }
 
     /// Counts a changed row.
@@ -51,6 +64,13 @@ impl Work {
     /// The present limit.
     pub fn limit(&self) -> u64 {
         if self.is_shared.load(Ordering::Relaxed) { REQUEST_STEPS_MAX } else { STATEMENT_STEPS_MAX }
+    }
+
+    /// The largest value that the running statement may have from now on, if it is recursive.
+    pub fn recursion_value_bytes_max(&self) -> Option<u64> {
+        let steps = self.steps.load(Ordering::Relaxed).saturating_sub(self.steps_before.load(Ordering::Relaxed));
+        let bytes = RECURSION_STEP_BYTES_MAX.checked_div(steps)?.max(RECURSION_VALUE_BYTES_MIN);
+        self.is_shared.load(Ordering::Relaxed).then_some(bytes)
     }
 
     /// Runs SQL of the database itself, which does not count as work of the request.

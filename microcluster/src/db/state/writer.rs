@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use rusqlite::Connection;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -29,6 +30,8 @@ use crate::test_breakpoints;
 
 /// How many jobs may wait. openraft sends one at a time; snapshots use the others.
 const JOBS_MAX: usize = 16;
+/// How long the read of the version of the cluster's own tables may take.
+const VERSION_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the writer thread shares with the rest of the database.
 pub(crate) struct Shared {
@@ -52,9 +55,25 @@ pub(crate) struct Shared {
     pub room: watch::Sender<DiskRoom>,
     /// The time of new entries.
     pub clock: ClusterClock,
+    /// The highest version of the cluster's own tables that this member has seen in its replica.
+    known_version: AtomicU64,
 }
 
 impl Shared {
+    /// Whether the cluster's own tables have this version, so that all members know what came with it.
+    pub fn has_version(&self, version: u64) -> bool {
+        if self.known_version.load(Ordering::Relaxed) >= version {
+            return true;
+        }
+        match self.readers.with(VERSION_READ_TIMEOUT, |reader| Ok(super::level(reader.connection())?.internal)) {
+            Ok(stored) => self.known_version.fetch_max(stored, Ordering::Relaxed).max(stored) >= version,
+            Err(error) => {
+                tracing::debug!(%error, "the version of the cluster's own tables cannot be read now");
+                false
+            }
+        }
+    }
+
     /// The digest of this member's state at `index`. [`Digest::Pending`] also if the member has not applied `index`
     /// yet.
     pub fn digest(&self, index: u64) -> Digest {
@@ -123,6 +142,7 @@ impl Writer {
             recovery: watch::Sender::new(last_recovery(&applier)?),
             room: watch::Sender::new(DiskRoom::Enough),
             clock: ClusterClock::default(),
+            known_version: AtomicU64::default(),
         });
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
         let checkpointer = Arc::new(Checkpointer::start(shared.damage.clone())?);

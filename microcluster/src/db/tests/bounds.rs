@@ -151,7 +151,7 @@ async fn a_member_with_thousands_of_writes_in_flight_still_gets_answers() {
     let id = cluster.leader().await;
     let (leader, follower, address) = (cluster.db(id), cluster.db(3 - id), address(id));
     leader.execute("CREATE TABLE t(a)", ()).await.unwrap();
-    let peers = &follower.inner.peers;
+    let peers = &follower.inner.consensus.peers;
     let entered = leader.inner.shared.gate.enter_as_writer();
     let mut writes = Vec::new();
     while writes.len() < WRITES {
@@ -203,7 +203,7 @@ async fn a_transaction_of_another_term_is_refused_for_good() {
     let term = db.status().term;
     let counts = async |request: Request| {
         let command = Batch { requests: vec![request] }.encode().unwrap();
-        db.inner.raft.client_write(command).await.unwrap();
+        db.inner.consensus.openraft().client_write(command).await.unwrap();
         count(&cluster, 1, "t").await
     };
     let request = |sequence, only_in_term| Request { only_in_term, ..insertion(sequence, Value::Null).request };
@@ -260,7 +260,7 @@ async fn slow_member_is_held_back() -> bool {
         written.unwrap();
     }
     let behind = || {
-        let last = slow.inner.raft.metrics().borrow().last_log_index.unwrap_or(0);
+        let last = slow.inner.consensus.openraft().metrics().borrow().last_log_index.unwrap_or(0);
         last - *slow.changes().borrow()
     };
     until("the member has what may wait", || async { behind() >= BACKLOG_ENTRIES_MAX }).await;

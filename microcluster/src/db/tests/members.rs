@@ -38,7 +38,8 @@ async fn a_read_can_ask_for_what_another_member_has_seen() {
 async fn another_node_at_an_address_is_told_from_no_node() {
     let mut cluster = Cluster::new(3).await;
     let db = cluster.db(1);
-    let ping = async |id, at| db.ping(id, &kit::address(at), Duration::from_secs(5)).await;
+    let timeout = crate::db::SilenceTimeout { silence: Duration::from_secs(5), least: Duration::from_secs(5) };
+    let ping = async |id, at| db.is_there(id, &kit::address(at), timeout).await;
     assert_eq!(ping(2, 2).await.unwrap().node_id, 2);
     let error = ping(9, 2).await.unwrap_err();
     assert!(matches!(&error, PingError::OtherNode { detail } if detail.contains("node 2 answers there, not node 9")));

@@ -46,7 +46,7 @@ async fn a_partial_success_renews_the_clock_of_the_quorum() {
             written = &mut write => break assert_eq!(written.unwrap(), 1),
             () = tokio::time::sleep(Duration::from_millis(10)) => {}
         }
-        longest = longest.max(db.inner.raft.metrics().borrow().millis_since_quorum_ack.unwrap());
+        longest = longest.max(db.inner.consensus.openraft().metrics().borrow().millis_since_quorum_ack.unwrap());
     }
     let took = begun.elapsed();
     assert!(took >= 2 * DELAY, "the entry was on its way for {took:?} only");
@@ -57,7 +57,7 @@ async fn a_partial_success_renews_the_clock_of_the_quorum() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_raft_state_runs_behind_earlier_writes() {
     let cluster = Cluster::new(1).await;
-    let (raft, log) = (cluster.db(1).inner.raft.clone(), cluster.db(1).inner.log.clone());
+    let (raft, log) = (cluster.db(1).inner.consensus.openraft().clone(), cluster.db(1).inner.log.clone());
     log.slow_down(Duration::from_millis(5));
     for round in 0..50 {
         let nothing = Batch { requests: Vec::new() }.encode().unwrap();

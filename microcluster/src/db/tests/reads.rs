@@ -20,7 +20,7 @@ async fn linearizable_reads_that_arrive_together_share_a_round_of_the_quorum() {
     let cluster = Cluster::new(3).await;
     let db = cluster.db(cluster.leader().await);
     db.execute("CREATE TABLE t(a)", ()).await.unwrap();
-    let rounds = || db.inner.leadership.read_rounds.load(Ordering::Relaxed);
+    let rounds = || db.inner.consensus.leadership.read_rounds.load(Ordering::Relaxed);
     let before = rounds();
     let read = || db.query_row(Consistency::Linearizable, "SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0));
     for answer in join_all((0..READS).map(|_| read())).await {
@@ -40,7 +40,7 @@ async fn a_follower_that_reads_confirms_its_leader_itself() {
     follower.execute("CREATE TABLE t(a)", ()).await.unwrap();
     let vote = || (leader.inner.log.vote(), follower.inner.log.vote());
     until("it follows", async || vote().0 == vote().1).await;
-    let rounds = || leader.inner.leadership.read_rounds.load(Ordering::Relaxed);
+    let rounds = || leader.inner.consensus.leadership.read_rounds.load(Ordering::Relaxed);
     let before = rounds();
     for rows in 0..20 {
         let count =
@@ -52,13 +52,13 @@ async fn a_follower_that_reads_confirms_its_leader_itself() {
     assert!(rounds() - before < 5, "{} rounds for 20 reads: nobody else is to be asked", rounds() - before);
     // An earlier version sends no vote, and a follower of another leader sends one that does not help. Then the leader
     // asks the other voters.
-    let said = follower.inner.service.read_index.follower().unwrap();
+    let said = follower.inner.consensus.read_index.follower().unwrap();
     let stale = Follower { vote: Vote::new(99, id), ..said };
     until("only what helps is taken", async || {
         let node_id = leader.inner.service.node_id;
         let (before, applied) = (rounds(), *leader.inner.shared.applied.borrow());
         for (asking, more) in [(Some(said), 0), (None, 1), (Some(stale), 2)] {
-            let asked = follower.inner.peers.call(node_id, &address(node_id), Call::ReadIndex(asking)).await;
+            let asked = follower.inner.consensus.peers.call(node_id, &address(node_id), Call::ReadIndex(asking)).await;
             // The leader may have changed twice meanwhile.
             if !matches!(asked, Ok(Reply::ReadIndex(Ok(index))) if index >= applied) || rounds() != before + more {
                 return false;
@@ -169,7 +169,7 @@ async fn a_linearizable_read_sees_what_was_seen_before_on_another_member() {
     }
     let seen = *follower.inner.shared.applied.borrow();
     assert!(*shared.applied.borrow() < seen, "the leader has applied it");
-    assert!(leader.inner.service.read_index.on_leader().await.unwrap() >= seen);
+    assert!(leader.inner.consensus.read_index.on_leader().await.unwrap() >= seen);
     drop(busy);
     for write in writes {
         write.await.unwrap().unwrap();
@@ -184,7 +184,7 @@ async fn a_linearizable_read_of_the_only_member_sees_what_was_answered() {
     for sql in ["CREATE TABLE t(a)", "INSERT INTO t VALUES (1)"] {
         db.execute(sql, ()).await.unwrap();
         let seen = db.seen_index();
-        assert!(db.inner.service.read_index.on_leader().await.unwrap() >= seen);
+        assert!(db.inner.consensus.read_index.on_leader().await.unwrap() >= seen);
     }
 }
 
@@ -197,7 +197,7 @@ async fn a_voter_confirms_the_vote_that_it_follows_and_no_other() {
     let vote = vote_of(old);
     let voters: Vec<NodeId> = (1..=3).filter(|id| *id != old).collect();
     let confirms = async |from: NodeId, to: NodeId| {
-        let peers = Arc::clone(&cluster.db(from).inner.peers);
+        let peers = Arc::clone(&cluster.db(from).inner.consensus.peers);
         match peers.call(to, &address(to), Call::Confirm(vote)).await.unwrap() {
             Reply::Confirmed(confirmed) => confirmed,
             reply => panic!("{reply:?}"),
@@ -205,7 +205,7 @@ async fn a_voter_confirms_the_vote_that_it_follows_and_no_other() {
     };
     until("all follow", async || vote_of(voters[0]) == vote && vote_of(voters[1]) == vote).await;
     assert!(confirms(old, voters[0]).await && confirms(old, voters[1]).await);
-    cluster.db(voters[0]).inner.raft.trigger().elect().await.unwrap();
+    cluster.db(voters[0]).inner.consensus.openraft().trigger().elect().await.unwrap();
     until("another vote", async || vote_of(voters[0]) != vote && vote_of(voters[1]) != vote).await;
     assert!(!confirms(old, voters[0]).await && !confirms(old, voters[1]).await);
 }

@@ -330,6 +330,7 @@ impl From<SubmitError> for Failed {
             SubmitError::NotLeader { .. } | SubmitError::NoQuorum => Failed::NotDone(no_quorum(error)),
             SubmitError::Conflict => Failed::Refused(Error::Conflict { attempts: 1 }),
             SubmitError::Busy => Failed::Refused(BUSY),
+            SubmitError::NoRoom => Failed::Refused(Error::NoRoom { message: error.to_string() }),
             SubmitError::Lost => Failed::MaybeDone(no_quorum(error)),
         }
     }
@@ -468,13 +469,13 @@ mod tests {
         status.leader = Some(2);
         status.nodes.insert(2, peer(2));
         let (_sender, status) = watch::channel(status);
-        let (sequencer, read_index) = (inner.service.sequencer.clone(), inner.service.read_index.clone());
+        let (sequencer, read_index) = (inner.service.sequencer.clone(), inner.consensus.read_index.clone());
         let (timeout, cancelled) = (Duration::from_millis(300), CancellationToken::new());
         let room = inner.shared.room.subscribe();
         let (forwarder, task) =
             Forwarder::new(sequencer, read_index, Arc::clone(&peers), status, room, timeout, cancelled);
         tokio::spawn(task);
-        inner.leadership.agreed.send_replace(Some(Vote::new_committed(1, 2)));
+        inner.consensus.leadership.agreed.send_replace(Some(Vote::new_committed(1, 2)));
         // More than fits into the connection.
         let write = || forwarder.submit(Scope::User, Body::Script("SELECT 1 ".repeat(100)), None);
         let error = write().await.unwrap_err();

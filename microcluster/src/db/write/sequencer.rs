@@ -17,12 +17,9 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::reserve::{NO_ROOM, may_use_reserve};
-use crate::db::entry::{
-    Answer, Batch, Failure, Outcome, Raft, Request, RequestId, Seen, Submission, SubmitError, TypeConfig,
-};
-use crate::db::log::LogStore;
-use crate::db::raft::{GroupCommit, Leadership, Status};
+use super::reserve::may_use_reserve;
+use crate::db::entry::{Answer, Batch, Request, RequestId, Seen, Submission, SubmitError};
+use crate::db::raft::{Consensus, GroupCommit, Status};
 use crate::db::state::{AnswerSender, DiskRoom, Landed, Shared};
 use analysis::writes_touched;
 use history::History;
@@ -45,8 +42,7 @@ const PACE: Duration = Duration::from_millis(10);
 #[derive(Clone)]
 pub(crate) struct Sequencer {
     queue: mpsc::Sender<Queued>,
-    status: watch::Receiver<Status>,
-    leadership: Arc<Leadership>,
+    consensus: Arc<Consensus>,
     room: watch::Receiver<DiskRoom>,
     /// How many more bytes of requests may wait or be in flight.
     bytes: Arc<Semaphore>,
@@ -55,18 +51,15 @@ pub(crate) struct Sequencer {
 impl Sequencer {
     /// The handle, and its task for the database to spawn.
     pub fn new(
-        raft: Raft,
-        log: LogStore,
+        consensus: Arc<Consensus>,
         shared: Arc<Shared>,
-        leadership: Arc<Leadership>,
-        status: watch::Receiver<Status>,
         cancelled: CancellationToken,
     ) -> (Sequencer, impl Future<Output = ()> + Send) {
         let (queue, receiver) = mpsc::channel(QUEUE_MAX);
         let room = shared.room.subscribe();
-        let task = Task { raft, status: status.clone(), log, shared, history: History::default(), deferred: None };
+        let task = Task { consensus: Arc::clone(&consensus), shared, history: History::default(), deferred: None };
         (
-            Sequencer { queue, status, leadership, room, bytes: Arc::new(Semaphore::new(BYTES_MAX)) },
+            Sequencer { queue, consensus, room, bytes: Arc::new(Semaphore::new(BYTES_MAX)) },
             task.run(receiver, cancelled),
         )
     }
@@ -74,8 +67,8 @@ impl Sequencer {
     /// Sequences the request and waits until this member has applied it. Bound it with a timeout.
     pub async fn submit(&self, submission: Submission) -> Result<Answer, SubmitError> {
         {
-            let status = self.status.borrow();
-            if !status.is_leader() || self.leadership.handing_over.load(Ordering::Acquire) {
+            let status = self.consensus.status_watch.borrow();
+            if !status.is_leader() || self.consensus.leadership.handing_over.load(Ordering::Acquire) {
                 return Err(SubmitError::NotLeader { leader: None });
             }
             if !status.has_quorum {
@@ -84,8 +77,7 @@ impl Sequencer {
         }
         let room = *self.room.borrow();
         if room < DiskRoom::Enough && !may_use_reserve(&submission.request, room) {
-            let outcome = Outcome::Failed(Failure::Refused { message: NO_ROOM.to_owned() });
-            return Ok(Answer { index: 0, outcome });
+            return Err(SubmitError::NoRoom);
         }
         let bytes = u32::try_from(submission.request.size()).unwrap_or(u32::MAX);
         // Held until the request is applied, even if the caller stops waiting.
@@ -115,9 +107,7 @@ async fn leads_no_longer(status: &mut watch::Receiver<Status>) {
 }
 
 struct Task {
-    raft: Raft,
-    status: watch::Receiver<Status>,
-    log: LogStore,
+    consensus: Arc<Consensus>,
     shared: Arc<Shared>,
     history: History,
     /// A request from the queue for the next entry.
@@ -138,7 +128,7 @@ impl Task {
     async fn run(mut self, mut queue: mpsc::Receiver<Queued>, cancelled: CancellationToken) {
         let mut in_flight = FuturesUnordered::new();
         let mut group_commit = GroupCommit::new();
-        let mut status = self.status.clone();
+        let mut status = self.consensus.status_watch.clone();
         // Restarts with each entry.
         let mut pace = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
@@ -173,18 +163,12 @@ impl Task {
                             // After a full batch, more requests are ready, so the next one need not wait.
                             let requests: usize = if proposed.is_full { 0 } else { proposed.ids.len() };
                             // The writer thread has answered the callers when it applied the batch.
-                            let error = match result.await {
-                                Ok(Ok(response)) => {
-                                    proposed.landed.at(response.log_id.index);
-                                    return requests;
-                                }
-                                // "Not the leader" leaves the outcome open too: openraft also says so when another
-                                // leader has replaced the entry here, though it may be in other logs and still be
-                                // committed.
-                                Ok(Err(_)) | Err(_) => SubmitError::Lost,
-                            };
+                            if let Some(index) = result.await {
+                                proposed.landed.at(index);
+                                return requests;
+                            }
                             proposed.landed.nowhere();
-                            shared.waiters.fail(&proposed.ids, &proposed.landed, &error);
+                            shared.waiters.fail(&proposed.ids, &proposed.landed, &SubmitError::Lost);
                             requests
                         });
                     }
@@ -200,7 +184,7 @@ impl Task {
         &mut self,
         first: Queued,
         queue: &mut mpsc::Receiver<Queued>,
-    ) -> Option<(Proposed, ResultReceiver)> {
+    ) -> Option<(Proposed, impl Future<Output = Option<u64>> + use<>)> {
         let landed = Arc::new(Landed::default());
         let mut requests = Vec::new();
         let mut ids = Vec::new();
@@ -248,7 +232,7 @@ impl Task {
         let proposed = Proposed { ids, landed, is_full, _waiting: permits };
         let batch = Batch { requests };
         let sent = match batch.encode() {
-            Ok(command) => self.raft.client_write_ff(command).await.ok(),
+            Ok(command) => self.consensus.propose(command).await,
             Err(error) => {
                 tracing::error!(%error, "a batch of requests could not be encoded");
                 None
@@ -269,21 +253,10 @@ impl Task {
     /// Checks that an interactive transaction may follow all sequenced requests. Returns the term in which that is
     /// valid.
     async fn validate(&mut self, seen: &Seen, before_it: &[Request]) -> Result<u64, SubmitError> {
-        let term = self.raft.metrics().borrow().current_term;
+        let term = self.consensus.term();
         if self.history.term() != Some(term) {
-            // Runs in Raft's own loop, so it sees all earlier proposals and no later one.
-            let log = self.log.clone();
-            let (leads, term, last_index) = self
-                .raft
-                .with_raft_state(move |state| {
-                    let vote = *state.vote_ref();
-                    (vote.is_committed(), vote.leader_id().get_term(), log.stats().last_index.unwrap_or(0))
-                })
-                .await
-                .map_err(|_| SubmitError::NotLeader { leader: None })?;
-            if !leads {
-                return Err(SubmitError::NotLeader { leader: None });
-            }
+            let position = self.consensus.term_and_last_index().await;
+            let (term, last_index) = position.ok_or(SubmitError::NotLeader { leader: None })?;
             self.history.begin(term, last_index);
         }
         if *self.shared.applied.borrow() < seen.index {
@@ -298,6 +271,3 @@ impl Task {
         Ok(term)
     }
 }
-
-type ResultReceiver =
-    <openraft::impls::OneshotResponder<TypeConfig> as openraft::raft::responder::Responder<TypeConfig>>::Receiver;

@@ -180,7 +180,7 @@ impl Disk {
     }
 
     /// A new disk with the same files, all of them durable.
-    pub(super) fn copy(&self) -> Self {
+    pub(crate) fn copy(&self) -> Self {
         let copy = Self::default();
         for name in self.names() {
             copy.put(&name, self.contents(&name));

@@ -16,10 +16,10 @@ async fn refuses_a_pre_vote_during_the_lease_and_for_a_shorter_log() {
     let mut cluster = Cluster::new(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.db(leader % 3 + 1).inner.clone();
-    let (elections, last) = (&follower.service.elections, follower.log.ends().1);
+    let (elections, last) = (&follower.consensus.elections, follower.log.ends().1);
     // After a pause of the machine, one answer may be wrong.
     until("the leader is heard of", async || !elections.would_vote(last)).await;
-    until("the leader leads", async || !cluster.db(leader).inner.service.elections.would_vote(last)).await;
+    until("the leader leads", async || !cluster.db(leader).inner.consensus.elections.would_vote(last)).await;
     let other = (leader + 1) % 3 + 1;
     cluster.kill(leader).await;
     cluster.isolate(other);
@@ -37,7 +37,7 @@ async fn of_two_candidates_the_one_with_the_smaller_vote_gives_way() {
     cluster.isolate(one);
     cluster.kill(leader).await;
     let inner = cluster.db(one).inner.clone();
-    let (elections, last) = (&inner.service.elections, inner.log.ends().1);
+    let (elections, last) = (&inner.consensus.elections, inner.log.ends().1);
     let vote = |term, id| VoteRequest::new(Vote::new(term, id), last);
     let term = elections.vote_and_state().0.leader_id.term + 1;
     until("its lease is over", async || elections.lease_ends() <= Instant::now()).await;
@@ -63,7 +63,7 @@ async fn a_later_vote_of_a_voter_with_a_shorter_log_does_not_block_an_election()
     cluster.db(longer).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
     cluster.kill(leader).await;
     let (inner, last) = (cluster.db(shorter).inner.clone(), cluster.db(longer).inner.log.ends().1);
-    let elections = &inner.service.elections;
+    let elections = &inner.consensus.elections;
     let later = VoteRequest::new(Vote::new(elections.vote_and_state().0.leader_id.term + 5, leader), last);
     until("it votes", async || elections.vote(later.clone()).await.unwrap().vote_granted).await;
     cluster.heal();
@@ -79,9 +79,9 @@ async fn becomes_a_follower_again_after_a_failed_election() {
     cluster.isolate(one);
     cluster.kill(leader).await;
     let inner = cluster.db(one).inner.clone();
-    let elections = &inner.service.elections;
+    let elections = &inner.consensus.elections;
     let own = Vote::new(elections.vote_and_state().0.leader_id.term + 1, one);
-    inner.raft.trigger().elect().await.unwrap();
+    inner.consensus.openraft().trigger().elect().await.unwrap();
     until("it is a candidate", async || elections.vote_and_state() == (own, ServerState::Candidate)).await;
     let nobody = Vote::new(own.leader_id.term, NOBODY);
     let is_follower = async || {

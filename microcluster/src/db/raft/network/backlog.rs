@@ -12,7 +12,8 @@ use openraft::error::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
 
-use crate::db::entry::{Entry, NodeId, Raft, TypeConfig, payload_bytes};
+use crate::db::entry::{Entry, NodeId, TypeConfig, payload_bytes};
+use crate::db::raft::Raft;
 use crate::db::state::{DiskRoom, Shared};
 
 /// How many committed entries may wait to be applied.

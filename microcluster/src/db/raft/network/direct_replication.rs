@@ -15,7 +15,7 @@
 //! leader sends no heartbeats if only its own disk is slow, or if a sync hangs: then the followers replace it.
 //!
 //! A leader that stops meanwhile may have lost entries that a follower has, under the same log ids. So it must not lead
-//! again in the same term: see [`LogStore::lead`](crate::db::log::LogStore::lead).
+//! again in the same term: see [`leading_log`](crate::db::raft::leading_log).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -29,7 +29,8 @@ use tokio::sync::{Notify, oneshot};
 use super::client::{CallError, Peers, ReplyReceiver, Route};
 use super::message::{Call, Reply};
 use crate::db::entry::{Entry, LogId, NodeId, TypeConfig, Vote, payload_bytes};
-use crate::db::log::{LogStore, Queued};
+use crate::db::log::LogStore;
+use crate::db::raft::leading_log::Queued;
 
 /// How long a sync may take before the leader sends no more heartbeats.
 const SYNC_MAX: Duration = Duration::from_secs(5);

@@ -70,6 +70,9 @@ pub(crate) enum Call {
     /// Send your time. The first release does not know this call, so members make it only from
     /// [`Level::STATEMENTS`](crate::db::Level::STATEMENTS) on.
     Clock,
+    /// Say whether your disk has room for writes. Members make this call only from
+    /// [`Level::BOUNDED`](crate::db::Level::BOUNDED) on.
+    Room,
 }
 
 impl Call {
@@ -88,7 +91,8 @@ impl Call {
             | Call::Ping
             | Call::Digest(_)
             | Call::Campaign
-            | Call::Clock => 0,
+            | Call::Clock
+            | Call::Room => 0,
         }
     }
 }
@@ -159,6 +163,14 @@ pub(crate) enum Reply {
     Clock(i64),
     /// The file of a restore is on stable storage.
     Stored,
+    HasRoom(bool),
+}
+
+impl Reply {
+    /// Whether this is the reply of a member that follows the leader whose entries it got.
+    pub fn accepts_leader(&self) -> bool {
+        matches!(self, Reply::Append(response) if !matches!(response, AppendEntriesResponse::HigherVote(_)))
+    }
 }
 
 /// The kinds of frames.
@@ -181,6 +193,7 @@ pub(crate) mod kind {
     pub const RESTORE_FILE: u8 = 15;
     /// Asks for a state at this log index or later.
     pub const STATE: u8 = 16;
+    pub const ROOM: u8 = 17;
     pub const REPLY: u8 = 128;
 }
 
@@ -240,6 +253,7 @@ impl Frame {
             kind::PING => Call::Ping,
             kind::CAMPAIGN => Call::Campaign,
             kind::CLOCK => Call::Clock,
+            kind::ROOM => Call::Room,
             kind::DIGEST => Call::Digest(self.decode()?),
             kind::CONDEMN => Call::Condemn(self.decode()?),
             unknown => return Err(MessageError::Kind(unknown)),
@@ -281,6 +295,7 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Ping => put_frame(buffer, kind::PING, number, &()),
         Call::Campaign => put_frame(buffer, kind::CAMPAIGN, number, &()),
         Call::Clock => put_frame(buffer, kind::CLOCK, number, &()),
+        Call::Room => put_frame(buffer, kind::ROOM, number, &()),
         Call::Digest(index) => put_frame(buffer, kind::DIGEST, number, index),
         Call::Condemn(reason) => put_frame(buffer, kind::CONDEMN, number, reason),
     }

@@ -84,7 +84,7 @@ impl Executor {
         // SQLite may have compiled the statement again before it ran.
         let is_planned_again = self.environment.is_time_read() && prepared.get_status(StatementStatus::RePrepare) > 0;
         let is_once = is_planned_by_time || is_planned_again || self.environment.is_zone_read();
-        if is_once || !matches!(next, Next::Run) {
+        if is_once || self.guard.is_recursive() || !matches!(next, Next::Run) {
             // SQLite asks the authorizer only when it compiles a statement, and some must be checked each time. A plan
             // that depends on the time must be that of this request on all members.
             prepared.discard();
@@ -222,7 +222,7 @@ impl Executor {
         parameters: &[Value],
         collected: &mut Collected,
     ) -> Result<(), Stop> {
-        let ran = self.run_bounded(prepared, parameters, collected);
+        let ran = self.end_recursion(self.run_bounded(prepared, parameters, collected));
         // Also after an error, which may depend on the time zone.
         if self.environment.is_zone_read() {
             return Err(Stop::refused(

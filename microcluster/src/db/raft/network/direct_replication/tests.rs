@@ -15,6 +15,7 @@ use crate::db::log::{Disk, LogOptions, open_on_disk};
 use crate::db::raft::network::message::{Frame, Reply};
 use crate::db::raft::network::testing;
 use crate::db::raft::{PeerConnector, PeerStream};
+use crate::db::raft::leading_log::LeadingLog;
 
 /// A follower that reports the entries of each call.
 struct Follower {
@@ -104,8 +105,7 @@ async fn followers_get_heartbeats_during_a_sync_of_the_leader() {
     let (replication, disk) = (Arc::new(replication), Disk::default());
     let log = open_on_disk(&disk, LogOptions::default()).unwrap();
     let sends = Arc::clone(&replication);
-    log.lead(1, Box::new(move |queued| sends.send(queued)));
-    let mut store = log.clone();
+    let mut store = LeadingLog::new(log.clone(), 1, move |queued| sends.send(queued));
     store.save_vote(&vote()).await.unwrap();
     store.blocking_append(entries(0..=4)).await.unwrap();
     let mut heard = async |change: Pin<Box<dyn Future<Output = ()> + Send>>| {
@@ -122,8 +122,8 @@ async fn followers_get_heartbeats_during_a_sync_of_the_leader() {
         assert_eq!(heard.unwrap(), [Some(vec![]), Some(vec![])]);
         assert!(!log.is_writing(replication.change.lock().unwrap().ticket), "the disk is idle");
     };
-    heard(Box::pin(async move { store.blocking_append(entries(5..=5)).await.unwrap() })).await;
-    let mut store = log.clone();
+    let mut appending = store.clone();
+    heard(Box::pin(async move { appending.blocking_append(entries(5..=5)).await.unwrap() })).await;
     heard(Box::pin(async move { store.purge(at(3)).await.unwrap() })).await;
 }
 

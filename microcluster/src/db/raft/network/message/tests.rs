@@ -88,6 +88,7 @@ fn call() -> impl Strategy<Value = Call> {
         Just(()).prop_map(|()| Call::Ping),
         Just(()).prop_map(|()| Call::Campaign),
         Just(()).prop_map(|()| Call::Clock),
+        Just(()).prop_map(|()| Call::Room),
         option(log_id()).prop_map(Call::PreVote),
         any::<u64>().prop_map(Call::Digest),
         any::<String>().prop_map(Call::Condemn),
@@ -107,6 +108,7 @@ fn reply() -> impl Strategy<Value = Reply> {
         any::<String>().prop_map(Reply::Failed),
         any::<bool>().prop_map(Reply::WouldVote),
         any::<i64>().prop_map(Reply::Clock),
+        any::<bool>().prop_map(Reply::HasRoom),
     ]
 }
 

@@ -80,3 +80,41 @@ fn changed_rows_count_as_more_work_than_read_ones() {
     applier.apply(&[entry_of(5, Scope::Core, Body::Script(level))]).unwrap();
     assert!(is_done(&mut applier, 6, &read) && !is_done(&mut applier, 7, &change));
 }
+
+/// Each round of these takes few steps, and ever more time.
+#[test]
+fn a_recursion_through_large_values_ends() {
+    const PATHS: &str = "WITH RECURSIVE walk(path) AS (SELECT '' UNION ALL SELECT path || '/a' FROM walk)";
+    const NUMBERS: &str = "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n)";
+    let dir = tempfile::tempdir().unwrap();
+    let mut applier = Applier::open(&dir.path().join("state.db")).unwrap();
+    let schema = format!("CREATE TABLE t(x); CREATE VIEW paths AS {PATHS} SELECT path FROM walk");
+    apply_all(&mut applier, &[&version(Level::BOUNDED), &schema]);
+    let mut index = 2;
+    let mut run = |sql: &str| {
+        index += 1;
+        let body = Body::Statements(vec![Statement::new(sql)]);
+        applier.apply(&[entry_of(index, Scope::User, body)]).unwrap().remove(0).2
+    };
+    for runaway in [
+        &format!("INSERT INTO t {PATHS} SELECT max(length(path)) FROM walk"),
+        &format!("INSERT INTO t {NUMBERS} SELECT max(length(hex(zeroblob(1000000 + x)))) FROM n"),
+        // Twice, because SQLite does not tell of the recursion in a cached statement.
+        "INSERT INTO t SELECT max(length(path)) FROM paths",
+        "INSERT INTO t SELECT max(length(path)) FROM paths",
+    ] {
+        let outcome = run(runaway);
+        let is_explained =
+            matches!(&outcome, Outcome::Failed(Failure::Refused { message }) if message.contains("recursive"));
+        assert!(is_explained, "{runaway}: {outcome:?}");
+    }
+    for allowed in [
+        "INSERT INTO t VALUES (zeroblob(20000000) || '')",
+        &format!("INSERT INTO t {NUMBERS} SELECT randomblob(8000) FROM n LIMIT 5000"),
+        &format!("INSERT INTO t {NUMBERS} SELECT x FROM n LIMIT 50000"),
+        "SELECT max(length(x || '')) FROM (SELECT x FROM t ORDER BY rowid DESC)",
+    ] {
+        let outcome = run(allowed);
+        assert!(matches!(outcome, Outcome::Done(_)), "{allowed}: {outcome:?}");
+    }
+}

@@ -6,8 +6,10 @@ use futures_util::poll;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use parking_lot::Mutex;
 
-use super::{Disk, LogStore, Queued, append, entry, log_id, open, tiny};
+use super::{LeadingLog, Queued};
 use crate::db::entry::{Entry, LogId, Vote};
+use crate::db::log::LogStore;
+use crate::db::log::tests::{Disk, entry, log_id, open, tiny};
 
 /// The vote, the entry before, the entries, and their ticket.
 type Reported = Arc<Mutex<Vec<(Vote, LogId, Vec<Entry>, u64)>>>;
@@ -15,28 +17,26 @@ type Reported = Arc<Mutex<Vec<(Vote, LogId, Vec<Entry>, u64)>>>;
 /// The node that makes the entries of these tests.
 const LEADER: u64 = 7;
 
-fn lead(log: &LogStore, node_id: u64) -> Reported {
+fn lead(log: &LogStore, node_id: u64) -> (LeadingLog, Reported) {
     let reported = Reported::default();
     let reports = Arc::clone(&reported);
     let on_queued = move |Queued { vote, previous, entries, ticket }: Queued<'_>| {
         reports.lock().push((vote, previous, entries.to_vec(), ticket));
     };
-    log.lead(node_id, Box::new(on_queued));
-    reported
+    (LeadingLog::new(log.clone(), node_id, on_queued), reported)
 }
 
 #[tokio::test]
 async fn reports_a_leaders_entries_before_they_are_durable() {
     let disk = Disk::default();
     let log = open(&disk, tiny()).unwrap();
-    let reported = lead(&log, LEADER);
+    let (mut store, reported) = lead(&log, LEADER);
     let vote = Vote::new_committed(3, LEADER);
     log.clone().save_vote(&vote).await.unwrap();
-    append(&log, 3, [0]).await;
+    store.blocking_append([entry(3, 0, 10)]).await.unwrap();
     assert!(reported.lock().is_empty(), "the first entry has no log id before it");
 
     disk.hold_syncs();
-    let mut store = log.clone();
     let mut appended = Box::pin(store.blocking_append([entry(3, 1, 10)]));
     assert!(poll!(&mut appended).is_pending());
     disk.wait_for_held_sync();
@@ -53,9 +53,11 @@ async fn reports_a_leaders_entries_before_they_are_durable() {
 async fn does_not_report_entries_of_another_leader_or_term() {
     for vote in [Vote::new_committed(3, 1), Vote::new(3, LEADER), Vote::new_committed(4, LEADER)] {
         let log = open(&Disk::default(), tiny()).unwrap();
-        let reported = lead(&log, vote.leader_id.node_id);
+        let (mut store, reported) = lead(&log, vote.leader_id.node_id);
         log.clone().save_vote(&vote).await.unwrap();
-        append(&log, 3, 0..4).await;
+        for index in 0..4 {
+            store.blocking_append([entry(3, index, 10)]).await.unwrap();
+        }
         assert!(reported.lock().is_empty(), "{vote}");
     }
 }
@@ -69,10 +71,8 @@ async fn a_leader_that_restarts_does_not_lead_in_the_same_term() {
     log.close().await;
     drop(log);
 
-    let mut leader = open(&disk, tiny()).unwrap();
-    lead(&leader, LEADER);
+    let (mut leader, _) = lead(&open(&disk, tiny()).unwrap(), LEADER);
     assert_eq!(leader.read_vote().await.unwrap(), Some(Vote::new(3, LEADER)));
-    let mut follower = open(&disk.copy(), tiny()).unwrap();
-    lead(&follower, 1);
+    let (mut follower, _) = lead(&open(&disk.copy(), tiny()).unwrap(), 1);
     assert_eq!(follower.read_vote().await.unwrap(), Some(Vote::new_committed(3, LEADER)));
 }

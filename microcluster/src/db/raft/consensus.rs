@@ -1,0 +1,306 @@
+//! The one door to Raft: starts openraft with all that stands around it, and takes every call of the rooms above.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use openraft::error::{InitializeError, RaftError};
+use openraft::raft::VoteRequest;
+use openraft::{Config, SnapshotPolicy};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::elections::Elections;
+use super::leadership::Leadership;
+use super::leading_log::LeadingLog;
+use super::network::restores::fetch_state;
+use super::network::{
+    Backlog, DirectReplication, NetworkFactory, OpenCall, PeerConnector, Peers, RecoveryGeneration, Reply,
+    SnapshotTransfers,
+};
+use super::options::Timings;
+use super::read_index::{Quorum, ReadIndex, is_majority};
+use super::status::{self, Status};
+use super::{AppendRequest, Raft, log_retention};
+use crate::db::entry::{Command, Error, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, Vote};
+use crate::db::log::LogStore;
+use crate::db::state::{Shared, StateMachine};
+
+/// Raft on this member.
+pub(crate) struct Consensus {
+    pub node_id: NodeId,
+    /// The connections to the other members.
+    pub peers: Arc<Peers>,
+    pub generation: Arc<RecoveryGeneration>,
+    pub transfers: SnapshotTransfers,
+    pub leadership: Arc<Leadership>,
+    pub read_index: ReadIndex,
+    /// Changes with the leader, the members and the quorum.
+    pub status_watch: watch::Receiver<Status>,
+    pub(super) raft: Raft,
+    pub(super) timings: Timings,
+    pub(super) elections: Arc<Elections>,
+    log: LogStore,
+    shared: Arc<Shared>,
+    replication: Arc<DirectReplication>,
+    /// Holds entries back while this member cannot apply them fast enough.
+    backlog: Backlog,
+}
+
+/// What Raft starts with.
+pub(crate) struct Start {
+    pub node_id: NodeId,
+    pub log: LogStore,
+    pub state_machine: StateMachine,
+    pub connector: Arc<dyn PeerConnector>,
+    pub timings: Timings,
+}
+
+/// Start and stop.
+impl Consensus {
+    /// Starts Raft. Its tasks belong to `tasks`, and end with `cancelled`.
+    pub async fn start(start: Start, tasks: &TaskTracker, cancelled: &CancellationToken) -> Result<Consensus, String> {
+        let Start { node_id, log, state_machine, connector, timings } = start;
+        let shared = Arc::clone(state_machine.shared());
+        log.follow(shared.applied.subscribe());
+        let has_begun = state_machine.found().is_some() || log.ends().1.is_some();
+        let generation = Arc::new(RecoveryGeneration::new(Arc::clone(&shared), has_begun));
+        let peers = Arc::new(Peers::new(connector, Arc::clone(&generation)));
+        fetch_from_others(&state_machine, node_id, Arc::clone(&peers), cancelled.clone());
+        let (transfers, replication) = (SnapshotTransfers::default(), Arc::new(DirectReplication::default()));
+        let network = NetworkFactory {
+            peers: Arc::clone(&peers),
+            replication: Arc::clone(&replication),
+            dir: state_machine.dir().to_owned(),
+            transfers: transfers.clone(),
+            heartbeat: timings.heartbeat,
+            visible: Arc::clone(&shared.visible),
+        };
+        let sender = Arc::clone(&replication);
+        let leading_log = LeadingLog::new(log.clone(), node_id, move |queued| sender.send(queued));
+        let raft = Raft::new(node_id, Arc::new(raft_config(&timings)?), network, leading_log, state_machine).await;
+        let raft = raft.map_err(|error| error.to_string())?;
+
+        let leadership = Arc::new(Leadership::default());
+        let first_status = Status::from_metrics(&raft.metrics().borrow(), timings.quorum(), &leadership.contact);
+        let (status_sender, status_watch) = watch::channel(first_status);
+        let (quorum_time, stop) = (timings.quorum(), || cancelled.clone());
+        tasks.spawn(status::watch_metrics(raft.clone(), status_sender, quorum_time, Arc::clone(&leadership), stop()));
+        let quorum =
+            Quorum { node_id, raft: raft.clone(), log: log.clone(), peers: peers.clone(), shared: shared.clone() };
+        let (read_index, confirm_reads) = ReadIndex::new(quorum.clone(), Arc::clone(&leadership), stop());
+        tasks.spawn(confirm_reads);
+        tasks.spawn(log_retention::run(
+            raft.clone(),
+            log.clone(),
+            transfers.clone(),
+            shared.applied.subscribe(),
+            stop(),
+        ));
+        let elections = Arc::new(Elections::new(quorum, Arc::clone(&leadership), &timings));
+        let timer = Arc::clone(&elections);
+        tasks.spawn(stop().run_until_cancelled_owned(async move { timer.run().await }));
+        let consensus = Consensus {
+            node_id,
+            peers,
+            generation,
+            transfers,
+            leadership,
+            read_index,
+            status_watch,
+            raft,
+            backlog: Backlog::new(timings.heartbeat),
+            timings,
+            elections,
+            log,
+            shared,
+            replication,
+        };
+        tasks.spawn(stop().run_until_cancelled_owned(consensus.heartbeats_beside_the_disk()));
+        Ok(consensus)
+    }
+
+    /// Makes this node a cluster of one.
+    pub async fn initialise(&self, peer: Peer) -> Result<(), Error> {
+        match self.raft.initialize(BTreeMap::from([(self.node_id, peer)])).await {
+            Ok(()) => Ok(()),
+            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
+                Err(Error::Refused { message: "the database is initialised already".to_owned() })
+            }
+            Err(error) => Err(Error::Fatal(error.to_string())),
+        }
+    }
+
+    pub async fn shutdown(&self) {
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::error!(%error, "Raft's task panicked");
+        }
+    }
+
+    /// Why Raft does not run any more.
+    pub fn stop_reason(&self) -> String {
+        let metrics = self.raft.metrics();
+        let state = &metrics.borrow().running_state;
+        state.as_ref().err().map_or_else(|| "Raft has ended".to_owned(), ToString::to_string)
+    }
+
+    /// The task that sends heartbeats while openraft waits for the disk of this member.
+    fn heartbeats_beside_the_disk(&self) -> impl Future<Output = ()> + use<> {
+        let (replication, log, leadership) = (self.replication.clone(), self.log.clone(), self.leadership.clone());
+        let (metrics, heartbeat) = (self.raft.server_metrics(), self.timings.heartbeat);
+        let may_replace = move |members: &BTreeSet<NodeId>| {
+            leadership.handing_over.load(Ordering::Acquire)
+                || is_majority(metrics.borrow().membership_config.membership().get_joint_config(), members)
+        };
+        async move { replication.send_heartbeats(heartbeat, &log, may_replace).await }
+    }
+}
+
+/// What this member asks of Raft.
+impl Consensus {
+    pub fn status(&self) -> Status {
+        Status::from_metrics(&self.raft.metrics().borrow(), self.timings.quorum(), &self.leadership.contact)
+    }
+
+    pub fn term(&self) -> u64 {
+        self.raft.metrics().borrow().current_term
+    }
+
+    /// The last entry that each follower has on stable storage, while this member leads.
+    pub fn stored_by_followers(&self) -> BTreeMap<NodeId, u64> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        let followers = metrics.replication.iter().flatten().filter(|(id, _)| **id != self.node_id);
+        followers.map(|(id, stored)| (*id, stored.map_or(0, |log_id| log_id.index))).collect()
+    }
+
+    /// The vote of this member and the last committed entry. Waits for Raft's task; `None` if that has ended.
+    pub async fn vote_and_committed(&self) -> Option<(Vote, Option<LogId>)> {
+        self.raft.with_raft_state(|state| (*state.vote_ref(), state.committed)).await.ok()
+    }
+
+    /// The term and the last index of the log, after all earlier proposals and before any later one. `None` without an
+    /// elected leader.
+    pub async fn term_and_last_index(&self) -> Option<(u64, u64)> {
+        let log = self.log.clone();
+        let position = self.raft.with_raft_state(move |state| (*state.vote_ref(), log.stats().last_index));
+        let (vote, last_index) = position.await.ok()?;
+        vote.is_committed().then(|| (vote.leader_id.term, last_index.unwrap_or(0)))
+    }
+
+    /// Appends an entry to the leader's log; `None` if Raft has ended.
+    ///
+    /// The returned future has the index of the entry once it is applied. Its `None` leaves the outcome open: another
+    /// leader may have replaced the entry here, though it is in other logs and may still be committed.
+    pub async fn propose(&self, command: Command) -> Option<impl Future<Output = Option<u64>> + use<>> {
+        let applied = self.raft.client_write_ff(command).await.ok()?;
+        Some(async move { Some(applied.await.ok()?.ok()?.log_id.index) })
+    }
+
+    /// Sets whether this member leaves the lead to other voters if possible.
+    pub fn stand_back(&self, stands_back: bool) {
+        self.elections.stand_back(stands_back);
+    }
+
+    /// For tests that make openraft do what it would do later, or never.
+    #[cfg(test)]
+    pub fn openraft(&self) -> &Raft {
+        &self.raft
+    }
+}
+
+/// What other members ask of Raft.
+impl Consensus {
+    /// Notes a message of the leader with `vote` before Raft handles it, because Raft may be waiting for the disk.
+    pub fn note_leader(&self, vote: Vote) {
+        if self.log.vote().is_none_or(|stored| vote >= stored) {
+            self.leadership.contact.note(vote);
+        }
+    }
+
+    /// The reply to the entries of a leader.
+    pub async fn append(&self, request: AppendRequest) -> Reply {
+        let vote = request.vote;
+        let reply = match self.backlog.append(&self.raft, &self.shared, request).await {
+            Ok(response) => Reply::Append(response),
+            Err(error) => Reply::Failed(error.to_string()),
+        };
+        if reply.accepts_leader() {
+            self.leadership.contact.note(vote);
+        }
+        reply
+    }
+
+    /// A file for a snapshot that a leader sends.
+    pub async fn begin_snapshot(&self) -> std::io::Result<Arc<IncomingSnapshot>> {
+        match *self.raft.begin_receiving_snapshot().await.map_err(std::io::Error::other)? {
+            SnapshotData::Incoming(file) => Ok(file),
+            SnapshotData::Own(_) => Err(std::io::Error::other("no place to receive a snapshot")),
+        }
+    }
+
+    /// The reply to the whole snapshot of the leader with `vote`.
+    pub async fn install_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Reply {
+        match self.raft.install_full_snapshot(vote, snapshot).await {
+            Ok(response) => Reply::Snapshot(response.vote),
+            Err(error) => Reply::Failed(error.to_string()),
+        }
+    }
+
+    /// The reply to a candidate.
+    pub async fn vote(&self, request: VoteRequest<NodeId>) -> Reply {
+        self.elections.vote(request).await.map_or_else(|error| Reply::Failed(error.to_string()), Reply::Vote)
+    }
+
+    /// Whether this member would vote for a candidate whose log ends with `last`.
+    pub fn would_vote(&self, last: Option<LogId>) -> bool {
+        self.elections.would_vote(last)
+    }
+
+    /// Becomes a candidate, because the leader hands over to this member.
+    pub async fn campaign(&self) {
+        self.elections.campaign().await;
+    }
+
+    /// Starts an election in this member's turn, because the connection of the leader with `vote` has ended.
+    pub async fn succeed(&self, vote: Vote) {
+        self.elections.succeed(vote).await;
+    }
+
+    /// While the guard lives, another member waits for an answer, so followers get the commit index at once.
+    pub fn open_call(&self) -> OpenCall {
+        self.replication.open_call()
+    }
+}
+
+/// Lets the state machine get the state of another member, if it lacks the file of a restore.
+fn fetch_from_others(state_machine: &StateMachine, node_id: NodeId, peers: Arc<Peers>, cancelled: CancellationToken) {
+    state_machine.fetch_with(Box::new(move |mut nodes, least, dir| {
+        nodes.remove(&node_id);
+        let peers = Arc::clone(&peers);
+        let fetch = async move { fetch_state(&peers, &nodes, least, dir).await };
+        Box::pin(cancelled.clone().run_until_cancelled_owned(fetch))
+    }));
+}
+
+fn raft_config(timings: &Timings) -> Result<Config, String> {
+    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    Config {
+        cluster_name: "microcluster".to_owned(),
+        heartbeat_interval: millis(timings.heartbeat),
+        // The lease, and how long openraft waits for votes. As long as possible, because votes are synced first.
+        election_timeout_min: millis(timings.election.1).saturating_sub(1),
+        election_timeout_max: millis(timings.election.1),
+        // `Elections` starts the elections.
+        enable_elect: false,
+        max_payload_entries: 64,
+        // `log_retention` shortens the log by its bytes, not by its entries.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        ..Config::default()
+    }
+    .validate()
+    .map_err(|error| error.to_string())
+}
