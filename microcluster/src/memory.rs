@@ -1,11 +1,7 @@
 //! Gives memory back to the system once work is done.
 //!
-//! Otherwise two kinds of unused memory stay resident. The C library keeps free memory below a block that is still in
-//! use: after 256 clients that was a quarter of a daemon's memory. And the kernel keeps all code mapped that has ever
-//! run, with 64 KiB around it, such as that of the start.
-
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-mod code;
+//! The C library keeps free memory below a block that is still in use: after 256 clients that was a quarter of a
+//! daemon's memory.
 
 use std::future::Future;
 use std::time::Duration;
@@ -56,17 +52,13 @@ fn processor_time() -> Duration {
     Duration::new(tv_sec.cast_unsigned(), u32::try_from(tv_nsec).unwrap_or(0))
 }
 
-/// Returns the allocator's empty pages to the system, and unmaps the code of the program and its libraries. The kernel
-/// maps code again from the page cache when it runs. Takes a few milliseconds.
+/// Returns the allocator's empty pages to the system. Takes a few milliseconds.
 fn give_back() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    {
-        code::give_back();
-        #[allow(unsafe_code)]
-        // SAFETY: `malloc_trim` takes the allocator's locks and moves no memory that is in use.
-        unsafe {
-            libc::malloc_trim(0);
-        }
+    #[allow(unsafe_code)]
+    // SAFETY: `malloc_trim` takes the allocator's locks and moves no memory that is in use.
+    unsafe {
+        libc::malloc_trim(0);
     }
 }
 
