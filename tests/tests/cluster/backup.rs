@@ -110,8 +110,9 @@ async fn an_sqlite_file_and_its_dump_are_restored() {
 
 #[tokio::test]
 async fn a_restore_names_its_source_and_can_be_undone() {
-    let (staging, cluster) = tokio::join!(TestCluster::start(1), TestCluster::start(2));
-    let (daemon, other) = (&cluster.members[1], &cluster.members[0]);
+    let (staging, cluster) = tokio::join!(TestCluster::start(1), TestCluster::start(3));
+    // A follower, because it may apply the restore after the leader has answered.
+    let (daemon, other) = (&cluster.members[cluster.follower().await], &cluster.members[cluster.leader().await]);
     staging.members[0].sql("CREATE TABLE notes (text TEXT); INSERT INTO notes VALUES ('of staging')").await;
     daemon.sql("CREATE TABLE notes (text TEXT); INSERT INTO notes VALUES ('of production')").await;
     let nothing = microctl(daemon, &["restore", "--undo"]).await.failed();
@@ -136,7 +137,7 @@ async fn a_restore_names_its_source_and_can_be_undone() {
     assert_eq!(notes(other).await, ["of production"]);
     microctl(daemon, &["restore", "--undo"]).await.done();
     assert_eq!(notes(other).await, ["later", "of staging"]);
-    cluster.all_same(2).await;
+    cluster.all_same(3).await;
 }
 
 #[tokio::test]

@@ -116,6 +116,10 @@ impl Database {
                 return Err(error.into());
             }
         };
+        // The answer comes from the leader, and the caller looks for the replaced state on this member.
+        if let Err(error) = self.applied(index, tokio::time::Instant::now() + OUTCOME_TIMEOUT).await {
+            tracing::warn!(%error, "the restore is done, but this member has not applied it yet");
+        }
         Ok(Restored { index, without_file })
     }
 
