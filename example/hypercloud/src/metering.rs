@@ -128,7 +128,7 @@ pub(crate) async fn metering_add(state: State, body: Bytes) -> Result<()> {
     let samples: Vec<NewSample> = one_or_more(body::json(&body)?, "sample", POSTED_MAX)?;
     let database = state.database()?;
     let zone = buckets::zone(&database).await?;
-    let now = Timestamp::now();
+    let now = crate::now(&state)?;
     let samples: Vec<Sample> = samples.into_iter().map(|new| new.check(&zone, now)).collect::<Result<_>>()?;
     Ok(buckets::add(&database, &zone, &samples).await?)
 }

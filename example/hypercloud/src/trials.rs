@@ -55,7 +55,7 @@ impl Trial {
 
 /// The job on the leader.
 pub(crate) async fn end_trials_now(state: State) -> Result<()> {
-    end_trials(&state, Timestamp::now()).await
+    end_trials(&state, crate::now(&state)?).await
 }
 
 /// Deletes the trials that are over at a time, and tells the owners of those that end within a week. A trial stays

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use cluster_tests::{Daemon, TestCluster, eventually, microctl};
-use microcluster_client::{Client, Timestamp, TokenRequest, UserRequest};
+use microcluster_client::{Client, TicketRequest, Timestamp, TokenRequest, UserRequest};
 
 use crate::preload::library;
 
@@ -104,6 +104,7 @@ async fn wrong_clocks_delete_nothing_and_date_nothing() {
         let daemon = &mut cluster.members[index];
         assert_eq!(daemon.stop().await.code(), Some(0));
         shift(daemon, &library, seconds);
+        daemon.arguments(["--backup-every", "2s", "--backup-keep", "1"]);
         daemon.start_again().await;
         eventually("the member knows the right time", async || {
             let user = Client::tls(daemon.address(), None, &daemon.trust()).unwrap().bearer(token.clone());
@@ -134,7 +135,18 @@ async fn wrong_clocks_delete_nothing_and_date_nothing() {
         assert!(users.iter().all(|user| !user.credentials.is_empty()), "{users:?}");
         assert!(credentials.iter().all(|credential| is_soon(credential.expires_at, 30)), "{users:?}");
         assert!(client.tokens().await.unwrap().iter().all(|token| is_soon(token.expires_at, 3)));
+        let ticket = TicketRequest::new(format!("t{index}").parse().unwrap()).expire_after(DAY * 3);
+        client.add_ticket(&ticket).await.unwrap();
+        assert!(client.tickets().await.unwrap().iter().all(|ticket| is_soon(ticket.expires_at, 3)));
+        eventually("the member has a backup of today", async || {
+            let backups = client.daemon_report().await.map_err(|e| e.to_string())?.backups.unwrap_or_default();
+            let today = now.checked_add(DAY).unwrap().unix_seconds();
+            let is_of_today = backups.newest.is_some_and(|at| (today - 2 * 86_400..today).contains(&at.unix_seconds()));
+            (is_of_today && backups.error.is_none()).then_some(()).ok_or(format!("{backups:?}"))
+        })
+        .await;
     }
+    assert_eq!(cluster.members[right].client().tickets().await.unwrap().len(), 2);
     let events = cluster.members[right].client().newest_events(100).await.unwrap();
     assert!(events.iter().all(|event| now.since(event.at).is_none_or(|age| age < DAY)), "{events:?}");
     cluster.any().sql("CREATE TABLE t (at)").await;

@@ -74,7 +74,7 @@ pub(crate) async fn collect(state: State) -> Result<()> {
     let settings = state.shared::<Settings>();
     let Some(prometheus) = settings.as_ref().and_then(|settings| settings.prometheus.as_ref()) else { return Ok(()) };
     let usages = ask(prometheus).await?;
-    let at = Timestamp::now().as_second().div_euclid(60) * 60;
+    let at = crate::now(&state)?.as_second().div_euclid(60) * 60;
     let samples: Vec<_> = usages.into_iter().map(|(namespace, usage)| Sample { namespace, at, usage }).collect();
     let database = state.database()?;
     let zone = buckets::zone(&database).await?;

@@ -69,7 +69,7 @@ pub(crate) async fn keep_small(node: Arc<Node>, tasks: Tasks) {
             () = due(LOOK_INTERVAL) => {}
         }
         let nodes: Vec<NodeId> = node.db.status().nodes.into_keys().collect();
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let now = node.db.now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         if !is_turn(now, &nodes, node.id) {
             continue;
         }

@@ -12,10 +12,10 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::db::entry::Entry;
 use crate::db::log::{Disk, LogOptions, open_on_disk};
+use crate::db::raft::leading_log::LeadingLog;
 use crate::db::raft::network::message::{Frame, Reply};
 use crate::db::raft::network::testing;
 use crate::db::raft::{PeerConnector, PeerStream};
-use crate::db::raft::leading_log::LeadingLog;
 
 /// A follower that reports the entries of each call.
 struct Follower {
