@@ -109,8 +109,8 @@ async fn a_closure_that_does_not_end_is_given_up() {
 /// One statement that takes minutes and few steps of SQLite's virtual machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_statement_of_a_closure_that_does_not_end_is_interrupted() {
-    const LONG: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 100000)
-        SELECT max(length(hex(randomblob(300000 + i)))) FROM n";
+    const LONG: &str = "SELECT max(length(hex(randomblob(300000 + key))))
+        FROM json_each('[0' || replace(hex(zeroblob(50000)), '0', ',0') || ']')";
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
     db.execute("CREATE TABLE t(a)", ()).await.unwrap();
