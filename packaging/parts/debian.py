@@ -1,0 +1,36 @@
+"""The package for Debian and Ubuntu, in the format of deb(5)."""
+
+import hashlib
+import lzma
+
+from .files import ROOT, Entry, commit_seconds, tar
+
+FILES = {
+    "packaging/microclusterd.service": "usr/lib/systemd/system/microclusterd.service",
+    "packaging/sysusers.d/microclusterd.conf": "usr/lib/sysusers.d/microclusterd.conf",
+    "doc/alerts.yml": "usr/share/microclusterd/alerts.yml",
+    "doc/dashboard.json": "usr/share/microclusterd/dashboard.json",
+}
+SCRIPTS = ROOT / "packaging/debian"
+
+
+def package(version, arch, binaries, texts):
+    data = [Entry(f"usr/bin/{name}", program, 0o755) for name, program in binaries.items()]
+    data += [Entry(path, (ROOT / source).read_bytes()) for source, path in FILES.items()]
+    data += [Entry(f"usr/share/doc/microclusterd/{name}", text) for name, text in texts.items()]
+    size_kib = sum(len(entry.data) // 1024 + 1 for entry in data)
+    fields = (SCRIPTS / "control").read_text().format(version=version, arch=arch, size_kib=size_kib)
+    sums = "".join(f"{hashlib.md5(entry.data).hexdigest()}  {entry.path}\n" for entry in data)
+    control = [Entry("control", fields.encode()), Entry("md5sums", sums.encode())]
+    control += [Entry(name, (SCRIPTS / name).read_bytes(), 0o755) for name in ("postinst", "prerm", "postrm")]
+    members = {
+        "debian-binary": b"2.0\n",
+        "control.tar.xz": lzma.compress(tar(control, prefix="./")),
+        "data.tar.xz": lzma.compress(tar(data, prefix="./")),
+    }
+    return b"!<arch>\n" + b"".join(ar_member(name, content) for name, content in members.items())
+
+
+def ar_member(name, content):
+    header = f"{name:<16}{commit_seconds():<12}{0:<6}{0:<6}{100644:<8}{len(content):<10}`\n"
+    return header.encode() + content + b"\n" * (len(content) % 2)
