@@ -60,8 +60,8 @@ pub use client::{Message, WebSocket};
 pub use error::{Error, NOT_INITIALIZED, Server};
 pub use invitation::{Invitation, InvitationError};
 pub use names::{
-    Address, AddressError, CertificateName, CertificateNameError, Fingerprint, FingerprintError, HostAddress,
-    HostAddressError, LabelError, LabelText, Name, NameError,
+    Address, AddressError, CertificateName, CertificateNameError, ClusterName, ClusterNameError, Fingerprint,
+    FingerprintError, HostAddress, HostAddressError, LabelError, LabelText, Name, NameError,
 };
 pub use secret::Secret;
 pub use ticket::{Ticket, TicketError};

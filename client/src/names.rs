@@ -2,6 +2,7 @@
 
 mod address;
 mod certificate_name;
+mod cluster_name;
 mod fingerprint;
 mod host_address;
 mod label_text;
@@ -9,6 +10,7 @@ mod name;
 
 pub use address::{Address, AddressError};
 pub use certificate_name::{CertificateName, CertificateNameError};
+pub use cluster_name::{ClusterName, ClusterNameError};
 pub use fingerprint::{Fingerprint, FingerprintError};
 pub use host_address::{HostAddress, HostAddressError};
 pub use label_text::{LabelError, LabelText};

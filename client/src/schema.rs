@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
-use crate::{Address, CertificateName, Fingerprint, HostAddress, LabelText, Name, Secret, Timestamp};
+use crate::{Address, CertificateName, ClusterName, Fingerprint, HostAddress, LabelText, Name, Secret, Timestamp};
 
 /// Implements the schema of a type that is a JSON string.
 macro_rules! text_schema {
@@ -31,6 +31,12 @@ text_schema!(Name, {
     "maxLength": 255,
     "pattern": r"^[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?(\.[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?)*$",
     "description": "The name of a member, a token or a server: dot-separated labels of 1 to 63 letters, digits and inner hyphens.",
+});
+text_schema!(ClusterName, {
+    "type": "string",
+    "minLength": 1,
+    "maxLength": 63,
+    "description": "The name that people have given to a cluster: letters, digits, inner hyphens and dots.",
 });
 text_schema!(Address, {
     "type": "string",

@@ -12,6 +12,7 @@ mod measure;
 pub(crate) mod member_config;
 pub(crate) mod members;
 mod membership;
+mod name;
 mod node;
 pub(crate) mod recovery;
 pub(crate) mod schema;

@@ -8,7 +8,7 @@ use super::daemon::DaemonStatus;
 use super::jobs::JobStatus;
 use super::lenient;
 use super::timestamp::Timestamp;
-use crate::{Address, Name};
+use crate::{Address, ClusterName, Name};
 
 /// The whole answer of `/core/1.0/daemon/status`. A daemon of an earlier version leaves out newer fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +39,9 @@ pub struct DaemonReport {
     /// The members that answer this one, and that do not reach it at its cluster address.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub not_reached_by: Vec<Name>,
+    /// The name that people have given to the cluster. Left out if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_name: Option<ClusterName>,
 }
 
 /// The backups that a member makes by itself.
@@ -109,6 +112,7 @@ impl DaemonReport {
             failed_checks: BTreeMap::new(),
             backups: None,
             not_reached_by: Vec::new(),
+            cluster_name: None,
         }
     }
 }

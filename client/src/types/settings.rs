@@ -2,12 +2,17 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::ClusterName;
+
 /// The settings that all members of the cluster share.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct ClusterSettings {
+    /// The name that people have given to the cluster. Left out if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<ClusterName>,
     /// How many members vote, an odd number. In a smaller cluster fewer members vote.
     pub voters: u64,
     /// How many members stand by to replace a voter.
@@ -27,6 +32,9 @@ pub struct ClusterSettings {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ClusterSettingsUpdate {
+    /// The name of the cluster, for people.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<ClusterName>,
     /// How many members vote, an odd number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub voters: Option<u64>,
@@ -36,6 +44,13 @@ pub struct ClusterSettingsUpdate {
 }
 
 impl ClusterSettingsUpdate {
+    /// The same with this name for the cluster.
+    #[must_use]
+    pub fn name(mut self, name: ClusterName) -> Self {
+        self.name = Some(name);
+        self
+    }
+
     /// The same with this number of voters.
     #[must_use]
     pub fn voters(mut self, count: u64) -> Self {

@@ -238,13 +238,20 @@ CREATE TABLE core_cluster_removed (
 /// Version 11, [`Level::BOUNDED`](crate::db::Level::BOUNDED), also changes the way in which SQL is applied.
 ///
 /// `core_cluster_counters` has the counters of the product as JSON, for a recovery. `core_cluster_hanging` has the
-/// members that answer the leader, but store nothing.
+/// members that answer the leader, but store nothing. The versions that a bootstrap records are no upgrade.
 const BOUNDED: &str = "
 CREATE TABLE core_cluster_counters (counter TEXT PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE core_cluster_hanging (member TEXT PRIMARY KEY) WITHOUT ROWID;
 CREATE TRIGGER core_events_hanging AFTER INSERT ON core_cluster_hanging BEGIN
     INSERT INTO core_cluster_events (at, kind, member)
     SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'member-hangs', NEW.member;
+END;
+DROP TRIGGER core_events_schema;
+CREATE TRIGGER core_events_schema BEFORE INSERT ON core_schema
+WHEN NEW.version <> (SELECT version FROM core_schema WHERE kind = NEW.kind)
+    AND EXISTS (SELECT 1 FROM core_cluster_members) BEGIN
+    INSERT INTO core_cluster_events (at, kind, detail)
+    SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'schema', NEW.kind || ' ' || NEW.version;
 END;
 ";
 

@@ -118,7 +118,8 @@ fn verdict(report: &DaemonReport, members: &[MemberReport], problems: &[Problem]
         0 => String::new(),
         _ => format!(", {} online, {voters} vote", members.iter().filter(is_online).count()),
     };
-    lines.push(format!("{} is a {}; {count}{seen}; {leader}.", status.name, status.role));
+    let cluster = report.cluster_name.map(|name| format!(" of the cluster {name}")).unwrap_or_default();
+    lines.push(format!("{} is a {}{cluster}; {count}{seen}; {leader}.", status.name, status.role));
     lines.join("\n") + "\n"
 }
 

@@ -93,7 +93,10 @@ pub(in crate::api) async fn member_remove(
 
 /// GET `/core/1.0/settings`
 pub(in crate::api) async fn settings_show(state: State) -> Result<Answer<ClusterSettings>, Error> {
-    Ok(Answer(state.node()?.settings().await?))
+    let node = state.node()?;
+    let mut settings = node.settings().await?;
+    settings.name = node.cluster_name().await?;
+    Ok(Answer(settings))
 }
 
 /// PATCH `/core/1.0/settings`: missing fields stay as they are.
@@ -101,7 +104,13 @@ pub(in crate::api) async fn settings_change(
     state: State,
     Body(update): Body<ClusterSettingsUpdate>,
 ) -> Result<Answer<ClusterSettings>, Error> {
-    Ok(Answer(state.node()?.change_settings(update).await?))
+    let node = state.node()?;
+    let mut settings = node.change_settings(update).await?;
+    if let Some(name) = update.name {
+        node.name_cluster(name).await?;
+    }
+    settings.name = node.cluster_name().await?;
+    Ok(Answer(settings))
 }
 
 /// POST `/core/internal/cluster`: a joiner asks for admission with its token. In the query: `answering` if it answers

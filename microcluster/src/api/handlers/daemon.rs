@@ -129,6 +129,7 @@ pub(in crate::api) async fn status_show(state: State) -> Result<Answer<DaemonRep
         })
         .collect();
     report.not_reached_by = node.not_reached_by();
+    report.cluster_name = node.cluster_name().await?;
     report.backups = state.shared::<Backups>().and_then(|backups| backups.status(&state));
     if let Some(health) = state.shared::<Health>() {
         report.failed_checks = health.failed_checks(&state).await;

@@ -1,7 +1,8 @@
 //! `microctl cluster settings`: the settings that all members share.
 
+use anyhow::ensure;
 use clap::Args;
-use microcluster_client::{Client, ClusterSettings, ClusterSettingsUpdate, MemberReport};
+use microcluster_client::{Client, ClusterName, ClusterSettings, ClusterSettingsUpdate, MemberReport};
 
 use crate::cli::output::{Field, Format, Listing, Look, Output, note, print};
 use crate::daemon::voters;
@@ -15,6 +16,9 @@ Examples:
   microctl cluster settings
   microctl cluster settings --voters 5")]
 pub struct Arguments {
+    /// Name of the cluster, which `status`, the console and the prompt of `sql` show
+    #[arg(long)]
+    name: Option<ClusterName>,
     /// How many members vote, an odd number
     #[arg(long, value_name = "COUNT", value_parser = voters)]
     voters: Option<usize>,
@@ -28,18 +32,23 @@ pub struct Arguments {
 impl Arguments {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let mut update = ClusterSettingsUpdate::default();
+        update.name = self.name;
         (update.voters, update.stand_bys) = (self.voters.map(|count| count as u64), self.stand_bys);
         let settings = if update == ClusterSettingsUpdate::default() {
             client.cluster_settings().await?
         } else {
             client.change_cluster_settings(&update).await?
         };
+        ensure!(self.name.is_none() || settings.name.is_some(), "this member is too old to name a cluster: upgrade it");
         print(&self.output.format.render(Look::of_stdout(), &settings, listing)?)
     }
 }
 
 fn listing(settings: &ClusterSettings) -> Listing {
     let mut listing = Listing::new(["SETTING", "VALUE"]);
+    if let Some(name) = settings.name {
+        listing.row([Field::new("name"), Field::new(name.as_str())]);
+    }
     listing.row([Field::new("voters"), Field::new(settings.voters.to_string())]);
     listing.row([Field::new("stand-bys"), Field::new(settings.stand_bys.to_string())]);
     listing
