@@ -38,6 +38,7 @@ pub(crate) use module_versions::ModuleVersions;
 pub(crate) use query::{Read, quick_or_blocking};
 pub(crate) use readers::{Reader, Readers, open_read_only};
 pub(crate) use schema_copy::SchemaCopy;
+pub(crate) use sessions::NumberedWrite;
 pub(crate) use state_machine::{
     DiskRoom, OwnState, PinnedSnapshot, SnapshotError, StateMachine, check_room, free_bytes, watch_room,
 };

@@ -11,6 +11,8 @@ mod control;
 mod go_programs;
 mod hardening;
 mod http;
+mod idempotency;
+mod languages;
 mod log;
 mod openapi;
 mod ready;

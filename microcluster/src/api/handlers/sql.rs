@@ -1,6 +1,7 @@
 //! SQL over REST: runs statements, and dumps the database.
 
 mod json;
+mod key;
 
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
@@ -17,6 +18,7 @@ use crate::db::{self, Contents, Statement, Value, written_rows};
 use crate::error::Error;
 use crate::state::State;
 use json::{results, value};
+pub(in crate::api) use key::IdempotencyKey;
 
 /// What POST `/core/internal/sql` takes: an [`SqlRequest`], or a [`SqlBatch`](microcluster_client::SqlBatch).
 #[derive(Deserialize)]
@@ -30,7 +32,11 @@ pub(in crate::api) struct Asked {
 }
 
 /// POST `/core/internal/sql`: all statements of a request are one transaction.
-pub(in crate::api) async fn statements_run(state: State, Body(asked): Body<Asked>) -> Result<Response, Error> {
+pub(in crate::api) async fn statements_run(
+    state: State,
+    key: Option<IdempotencyKey>,
+    Body(asked): Body<Asked>,
+) -> Result<Response, Error> {
     let Asked { query, parameters, consistency, statements, piece } = asked;
     let (answered, written) = match (query, statements) {
         (Some(query), None) if !piece => {
@@ -38,7 +44,7 @@ pub(in crate::api) async fn statements_run(state: State, Body(asked): Body<Asked
                 .with_parameters(parameters.unwrap_or_default())
                 .with_consistency(consistency.unwrap_or_default());
             let written = written_rows([request.query.as_str()]);
-            (run(&state, request).await?, written)
+            (run(&state, key, request).await?, written)
         }
         (None, Some(statements)) if !statements.is_empty() => {
             let written = written_rows(statements.iter().map(|statement| statement.query.as_str()));
@@ -47,7 +53,11 @@ pub(in crate::api) async fn statements_run(state: State, Body(asked): Body<Asked
             if !piece {
                 Box::pin(node.feeds.check_change(&node.database, &parts)).await.map_err(of_given_sql)?;
             }
-            (Box::pin(node.database.parts(parts, piece)).await.map_err(of_given_sql)?, written)
+            let results = match key {
+                Some(key) => Box::pin(key.run(&node.database, parts, piece)).await?,
+                None => Box::pin(node.database.parts(parts, piece)).await.map_err(of_given_sql)?,
+            };
+            (results, written)
         }
         _ => {
             return Err(Error::bad_request("the body must have either a query or a list of one or more statements"));
@@ -57,7 +67,11 @@ pub(in crate::api) async fn statements_run(state: State, Body(asked): Body<Asked
 }
 
 /// Runs the statements of a request.
-pub(in crate::api) async fn run(state: &State, request: SqlRequest) -> Result<Vec<db::QueryResult>, Error> {
+pub(in crate::api) async fn run(
+    state: &State,
+    key: Option<IdempotencyKey>,
+    request: SqlRequest,
+) -> Result<Vec<db::QueryResult>, Error> {
     if request.query.is_empty() {
         return Err(Error::bad_request("the query is empty; give one or more SQL statements"));
     }
@@ -68,7 +82,10 @@ pub(in crate::api) async fn run(state: &State, request: SqlRequest) -> Result<Ve
     let text = Statement { sql: request.query, parameters: values(request.parameters)? };
     let node = state.node()?;
     Box::pin(node.feeds.check_change(&node.database, std::slice::from_ref(&text))).await.map_err(of_given_sql)?;
-    node.database.sql(&text.sql, text.parameters, consistency).await.map_err(of_given_sql)
+    match key {
+        Some(key) => Box::pin(key.run(&node.database, vec![text], false)).await,
+        None => node.database.sql(&text.sql, text.parameters, consistency).await.map_err(of_given_sql),
+    }
 }
 
 fn part(statement: SqlStatement) -> Result<Statement, Error> {

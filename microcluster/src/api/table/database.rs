@@ -101,7 +101,8 @@ pub(super) fn routes() -> Vec<Route> {
             .untraced()
             .details(
                 "All statements of a request are one atomic transaction. Integers are exact to 64 bits, a blob is the \
-                 text `x'…'`.",
+                 text `x'…'`. With the header `Idempotency-Key: CLIENT:NUMBER`, a request that is repeated gets its \
+                 first answer, and does not run again.",
             )
             .answers(Success::of::<SqlResults>())
             .fails_with(SQL_ERRORS),

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use super::{Consistency, Database, blocking};
 use crate::db::entry::{Body, Error, QueryResult, Statement, Value, places};
 use crate::db::sql::tokens;
-use crate::db::state::{Contents, Level, Read, dump, query};
+use crate::db::state::{Contents, Level, NumberedWrite, Read, dump, query};
 use crate::error::chain;
 
 /// How many chunks of a dump may wait for its reader.
@@ -77,6 +77,30 @@ impl Database {
             return Err(Error::Refused { message: message.to_owned() });
         }
         self.batch(parts).await
+    }
+
+    /// Runs texts with their parameters as one transaction, unless `client` has sent them under this `number` before:
+    /// then the results are those of the first time. For clusters with [`Level::BOUNDED`].
+    ///
+    /// # Errors
+    /// As [`Database::sql`]; [`Error::Conflict`] if the client has sent a higher number.
+    pub(crate) async fn numbered(
+        &self,
+        client: &str,
+        number: u64,
+        texts: Vec<Statement>,
+        is_piece: bool,
+    ) -> Result<Vec<QueryResult>, Error> {
+        let mut statements = Vec::new();
+        for Statement { sql, parameters } in texts {
+            let sql = without_end(&sql)?;
+            let split = if parameters.is_empty() { None } else { parts(sql, &parameters)? };
+            statements.extend(split.unwrap_or_else(|| vec![Statement { sql: sql.to_owned(), parameters }]));
+        }
+        // Also statements that only read go through the log: the first attempt may have dropped what they read.
+        let body = Body::Parts { parts: statements, is_piece };
+        let write = NumberedWrite::new(client, number, &body)?;
+        Ok(self.inner.forwarder.submit_numbered(self.scope, body, write).await?.1)
     }
 
     /// The whole database as SQL text that restores it, or only its schema. The read is linearizable.

@@ -5,6 +5,8 @@
 //! requests. Each request says below which number all requests have been answered, and the session drops their
 //! outcomes.
 //!
+//! An origin is a member, or a client that numbers its writes itself ([`NumberedWrite`]).
+//!
 //! A session ends when [`SESSION_MS_MAX`] and [`SESSION_ENTRIES_MIN`] entries have passed since its last request. The
 //! times come from the clocks of several members, and one wrong clock must not end the sessions of requests in flight.
 
@@ -12,9 +14,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use super::executor::Executor;
-use crate::db::entry::{Failure, Outcome, QueryResult, Request, RequestId};
+use crate::db::entry::{Body, Error, Failure, Outcome, QueryResult, Request, RequestId};
 
 /// A session lasts at least this long after its last request.
 const SESSION_MS_MAX: i64 = 600_000;
@@ -23,6 +26,7 @@ const SESSION_MS_MAX: i64 = 600_000;
 const SESSION_ENTRIES_MIN: u64 = 100_000;
 /// The size limit of results that are kept for a retry.
 const KEPT_BYTES_MAX: usize = 4096;
+const NUMBER_USED: &str = "this client has used this number for other statements; give a new write a higher number";
 
 /// The sessions' table; `state` is a [`Session`].
 pub(crate) const TABLE: &str =
@@ -30,6 +34,49 @@ pub(crate) const TABLE: &str =
 
 const SAVE: &str = "INSERT OR REPLACE INTO microcluster_sessions(origin, state) VALUES (?1, ?2)";
 const FORGET: &str = "DELETE FROM microcluster_sessions WHERE origin = ?1";
+
+/// A write that a client has numbered. Each member makes the same id of it, so a retry can go to any member.
+///
+/// The origin is a digest of the client's name. The sequence has, from its highest bit down: [`Self::MARK`], the
+/// client's number, and a digest of the statements, which shows a number that is used for two different writes. Only
+/// for clusters with [`Level::BOUNDED`](super::Level::BOUNDED), because earlier versions do not compare the digests.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NumberedWrite(RequestId);
+
+impl NumberedWrite {
+    /// The sequences of members count from 1, and never reach this bit.
+    const MARK: u64 = 1 << 63;
+    const DIGEST_BITS: u32 = 20;
+    /// Enough for the milliseconds since 1970.
+    const NUMBER_MAX: u64 = (Self::MARK >> Self::DIGEST_BITS) - 1;
+
+    /// # Errors
+    /// [`Error::Refused`] if the number is too large.
+    pub fn new(client: &str, number: u64, body: &Body) -> Result<NumberedWrite, Error> {
+        if number > Self::NUMBER_MAX {
+            let message = format!("the number of a write is at most {}; count from 1", Self::NUMBER_MAX);
+            return Err(Error::Refused { message });
+        }
+        let digest =
+            |bytes: &[u8]| Sha256::digest(bytes).iter().take(8).fold(0, |all, byte| all << 8 | u64::from(*byte));
+        let statements = digest(&postcard::to_stdvec(body).map_err(Error::other)?) >> (u64::BITS - Self::DIGEST_BITS);
+        let sequence = Self::MARK | number << Self::DIGEST_BITS | statements;
+        Ok(NumberedWrite(RequestId { origin: digest(client.as_bytes()), sequence }))
+    }
+
+    pub fn id(self) -> RequestId {
+        self.0
+    }
+
+    /// The lowest sequence with this number: a client sends a write once it has the answers to all earlier ones.
+    pub fn answered_below(self) -> u64 {
+        self.0.sequence >> Self::DIGEST_BITS << Self::DIGEST_BITS
+    }
+
+    fn of(id: RequestId) -> Option<NumberedWrite> {
+        (id.sequence & Self::MARK != 0).then_some(NumberedWrite(id))
+    }
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Session {
@@ -69,7 +116,12 @@ impl Sessions {
         if id.sequence < session.answered_below {
             return Some(Outcome::Failed(Failure::Stale));
         }
-        session.outcomes.get(&id.sequence).cloned()
+        let is_number_used =
+            NumberedWrite::of(id).is_some_and(|write| write.answered_below() == session.answered_below);
+        session.outcomes.get(&id.sequence).cloned().or_else(|| {
+            let refusal = || Failure::Refused { message: NUMBER_USED.to_owned() };
+            is_number_used.then(|| Outcome::Failed(refusal()))
+        })
     }
 
     /// Keeps the outcome of a request that was applied with the log entry `index`.
@@ -131,7 +183,7 @@ fn kept(outcome: &Outcome) -> Outcome {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::db::entry::{Body, Scope};
+    use crate::db::entry::Scope;
 
     fn request(origin: u64, sequence: u64, answered_below: u64, time_ms: i64) -> Request {
         let id = RequestId { origin, sequence };

@@ -22,7 +22,7 @@ use crate::db::raft::{
     Attempt, Call, CallError, CallSlot, Found, LeaderCall, NoAnswer, Peers, ReadIndex, Reply, Route, Status,
     call_leader,
 };
-use crate::db::state::DiskRoom;
+use crate::db::state::{DiskRoom, NumberedWrite};
 use read_index_batch::ReadIndexBatch;
 
 /// How many requests of this member may be in flight. The sessions of the replicated state remember as many.
@@ -120,19 +120,37 @@ impl Forwarder {
         };
         let id = RequestId { origin: self.origin, sequence: ticket.sequence };
         let request = Request { id, answered_below, time_ms, seed, only_in_term: None, scope, body };
+        self.send(Submission { request, seen, resent: false }).await
+    }
+
+    /// Has a write applied, unless a member has done so under the same number. Returns its first results.
+    pub async fn submit_numbered(
+        &self,
+        scope: Scope,
+        body: Body,
+        write: NumberedWrite,
+    ) -> Result<(u64, Vec<QueryResult>), Error> {
+        let (id, answered_below) = (write.id(), write.answered_below());
+        let request = Request { id, answered_below, time_ms: 0, seed: 0, only_in_term: None, scope, body };
+        // Only the client knows whether this is the first attempt.
+        self.send(Submission { request, seen: None, resent: true }).await
+    }
+
+    async fn send(&self, submission: Submission) -> Result<(u64, Vec<QueryResult>), Error> {
+        let Submission { request, seen, .. } = &submission;
         let size = request.size();
         if size > REQUEST_BYTES_MAX {
             return Err(Error::TooLarge { what: "the request", size, limit: REQUEST_BYTES_MAX });
         }
         // Whether there is room for a log entry is for the leader to say.
-        if *self.room.borrow() < DiskRoom::Enough && !may_use_reserve(&request, DiskRoom::Reserve) {
+        if *self.room.borrow() < DiskRoom::Enough && !may_use_reserve(request, DiskRoom::Reserve) {
             return Err(Error::NoRoom { message: NO_ROOM.to_owned() });
         }
         if seen.is_some() {
             // The leader compares log indices to see whether the closure has read the newest rows.
             self.compared().await?;
         }
-        let answer = self.ask_leader(Submitting(Submission { request, seen, resent: false })).await?;
+        let answer = self.ask_leader(Submitting(submission)).await?;
         self.answered.fetch_max(answer.index, Ordering::AcqRel);
         match answer.outcome {
             Outcome::Done(results) => Ok((answer.index, results)),

@@ -1,0 +1,70 @@
+//! SQL with an `Idempotency-Key` runs once, whichever members get the request.
+
+use cluster_tests::{Daemon, TestCluster, eventually};
+use microcluster_client::{Error, SqlRequest};
+use serde_json::{Value, json};
+
+const INSERT: &str = "INSERT INTO t (a) VALUES (random()) RETURNING id, a";
+
+/// The rows of the last statement.
+async fn send(daemon: &Daemon, key: &str, query: &str) -> Result<Vec<Vec<Value>>, Error> {
+    let client = daemon.client().header("idempotency-key".parse().unwrap(), key.parse().unwrap());
+    let results = client.sql(&SqlRequest::new(query)).await?;
+    Ok(results.into_iter().last().and_then(|result| result.rows).unwrap_or_default())
+}
+
+/// Repeats the request as a client does.
+async fn done(daemon: &Daemon, key: &str, query: &str) -> Vec<Vec<Value>> {
+    eventually("the cluster answers", async || send(daemon, key, query).await).await
+}
+
+#[tokio::test]
+async fn a_repetition_gets_the_first_answer_from_any_member_and_leader() {
+    let mut cluster = TestCluster::start(3).await;
+    cluster.any().sql("CREATE TABLE t (id INTEGER PRIMARY KEY, a)").await;
+    let [one, two, three] = [0, 1, 2].map(|index| done(&cluster.members[index], "shop:1", INSERT));
+    let (first, second, third) = tokio::join!(one, two, three);
+    assert!(first[0][0] == 1 && first == second && first == third, "{first:?} {second:?} {third:?}");
+
+    let leader = cluster.leader().await;
+    cluster.members[leader].kill();
+    assert_eq!(done(cluster.any(), "shop:1", INSERT).await, first);
+    cluster.members[leader].start_again().await;
+    assert_eq!(done(&cluster.members[leader], "shop:1", INSERT).await, first);
+
+    assert_eq!(done(cluster.any(), "shop:7", INSERT).await[0][0], 2);
+    assert_eq!(done(cluster.any(), "\"bank:7\"", INSERT).await[0][0], 3, "another client");
+    // The repetition could not even be prepared.
+    let last = "SELECT count(*) FROM t; DROP TABLE t; SELECT 'dropped'";
+    for member in &cluster.members {
+        assert_eq!(done(member, "shop:8", last).await, [[json!("dropped")]]);
+    }
+    cluster.replicas_agree().await;
+}
+
+#[tokio::test]
+async fn wrong_keys_are_refused_and_change_nothing() {
+    let cluster = TestCluster::start(1).await;
+    let daemon = cluster.any();
+    daemon.sql("CREATE TABLE t (id INTEGER PRIMARY KEY, a)").await;
+    let first = done(daemon, "shop:5", INSERT).await;
+    for (key, query, code, advice) in [
+        ("shop:5", "DELETE FROM t", 400, "higher number"),
+        ("shop:4", INSERT, 409, "higher number than 4"),
+        ("shop:8796093022208", INSERT, 400, "at most 8796093022207"),
+        ("8e03978e-40d5-43e8-bc93-6894a57f9324", INSERT, 400, "CLIENT:NUMBER"),
+        (":1", INSERT, 400, "CLIENT:NUMBER"),
+        ("shop:-1", INSERT, 400, "CLIENT:NUMBER"),
+    ] {
+        let error = send(daemon, key, query).await.unwrap_err();
+        assert!(error.code() == Some(code) && error.to_string().contains(advice), "{key}: {error:?}");
+    }
+    assert_eq!(done(daemon, "shop:5", INSERT).await, first);
+    assert_eq!(daemon.sql("SELECT id, a FROM t").await, first);
+
+    let large = "INSERT INTO t (a) VALUES (zeroblob(5000)) RETURNING a";
+    done(daemon, "shop:6", large).await;
+    let error = send(daemon, "shop:6", large).await.unwrap_err();
+    assert!(error.to_string().starts_with("the write was applied"), "{error}");
+    assert_eq!(daemon.sql("SELECT count(*) FROM t").await, [[json!(2)]]);
+}

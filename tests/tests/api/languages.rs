@@ -1,0 +1,115 @@
+//! The programs in `doc/other-languages.md`, where their languages are installed. Each loses the answer to its write.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use cluster_tests::{Daemon, TestCluster};
+use microcluster_client::{SqlRequest, UserRequest};
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Command;
+
+const PAGE: &str = include_str!("../../../doc/other-languages.md");
+/// Go may compile its standard library first.
+const DEADLINE: Duration = Duration::from_secs(300);
+
+#[tokio::test]
+async fn python() {
+    if succeeds(&["python3", "--version"]).await {
+        let (_dir, source) = source("python", "main.py");
+        writes_once_and_follows(&["python3", &source], "CLUSTER_CRT").await;
+    }
+}
+
+#[tokio::test]
+async fn go() {
+    if succeeds(&["go", "doc", "crypto/rand.Text"]).await {
+        let (_dir, source) = source("go", "main.go");
+        // Not `go run`, whose child would outlive the test.
+        let program = source.trim_end_matches(".go");
+        assert!(Command::new("go").args(["build", "-o", program, &source]).status().await.unwrap().success());
+        writes_once_and_follows(&[program], "SSL_CERT_FILE").await;
+    }
+}
+
+#[tokio::test]
+async fn typescript() {
+    if succeeds(&["node", "-e", "process.exit(process.features.typescript ? 0 : 1)"]).await {
+        let (_dir, source) = source("typescript", "main.mts");
+        writes_once_and_follows(&["node", &source], "NODE_EXTRA_CA_CERTS").await;
+    }
+}
+
+async fn succeeds(command: &[&str]) -> bool {
+    let output = Command::new(command[0]).args(&command[1..]).output().await;
+    let is_installed = output.is_ok_and(|output| output.status.success());
+    if !is_installed {
+        eprintln!("left out: {} is not installed, or too old", command[0]);
+    }
+    is_installed
+}
+
+/// Writes the program of a language into a temporary directory, and returns its path.
+fn source(language: &str, name: &str) -> (tempfile::TempDir, String) {
+    let text = PAGE.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0;
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join(name);
+    std::fs::write(&path, text).unwrap();
+    (dir, path.to_str().unwrap().to_owned())
+}
+
+async fn writes_once_and_follows(command: &[&str], certificate_variable: &str) {
+    let cluster = TestCluster::start(1).await;
+    let daemon = cluster.any();
+    let admin = UserRequest::token("shop".parse().unwrap()).groups(["admins".parse().unwrap()]);
+    let token = daemon.client().add_user(&admin).await.unwrap();
+    let lossy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    // The programs take turns, so their second request, the INSERT, goes to the second address.
+    let members = format!("{} {}", daemon.address(), lossy.local_addr().unwrap());
+    let mut process = Command::new(command[0])
+        .args(&command[1..])
+        // Without the variables that name a proxy.
+        .env_clear()
+        .envs(["PATH", "HOME"].into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))))
+        .envs([("MEMBERS", members.as_str()), ("TOKEN", token.expose())])
+        .env(certificate_variable, daemon.dir().join("cluster.crt"))
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
+    let checks = async {
+        lose_the_answer(lossy, daemon).await;
+        assert_eq!(lines.next_line().await.unwrap().as_deref(), Some("order 1"));
+        assert_eq!(daemon.sql("SELECT item FROM orders").await, [[json!("tea")]]);
+        while lines.next_line().await.unwrap().expect("the program follows the events") != "member-joined" {}
+    };
+    tokio::time::timeout(DEADLINE, checks).await.expect("the program writes and follows in time");
+}
+
+/// Passes one connection on to the daemon, and cuts it when the daemon sends something after the order is written.
+async fn lose_the_answer(listener: TcpListener, daemon: &Daemon) {
+    let (mut from_program, mut to_program) = listener.accept().await.unwrap().0.into_split();
+    let (mut from_daemon, mut to_daemon) =
+        TcpStream::connect(daemon.address().socket_addr()).await.unwrap().into_split();
+    let has_order = async || {
+        let results = daemon.client().sql(&SqlRequest::new("SELECT 1 FROM orders")).await.unwrap();
+        results.into_iter().any(|result| result.rows.is_some_and(|rows| !rows.is_empty()))
+    };
+    let answers = async {
+        let mut buffer = [0; 16_384];
+        loop {
+            let count = from_daemon.read(&mut buffer).await.unwrap();
+            if has_order().await {
+                return;
+            }
+            assert_ne!(count, 0, "the daemon has closed the connection");
+            to_program.write_all(&buffer[..count]).await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = answers => {}
+        _ = tokio::io::copy(&mut from_program, &mut to_daemon) => panic!("the program has closed the connection"),
+    }
+}
