@@ -11,7 +11,7 @@ use serde::de::{
 };
 use serde::forward_to_deserialize_any;
 
-use crate::db::entry::{Error, Parameters};
+use crate::db::entry::{Error, Parameters, QueryResult, Statement, Value};
 use crate::db::{Consistency, Database};
 
 impl Database {
@@ -64,6 +64,45 @@ impl Database {
     {
         self.query_row(consistency, sql, parameters, from_row).await
     }
+
+    /// Runs one statement that writes, and returns the rows of its `RETURNING`, each as a `T`.
+    ///
+    /// ```
+    /// use microcluster::db::{Database, Error};
+    ///
+    /// async fn add(database: &Database, text: &str) -> Result<Vec<(i64, String)>, Error> {
+    ///     database.execute_as("INSERT INTO notes (text) VALUES (?1) RETURNING id, at", (text,)).await
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Database::execute`]. If the rows do not fit `T`, the write has happened, and [`Error::Sql`] says so.
+    pub async fn execute_as<T: DeserializeOwned>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+    ) -> Result<Vec<T>, Error> {
+        let unfit = |reason: &dyn Display| Error::Sql { message: format!("the write was applied, but {reason}") };
+        let Some(QueryResult::Rows { columns, rows }) =
+            self.batch(vec![Statement::with(sql, parameters)?]).await?.pop()
+        else {
+            return Err(unfit(&"it has no RETURNING"));
+        };
+        let read = |values: &Vec<Value>| T::deserialize(RowReader::Returned { names: &columns, values });
+        rows.iter().map(read).collect::<Result<_, _>>().map_err(|error| unfit(&error))
+    }
+
+    /// Like [`Database::execute_as`], for a statement that writes one row; `None` if it has written no row.
+    ///
+    /// # Errors
+    /// As [`Database::execute_as`].
+    pub async fn execute_row_as<T: DeserializeOwned>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+    ) -> Result<Option<T>, Error> {
+        Ok(self.execute_as(sql, parameters).await?.into_iter().next())
+    }
 }
 
 /// Reads a row as a value of any type with `Deserialize`, for [`Database::read`] and in transactions.
@@ -84,7 +123,7 @@ impl Database {
 /// An error that names the column which does not fit, or the field without a column.
 pub fn from_row<T: DeserializeOwned>(row: &Row<'_>) -> rusqlite::Result<T> {
     // Of the errors of rusqlite, this one shows the cause without words of its own.
-    T::deserialize(RowReader(row)).map_err(|e| rusqlite::Error::UserFunctionError(Box::new(e)))
+    T::deserialize(RowReader::Queried(row)).map_err(|e| rusqlite::Error::UserFunctionError(Box::new(e)))
 }
 
 /// Why a row does not fit a type.
@@ -112,13 +151,46 @@ impl RowError {
     }
 }
 
-struct RowReader<'a>(&'a Row<'a>);
+/// A row of a query on this member, or one that a write has returned.
+#[derive(Clone, Copy)]
+enum RowReader<'a> {
+    Queried(&'a Row<'a>),
+    Returned { names: &'a [String], values: &'a [Value] },
+}
 
-impl RowReader<'_> {
+impl<'a> RowReader<'a> {
+    fn column_count(self) -> usize {
+        match self {
+            RowReader::Queried(row) => row.as_ref().column_count(),
+            RowReader::Returned { names, values } => names.len().min(values.len()),
+        }
+    }
+
+    /// `index` is below the count of the columns.
+    fn column(self, index: usize) -> Result<Column<'a>, RowError> {
+        match self {
+            RowReader::Queried(row) => {
+                let unreadable = |e: rusqlite::Error| RowError(e.to_string());
+                let name = row.as_ref().column_name(index).map_err(unreadable)?;
+                Ok(Column { name, value: row.get_ref(index).map_err(unreadable)? })
+            }
+            RowReader::Returned { names, values } => {
+                let value = match &values[index] {
+                    Value::Null => ValueRef::Null,
+                    Value::Integer(number) => ValueRef::Integer(*number),
+                    Value::Real(number) => ValueRef::Real(*number),
+                    Value::Text(text) => ValueRef::Text(text.as_bytes()),
+                    Value::Blob(bytes) => ValueRef::Blob(bytes),
+                };
+                Ok(Column { name: &names[index], value })
+            }
+        }
+    }
+
     /// The only column, for a type that is not made of several.
-    fn single(&self) -> Result<Column<'_>, RowError> {
-        match self.0.as_ref().column_count() {
-            1 => Column::new(self.0, 0),
+    fn single(self) -> Result<Column<'a>, RowError> {
+        match self.column_count() {
+            1 => self.column(0),
             count => Err(RowError(format!("the query has {count} columns, and the type takes one value"))),
         }
     }
@@ -146,15 +218,15 @@ impl<'de> de::Deserializer<'de> for RowReader<'_> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
-        visitor.visit_map(Columns { row: self.0, next: 0 })
+        visitor.visit_map(Columns { row: self, next: 0 })
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
-        visitor.visit_seq(Columns { row: self.0, next: 0 })
+        visitor.visit_seq(Columns { row: self, next: 0 })
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, count: usize, visitor: V) -> Result<V::Value, RowError> {
-        match self.0.as_ref().column_count() {
+        match self.column_count() {
             columns if columns == count => self.deserialize_seq(visitor),
             columns => Err(RowError(format!("the query has {columns} columns, and the type takes {count}"))),
         }
@@ -189,20 +261,20 @@ impl<'de> de::Deserializer<'de> for RowReader<'_> {
 
 /// The columns of a row, one after the other.
 struct Columns<'a> {
-    row: &'a Row<'a>,
+    row: RowReader<'a>,
     next: usize,
 }
 
 impl Columns<'_> {
     fn value<'de, S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, RowError> {
-        let column = Column::new(self.row, self.next)?;
+        let column = self.row.column(self.next)?;
         self.next += 1;
         let name = column.name;
         seed.deserialize(column).map_err(|e| e.in_column(name))
     }
 
     fn is_at_end(&self) -> bool {
-        self.next >= self.row.as_ref().column_count()
+        self.next >= self.row.column_count()
     }
 }
 
@@ -213,7 +285,7 @@ impl<'de> MapAccess<'de> for Columns<'_> {
         if self.is_at_end() {
             return Ok(None);
         }
-        let name: StrDeserializer<'_, RowError> = Column::new(self.row, self.next)?.name.into_deserializer();
+        let name: StrDeserializer<'_, RowError> = self.row.column(self.next)?.name.into_deserializer();
         seed.deserialize(name).map(Some)
     }
 
@@ -237,12 +309,6 @@ struct Column<'a> {
 }
 
 impl<'a> Column<'a> {
-    fn new(row: &'a Row<'a>, index: usize) -> Result<Self, RowError> {
-        let unreadable = |e: rusqlite::Error| RowError(e.to_string());
-        let name = row.as_ref().column_name(index).map_err(unreadable)?;
-        Ok(Column { name, value: row.get_ref(index).map_err(unreadable)? })
-    }
-
     fn text(&self) -> Result<Option<&'a str>, RowError> {
         let ValueRef::Text(text) = self.value else { return Ok(None) };
         std::str::from_utf8(text).map(Some).map_err(|e| RowError(format!("its text is not UTF-8: {e}")))
