@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use microcluster_client::{ClusterEvent, EventKind};
 
@@ -9,13 +10,15 @@ use crate::changes::{FollowError, Follower};
 use crate::cluster::members::MemberRow;
 use crate::cluster::node::Node;
 use crate::cluster::schema;
-use crate::db::{self, Consistency, NodeId, Statement};
+use crate::db::{self, Consistency, NodeId, PingError, Statement};
 use crate::error::Error;
 use crate::events::{self, StoredEvent, TABLE};
 use crate::tasks::Tasks;
 
 /// Most events of a list.
 const LIST_MAX: u64 = 1_000;
+/// How long the last leader may take to answer its successor.
+const LAST_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time of the log entry, in milliseconds since 1970.
 const NOW: &str = "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)";
 
@@ -119,7 +122,11 @@ impl Node {
         loop {
             let led = status.wait_for(|status| status.is_leader() && status.has_quorum).await;
             let term = led.map_err(|_| db::Error::ShuttingDown)?.term;
-            match self.add_event(EventKind::Leader, &format!("term {term}")).await {
+            let added = async {
+                self.note_silent_last_leader().await?;
+                self.add_event(EventKind::Leader, &format!("term {term}")).await
+            };
+            match added.await {
                 Err(db::Error::ShuttingDown) => return Err(db::Error::ShuttingDown),
                 // The next leader tells of itself.
                 Err(error) => tracing::debug!(%error, "the events do not tell that this member leads"),
@@ -128,6 +135,22 @@ impl Node {
             let deposed = status.wait_for(|status| !status.is_leader() || status.term != term).await;
             drop(deposed.map_err(|_| db::Error::ShuttingDown)?);
         }
+    }
+
+    /// Notes the last leader as silent if it does not answer, so that the events say why another member leads. The
+    /// heartbeats would miss a leader that is back within seconds.
+    async fn note_silent_last_leader(&self) -> Result<(), db::Error> {
+        let sql = format!("SELECT member FROM {TABLE} WHERE kind = 'leader' ORDER BY number DESC LIMIT 1");
+        let name: Option<String> = self.db.query_row_as(Consistency::Linearizable, &sql, ()).await?;
+        let last_leader = self.db.status().nodes.into_iter().find(|(_, peer)| Some(&*peer.name) == name.as_deref());
+        if let Some((id, peer)) = last_leader
+            && let Err(PingError::Silent { .. }) = self.db.ping(id, &peer.address, LAST_LEADER_TIMEOUT).await
+        {
+            let sql = "INSERT OR IGNORE INTO core_cluster_silent
+                       SELECT name FROM core_cluster_members WHERE name = ?1 AND role <> 'leaving'";
+            self.db.execute(sql, (name,)).await?;
+        }
+        Ok(())
     }
 
     /// Returns once the cluster has events.

@@ -51,3 +51,24 @@ async fn members_that_come_and_go_are_events() {
     let text = microctl(&cluster.members[leader], &["events", "-f", "compact"]).await.done();
     assert!(text.contains(&format!("{lost_name} was removed")), "{text}");
 }
+
+#[tokio::test]
+async fn the_events_say_why_another_member_leads() {
+    let mut cluster = TestCluster::start(3).await;
+    let leader = cluster.leader().await;
+    let name = cluster.members[leader].name().to_string();
+    let begun = eventually("the leader has its event", async || {
+        let events = newest(&cluster.members[leader]).await;
+        if numbers(&events, EventKind::Leader, &name).is_empty() { Err(format!("{events:?}")) } else { Ok(events) }
+    })
+    .await;
+    assert!(begun.iter().all(|event| event.kind != EventKind::Schema), "a new cluster had no upgrade: {begun:#?}");
+
+    cluster.members[leader].kill();
+    let mut followed = cluster.any().client().follow_events(Some(begun.last().unwrap().number)).await.unwrap();
+    let mut events = Vec::new();
+    while events.last().is_none_or(|event: &ClusterEvent| event.kind != EventKind::Leader) {
+        events.push(tokio::time::timeout(Duration::from_secs(60), followed.next()).await.unwrap().unwrap());
+    }
+    assert_eq!(numbers(&events, EventKind::MemberSilent, &name).len(), 1, "{events:#?}");
+}
