@@ -6,6 +6,7 @@ mod core_api;
 mod events;
 mod fleet;
 mod follow;
+mod list;
 mod log;
 mod metrics;
 mod repair;
