@@ -14,6 +14,7 @@ mod failure;
 #[allow(clippy::unwrap_used)]
 mod handbook;
 mod init;
+mod interruption;
 mod kubeconfig;
 mod lifecycle;
 mod log;
@@ -27,6 +28,7 @@ mod silence;
 mod sql;
 mod status;
 mod tickets;
+mod tips;
 mod tokens;
 mod top;
 mod users;
@@ -43,6 +45,7 @@ pub use failure::{AlreadyMember, Usage, block_on};
 pub use kubeconfig::Arguments as Kubeconfig;
 pub use output::{ClosedPipe, Format, Output, print};
 pub use shell::{Completions, ShellCommand};
+pub use tips::parse;
 
 /// The command line of `microctl`.
 #[derive(Debug, Parser)]
@@ -150,7 +153,7 @@ impl OperatorCommand {
             OperatorCommand::Events(arguments) => arguments.run(&context.client()?).await,
             OperatorCommand::Top(arguments) => arguments.run(&context.client()?).await,
             OperatorCommand::Log(arguments) => arguments.run(&context.client()?).await,
-            OperatorCommand::Console(arguments) => arguments.run(&context.client()?).await,
+            OperatorCommand::Console(arguments) => arguments.run(context).await,
         }
     }
 }
@@ -183,7 +186,7 @@ impl Command {
 
 /// Runs `microctl` with the arguments of the process.
 pub fn main() -> ExitCode {
-    let Microctl { context, command } = Microctl::parse();
+    let Microctl { context, command } = parse();
     match command {
         MicroctlCommand::DemoDaemon(daemon) => daemon.main(),
         MicroctlCommand::Daemon(command) => block_on(async { command.run(&context).await }),

@@ -24,7 +24,7 @@
 //! }
 //!
 //! fn main() -> std::process::ExitCode {
-//!     let product = ProductCtl::parse();
+//!     let product: ProductCtl = cli::parse();
 //!     cli::block_on(async move {
 //!         match product.command {
 //!             ProductCommand::Cluster(command) => command.run(&product.context).await,

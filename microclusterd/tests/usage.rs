@@ -287,3 +287,26 @@ fn a_daemon_that_answers_nothing_is_reported() {
     process.kill().unwrap();
     process.wait().unwrap();
 }
+
+#[test]
+fn a_tip_names_what_people_mean_and_nothing_that_destroys() {
+    for (words, tip) in [
+        ("members", "'cluster list'"),
+        ("nodes", "'cluster list'"),
+        ("dashboard", "'console'"),
+        ("restart", "systemctl"),
+        ("statsu", "'status'"),
+        ("cluster lst", "'list'"),
+        ("stop", "stops this daemon"),
+        ("rest", ""),
+        ("cluster remov", ""),
+        ("demo-d", "'demo'"),
+    ] {
+        let output = run(MICROCTL, &words.split(' ').collect::<Vec<_>>());
+        let text = stderr(&output);
+        assert!(output.status.code() == Some(2) && text.contains(tip), "{words}: {text}");
+        for command in ["'reset'", "'restore'", "'remove'", "'tokens'", "'servers'", "'demo-daemon'"] {
+            assert!(!text.contains(command), "{words}: {text}");
+        }
+    }
+}

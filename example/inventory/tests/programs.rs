@@ -70,6 +70,10 @@ fn the_inventory_is_used_from_the_command_line() {
     assert!(ctl(&["release", "h1"]).unwrap_err().contains("root has not reserved h1"));
     ctl(&["remove", "h2"]).unwrap();
     assert!(ctl(&["list", "--label", "gpu"]).unwrap_err().contains("such as gpu=a100"));
+    let many = "WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < 249)
+                INSERT INTO machines (name, labels) SELECT 'm' || i, '{}' FROM n";
+    ctl(&["sql", many]).unwrap();
+    assert_eq!(ctl(&["list", "-f", "csv"]).unwrap().lines().count(), 250, "a list has all of its pages");
     ctl(&["shutdown"]).unwrap();
     assert!(daemon.0.wait().unwrap().success());
 }

@@ -16,11 +16,12 @@ use microcluster_client::{Client, Consistency, Server, SqlRequest};
 use serde_json::{Value, json};
 
 use super::failure::Usage;
+use super::interruption::Interruption;
 use super::output::{Format, Look, print, tell};
 use connection::Connection;
 use report::{Figures, Report};
 
-/// The table of the bench, dropped at the end.
+/// The table of the bench, dropped at the end, also after a signal.
 const TABLE: &str = "microctl_bench";
 /// The timeout for the last answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -98,11 +99,16 @@ impl Arguments {
             return Err(Usage::new("the bench has only the formats table and json").into());
         }
         let text = "x".repeat(self.size as usize);
+        let mut interruption = Interruption::listen()?;
+        // Not interrupted, because the table could come into being after it was dropped.
         prepare(client, &text).await?;
-        let measured = self.measure(client, state_dir, &text).await;
-        let dropped = sql(client, &SqlRequest::new(format!("DROP TABLE IF EXISTS {TABLE}"))).await;
-        let report = measured?;
-        dropped.context("the bench's table could not be dropped")?;
+        let measured = interruption.unless(self.measure(client, state_dir, &text)).await;
+        let drop_table = SqlRequest::new(format!("DROP TABLE IF EXISTS {TABLE}"));
+        let dropped = interruption.unless(sql(client, &drop_table)).await;
+        let report = measured.transpose()?;
+        let is_left = || format!("the bench's table is left; run `microctl sql \"DROP TABLE {TABLE}\"`");
+        dropped.with_context(is_left)?.with_context(is_left)?;
+        let report = report.context("the bench was interrupted, and has dropped its table")?;
         print(&self.format.render(Look::of_stdout(), &report, Report::listing)?)
     }
 

@@ -215,7 +215,7 @@ fn listing(members: &[MemberReport], shows_labels: bool) -> Listing {
             Field::new(member.name.as_str()),
             Field::new(member.address.to_string()),
             Field::new(member.role.as_str()),
-            Field::new(fingerprint(member)),
+            Field::fingerprint(fingerprint(member)),
             status(member.status),
         ];
         row.extend(shows_votes.then(|| Field::new(if report.never_votes { "never" } else { "" })));

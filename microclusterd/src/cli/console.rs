@@ -1,8 +1,9 @@
-//! `microctl console`: a page in the browser that shows the cluster. This command serves it, on loopback alone, with
-//! the client that all other commands use.
+//! `microctl console`: a page in the browser that shows the cluster. This command serves it, on loopback alone.
 
 mod answer;
 mod cluster;
+mod contact;
+mod credential;
 mod door;
 mod files;
 mod live;
@@ -23,8 +24,12 @@ use microcluster::axum::{Router, middleware, serve};
 use microcluster_client::Client;
 use tokio::net::TcpListener;
 
+use self::contact::Contact;
+use self::credential::Credential;
 use self::door::Door;
 use self::live::Live;
+use super::context::Context;
+use super::interruption::Interruption;
 use super::output::{note, print, tell};
 
 /// Most bytes of a request of the page: its largest part is the text of a query.
@@ -45,31 +50,64 @@ pub struct Arguments {
 
 /// What the handlers share.
 struct Console {
-    client: Client,
+    contact: Contact,
     live: Live,
 }
 
+/// A console that listens.
+pub(super) struct Server {
+    console: Arc<Console>,
+    door: Arc<Door>,
+    listener: TcpListener,
+}
+
 impl Arguments {
-    pub(super) async fn run(self, client: &Client) -> anyhow::Result<()> {
-        // Without a cluster there is nothing to show, and the error says what to do.
-        client.daemon_report().await?;
-        let listener = TcpListener::bind(self.listen).await;
-        let listener = listener.with_context(|| format!("cannot listen on {}", self.listen))?;
-        let address = listener.local_addr().context("the console has no address")?;
-        let door = Arc::new(Door::new(address));
-        print(&format!("{}\n", door.link()))?;
+    pub(super) async fn run(self, context: &Context) -> anyhow::Result<()> {
+        let server = Server::listen(context, self.listen).await?;
+        let mut interruption = Interruption::listen()?;
+        print(&format!("{}\n", server.link()))?;
         tell("The link works once, in a browser on this machine. Ctrl-C ends the console.");
         if !self.no_open && io::stdout().is_terminal() && has_desktop() {
-            open(&door);
+            open(&server.door);
         }
-        let console = Arc::new(Console { client: client.clone(), live: Live::default() });
+        let console = Arc::clone(&server.console);
+        let served = interruption.unless(server.serve()).await.unwrap_or(Ok(()));
+        served.and(console.contact.close().await)
+    }
+}
+
+impl Server {
+    pub async fn listen(context: &Context, address: SocketAddr) -> anyhow::Result<Server> {
+        let client = context.client()?;
+        // Without a cluster there is nothing to show, and the error says what to do.
+        client.daemon_report().await?;
+        let contact = Contact::new(client, Credential::of(context)?);
+        let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
+        let door = Arc::new(Door::new(listener.local_addr().context("the console has no address")?));
+        Ok(Server { console: Arc::new(Console { contact, live: Live::default() }), door, listener })
+    }
+
+    /// The link for a browser, which works once.
+    pub fn link(&self) -> String {
+        self.door.link()
+    }
+
+    /// Serves the page; returns only after an error.
+    pub async fn serve(self) -> anyhow::Result<()> {
+        let Server { console, door, listener } = self;
         let app = app(Arc::clone(&console), door).into_make_service_with_connect_info::<SocketAddr>();
         tokio::select! {
             served = async { serve(listener, app).await } => served.context("cannot serve the console"),
-            () = console.live.look(client) => Ok(()),
-            () = console.live.follow_events(client) => Ok(()),
-            _ = tokio::signal::ctrl_c() => Ok(()),
+            () = console.live.look(&console.contact) => Ok(()),
+            () = console.live.follow_events(&console.contact) => Ok(()),
+            () = console.contact.keep() => Ok(()),
         }
+    }
+}
+
+impl Console {
+    fn client(&self) -> Client {
+        self.contact.client()
     }
 }
 

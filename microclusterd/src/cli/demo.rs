@@ -5,12 +5,15 @@ mod tour;
 
 use std::env;
 use std::io::{self, IsTerminal};
+use std::net::Ipv4Addr;
 
 use anyhow::Context as _;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use super::console::Server;
+use super::context::Context;
+use super::interruption::Interruption;
 use super::output::{ClosedPipe, print};
 use cluster::Cluster;
 
@@ -25,17 +28,14 @@ pub struct Arguments {
 impl Arguments {
     pub async fn run(self) -> anyhow::Result<()> {
         // From here on a signal ends the demo, which then cleans up.
-        let mut interruption = Interruption::listen().context("cannot listen for signals")?;
+        let mut interruption = Interruption::listen()?;
         let program = env::current_exe().context("cannot find the program of this process")?;
         let dir = tempfile::Builder::new()
             .prefix("microcluster-demo-")
             .tempdir()
             .context("cannot create a temporary directory")?;
         let mut cluster = Cluster::new(program, dir.path(), self.members)?;
-        let outcome = tokio::select! {
-            outcome = show(&mut cluster) => outcome,
-            () = interruption.wait() => Ok(()),
-        };
+        let outcome = interruption.unless(show(&mut cluster)).await.unwrap_or(Ok(()));
         let outcome = outcome.inspect_err(|error| {
             if !error.is::<ClosedPipe>() {
                 cluster.tell_logs();
@@ -52,17 +52,19 @@ impl Arguments {
     }
 }
 
-/// Shows the tour. On a terminal the cluster then runs until a signal.
+/// Shows the tour. On a terminal the cluster and its console then run until a signal.
 async fn show(cluster: &mut Cluster) -> anyhow::Result<()> {
     tour::run(cluster).await?;
     if !(io::stdin().is_terminal() && io::stdout().is_terminal()) {
         return Ok(());
     }
-    print(&farewell(cluster))?;
-    std::future::pending().await
+    let context = Context { state_dir: Some(cluster.members()[0].dir.clone()) };
+    let console = Server::listen(&context, (Ipv4Addr::LOCALHOST, 0).into()).await?;
+    print(&farewell(cluster, &console.link()).await)?;
+    console.serve().await
 }
 
-fn farewell(cluster: &Cluster) -> String {
+async fn farewell(cluster: &Cluster, link: &str) -> String {
     let program = cluster.program().display();
     let mut text = String::from("\nThe cluster is yours until Ctrl-C. In another terminal:\n\n");
     let names: Vec<_> = cluster.members().iter().map(|member| member.name.as_str()).collect();
@@ -70,33 +72,12 @@ fn farewell(cluster: &Cluster) -> String {
     let first = cluster.dir().join(names[0]);
     text.push_str(&format!("  export MICROCLUSTER_STATE_DIR={}{others}\n", first.display()));
     text.push_str(&format!("  {program} status\n  {program} cluster list\n  {program} sql\n  {program} --help\n\n"));
+    if names.len() >= 3
+        && let Ok(leader) = cluster.leader().await
+        && let Some(id) = cluster.members()[leader].process_id()
+    {
+        text.push_str(&format!("Watch the console while the leader, {}, dies: kill -9 {id}\n", names[leader]));
+    }
+    text.push_str(&format!("The console: {link}\n"));
     text
-}
-
-/// The signals that end the demo: Ctrl-C sends the first.
-struct Interruption {
-    interrupt: Signal,
-    terminate: Signal,
-    hang_up: Signal,
-    quit: Signal,
-}
-
-impl Interruption {
-    fn listen() -> io::Result<Self> {
-        Ok(Interruption {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            hang_up: signal(SignalKind::hangup())?,
-            quit: signal(SignalKind::quit())?,
-        })
-    }
-
-    async fn wait(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-            _ = self.hang_up.recv() => {}
-            _ = self.quit.recv() => {}
-        }
-    }
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use microcluster_client::{Client, ClusterEvent};
 
-use super::output::{Field, Format, Listing, Look, Output, print, whole_seconds};
+use super::output::{Field, Format, Listing, Look, Output, print, tell, whole_seconds};
 
 /// The events of the cluster: members, leaders, certificates, upgrades.
 #[derive(Debug, Args)]
@@ -25,6 +25,9 @@ impl Arguments {
         let events = client.newest_events(newest.max(1)).await?;
         let shown = &events[events.len().saturating_sub(newest)..];
         if !watch {
+            if shown.first().is_some_and(|oldest| oldest.number > 1) {
+                tell(&format!("The newest {} events; -n shows up to 1,000.", shown.len()));
+            }
             return print(&format.render(Look::of_stdout(), &shown, |events| listing(events))?);
         }
         for event in shown {

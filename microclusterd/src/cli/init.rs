@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 use microcluster_client::{
-    Address, BackupDescription, BootstrapOptions, CertificateName, Client, ControlRequest, Error, InitConfig, Name,
-    Secret, ServerTrust, TokenRequest,
+    Address, BackupDescription, BootstrapOptions, CertificateName, Client, ClusterName, ClusterSettingsUpdate,
+    ControlRequest, Error, InitConfig, Name, Secret, ServerTrust, TokenRequest,
 };
 
 use tokio::task::JoinSet;
@@ -26,7 +26,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  microctl init c1 10.0.0.1:9000 --bootstrap
+  microctl init c1 10.0.0.1:9000 --bootstrap --cluster-name production
   microctl init c1 10.0.0.1:9000 --bootstrap --cert-names db.example,10.0.0.2,10.0.0.3
   microctl init c1 10.0.0.1:9000 --bootstrap --restore backup.tar.gz --keep users,members
   microctl init c2 10.0.0.2:9000 --token \"$(microctl --state-dir /var/lib/c1 tokens add c2)\"
@@ -40,6 +40,9 @@ pub struct Arguments {
     address: Address,
     #[command(flatten)]
     how: How,
+    /// Name of the new cluster, such as production, which `status`, the console and the prompt of `sql` show
+    #[arg(long, value_name = "NAME", conflicts_with = "token")]
+    cluster_name: Option<ClusterName>,
     /// Further names for the certificate of the new cluster: the DNS names, also *.db.example, and IP addresses at
     /// which browsers, curl and other clients reach the members
     #[arg(long, value_name = "NAME,IP…", value_delimiter = ',', conflicts_with = "token")]
@@ -91,7 +94,19 @@ struct How {
 
 impl Arguments {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let Arguments { name, address, how, cert_names, owner, restore, keep, beside, failure_domain, config } = self;
+        let Arguments {
+            name,
+            address,
+            how,
+            cluster_name,
+            cert_names,
+            owner,
+            restore,
+            keep,
+            beside,
+            failure_domain,
+            config,
+        } = self;
         let restored = restore.map(|file| Restored { file, keep, beside, first: name.clone() });
         if let Some(restored) = &restored {
             restored.check().await?;
@@ -127,6 +142,12 @@ impl Arguments {
                     tell(&format!("{doing}: {} s …", waited.as_secs()));
                 }
             }
+        }
+        if let Some(name) = cluster_name {
+            let again =
+                || format!("the new cluster runs, and has no name yet: microctl cluster settings --name {name}");
+            let settings = client.change_cluster_settings(&ClusterSettingsUpdate::default().name(name)).await;
+            settings.with_context(again)?.name.with_context(again)?;
         }
         if let Some(restored) = restored {
             restored.run(client).await?;

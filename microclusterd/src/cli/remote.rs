@@ -188,7 +188,7 @@ impl Remote {
         Ok(Client::any_as(&self.addresses, &self.identity(), &ServerTrust::Pinned(self.fingerprint))?)
     }
 
-    fn identity(&self) -> Identity {
+    pub fn identity(&self) -> Identity {
         Identity::new(self.certificate.clone(), self.key.expose())
     }
 
@@ -208,8 +208,7 @@ impl Remote {
 
     /// The cluster's certificate, as a member with this certificate of its own says.
     async fn ask_member(&self, address: Address, own: Fingerprint) -> anyhow::Result<Fingerprint> {
-        let config = client_config(Some(&self.identity()), &ServerTrust::Pinned(own))?;
-        let client = Client::tls_with_name(address, MEMBER_SERVER_NAME.try_into()?, config);
+        let client = member_client(address, own, Some(&self.identity()))?;
         certificate(&client.timeout(ANSWER_TIMEOUT), "cluster").await
     }
 
@@ -244,6 +243,16 @@ impl Remote {
         let (user, addresses) = (user.clone(), addresses.clone());
         Listed { name: name.clone(), user, addresses, fingerprint: *fingerprint, expires_at: *expires_at }
     }
+}
+
+/// A client that knows a member by the member's own certificate, which stays when that of the cluster is renewed.
+pub(super) fn member_client(
+    address: Address,
+    certificate: Fingerprint,
+    identity: Option<&Identity>,
+) -> anyhow::Result<Client> {
+    let config = client_config(identity, &ServerTrust::Pinned(certificate))?;
+    Ok(Client::tls_with_name(address, MEMBER_SERVER_NAME.try_into()?, config))
 }
 
 /// Learns the present certificate of a cluster from a member that this machine knows.

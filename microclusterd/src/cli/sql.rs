@@ -22,6 +22,17 @@ use serde_json::Value;
 use super::failure::Usage;
 use super::output::{Field, Format, Listing, Look, Output, print, print_bytes};
 
+/// The product's tables and views.
+const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*' \
+     AND name NOT GLOB 'core_*' AND name NOT GLOB 'microcluster_*' ORDER BY name";
+const HELP: &str = "\
+End a statement with a semicolon. All statements of one input are one transaction.
+.tables  the names of the tables, without those of the cluster itself
+.schema  the statements that create all tables
+.dump    the database as SQL
+.help    this text
+.exit    leave the prompt, as Ctrl-D does
+";
 /// Longer than a read may take, so that the daemon says why it has ended.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -38,7 +49,7 @@ Examples:
   microctl sql --import people.csv people
   microctl sql -f csv --header \"SELECT * FROM people\" > people.csv")]
 pub struct Arguments {
-    /// Statements; `-` reads them from standard input; `.dump` and `.schema` print the database as SQL
+    /// Statements; `-` reads them from standard input; `.help` lists commands such as `.tables` and `.dump`
     #[arg(value_name = "QUERY|TABLE")]
     query: Option<String>,
     /// Import this CSV file into the table; `-` reads standard input
@@ -115,8 +126,14 @@ async fn run(client: &Client, query: &str, form: Form) -> anyhow::Result<()> {
             Ok(())
         }
         ".schema" => print(&with_newline(client.sql_dump(true).await?.text)),
+        ".tables" => {
+            let rows = client.sql(&SqlRequest::new(TABLES)).await?.into_iter().filter_map(|result| result.rows);
+            let names = rows.flatten().flatten().map(|name| value_text(&name, form.format) + "\n");
+            print(&names.collect::<String>())
+        }
+        ".help" => print(HELP),
         command if command.starts_with('.') => {
-            Err(Usage::new(format!("unknown command {command}; give .dump or .schema")).into())
+            Err(Usage::new(format!("unknown command {command}; give .tables, .schema, .dump or .help")).into())
         }
         // Blank lines before the first statement stay, because errors name the line.
         _ => {

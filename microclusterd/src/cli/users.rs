@@ -113,13 +113,12 @@ fn access_time(text: &str) -> Result<Duration, String> {
 }
 
 fn listing(users: &[UserRecord]) -> Listing {
-    // On a narrow terminal the fingerprint is wrapped.
-    let mut listing = Listing::new(["NAME", "GROUPS", "CREDENTIAL", "FINGERPRINT", "EXPIRES AT"]).wrapping(3);
+    let mut listing = Listing::new(["NAME", "GROUPS", "CREDENTIAL", "FINGERPRINT", "EXPIRES AT"]).wrapping(1);
     for user in users {
         let groups: Vec<_> = user.groups.iter().map(Name::as_str).collect();
         let mut row = |[kind, fingerprint, expires_at]: [String; 3]| {
-            let fields = [user.name.as_str().to_owned(), groups.join(","), kind, fingerprint, expires_at];
-            listing.row(fields.map(Field::new));
+            let fields = [user.name.to_string(), groups.join(","), kind].map(Field::new);
+            listing.row(fields.into_iter().chain([Field::fingerprint(fingerprint), Field::new(expires_at)]));
         };
         for credential in &user.credentials {
             let kind = credential.kind.as_str().to_owned();

@@ -1,8 +1,10 @@
 //! `microctl console`: the link, the guards, and the data of the page, without a browser.
 
+use std::path::Path;
 use std::process::Stdio;
 
 use cluster_tests::{DEADLINE, Daemon, TestCluster, eventually, microctl, microctl_command};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -11,7 +13,7 @@ use tokio::process::Child;
 /// A running console, and a browser that has opened its link.
 struct Console {
     /// Ends the console when it is dropped.
-    _process: Child,
+    process: Child,
     host: String,
     link: String,
     folder: String,
@@ -29,8 +31,12 @@ struct Answer {
 
 impl Console {
     async fn open(daemon: &Daemon) -> Console {
+        Console::at(&daemon.dir()).await
+    }
+
+    async fn at(state_dir: &Path) -> Console {
         let mut command = microctl_command();
-        command.arg("--state-dir").arg(daemon.dir()).args(["console", "--no-open"]).stdout(Stdio::piped());
+        command.arg("--state-dir").arg(state_dir).args(["console", "--no-open"]).stdout(Stdio::piped());
         let mut process = command.spawn().unwrap();
         let mut link = String::new();
         let mut stdout = BufReader::new(process.stdout.take().unwrap());
@@ -44,7 +50,7 @@ impl Console {
         let (value, rest) = cookie.split_once(';').unwrap();
         let folder = rest.split_once("Path=").unwrap().1.split_once('/').unwrap().1.split_once('/').unwrap().0;
         assert!(opened.body.contains(folder), "{}", opened.body);
-        Console { _process: process, folder: format!("/{folder}"), cookie: value.to_owned(), host, link }
+        Console { process, folder: format!("/{folder}"), cookie: value.to_owned(), host, link }
     }
 
     /// A request as the page sends it.
@@ -53,6 +59,15 @@ impl Console {
         let origin = format!("http://{}", self.host);
         let headers = [("cookie", &*self.cookie), ("origin", &origin), ("content-type", "application/json")];
         send(&self.host, method, &format!("{}/data/{path}", self.folder), &headers, &body).await
+    }
+
+    /// Waits for news with this property.
+    async fn shows(&self, what: &str, is_shown: impl Fn(&Value) -> bool) {
+        eventually(what, async || {
+            let news = self.done("GET", "live", Value::Null).await;
+            if is_shown(&news) { Ok(()) } else { Err(news) }
+        })
+        .await;
     }
 
     async fn done(&self, method: &str, path: &str, body: Value) -> Value {
@@ -179,4 +194,52 @@ async fn the_page_sees_the_cluster_and_changes_it() {
         if events.iter().any(|event| event["text"] == "c2 was removed") { Ok(()) } else { Err(news) }
     })
     .await;
+}
+
+#[tokio::test]
+async fn the_console_goes_on_through_other_members() {
+    let mut cluster = TestCluster::start(3).await;
+    microctl(&cluster.members[0], &["cluster", "settings", "--name", "production"]).await.done();
+    // As for a user in the group of the socket, who cannot read the member's key.
+    let socket_only = tempfile::tempdir().unwrap();
+    let socket = cluster.members[0].dir().join("control.socket");
+    std::os::unix::fs::symlink(socket, socket_only.path().join("control.socket")).unwrap();
+    let mut consoles = [Console::open(&cluster.members[0]).await, Console::at(socket_only.path()).await];
+    for console in &consoles {
+        console.shows("the name of the cluster", |news| news["cluster"]["name"] == "production").await;
+    }
+    // The console has its token once it lists the users, to remove those of killed consoles.
+    eventually("one console has made a user", async || {
+        let metrics = cluster.members[0].client().metrics().await.unwrap();
+        let is_listing = |line: &str| line.contains("route=\"/core/1.0/users\"") && line.contains("GET");
+        if metrics.lines().any(is_listing) { Ok(()) } else { Err(metrics) }
+    })
+    .await;
+    assert_eq!(cluster.members[0].client().users().await.unwrap().len(), 1);
+
+    cluster.members[0].kill();
+    for console in &consoles {
+        let is_dead =
+            |news: &Value| news["cluster"]["members"][0]["status"] == "UNREACHABLE" && news["error"].is_null();
+        console.shows("c1 is dead", is_dead).await;
+        let has_event = |news: &Value| news["events"].to_string().contains("c1 does not answer");
+        console.shows("the event of its death", has_event).await;
+        eventually("a write from the page", async || {
+            let write = json!({"text": "CREATE TABLE IF NOT EXISTS t (a)", "may_write": true});
+            let answer = console.ask("POST", "query", &write).await;
+            if answer.code == 200 { Ok(()) } else { Err(answer.body) }
+        })
+        .await;
+    }
+    let [with_key, with_token] = &mut consoles;
+    let id = Pid::from_raw(with_token.process.id().unwrap().cast_signed()).unwrap();
+    kill_process(id, Signal::TERM).unwrap();
+    assert!(with_token.process.wait().await.unwrap().success());
+    assert_eq!(cluster.any().client().users().await.unwrap(), [], "the console has removed its user");
+    let status = microctl(cluster.any(), &["status"]).await.done();
+    assert!(status.contains("of the cluster production;"), "{status}");
+
+    cluster.members[1].kill();
+    cluster.members[2].kill();
+    with_key.shows("no member answers", |news| news["error"].is_string()).await;
 }

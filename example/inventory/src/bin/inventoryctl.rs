@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use inventory::{Machine, NewMachine, Reservation};
+use microcluster::Name;
 use microcluster::axum::http::Method;
 use microcluster::client::{Change, Client, Empty};
-use microcluster::{Name, Page};
 use microclusterd::cli::{self, Output};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -63,7 +63,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let Inventoryctl { context, command } = Inventoryctl::parse();
+    let Inventoryctl { context, command } = cli::parse();
     cli::block_on(async move {
         let client = || context.client();
         match command {
@@ -95,13 +95,7 @@ fn main() -> ExitCode {
 async fn machines(client: &Client, label: Option<(String, String)>) -> anyhow::Result<Vec<Machine>> {
     let encoded = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
     let labelled = label.map(|(label, value)| format!("/1.0/labels/{}/{}", encoded(&label), encoded(&value)));
-    let (mut next, mut machines) = (Some(labelled.unwrap_or_else(|| "/1.0/machines".into())), Vec::new());
-    while let Some(path) = next {
-        let page: Page<Machine> = client.query(Method::GET, &path, ()).await?;
-        machines.extend(page.items);
-        next = page.next;
-    }
-    Ok(machines)
+    Ok(client.list(labelled.as_deref().unwrap_or("/1.0/machines")).await?)
 }
 
 /// Three reports fit into a period, so that one may be lost.

@@ -49,7 +49,7 @@ enum KvCommand {
 }
 
 fn main() -> ExitCode {
-    let Kvctl { context, command } = Kvctl::parse();
+    let Kvctl { context, command } = cli::parse();
     cli::block_on(async move {
         let client = || context.client();
         match command {

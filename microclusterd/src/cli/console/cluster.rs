@@ -26,7 +26,7 @@ pub(super) async fn member_remove(
     Path(name): Path<String>,
     Query(removal): Query<Removal>,
 ) -> Answer<()> {
-    console.client.remove_cluster_member(&name.parse()?, removal.force).await?;
+    console.client().remove_cluster_member(&name.parse()?, removal.force).await?;
     Ok(Json(()))
 }
 
@@ -47,9 +47,9 @@ pub(super) async fn token_add(
 ) -> Answer<Command> {
     let name: Name = name.parse()?;
     let request = TokenRequest { name: name.clone(), expire_after: Some(TOKEN_TIME) };
-    let token = match console.client.add_token(&request).await {
+    let token = match console.client().add_token(&request).await {
         Err(error) if error.code() == Some(409) => {
-            let known = console.client.tokens().await?.into_iter().find(|token| token.name == name);
+            let known = console.client().tokens().await?.into_iter().find(|token| token.name == name);
             known.map(|known| known.token).ok_or(error)?
         }
         answer => answer?,

@@ -7,20 +7,21 @@ use std::time::Duration;
 
 use microcluster::axum::Json;
 use microcluster::axum::extract::{Query, State};
-use microcluster_client::{Client, ClusterEvent, DaemonReport, JobStatus, MemberReport, Name, Timestamp};
+use microcluster_client::{
+    Client, ClusterEvent, ClusterName, DaemonReport, Error, JobStatus, MemberReport, Name, Timestamp,
+};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::Console;
 use super::answer::Answer;
+use super::contact::{Contact, View};
 use crate::cli::failure::one_line;
 use crate::cli::sample::{Rates, Sample, samples};
 use crate::cli::status::headline;
 use crate::cli::status::problems::{self, Problem};
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// How long the daemon may take to tell of the cluster.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most moments in the graphs: ten minutes.
 const MOMENTS_MAX: usize = 300;
 const EVENTS_MAX: usize = 200;
@@ -34,7 +35,7 @@ pub(super) struct Live(Mutex<Seen>);
 #[derive(Default)]
 struct Seen {
     cluster: Option<Arc<Cluster>>,
-    /// Why the daemon did not answer at the last look.
+    /// Why no member answered at the last look.
     error: Option<String>,
     samples: BTreeMap<Name, Sample>,
     moments: VecDeque<Moment>,
@@ -46,8 +47,9 @@ struct Seen {
 /// The cluster at the last look.
 #[derive(Serialize)]
 struct Cluster {
+    name: Option<ClusterName>,
     /// The member that the console asks.
-    name: Name,
+    contact: Name,
     version: String,
     headline: &'static str,
     takes_writes: bool,
@@ -123,12 +125,11 @@ pub(super) async fn live_show(State(console): State<Arc<Console>>, Query(known):
 
 impl Live {
     /// Looks at the members again and again.
-    pub async fn look(&self, client: &Client) {
-        let client = client.timeout(ANSWER_TIMEOUT);
+    pub async fn look(&self, contact: &Contact) {
         loop {
-            match tokio::try_join!(client.daemon_report(), client.cluster_report()) {
-                Ok((report, members)) => {
-                    let now = samples(&client, &members).await;
+            match contact.look().await {
+                Ok(View { report, members }) => {
+                    let now = samples(&contact.client(), &members).await;
                     self.0.lock().note(&report, members, now);
                 }
                 Err(error) => self.0.lock().note_error(one_line(&error.into())),
@@ -137,23 +138,30 @@ impl Live {
         }
     }
 
-    /// Notes the events as they happen.
-    pub async fn follow_events(&self, client: &Client) {
+    /// Notes the events as they happen, from the member that the console asks.
+    pub async fn follow_events(&self, contact: &Contact) {
+        let mut clients = contact.clients();
         loop {
-            // An error of the daemon is shown already, by `look`.
-            if let Ok(newest) = client.newest_events(EVENTS_MAX).await {
-                let last = newest.last().map_or(0, |event| event.number);
-                self.0.lock().events = newest.into();
-                if let Ok(mut events) = client.follow_events(Some(last)).await {
-                    while let Ok(event) = events.next().await {
-                        let mut seen = self.0.lock();
-                        seen.events.push_back(event);
-                        let surplus = seen.events.len().saturating_sub(EVENTS_MAX);
-                        seen.events.drain(..surplus);
-                    }
-                }
+            let client = clients.borrow_and_update().clone();
+            tokio::select! {
+                // An error of the daemon is shown already, by `look`.
+                _ = self.note_events(&client) => tokio::time::sleep(PAUSE).await,
+                _ = clients.changed() => {}
             }
-            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn note_events(&self, client: &Client) -> Result<(), Error> {
+        let newest = client.newest_events(EVENTS_MAX).await?;
+        let last = newest.last().map_or(0, |event| event.number);
+        self.0.lock().events = newest.into();
+        let mut events = client.follow_events(Some(last)).await?;
+        loop {
+            let event = events.next().await?;
+            let mut seen = self.0.lock();
+            seen.events.push_back(event);
+            let surplus = seen.events.len().saturating_sub(EVENTS_MAX);
+            seen.events.drain(..surplus);
         }
     }
 }
@@ -185,7 +193,8 @@ impl Seen {
             }
         };
         self.cluster = Some(Arc::new(Cluster {
-            name: report.status.name.clone(),
+            name: report.cluster_name,
+            contact: report.status.name.clone(),
             version: report.status.version.clone(),
             headline: headline(&problems),
             takes_writes: !matches!(

@@ -17,7 +17,10 @@ use super::sql::rows;
 /// Most objects of a list.
 const OBJECTS_MAX: i64 = 1_000;
 const HAS_OBJECTS: &str = "SELECT count(*) FROM sqlite_schema WHERE name = 'apiserver_objects'";
-const KINDS: &str = "SELECT resource, count(*) FROM apiserver_objects GROUP BY resource ORDER BY resource";
+/// The kinds of the product come before those that every API server has.
+const KINDS: &str = "SELECT resource, count(*) FROM apiserver_objects GROUP BY resource \
+     ORDER BY resource GLOB '*.k8s.io' OR resource IN ('configmaps', 'events', 'namespaces', 'secrets', 'serviceaccounts'), \
+     count(*) DESC, resource";
 const LIST: &str = "SELECT namespace, name, json_extract(body, '$.metadata.creationTimestamp'), deleting \
      FROM apiserver_objects WHERE resource = ?1 ORDER BY namespace, name LIMIT ?2";
 const ONE: &str = "SELECT body, version FROM apiserver_objects WHERE resource = ?1 AND namespace = ?2 AND name = ?3";
@@ -35,11 +38,11 @@ pub(super) struct Kind {
 
 /// GET `/objects`: the kinds that have objects. Without an API server there are none.
 pub(super) async fn kinds_list(State(console): State<Arc<Console>>) -> Answer<Vec<Kind>> {
-    let has_objects = rows(&console.client, SqlRequest::new(HAS_OBJECTS)).await?;
+    let has_objects = rows(&console.client(), SqlRequest::new(HAS_OBJECTS)).await?;
     if has_objects != [[json!(1)]] {
         return Ok(Json(Vec::new()));
     }
-    let kinds = rows(&console.client, SqlRequest::new(KINDS)).await?;
+    let kinds = rows(&console.client(), SqlRequest::new(KINDS)).await?;
     let kind = |row: Vec<Value>| <[Value; 2]>::try_from(row).ok().map(|[resource, count]| Kind { resource, count });
     Ok(Json(kinds.into_iter().filter_map(kind).collect()))
 }
@@ -62,7 +65,7 @@ pub(super) async fn objects_list(
         let [namespace, name, created, deleting] = <[Value; 4]>::try_from(row).ok()?;
         Some(Listed { namespace, name, created, is_deleting: deleting == 1 })
     };
-    Ok(Json(rows(&console.client, request).await?.into_iter().filter_map(listed).collect()))
+    Ok(Json(rows(&console.client(), request).await?.into_iter().filter_map(listed).collect()))
 }
 
 #[derive(Deserialize)]
@@ -79,7 +82,7 @@ pub(super) async fn object_show(
 ) -> Answer<String> {
     let is_secret = resource == SECRETS;
     let parameters = vec![resource.into(), namespace.into(), name.clone().into()];
-    let found = rows(&console.client, SqlRequest::new(ONE).with_parameters(parameters)).await?;
+    let found = rows(&console.client(), SqlRequest::new(ONE).with_parameters(parameters)).await?;
     let row = found.into_iter().next().with_context(|| format!("{name} was deleted"))?;
     let body = row.first().and_then(Value::as_str).unwrap_or_default();
     let mut object: Value = serde_json::from_str(body).context("the object cannot be read")?;

@@ -18,6 +18,27 @@ use super::answer::Answer;
 const ROWS_MAX: usize = 1_000;
 /// The beginnings of the names of tables that are not those of the product.
 const OF_THE_CLUSTER: [&str; 3] = ["core_", "microcluster_", "apiserver_"];
+/// The first words of all statements of SQLite that are no queries.
+const OTHER_VERBS: [&str; 18] = [
+    "ALTER",
+    "ANALYZE",
+    "ATTACH",
+    "BEGIN",
+    "COMMIT",
+    "CREATE",
+    "DELETE",
+    "DETACH",
+    "DROP",
+    "END",
+    "INSERT",
+    "REINDEX",
+    "RELEASE",
+    "REPLACE",
+    "ROLLBACK",
+    "SAVEPOINT",
+    "UPDATE",
+    "VACUUM",
+];
 const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*' \
      ORDER BY name";
 
@@ -29,7 +50,7 @@ pub(super) struct Tables {
 
 /// GET `/tables`
 pub(super) async fn tables_list(State(console): State<Arc<Console>>) -> Answer<Tables> {
-    let rows = rows(&console.client, SqlRequest::new(TABLES)).await?;
+    let rows = rows(&console.client(), SqlRequest::new(TABLES)).await?;
     let names = rows.into_iter().flatten().filter_map(|name| name.as_str().map(str::to_owned));
     let is_own = |name: &String| OF_THE_CLUSTER.iter().any(|prefix| name.starts_with(prefix));
     let (cluster, product) = names.partition(is_own);
@@ -77,7 +98,7 @@ pub(super) async fn query_run(State(console): State<Arc<Console>>, Json(asked): 
         return Ok(Json(Outcome::Asks { statements: writes }));
     }
     let begun = Instant::now();
-    let results = console.client.sql(&SqlRequest::new(asked.text)).await?.results.unwrap_or_default();
+    let results = console.client().sql(&SqlRequest::new(asked.text)).await?.results.unwrap_or_default();
     let milliseconds = begun.elapsed().as_secs_f64() * 1e3;
     Ok(Json(Outcome::Done { results: results.into_iter().map(table).collect(), milliseconds }))
 }
@@ -90,7 +111,7 @@ pub(super) async fn rows(client: &Client, request: SqlRequest) -> anyhow::Result
     }
 }
 
-/// Whether a statement is more than a read, as far as its words tell. In doubt, it is.
+/// Whether a statement is more than a read, as far as its words tell. SQLite refuses one with an unknown verb.
 fn may_write(statement: &str) -> bool {
     let mut words = statement.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty());
     let is = |word: &str, known: &[&str]| known.iter().any(|known| word.eq_ignore_ascii_case(known));
@@ -98,7 +119,8 @@ fn may_write(statement: &str) -> bool {
         Some(word) if is(word, &["SELECT", "VALUES", "EXPLAIN"]) => false,
         Some(word) if is(word, &["PRAGMA"]) => statement.contains('='),
         Some(word) if is(word, &["WITH"]) => words.any(|word| is(word, &["INSERT", "UPDATE", "DELETE", "REPLACE"])),
-        _ => true,
+        Some(word) => is(word, &OTHER_VERBS),
+        None => true,
     }
 }
 
@@ -132,6 +154,7 @@ mod tests {
     fn reads_run_at_once_and_all_others_ask() {
         let reads = ["select 1", "VALUES (1)", "WITH a AS (SELECT 1) SELECT * FROM a", "pragma table_info(t)"];
         assert!(!reads.into_iter().any(may_write));
+        assert!(!may_write("SELEC 1"));
         let writes =
             ["DELETE FROM t", "WITH a AS (SELECT 1) DELETE FROM t", "PRAGMA user_version = 3", "DROP TABLE t", "BEGIN"];
         assert!(writes.into_iter().all(may_write));

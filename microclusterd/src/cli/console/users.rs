@@ -13,7 +13,7 @@ use crate::cli::users::find;
 
 /// GET `/users`
 pub(super) async fn users_list(State(console): State<Arc<Console>>) -> Answer<Vec<UserRecord>> {
-    Ok(Json(console.client.users().await?))
+    Ok(Json(console.client().users().await?))
 }
 
 #[derive(Deserialize)]
@@ -37,13 +37,13 @@ pub(super) async fn user_add(State(console): State<Arc<Console>>, Json(user): Js
     let groups = user.groups.split([',', ' ']).filter(|group| !group.is_empty());
     let groups = groups.map(str::parse).collect::<Result<Vec<Name>, _>>()?;
     let kind = if user.token { UserRequest::token } else { UserRequest::invitation };
-    let secret = console.client.add_user(&kind(user.name.parse()?).groups(groups)).await?;
+    let secret = console.client().add_user(&kind(user.name.parse()?).groups(groups)).await?;
     Ok(Json(Credential { secret }))
 }
 
 /// DELETE `/users/{name}`
 pub(super) async fn user_remove(State(console): State<Arc<Console>>, Path(name): Path<String>) -> Answer<()> {
-    console.client.remove_user(&name.parse()?).await?;
+    console.client().remove_user(&name.parse()?).await?;
     Ok(Json(()))
 }
 
@@ -52,7 +52,7 @@ pub(super) async fn credential_revoke(
     State(console): State<Arc<Console>>,
     Path((name, fingerprint)): Path<(String, String)>,
 ) -> Answer<()> {
-    let (name, users) = (name.parse()?, console.client.users().await?);
-    console.client.revoke_credential(&name, find(&users, &name, &fingerprint)?).await?;
+    let (name, users) = (name.parse()?, console.client().users().await?);
+    console.client().revoke_credential(&name, find(&users, &name, &fingerprint)?).await?;
     Ok(Json(()))
 }

@@ -60,6 +60,12 @@ impl Cluster {
         &self.members
     }
 
+    /// The index of the member that leads.
+    pub async fn leader(&self) -> anyhow::Result<usize> {
+        let leader = self.members[0].client().daemon_status().await?.leader.context("the cluster has no leader")?;
+        self.members.iter().position(|member| member.name == leader.name).context("the leader is no member of the demo")
+    }
+
     /// Starts a member and waits until its control socket answers.
     pub async fn start(&mut self, index: usize) -> anyhow::Result<()> {
         let member = &mut self.members[index];
@@ -132,6 +138,10 @@ impl Cluster {
 impl Member {
     pub fn client(&self) -> Client {
         Client::unix(self.dir.join("control.socket"))
+    }
+
+    pub fn process_id(&self) -> Option<u32> {
+        self.process.as_ref()?.id()
     }
 
     fn log(&self) -> PathBuf {

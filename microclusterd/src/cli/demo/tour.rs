@@ -3,7 +3,7 @@
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 
 use super::cluster::Cluster;
 use crate::cli::output::print;
@@ -35,7 +35,7 @@ async fn form(cluster: &mut Cluster) -> anyhow::Result<()> {
         let name = cluster.members()[index].name.to_string();
         let address = cluster.members()[index].address.to_string();
         if index == 0 {
-            show(cluster, 0, &["init", &name, &address, "--bootstrap"]).await?;
+            show(cluster, 0, &["init", &name, &address, "--bootstrap", "--cluster-name", "demo"]).await?;
             continue;
         }
         let add = ["tokens", "add", &name];
@@ -63,10 +63,8 @@ async fn write_and_read(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// Kills the leader, writes through another member, and starts the killed member again.
 async fn lose_the_leader(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let leader = cluster.members()[0].client().daemon_status().await?.leader;
-    let leader = leader.context("the cluster has no leader")?.name;
-    let lost = cluster.members().iter().position(|member| member.name == leader);
-    let lost = lost.context("the leader is no member of the demo")?;
+    let lost = cluster.leader().await?;
+    let leader = cluster.members()[lost].name.clone();
     let other = if lost == 0 { 1 } else { 0 };
     say(&format!("The leader, {leader}, is killed without a warning. The others elect a new one."))?;
     let started = Instant::now();

@@ -16,6 +16,7 @@ pub(in crate::cli) struct Look {
 
 /// The narrowest terminal that tables are fitted to.
 const WIDTH_MIN: u16 = 60;
+const FINGERPRINT_SHOWN: usize = 12;
 
 impl Look {
     /// A file or a pipe.
@@ -42,21 +43,33 @@ pub(in crate::cli) struct Listing {
 pub(in crate::cli) struct Field {
     text: String,
     colour: Option<Color>,
+    /// How many characters a terminal shows.
+    shown_max: Option<usize>,
 }
 
 impl Field {
     pub fn new(text: impl Into<String>) -> Self {
-        Field { text: text.into(), colour: None }
+        Field { text: text.into(), colour: None, shown_max: None }
     }
 
     /// A value without a problem.
     pub fn good(text: impl Into<String>) -> Self {
-        Field { text: text.into(), colour: Some(Color::Green) }
+        Field { colour: Some(Color::Green), ..Field::new(text) }
     }
 
     /// A value that needs attention.
     pub fn bad(text: impl Into<String>) -> Self {
-        Field { text: text.into(), colour: Some(Color::Red) }
+        Field { colour: Some(Color::Red), ..Field::new(text) }
+    }
+
+    /// A terminal shows the beginning, which tells fingerprints apart. Programs get the whole fingerprint.
+    pub fn fingerprint(text: impl Into<String>) -> Self {
+        Field { shown_max: Some(FINGERPRINT_SHOWN), ..Field::new(text) }
+    }
+
+    fn shown(&self, look: Look) -> &str {
+        let shown_max = self.shown_max.filter(|_| look.terminal);
+        shown_max.and_then(|count| self.text.get(..count)).unwrap_or(&self.text)
     }
 }
 
@@ -114,7 +127,7 @@ impl Listing {
         table.set_header(self.header.iter().map(|name| printable(name)));
         for row in &self.rows {
             table.add_row(row.iter().map(|field| {
-                let cell = Cell::new(printable(&field.text));
+                let cell = Cell::new(printable(field.shown(look)));
                 match field.colour {
                     Some(colour) if look.colour => cell.fg(colour),
                     _ => cell,
@@ -168,6 +181,14 @@ mod tests {
         assert_eq!(csv_field("plain"), "plain");
         assert_eq!(csv_field("a\nb"), "\"a\nb\"");
         assert_eq!(csv_field(" a"), "\" a\"");
+    }
+
+    #[test]
+    fn only_a_terminal_gets_short_fingerprints() {
+        let (mut listing, whole) = (Listing::new(["FINGERPRINT"]), "0123456789abcdef".repeat(4));
+        listing.row([Field::fingerprint(&whole)]);
+        assert_eq!(listing.compact(Look { terminal: true, colour: false }), "FINGERPRINT\n0123456789ab\n");
+        assert!(listing.table(Look::PLAIN).contains(&whole) && listing.csv().contains(&whole));
     }
 
     #[test]

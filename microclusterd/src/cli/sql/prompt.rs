@@ -3,10 +3,11 @@
 use std::env;
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Context as _;
-use microcluster_client::Client;
 use microcluster_client::sql::Splitter;
+use microcluster_client::{Client, ClusterName};
 use rustyline::error::ReadlineError;
 use rustyline::{Config, DefaultEditor};
 
@@ -16,6 +17,8 @@ use crate::cli::output::{ClosedPipe, note, tell};
 
 /// Most statements that the history keeps.
 const HISTORY_LENGTH_MAX: usize = 1000;
+/// How long the prompt waits for the name of the cluster.
+const NAME_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reads statements and runs them until the end of the input. An error is printed, and the prompt continues.
 pub(super) async fn run_prompt(client: &Client, form: Form) -> anyhow::Result<()> {
@@ -26,10 +29,12 @@ pub(super) async fn run_prompt(client: &Client, form: Form) -> anyhow::Result<()
         // The file is missing the first time.
         let _ = editor.load_history(history);
     }
-    tell("End a statement with a semicolon. Commands: .schema, .dump, .exit. Ctrl-D also exits.");
+    tell("End a statement with a semicolon. .help lists the commands, Ctrl-D exits.");
+    // Without an answer, the first statement shows the error.
+    let name = client.timeout(NAME_TIMEOUT).daemon_report().await.ok().and_then(|report| report.cluster_name);
     loop {
         let (returned, entered) = tokio::task::spawn_blocking(move || {
-            let entered = read_statement(&mut editor);
+            let entered = read_statement(&mut editor, name.as_ref().map_or("sql", ClusterName::as_str));
             (editor, entered)
         })
         .await?;
@@ -53,10 +58,11 @@ pub(super) async fn run_prompt(client: &Client, form: Form) -> anyhow::Result<()
 }
 
 /// Reads lines up to the end of a statement, or a dot command; `None` at the end of the input.
-fn read_statement(editor: &mut DefaultEditor) -> anyhow::Result<Option<String>> {
+fn read_statement(editor: &mut DefaultEditor, name: &str) -> anyhow::Result<Option<String>> {
+    let (first, further) = (format!("{name}> "), format!("{:>1$}> ", "...", name.len()));
     let mut typed = Typed::default();
     loop {
-        match editor.readline(if typed.text.is_empty() { "sql> " } else { "...> " }) {
+        match editor.readline(if typed.text.is_empty() { &first } else { &further }) {
             Ok(line) => {
                 if let Some(whole) = typed.add(&line) {
                     editor.add_history_entry(&whole)?;

@@ -1,6 +1,6 @@
 // Tables and queries.
 import { confirm, inspect } from "./dialog.js";
-import { ask, button, el, failure, note, short } from "./dom.js";
+import { ask, button, counted, el, failure, note, short } from "./dom.js";
 
 const PAGE = 100;
 /** A cell shows the beginning of a longer value. */
@@ -66,7 +66,7 @@ async function run(query, results, start) {
 
 function answer({ results, milliseconds }, query, start) {
   const parts = results.map((result) => {
-    if (result.changed !== null) return note(`${result.changed} rows changed.`);
+    if (result.changed !== null) return note(`${counted(result.changed, "row")} changed.`);
     const { columns, rows, numbers, left_out } = result;
     const look = (index) => (numbers[index] ? "number" : null);
     const head = columns.map((name, index) => el("th", { scope: "col", class: look(index) }, name));
@@ -78,7 +78,7 @@ function answer({ results, milliseconds }, query, start) {
     return el("div", {},
       el("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "Result" },
         el("table", {}, el("thead", {}, el("tr", {}, head)), el("tbody", {}, body))),
-      note(left_out ? `The first ${rows.length} rows; ${left_out} more are not shown.` : `${rows.length} rows`));
+      note(left_out ? `The first ${rows.length} rows, of ${rows.length + left_out}.` : counted(rows.length, "row")));
   });
   return [...parts, el("div", { class: "run" }, more(results, query, start), note(`${short(milliseconds)} ms`))];
 }

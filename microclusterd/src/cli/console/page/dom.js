@@ -75,6 +75,9 @@ export const button = (text, onclick, kind = null) => el("button", { type: "butt
 
 export const note = (...text) => el("p", { class: "note" }, text);
 
+/** A number of things: "1 row", "2 rows". */
+export const counted = (count, thing) => `${count} ${thing}${count === 1 ? "" : "s"}`;
+
 export const failure = (error) => el("p", { class: "failure", role: "alert" }, error.message);
 
 const units = (value, names, step) => {

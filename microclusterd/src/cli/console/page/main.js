@@ -15,14 +15,18 @@ const MOMENTS_MAX = 300;
 const EVENTS_MAX = 200;
 
 const content = document.querySelector("main");
-const [title, state] = ["#title", "#state"].map((id) => document.querySelector(id));
+const [title, contact, state] = ["#title", "#contact", "#state"].map((id) => document.querySelector(id));
 const seen = { now: Date.now(), cluster: null, error: null, moments: [], events: [] };
 
 const current = () => (Object.hasOwn(pages, location.hash.slice(1)) ? location.hash.slice(1) : "overview");
 
 function redraw() {
   const page = pages[current()];
-  if (page.live && (seen.cluster || seen.error)) show(content, page.live(seen, redraw));
+  if (!page.live || !(seen.cluster || seen.error)) return;
+  // What a member has said earlier may be wrong by now. The overview says so itself.
+  const isStale = seen.error && page !== overview;
+  const warning = isStale ? [failure(new Error(`No member answers, so this page is out of date: ${seen.error}`))] : [];
+  show(content, warning, page.live(seen, redraw));
 }
 
 async function navigate() {
@@ -60,8 +64,11 @@ async function look() {
     : cluster.takes_writes ? "Needs attention" : "Takes no writes";
   if (state.textContent !== text) state.textContent = text;
   if (cluster) {
-    title.textContent = `Cluster of ${cluster.name}`;
-    document.title = `${isFine && !seen.error ? "" : "⚠ "}${cluster.name} – microcluster`;
+    const name = cluster.name ?? "Cluster without a name";
+    title.textContent = name;
+    title.title = cluster.name ? "" : "Give it one: microctl cluster settings --name NAME";
+    contact.textContent = seen.error ? "" : `through ${cluster.contact}`;
+    document.title = `${isFine && !seen.error ? "" : "⚠ "}${name} – microcluster`;
   }
   redraw();
 }

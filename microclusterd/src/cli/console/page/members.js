@@ -6,21 +6,22 @@ import { ask, button, bytes, el, short, table } from "./dom.js";
 const COLUMNS = ["Member", "Role", "Status", { title: "Behind", number: true }, { title: "Processor", number: true },
   { title: "Memory", number: true }, { title: "Free disk", number: true }, "Address", ""];
 
-export function live({ cluster }) {
+export function live({ cluster, error }) {
   if (!cluster) return [];
   const row = (member, index) => {
     const { name, role, status, leads, lag, processor, memory, disk_free, address, labels } = member;
-    const known = (value, text) => (value === null ? "–" : text(value));
+    const known = (value, text) => (error || value === null ? "–" : text(value));
     return [
       el("span", {}, el("span", { class: `dot ${colour(index)}` }, name), Object.entries(labels).map(label)),
-      leads ? el("b", {}, "leader") : role.toLowerCase(),
-      el("span", { class: `state ${status === "ONLINE" ? "good" : "bad"}` }, status.toLowerCase()),
+      leads && !error ? el("b", {}, "leader") : role.toLowerCase(),
+      error ? el("span", { class: "state" }, "unknown")
+        : el("span", { class: `state ${status === "ONLINE" ? "good" : "bad"}` }, status.toLowerCase()),
       known(lag, short),
       known(processor, (share) => `${Math.round(share * 100)}%`),
       known(memory, bytes),
       known(disk_free, bytes),
       address,
-      button("Remove…", () => remove(name), "quiet"),
+      button("Remove…", () => remove(name, cluster.name), "quiet"),
     ];
   };
   return [
@@ -44,9 +45,9 @@ function add() {
   });
 }
 
-function remove(name) {
+function remove(name, cluster) {
   confirm({
-    title: `Remove ${name}?`,
+    title: cluster ? `Remove ${name} from ${cluster}?` : `Remove ${name}?`,
     text: `${name} leaves the cluster, and keeps its data in database.removed.`,
     fields: [checkbox("force", "It is gone for good: remove it without its answer")],
     action: "Remove",

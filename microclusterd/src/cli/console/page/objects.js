@@ -5,13 +5,13 @@ import { ask, button, el, note, table, time } from "./dom.js";
 export async function open(content) {
   const kinds = await ask("objects");
   const list = el("section", { id: "list", "aria-live": "polite" }, note("Choose a kind."));
-  const choose = async (resource, chosen) => {
+  const choose = async (resource, count, chosen) => {
     for (const other of content.querySelectorAll(".tables [aria-pressed]")) other.setAttribute("aria-pressed", "false");
     chosen.setAttribute("aria-pressed", "true");
-    list.replaceChildren(...await objects(resource));
+    list.replaceChildren(...await objects(resource, count));
   };
   const choice = ({ resource, count }) => el("li", {}, el("button",
-    { type: "button", "aria-pressed": "false", onclick: (event) => choose(resource, event.currentTarget) },
+    { type: "button", "aria-pressed": "false", onclick: (event) => choose(resource, count, event.currentTarget) },
     el("span", {}, breakable(resource)), el("span", {}, count)));
   content.replaceChildren(
     el("h1", {}, "Objects"),
@@ -25,7 +25,7 @@ export async function open(content) {
 /** A long name, which a narrow column breaks at its dots. */
 const breakable = (name) => name.split(/(?<=\.)/).flatMap((part) => [part, el("wbr")]);
 
-async function objects(resource) {
+async function objects(resource, count) {
   const found = await ask(`objects/${encodeURIComponent(resource)}`);
   const open = async (name, namespace) => {
     const path = `objects/${encodeURIComponent(resource)}/${encodeURIComponent(name)}`;
@@ -38,5 +38,6 @@ async function objects(resource) {
     namespace || "–",
     created ? time(created) : "–",
   ];
-  return [el("h2", {}, breakable(resource)), table(["Name", "Namespace", "Created"], found.map(row))];
+  const rest = found.length < count ? [note(`The first ${found.length} of ${count}; kubectl lists all.`)] : [];
+  return [el("h2", {}, breakable(resource)), ...rest, table(["Name", "Namespace", "Created"], found.map(row))];
 }

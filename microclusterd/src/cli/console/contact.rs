@@ -1,0 +1,110 @@
+//! The member that the console asks: the one that it was started for, or else another one that answers.
+
+use std::time::Duration;
+
+use microcluster_client::{Client, DaemonReport, Error, Member, MemberReport, Server};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::credential::Credential;
+
+/// How long a member may take to tell of the cluster.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) struct Contact {
+    /// The client that all other commands use.
+    first: Client,
+    current: watch::Sender<Client>,
+    /// The members at the last look.
+    members: Mutex<Vec<Member>>,
+    credential: Credential,
+}
+
+/// The cluster, as one member sees it.
+pub(super) struct View {
+    pub report: DaemonReport,
+    pub members: Vec<MemberReport>,
+}
+
+impl Contact {
+    pub fn new(first: Client, credential: Credential) -> Contact {
+        Contact { current: watch::Sender::new(first.clone()), first, members: Mutex::default(), credential }
+    }
+
+    /// A client of the member that has answered last.
+    pub fn client(&self) -> Client {
+        self.current.borrow().clone()
+    }
+
+    /// The same, for callers that keep a connection, and have to move it to another member.
+    pub fn clients(&self) -> watch::Receiver<Client> {
+        self.current.subscribe()
+    }
+
+    /// Asks the present member. If it does not answer or has no quorum, goes on with a member that does better.
+    pub async fn look(&self) -> Result<View, Error> {
+        let mut view = View::of(&self.client()).await;
+        if !view.as_ref().is_ok_and(View::has_quorum)
+            && let Some((client, other)) = self.best_member().await
+            && (view.is_err() || other.has_quorum())
+        {
+            self.current.send_replace(client);
+            view = Ok(other);
+        }
+        if let Ok(view) = &view {
+            *self.members.lock() = view.members.iter().map(|report| report.member.clone()).collect();
+        }
+        view
+    }
+
+    /// Keeps the credential valid; never returns.
+    pub async fn keep(&self) {
+        self.credential.renew(|| self.renewed_client()).await;
+    }
+
+    /// Leaves nothing of the console in the cluster.
+    pub async fn close(&self) -> anyhow::Result<()> {
+        self.credential.give_up(&self.client().timeout(ANSWER_TIMEOUT)).await
+    }
+
+    /// The first member to answer with a quorum, or else any that answers.
+    async fn best_member(&self) -> Option<(Client, View)> {
+        let others: Vec<_> = self.members.lock().iter().flat_map(|member| self.credential.client(member)).collect();
+        let mut looks = JoinSet::new();
+        for client in others.into_iter().chain([self.first.clone()]) {
+            looks.spawn(async move { View::of(&client).await.map(|view| (client, view)) });
+        }
+        let mut best = None;
+        while let Some(look) = looks.join_next().await {
+            match look {
+                Ok(Ok((client, view))) if view.has_quorum() => return Some((client, view)),
+                Ok(Ok(answer)) => best = best.or(Some(answer)),
+                Ok(Err(_)) | Err(_) => {}
+            }
+        }
+        best
+    }
+
+    /// A client of the present member with the newest token, from now on for all requests.
+    fn renewed_client(&self) -> Client {
+        let server = self.client().server().clone();
+        let member = self.members.lock().iter().find(|member| Server::Tls(member.address) == server).cloned();
+        if let Some(client) = member.and_then(|member| self.credential.client(&member).ok()) {
+            self.current.send_replace(client);
+        }
+        self.client()
+    }
+}
+
+impl View {
+    async fn of(client: &Client) -> Result<View, Error> {
+        let client = client.timeout(ANSWER_TIMEOUT);
+        let (report, members) = tokio::try_join!(client.daemon_report(), client.cluster_report())?;
+        Ok(View { report, members })
+    }
+
+    fn has_quorum(&self) -> bool {
+        self.report.status.quorum
+    }
+}

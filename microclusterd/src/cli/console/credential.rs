@@ -1,0 +1,95 @@
+//! The credential with which the console asks other members than the one that it was started for.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use microcluster_client::{Client, Fingerprint, Identity, Member, Name, Secret, UserRequest};
+use parking_lot::Mutex;
+
+use crate::cli::context::Context;
+use crate::cli::remote::{Remote, member_client};
+
+/// The beginning of the names of the users that consoles make.
+const USER_PREFIX: &str = "microctl-console-";
+/// How long a token works, and so how long a console that was killed leaves one.
+const TOKEN_TIME: Duration = Duration::from_secs(15 * 60);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(5 * 60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) enum Credential {
+    /// The certificate of the user of `--remote`.
+    Remote(Identity),
+    /// The key of the member in this state directory.
+    Member(PathBuf),
+    /// The tokens of an admin that the console makes for itself. Users in the group of the control socket have all
+    /// rights, but cannot read the member's key.
+    Temporary { user: Name, token: Mutex<Option<Secret>> },
+}
+
+impl Credential {
+    pub fn of(context: &Context) -> anyhow::Result<Credential> {
+        if let Some(remote) = Remote::at(context.state_dir.as_deref()) {
+            return Ok(Credential::Remote(remote?.identity()));
+        }
+        if let Some(dir) = context.local_dir().filter(|dir| member_identity(dir).is_ok()) {
+            return Ok(Credential::Member(dir));
+        }
+        let user = format!("{USER_PREFIX}{:08x}", rand::random::<u32>()).parse()?;
+        Ok(Credential::Temporary { user, token: Mutex::default() })
+    }
+
+    /// A client of a member, with this credential.
+    pub fn client(&self, member: &Member) -> anyhow::Result<Client> {
+        let client = |identity| member_client(member.address, Fingerprint::of_pem(&member.certificate)?, identity);
+        match self {
+            Credential::Remote(identity) => client(Some(identity)),
+            Credential::Member(dir) => client(Some(&member_identity(dir)?)),
+            Credential::Temporary { token, .. } => {
+                Ok(client(None)?.bearer(token.lock().clone().context("the console has no token yet")?))
+            }
+        }
+    }
+
+    /// Keeps a temporary credential valid; never returns. `client` gives a client of a member that answers.
+    pub async fn renew(&self, client: impl Fn() -> Client) {
+        let Credential::Temporary { user, token } = self else { return std::future::pending().await };
+        loop {
+            let renewed = new_token(&client(), user).await.map(|new| *token.lock() = Some(new));
+            if renewed.is_ok() {
+                remove_abandoned_users(&client()).await;
+            }
+            tokio::time::sleep(if renewed.is_ok() { RENEWAL_INTERVAL } else { RETRY_INTERVAL }).await;
+        }
+    }
+
+    /// Removes a temporary credential from the cluster.
+    pub async fn give_up(&self, client: &Client) -> anyhow::Result<()> {
+        let Credential::Temporary { user, .. } = self else { return Ok(()) };
+        match client.remove_user(user).await {
+            Err(error) if error.code() != Some(404) => {
+                Err(error).with_context(|| format!("the console's user is left; run `microctl users remove {user}`"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn member_identity(dir: &Path) -> std::io::Result<Identity> {
+    Ok(Identity::new(fs::read_to_string(dir.join("server.crt"))?, fs::read_to_string(dir.join("server.key"))?))
+}
+
+async fn new_token(client: &Client, user: &Name) -> anyhow::Result<Secret> {
+    let request = UserRequest::token(user.clone()).groups(["admins".parse()?]).expire_after(TOKEN_TIME);
+    Ok(client.add_user(&request).await?)
+}
+
+/// Removes the users of consoles that were killed, once their tokens have expired. The next renewal repeats a failure.
+async fn remove_abandoned_users(client: &Client) {
+    for user in client.users().await.unwrap_or_default() {
+        if user.name.as_str().starts_with(USER_PREFIX) && user.credentials.is_empty() {
+            client.remove_user(&user.name).await.ok();
+        }
+    }
+}
