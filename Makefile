@@ -1,6 +1,7 @@
 # `make verify` runs the same checks as the gate and changes no file. `make fix` formats the code and applies lints.
+# `make release` builds the files of a release page: see doc/release.md.
 
-.PHONY: verify fix
+.PHONY: verify fix release
 
 verify:
 	bash .ci/run
@@ -8,3 +9,6 @@ verify:
 fix:
 	cargo fmt --all
 	cargo clippy --workspace --all-targets --fix --allow-dirty
+
+release:
+	packaging/release
