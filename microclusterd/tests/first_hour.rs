@@ -1,8 +1,8 @@
-//! What a newcomer does with a daemon: the commands of the first pages, pasted at once, and commands that are broken off.
+//! What a newcomer does: the commands of the first page, pasted at once, and a command that is broken off.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::fs;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -23,7 +23,9 @@ impl Drop for Shell {
 fn paste(script: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
     let mut script = script.replace("/tmp/", &format!("{}/", dir.path().display()));
-    let listeners = [9001, 9002, 9003].map(|port| (port, TcpListener::bind("127.0.0.1:0").unwrap()));
+    // Connections begin at 127.0.0.1, so at another address a port stays free until its daemon starts.
+    let host = Ipv4Addr::new(127, rand::random_range(1..255), rand::random(), 1);
+    let listeners = [9001, 9002, 9003].map(|port| (port, TcpListener::bind((host, 0)).unwrap()));
     for (port, listener) in listeners {
         script = script.replace(&format!("127.0.0.1:{port}"), &listener.local_addr().unwrap().to_string());
     }

@@ -140,7 +140,7 @@ fn wrong_usage_is_exit_code_2_and_prints_nothing_on_standard_output() {
         (&["waitready", "-t", "soon"], "unit"),
         (&["sql"], "standard input"),
         (&["sql", ""], "empty"),
-        (&["sql", ".tables"], ".schema"),
+        (&["sql", ".mode"], ".schema"),
         (&["completions", "tcsh"], "bash"),
     ] {
         let output = run(MICROCTL, &[&state_dir[..], arguments].concat());

@@ -64,7 +64,8 @@ async fn writes_once_and_follows(command: &[&str], certificate_variable: &str) {
     let daemon = cluster.any();
     let admin = UserRequest::token("shop".parse().unwrap()).groups(["admins".parse().unwrap()]);
     let token = daemon.client().add_user(&admin).await.unwrap();
-    let lossy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    // The certificate of the cluster names this address.
+    let lossy = TcpListener::bind((daemon.address().ip(), 0)).await.unwrap();
     // The programs take turns, so their second request, the INSERT, goes to the second address.
     let members = format!("{} {}", daemon.address(), lossy.local_addr().unwrap());
     let mut process = Command::new(command[0])

@@ -19,7 +19,8 @@ const OBJECTS_MAX: i64 = 1_000;
 const HAS_OBJECTS: &str = "SELECT count(*) FROM sqlite_schema WHERE name = 'apiserver_objects'";
 /// The kinds of the product come before those that every API server has.
 const KINDS: &str = "SELECT resource, count(*) FROM apiserver_objects GROUP BY resource \
-     ORDER BY resource GLOB '*.k8s.io' OR resource IN ('configmaps', 'events', 'namespaces', 'secrets', 'serviceaccounts'), \
+     ORDER BY resource GLOB '*.k8s.io' \
+         OR resource IN ('configmaps', 'events', 'namespaces', 'secrets', 'serviceaccounts'), \
      count(*) DESC, resource";
 const LIST: &str = "SELECT namespace, name, json_extract(body, '$.metadata.creationTimestamp'), deleting \
      FROM apiserver_objects WHERE resource = ?1 ORDER BY namespace, name LIMIT ?2";

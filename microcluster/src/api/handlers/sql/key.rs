@@ -9,8 +9,7 @@ use crate::db::{self, Database, Level, QueryResult, Statement};
 use crate::error::Error;
 
 const HEADER: &str = "idempotency-key";
-const UPGRADING: &str =
-    "the cluster takes an Idempotency-Key once all members have this version; see `microctl status`";
+const UPGRADING: &str = "the cluster takes an Idempotency-Key once all members are upgraded; see `microctl status`";
 
 /// `CLIENT:NUMBER`: a name that a client has chosen, and the number of its write.
 pub(in crate::api) struct IdempotencyKey {
