@@ -89,10 +89,15 @@ pub(crate) fn sync_directory(path: &Path) -> Result<(), FileError> {
     File::open(path).and_then(|directory| directory.sync_all()).map_err(failed("sync", path))
 }
 
-/// Creates a directory with its parents, and removes permissions beyond [`MODE_DIRECTORY`].
+/// Creates a directory with its parents, and removes permissions beyond [`MODE_DIRECTORY`]. Makes the new names durable,
+/// because a power cut would otherwise take the directory with all that was synced in it.
 pub(super) fn create_directory(path: &Path) -> io::Result<()> {
     let is_missing = |directory: &&Path| !directory.as_os_str().is_empty() && !directory.exists();
     let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
+    if missing.is_empty() {
+        // A service manager may have made it a moment ago. Its parent may also be on a file system without syncs.
+        let _ = sync_name(path);
+    }
     for directory in missing.into_iter().rev() {
         match DirBuilder::new().mode(MODE_DIRECTORY).create(directory) {
             // Overrides the umask: with 077 the group of the control socket could not reach the socket.
@@ -100,12 +105,21 @@ pub(super) fn create_directory(path: &Path) -> io::Result<()> {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
             Err(e) => return Err(e),
         }
+        sync_name(directory)?;
     }
     let mode = fs::metadata(path)?.permissions().mode() & 0o777;
     if mode & !MODE_DIRECTORY != 0 {
         fs::set_permissions(path, PermissionsExt::from_mode(mode & MODE_DIRECTORY))?;
     }
     Ok(())
+}
+
+/// Makes the name of a directory durable, unless its parent cannot be read.
+fn sync_name(directory: &Path) -> io::Result<()> {
+    match File::open(directory.join("..")) {
+        Err(e) if e.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        parent => parent?.sync_all(),
+    }
 }
 
 /// Removes the temporary files that a crash in [`write_file`] has left, because they may hold half a key.

@@ -1,7 +1,7 @@
 //! Opens a member's database, makes it a cluster of one, and closes it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{DirBuilder, Permissions};
+use std::fs::{DirBuilder, File, Permissions};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -275,6 +275,8 @@ fn open_files(dir: PathBuf, node_id: NodeId, is_member: bool) -> Result<(LogStor
     DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(folder)?;
     std::fs::set_permissions(&dir, Permissions::from_mode(0o700)).map_err(folder)?;
     DirBuilder::new().recursive(true).mode(0o700).create(&state_dir).map_err(folder)?;
+    // A joiner votes before any other write syncs this name. Without the folder, a power cut would take its log.
+    File::open(dir.join("..")).and_then(|parent| parent.sync_all()).map_err(folder)?;
     let log = LogStore::open(&dir.join("log"), LogOptions::default()).map_err(|error| match &error {
         LogError::Damaged { .. } => damaged(chain(&error)),
         _ => OpenError::Log { dir: dir.clone(), message: chain(&error) },
