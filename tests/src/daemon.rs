@@ -28,8 +28,9 @@ pub struct Daemon {
     address: Address,
     /// The program to run.
     program: PathBuf,
-    /// Contains the state directory and the log.
+    /// Contains the log, and usually the state directory.
     root: TempDir,
+    state_dir: PathBuf,
     /// Arguments beyond those that every daemon gets.
     arguments: Vec<String>,
     /// The command that runs the program on another host; empty for this host.
@@ -48,6 +49,7 @@ impl Daemon {
             name,
             address: address_free(),
             program: binary("microclusterd"),
+            state_dir: root.path().join("state"),
             root,
             arguments: Vec::new(),
             launcher: Vec::new(),
@@ -67,6 +69,11 @@ impl Daemon {
     /// Runs another program from the next start on: another version, or a product's daemon.
     pub fn run_program(&mut self, program: impl Into<PathBuf>) {
         self.program = program.into();
+    }
+
+    /// Has the state directory in this folder, from the next start on.
+    pub fn keep_state_in(&mut self, folder: &Path) {
+        self.state_dir = folder.join("state");
     }
 
     /// Moves the state directory of another daemon here.
@@ -215,6 +222,13 @@ impl Daemon {
         ended
     }
 
+    /// The exit status, if the process has ended without the test. The daemon can then start again.
+    pub fn take_exit(&mut self) -> Option<ExitStatus> {
+        let status = self.process.as_mut()?.try_wait().expect("its status")?;
+        self.process = None;
+        Some(status)
+    }
+
     /// Whether the test has started the process and not ended it yet.
     #[must_use]
     pub fn is_running(&self) -> bool {
@@ -252,7 +266,7 @@ impl Daemon {
     /// Its state directory.
     #[must_use]
     pub fn dir(&self) -> PathBuf {
-        self.root.path().join("state")
+        self.state_dir.clone()
     }
 
     /// The log of all runs so far.

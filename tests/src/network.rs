@@ -93,6 +93,12 @@ impl Network {
         self.hosts[host].enter()
     }
 
+    /// The command that runs a program on a host.
+    #[must_use]
+    pub fn command(&self, host: usize, program: &str) -> Command {
+        self.hosts[host].command(program)
+    }
+
     /// Pulls the cable of a host: all packets to and from it are lost.
     pub fn cut_off(&self, host: usize) {
         self.middle.ip(&["link", "set", &cable(host), "nomaster"]).expect("pulling the cable");

@@ -1,78 +1,137 @@
 //! What happens to the members while clients work.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use cluster_tests::{Network, TestCluster};
+use cluster_tests::{Daemon, eventually};
 use rand::RngExt;
-use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom, SliceRandom};
+
+use crate::bed::{Bed, MEMBERS};
+use crate::machine::Setting;
+use crate::setting;
+
+/// The speed of the fastest clock, in percent. The slowest one has half of the true speed.
+pub const CLOCK_SPEED_MAX: i64 = 200;
+/// By how many seconds a clock jumps, in either direction.
+const JUMPS_S: [i64; 4] = [5, 600, 86_400, 400 * 86_400];
+/// How many answers the clients get between two faults, at least.
+const ANSWERS_BETWEEN: u64 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
+enum Fault {
     Kill,
-    KillLeader,
     KillAll,
     Restart,
     Suspend,
-    SuspendLeader,
     CutOff,
-    CutOffLeader,
+    /// The clock stays wrong during the next faults, until another clock jumps.
+    ClockJump,
+    /// The clock keeps its speed during the next faults.
+    ClockDrift,
+    DiskFull,
 }
 
-/// Those that need hosts of their own come last.
-const FAULTS: [Fault; 8] = [
-    Fault::Kill,
-    Fault::KillLeader,
-    Fault::KillAll,
-    Fault::Restart,
-    Fault::Suspend,
-    Fault::SuspendLeader,
-    Fault::CutOff,
-    Fault::CutOffLeader,
-];
-const ON_ONE_HOST: usize = 6;
+#[derive(Clone, Copy)]
+enum Victim {
+    Leader,
+    Any,
+}
 
-/// Brings one fault after the other for `time`, and returns how many there were of each. All members run at the end.
-pub async fn disturb(
-    cluster: &mut TestCluster,
-    network: Option<&Network>,
-    random: &mut StdRng,
-    time: Duration,
-) -> BTreeMap<Fault, u32> {
-    let (end, mut counts) = (Instant::now() + time, BTreeMap::new());
-    while Instant::now() < end {
-        pause(random, 0.3, 1.5).await;
-        let fault = FAULTS[random.random_range(0..if network.is_some() { FAULTS.len() } else { ON_ONE_HOST })];
-        let victim = match fault {
-            Fault::KillLeader | Fault::SuspendLeader | Fault::CutOffLeader => cluster.leader().await,
-            _ => random.random_range(0..cluster.members.len()),
-        };
-        match fault {
-            Fault::Kill | Fault::KillLeader => {
-                cluster.members[victim].kill();
-                pause(random, 0.0, 2.0).await;
-            }
-            Fault::KillAll => cluster.members.iter_mut().for_each(cluster_tests::Daemon::kill),
-            Fault::Restart => drop(cluster.members[victim].stop().await),
-            Fault::Suspend | Fault::SuspendLeader => {
-                cluster.members[victim].suspend().await;
-                pause(random, 0.2, 3.0).await;
-                cluster.members[victim].resume();
-            }
-            Fault::CutOff | Fault::CutOffLeader => {
-                if let Some(network) = network {
-                    network.cut_off(victim);
-                    pause(random, 0.3, 4.0).await;
-                    network.heal(victim);
-                }
+/// One round of faults.
+const ROUND: [(Fault, Victim); 11] = [
+    (Fault::Kill, Victim::Leader),
+    (Fault::Kill, Victim::Any),
+    (Fault::KillAll, Victim::Any),
+    (Fault::Restart, Victim::Any),
+    (Fault::Suspend, Victim::Leader),
+    (Fault::Suspend, Victim::Any),
+    (Fault::CutOff, Victim::Leader),
+    (Fault::CutOff, Victim::Any),
+    (Fault::ClockJump, Victim::Any),
+    (Fault::ClockDrift, Victim::Any),
+    (Fault::DiskFull, Victim::Any),
+];
+
+impl Bed {
+    /// Brings a round of faults in a random order, and more rounds until the clients have `HISTORY_ANSWERS` answers, or
+    /// until `HISTORY_FAULTS` faults are over. Then ends the run. All members run at the end.
+    pub async fn disturb(&mut self) {
+        let answers_min = setting("HISTORY_ANSWERS").unwrap_or_default();
+        let faults_min = setting("HISTORY_FAULTS").unwrap_or_default();
+        let mut counts = BTreeMap::<Fault, u64>::new();
+        let mut round = ROUND.to_vec();
+        round.retain(|(fault, _)| *fault != Fault::CutOff || self.network.is_some());
+        while counts.is_empty() || self.run.answers() < answers_min || counts.values().sum::<u64>() < faults_min {
+            round.shuffle(&mut self.random);
+            for (fault, victim) in &round {
+                self.pause(0.1, 0.8).await;
+                let victim = match victim {
+                    Victim::Leader => self.cluster.leader().await,
+                    Victim::Any => self.random.random_range(0..MEMBERS),
+                };
+                self.bring(*fault, victim).await;
+                self.cluster.start_all().await;
+                self.run.advance(ANSWERS_BETWEEN).await;
+                *counts.entry(*fault).or_default() += 1;
             }
         }
-        cluster.start_all().await;
-        *counts.entry(fault).or_default() += 1;
+        self.run.end();
+        println!("{} faults: {counts:?}", counts.values().sum::<u64>());
     }
-    counts
+
+    async fn bring(&mut self, fault: Fault, victim: usize) {
+        match fault {
+            Fault::Kill => {
+                self.cluster.members[victim].kill();
+                self.pause(0.0, 1.5).await;
+            }
+            Fault::KillAll => self.cluster.members.iter_mut().for_each(Daemon::kill),
+            Fault::Restart => assert!(self.cluster.members[victim].stop().await.success()),
+            Fault::Suspend => {
+                self.cluster.members[victim].suspend().await;
+                self.pause(0.2, 2.5).await;
+                self.cluster.members[victim].resume();
+            }
+            Fault::CutOff => {
+                self.network.as_ref().unwrap().cut_off(victim);
+                self.pause(0.3, 3.0).await;
+                self.network.as_ref().unwrap().heal(victim);
+            }
+            Fault::ClockJump => {
+                let seconds = JUMPS_S.choose(&mut self.random).unwrap() * [1, -1].choose(&mut self.random).unwrap();
+                for (member, machine) in self.machines.iter().enumerate() {
+                    machine.set(Setting::ClockAhead, if member == victim { seconds } else { 0 });
+                }
+            }
+            Fault::ClockDrift => {
+                self.machines[victim].set(Setting::ClockSpeed, self.random.random_range(50..=CLOCK_SPEED_MAX));
+                self.cluster.members[victim].kill();
+            }
+            Fault::DiskFull => {
+                self.machines[victim].set(Setting::DiskFull, 1);
+                self.pause(0.2, 1.5).await;
+                self.machines[victim].set(Setting::DiskFull, 0);
+                writes_or_ends(&mut self.cluster.members[victim]).await;
+            }
+        }
+    }
+
+    async fn pause(&mut self, seconds_min: f64, seconds_max: f64) {
+        tokio::time::sleep(Duration::from_secs_f64(self.random.random_range(seconds_min..seconds_max))).await;
+    }
 }
 
-async fn pause(random: &mut StdRng, least: f64, most: f64) {
-    tokio::time::sleep(Duration::from_secs_f64(random.random_range(least..most))).await;
+/// A member whose disk has failed may end. It must not stay and be of no use.
+async fn writes_or_ends(daemon: &mut Daemon) {
+    eventually("the member writes again, or ends", async || {
+        if let Some(status) = daemon.take_exit() {
+            assert_eq!(status.code(), Some(1), "{} ends in order", daemon.name());
+            return Ok(());
+        }
+        daemon.try_sql("CREATE TABLE IF NOT EXISTS probes (a); INSERT INTO probes VALUES (1)").await?;
+        // A read of its own replica, as new as that write.
+        daemon.try_sql("SELECT count(*) FROM probes").await.map(drop)
+    })
+    .await;
 }

@@ -10,7 +10,8 @@ use std::collections::{HashMap, HashSet};
 use petgraph::Graph;
 use petgraph::algo::kosaraju_scc;
 
-use crate::history::{Lists, Outcome, Step, Transaction};
+use super::history::{Lists, Step, Transaction};
+use crate::clients::Outcome;
 
 /// What no order explains. Numbers are positions in the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +40,7 @@ pub fn violations(history: &[Transaction], last: &Lists) -> Vec<Violation> {
     let mut stored = HashSet::new();
     for (list, elements) in last {
         for element in elements {
-            let is_allowed = writers.get(element).is_some_and(|writer| history[*writer].outcome != Outcome::Refused);
+            let is_allowed = writers.get(element).is_some_and(|writer| history[*writer].outcome.may_have_effect());
             if !is_allowed || !stored.insert(*element) {
                 violations.push(Violation::Strange { list: list.clone(), element: *element });
             }
@@ -96,7 +97,7 @@ pub fn violations(history: &[Transaction], last: &Lists) -> Vec<Violation> {
 
     // The order in time, with a node for each answer: one edge from each to the next, not one for each pair.
     let mut ended: Vec<_> = (0..history.len()).filter(|index| history[*index].outcome == Outcome::Done).collect();
-    ended.sort_by_key(|index| history[*index].ended);
+    ended.sort_by_key(|index| history[*index].span.ended);
     let mut answers = Vec::with_capacity(ended.len());
     for index in &ended {
         let answer = order.add_node(());
@@ -107,7 +108,7 @@ pub fn violations(history: &[Transaction], last: &Lists) -> Vec<Violation> {
         answers.push(answer);
     }
     for (index, transaction) in history.iter().enumerate().filter(|(_, one)| !one.may_be_old) {
-        let before = ended.partition_point(|other| history[*other].ended < transaction.begun);
+        let before = ended.partition_point(|other| history[*other].span.ended < transaction.span.begun);
         if was_done[index] && before > 0 {
             order.add_edge(answers[before - 1], nodes[index], ());
         }
@@ -135,6 +136,7 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     use super::*;
+    use crate::clients::Span;
 
     fn append(list: &str, element: u64) -> Step {
         Step::Append { list: list.into(), element }
@@ -145,7 +147,13 @@ mod tests {
     }
 
     fn done(begun: u64, ended: u64, steps: impl Into<Vec<Step>>) -> Transaction {
-        Transaction { client: 0, begun, ended, outcome: Outcome::Done, may_be_old: false, steps: steps.into() }
+        Transaction {
+            client: 0,
+            span: Span { begun, ended },
+            outcome: Outcome::Done,
+            may_be_old: false,
+            steps: steps.into(),
+        }
     }
 
     fn lists(all: &[(&str, &[u64])]) -> Lists {
@@ -164,7 +172,7 @@ mod tests {
             ("twice", vec![done(0, 1, [append("a", 1)])], lists(&[("a", &[1, 1])]), vec![of("a", 1)]),
             (
                 "refused, and there",
-                vec![other_outcome(Outcome::Refused, done(0, 1, [append("a", 1)]))],
+                vec![other_outcome(Outcome::Failed, done(0, 1, [append("a", 1)]))],
                 lists(&[("a", &[1])]),
                 vec![of("a", 1)],
             ),
