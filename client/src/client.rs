@@ -12,6 +12,7 @@ mod repair;
 mod servers;
 mod sql;
 mod transport;
+mod upgrade;
 mod users;
 #[cfg(feature = "websocket")]
 mod websocket;

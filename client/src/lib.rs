@@ -74,7 +74,7 @@ pub use types::{
     LogLevels, Member, MemberLocal, MemberReport, MemberStatus, MemberVerdict, NewMemberHook, RemovalHook,
     RenewedCertificate, ResetRequest, RestoreReport, Role, ServerConfig, ServerStatus, SqlBatch, SqlDump, SqlRequest,
     SqlResult, SqlResultType, SqlResults, SqlStatement, Timestamp, TimestampError, TokenRecord, TokenRequest,
-    UpgradeStatus, Verdict, Verification,
+    UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, Verdict, Verification,
 };
 pub use types::{
     Approval, Labels, MemberUpdate, RegistrationRecord, RegistrationState, RoleWish, TicketRecord, TicketRequest,

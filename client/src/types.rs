@@ -22,6 +22,7 @@ mod settings;
 mod sql;
 mod tickets;
 mod timestamp;
+mod upgrade;
 mod users;
 
 pub use backup::{BackupDescription, RestoreReport};
@@ -48,4 +49,5 @@ pub use settings::{ClusterSettings, ClusterSettingsUpdate};
 pub use sql::{Consistency, SqlBatch, SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement};
 pub use tickets::{TicketRecord, TicketRequest};
 pub use timestamp::{Timestamp, TimestampError};
+pub use upgrade::{UpgradeMember, UpgradeReport, UpgradeRequest};
 pub use users::{CredentialKind, CredentialRecord, InvitationRequest, SignedIn, UserRecord, UserRequest};

@@ -3,6 +3,7 @@
 mod jobs;
 mod observe;
 mod unattended;
+mod upgrades;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -136,7 +137,8 @@ impl Builder {
     /// [function](SchemaUpdate::function).
     ///
     /// Append only: never change an entry that was released. The cluster applies a new update once, when all members
-    /// have it. Until then the members that have it wait (`Database is waiting for an upgrade`), and the others serve.
+    /// have it. Until then the members that have it wait (`Database is waiting for an upgrade`) and the others serve,
+    /// unless the release [serves the older schema](Builder::serves_schema_since) too.
     /// An update runs on every member, so its result may depend only on the database.
     ///
     /// Call this once. With two lists, an update added to the first would renumber those of the second, so the daemon
@@ -149,7 +151,8 @@ impl Builder {
     }
 
     /// Names of the additions to the product's API since its first version, oldest first. Append only, and one list,
-    /// like the schema: members with more entries wait for the others.
+    /// like the schema. A member with new entries serves at once, and has them
+    /// ([`State::has_extension`](crate::State::has_extension)) when all members do.
     pub fn api_extensions<S: Into<String>>(mut self, extensions: impl IntoIterator<Item = S>) -> Self {
         self.product.note_list("api_extensions");
         self.product.settings.api_extensions = extensions.into_iter().map(Into::into).collect();

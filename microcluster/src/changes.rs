@@ -42,7 +42,7 @@ mod tests;
 mod topics;
 
 pub use feed::{Feed, FeedChange, feed_table};
-pub(crate) use feed::{Feeds, schema_alone, step_aside};
+pub(crate) use feed::{Feeds, removal_of_triggers, schema_alone};
 pub use follower::{FollowError, Follower};
 pub(crate) use histories::Histories;
 pub use history::{Columns, History, Kept};

@@ -34,6 +34,6 @@ pub(crate) use membership::{Move, MoveError, Moved, Removal, RemoveError, keep_a
 pub(crate) use node::{Node, NodeParts};
 pub use recovery::{MembersError, RaftMember};
 pub(crate) use trust::{Membership, Peers, keep_trust, removal_found, was_removed};
-pub(crate) use upgrade::{Standing, Versions, WaitsForUpgrade, keep_feeds, keep_upgraded};
+pub(crate) use upgrade::{LeaveOutError, Standing, TooOld, Versions, WaitsForUpgrade, keep_feeds, keep_upgraded};
 pub use users::User;
 pub(crate) use users::{Credential, Owner, SESSION_TIME, TOKEN_PREFIX, UserError, keep_users};

@@ -10,6 +10,15 @@ use serde::{Deserialize, Serialize};
 /// API extensions of the daemon itself: features beyond the endpoints that clients may rely on.
 const EXTENSIONS_INTERNAL: [&str; 2] = ["internal:runtime_extension_v1", "internal:rename_core_endpoints"];
 
+/// The oldest versions of a cluster with which this release serves. Without a value, it serves with its own alone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ServesSince {
+    pub schema: Option<u64>,
+    pub sqlite: Option<u64>,
+    /// By the name of the module.
+    pub modules: BTreeMap<String, u64>,
+}
+
 /// How many members vote and how many stand by; all others are spare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RoleCounts {
@@ -107,6 +116,7 @@ pub(crate) struct Settings {
     /// How many schema updates the product has.
     pub schema_external_version: u64,
     pub api_extensions: Vec<String>,
+    pub serves_since: ServesSince,
     /// The additional servers with their default addresses; `None` for servers that are closed by default. An operator
     /// can set others while the daemon runs.
     pub servers: BTreeMap<Name, Option<Address>>,
@@ -144,6 +154,7 @@ impl Settings {
             pre_init_listen: None,
             schema_external_version: 0,
             api_extensions: Vec::new(),
+            serves_since: ServesSince::default(),
             servers: BTreeMap::new(),
             allow_plain_http: false,
             requests_max: 4096,

@@ -6,6 +6,7 @@ mod error;
 mod hedged_calls;
 mod initialise;
 mod joining;
+mod left_behind;
 mod member;
 mod modules;
 mod notify;
@@ -35,7 +36,7 @@ use self::servers::Servers;
 use self::signals::{SecondSignal, Signal, Signals};
 use crate::api::Route;
 use crate::changes::{Feed, Histories};
-use crate::cluster::{HookError, Node};
+use crate::cluster::{HookError, Node, TooOld};
 use crate::db::{ModuleSchemas, SchemaUpdate};
 use crate::error::{Chain, Fatal};
 use crate::hooks::{Event, Runner};
@@ -149,6 +150,8 @@ enum Internal {
     Rebuild(String),
     /// The cluster removed this member while it was away.
     Removed,
+    /// The cluster was upgraded past the version of this daemon.
+    TooOld(TooOld),
     /// An error stopped the database; the text says which.
     DatabaseStopped(String),
     Fatal(Fatal),
@@ -223,6 +226,7 @@ impl Core {
                     }
                     Internal::Rebuild(reason) => self.begin_rebuild(reason),
                     Internal::Removed => self.begin_leave(),
+                    Internal::TooOld(too_old) => if let Err(fatal) = self.stay_behind(too_old) { break Err(fatal) },
                     Internal::DatabaseStopped(_) if self.shared.is_rebuilding.load(Ordering::Relaxed) => {}
                     Internal::DatabaseStopped(reason) => {
                         break Err(Fatal::new(format!("the database stopped: {reason}")));

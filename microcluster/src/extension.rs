@@ -11,6 +11,7 @@ mod operation;
 mod resources;
 mod response;
 mod server;
+mod upgrades;
 mod websocket;
 
 pub use access::{Access, RequestHead};

@@ -53,6 +53,7 @@ pub struct Module {
     pub(crate) schema: Vec<SchemaUpdate>,
     /// How often [`Module::schema`] was called.
     pub(crate) schemas: usize,
+    pub(crate) serves_since: Option<u64>,
     pub(crate) counters: Vec<Counter>,
     pub(crate) servers: Vec<(String, Server)>,
     pub(crate) feeds: Vec<(String, Feed)>,
@@ -73,6 +74,7 @@ impl Module {
             name: name.into(),
             schema: Vec::new(),
             schemas: 0,
+            serves_since: None,
             counters: Vec::new(),
             servers: Vec::new(),
             feeds: Vec::new(),
@@ -94,6 +96,14 @@ impl Module {
     pub fn schema<S: Into<SchemaUpdate>>(mut self, updates: impl IntoIterator<Item = S>) -> Module {
         self.schemas += 1;
         self.schema = updates.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Says that this release works with the module's tables from `version` on, like
+    /// [`Builder::serves_schema_since`](crate::Builder::serves_schema_since); 0 if it works without them. Its code asks
+    /// [`State::module_schema_version`].
+    pub fn serves_schema_since(mut self, version: u64) -> Module {
+        self.serves_since = Some(version);
         self
     }
 

@@ -6,6 +6,7 @@ mod lifecycle;
 mod log_levels;
 mod measure;
 mod shared_values;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,7 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::audit::AuditLog;
-use crate::changes::{FeedChange, Follower};
+use crate::changes::{FeedChange, Feeds, Follower};
 use crate::cluster::{Credential, Node, User};
 use crate::config::Settings;
 use crate::db::{Database, Fence};
@@ -230,7 +231,14 @@ impl State {
     async fn follow(&self, name: &str, after: Option<i64>) -> Result<Follower<FeedChange>, Error> {
         let node = self.node()?;
         node.is_current()?;
-        Ok(node.feeds.find(name)?.follow(&node.database, after).await?)
+        let feed = node.feeds.find(name)?;
+        if node.upgrades.coming().is_some() {
+            node.database.linearize().await?;
+            if !Feeds::has_table(&node.database, name).await? {
+                return Err(versions::comes_with_upgrade(&node, &format!("the feed {name}")));
+            }
+        }
+        Ok(feed.follow(&node.database, after).await?)
     }
 
     /// Clients of the members of the cluster, also while this member waits for an upgrade.
@@ -271,12 +279,6 @@ impl State {
         let node = self.node()?;
         let Some((kind, fingerprint)) = Credential::of_secret(CredentialKind::Token, token) else { return Ok(None) };
         Ok(node.look_up(kind, fingerprint).await?.map(|credential| credential.user.clone()))
-    }
-
-    /// Whether the daemon or the product has this API extension.
-    #[must_use]
-    pub fn has_extension(&self, name: &str) -> bool {
-        self.settings().extensions().iter().any(|extension| extension == name)
     }
 
     /// The value of this type that the product gave to [`crate::Builder::shared`].
@@ -436,12 +438,16 @@ impl State {
     /// The status page, which needs no authentication.
     pub(crate) fn server_status(&self) -> ServerStatus {
         let node = self.node().ok();
+        let member = match self.lifecycle() {
+            Lifecycle::LeftBehind { name, address } => Some((name, address)),
+            _ => node.as_ref().map(|node| (node.name.clone(), node.address)),
+        };
         ServerStatus {
-            name: node.as_ref().map_or_else(machine_name, |node| node.name.to_string()),
-            address: node.as_ref().map(|node| node.address),
+            name: member.as_ref().map_or_else(machine_name, |(name, _)| name.to_string()),
+            address: member.map(|(_, address)| address),
             version: self.settings().version.clone(),
             ready: node.is_some() && self.is_started() && !self.stopping().is_cancelled(),
-            extensions: self.settings().extensions(),
+            extensions: self.extensions(),
         }
     }
 }

@@ -21,6 +21,9 @@ pub struct DaemonReport {
     /// The upgrade that this member waits for. Left out while its database serves requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeStatus>,
+    /// The upgrade that this member has and its cluster lacks, while the member serves with the older versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coming_upgrade: Option<UpgradeStatus>,
     /// The version of SQLite with which this member applies statements.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sqlite: Option<String>,
@@ -103,6 +106,7 @@ impl DaemonReport {
         DaemonReport {
             status,
             upgrade: None,
+            coming_upgrade: None,
             sqlite: None,
             closed_servers: BTreeMap::new(),
             jobs: BTreeMap::new(),

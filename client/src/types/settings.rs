@@ -12,6 +12,13 @@ pub struct ClusterSettings {
     pub voters: u64,
     /// How many members stand by to replace a voter.
     pub stand_bys: u64,
+    /// An upgrade goes on without a member that has been silent for so many seconds. 0, and left out, if it waits.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub upgrade_without_after_seconds: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// A change of the cluster's settings. A setting that is left out stays.
@@ -33,6 +40,9 @@ pub struct ClusterSettingsUpdate {
     /// How many members stand by to replace a voter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stand_bys: Option<u64>,
+    /// An upgrade goes on without a member that has been silent for so many seconds; 0 if it is to wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upgrade_without_after_seconds: Option<u64>,
 }
 
 impl ClusterSettingsUpdate {
@@ -47,6 +57,13 @@ impl ClusterSettingsUpdate {
     #[must_use]
     pub fn stand_bys(mut self, count: u64) -> Self {
         self.stand_bys = Some(count);
+        self
+    }
+
+    /// The same with the silence after which an upgrade goes on without a member; 0 if it is to wait.
+    #[must_use]
+    pub fn upgrade_without_after_seconds(mut self, seconds: u64) -> Self {
+        self.upgrade_without_after_seconds = Some(seconds);
         self
     }
 }

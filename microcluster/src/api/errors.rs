@@ -11,8 +11,8 @@ use crate::cluster::join::rebuild::ReadmitError;
 use crate::cluster::join::tokens::{AddError, RevokeError};
 use crate::cluster::settings::SettingsError;
 use crate::cluster::{
-    AdmitError, ConfigError, ConfirmError, HeartbeatError, HookError, InstallError, MarkError, RegisterError,
-    RemoveError, TicketError, UserError,
+    AdmitError, ConfigError, ConfirmError, HeartbeatError, HookError, InstallError, LeaveOutError, MarkError,
+    RegisterError, RemoveError, TicketError, UserError,
 };
 use crate::db;
 use crate::error::Error;
@@ -198,6 +198,17 @@ impl From<FilterError> for Error {
             #[cfg(not(feature = "filters"))]
             FilterError::Missing => Error::new(StatusCode::NOT_IMPLEMENTED, error.to_string()),
             FilterError::Database(source) => source.into(),
+        }
+    }
+}
+
+impl From<LeaveOutError> for Error {
+    fn from(error: LeaveOutError) -> Error {
+        match error {
+            LeaveOutError::NotFound { .. } => Error::not_found(error.to_string()),
+            LeaveOutError::NotBehind { .. } | LeaveOutError::Answers { .. } => Error::conflict(error.to_string()),
+            LeaveOutError::Upgrading => Error::unavailable(error.to_string()),
+            LeaveOutError::Database(source) => source.into(),
         }
     }
 }

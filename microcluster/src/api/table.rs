@@ -53,6 +53,8 @@ pub(crate) fn table() -> Vec<Route> {
         Route::new(M::DELETE, "/core/1.0/cluster/{name}", UNIX_AND_TLS, cluster::member_remove).leader(),
         Route::new(M::GET, "/core/1.0/settings", UNIX_AND_TLS, cluster::settings_show).groups(&[VIEWERS]),
         Route::new(M::PATCH, "/core/1.0/settings", UNIX_AND_TLS, cluster::settings_change),
+        Route::new(M::GET, "/core/1.0/upgrade", UNIX_AND_TLS, cluster::upgrade_show).groups(&[VIEWERS]),
+        Route::new(M::POST, "/core/1.0/upgrade", UNIX_AND_TLS, cluster::upgrade_continue).body_max(CONTROL_BODY_MAX),
         Route::new(M::GET, "/core/1.0/cluster/certificates/{name}", UNIX_AND_TLS, certificates::certificate_show)
             .all_users(),
         // Before initialisation the handler replaces only the daemon's own certificate.
@@ -223,6 +225,8 @@ mod tests {
         ("/core/1.0/cluster/{name}", "DELETE", "ut", Access::Member, Phase::Member, Done::Leader),
         ("/core/1.0/settings", "GET", "ut", Access::Member, Phase::Member, Done::Here),
         ("/core/1.0/settings", "PATCH", "ut", Access::Member, Phase::Member, Done::Here),
+        ("/core/1.0/upgrade", "GET", "ut", Access::Member, Phase::Member, Done::Here),
+        ("/core/1.0/upgrade", "POST", "ut", Access::Member, Phase::Member, Done::Here),
         ("/core/1.0/cluster/certificates/{name}", "GET", "ut", Access::Member, Phase::Member, Done::Here),
         ("/core/1.0/cluster/certificates/{name}", "PUT", "ut", Access::Member, Phase::Always, Done::Here),
         ("/core/1.0/cluster/certificates/{name}", "POST", "ut", Access::Member, Phase::Member, Done::Here),

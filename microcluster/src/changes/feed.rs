@@ -278,20 +278,43 @@ impl Feeds {
         Err(db::Error::Conflict { attempts: ATTEMPTS_MAX as u32 })
     }
 
+    /// The statements that make the triggers for the tables after these texts; `None` if there are none to make, or if
+    /// the texts alone do not show them.
+    pub async fn triggers_after(
+        &self,
+        database: &Database,
+        texts: Vec<String>,
+        schema: u64,
+    ) -> Result<Option<String>, db::Error> {
+        let parts = texts.into_iter().map(Statement::new).collect();
+        let Some(Ok(Ok(plans))) = database.try_on_schema(parts, self.plans(schema)).await? else { return Ok(None) };
+        Ok((!plans.is_empty()).then(|| plans.join(";\n")))
+    }
+
+    /// Whether this replica has the table of a feed. A feed of a new release gets it with the upgrade.
+    pub async fn has_table(database: &Database, feed: &str) -> Result<bool, db::Error> {
+        let sql = "SELECT 1 FROM sqlite_schema WHERE name = 'feed_' || ?1";
+        Ok(database.query_row(Consistency::Local, sql, (feed,), |_| Ok(())).await?.is_some())
+    }
+
     async fn missing(&self, database: &Database, schema: u64) -> Result<Vec<String>, db::Error> {
+        let plans = database.read(Consistency::Local, self.plans(schema)).await?;
+        plans.map_err(|error| Error::internal(error.to_string()).into())
+    }
+
+    /// Finds the statements that a database lacks.
+    fn plans(&self, schema: u64) -> impl FnOnce(&Connection) -> rusqlite::Result<Plans> + Send + use<> {
         let feeds: Vec<_> = self.0.iter().map(|(name, feed)| (name.clone(), feed.tables.clone())).collect();
-        let plans = move |connection: &Connection| {
+        move |connection| {
             let names: Vec<&str> = feeds.iter().map(|(name, _)| &**name).collect();
             let ended = plan::end_others(connection, &names, schema)?;
             let plans = feeds.iter().map(|(name, tables)| plan(connection, name, tables, schema));
-            Ok(plans.chain([Ok(ended)]).collect::<Result<Vec<_>, FeedError>>())
-        };
-        match database.read(Consistency::Local, plans).await? {
-            Ok(plans) => Ok(plans.into_iter().flatten().collect()),
-            Err(error) => Err(Error::internal(error.to_string()).into()),
+            Ok(plans.chain([Ok(ended)]).filter_map(Result::transpose).collect())
         }
     }
 }
+
+type Plans = Result<Vec<String>, FeedError>;
 
 /// An empty database with the schema of the product; `None` if only a cluster can have it.
 pub(crate) fn schema_alone(schema: &[SchemaUpdate]) -> Option<Connection> {
@@ -301,17 +324,14 @@ pub(crate) fn schema_alone(schema: &[SchemaUpdate]) -> Option<Connection> {
     Some(connection)
 }
 
-/// Removes the triggers of a table if a schema update failed because of them: a column cannot be dropped while a
-/// trigger names it. Returns whether it did. Whoever makes the triggers again has the history begin anew.
-pub(crate) async fn step_aside(database: &Database, error: &db::Error) -> Result<bool, db::Error> {
-    let Some(prefix) = triggers_in_the_way(error) else { return Ok(false) };
-    let sql = "SELECT 'DROP TRIGGER \"' || replace(name, '\"', '\"\"') || '\"' FROM sqlite_schema
+/// The statements that remove the triggers of a table, if a schema update failed because of them: a column cannot be
+/// dropped while a trigger names it. With the next triggers, the history begins anew.
+pub(crate) async fn removal_of_triggers(database: &Database, error: &db::Error) -> Result<Option<String>, db::Error> {
+    let Some(prefix) = triggers_in_the_way(error) else { return Ok(None) };
+    let sql = "SELECT 'DROP TRIGGER IF EXISTS \"' || replace(name, '\"', '\"\"') || '\";' FROM sqlite_schema
                WHERE type = 'trigger' AND substr(name, 1, length(?1)) = ?1";
     let removals = database.query(Consistency::Local, sql, (prefix,), |row| row.get::<_, String>(0)).await?;
-    if !removals.is_empty() {
-        database.script(removals.join(";\n")).await?;
-    }
-    Ok(!removals.is_empty())
+    Ok((!removals.is_empty()).then(|| removals.concat()))
 }
 
 /// What the names of the triggers begin with that are in the way.

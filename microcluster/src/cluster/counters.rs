@@ -23,7 +23,7 @@ pub(crate) async fn keep_counters(node: Arc<Node>, counters: Vec<Counter>, tasks
     let mut status = node.db.status_watch();
     let kept = async {
         loop {
-            node.is_usable().await;
+            node.is_upgraded().await;
             if status.wait_for(|status| status.is_leader()).await.is_err() {
                 return;
             }

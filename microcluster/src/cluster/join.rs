@@ -25,6 +25,7 @@
 mod admission;
 pub mod rebuild;
 pub mod tokens;
+mod versions;
 mod way_back;
 
 use microcluster_client::{Address, Fingerprint, InitConfig, JoinRequest, MemberLocal, Name, Secret, Timestamp};
@@ -62,10 +63,13 @@ pub(crate) struct JoinRecord {
 
 /// What a joiner sends in one JSON object with its [`JoinRequest`]. A leader of the first release ignores it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct JoinerModules {
+pub(crate) struct JoinerVersions {
     /// How many schema updates of each module the joiner has.
     #[serde(default, skip_serializing_if = "ModuleVersions::is_empty")]
     pub modules: ModuleVersions,
+    /// The lowest level of a cluster in which the joiner serves. Earlier releases serve at their own level alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serves_since: Option<Level>,
 }
 
 /// What an admitted joiner sends with the request to confirm it or to drop it.
@@ -166,12 +170,15 @@ pub(crate) struct Joiner {
     /// The fingerprint of the certificate in `identity`.
     pub fingerprint: Fingerprint,
     pub versions: Versions,
+    /// As [`JoinerVersions::serves_since`].
+    pub serves_since: Option<Level>,
     /// The secret in the token.
     pub secret: Secret,
 }
 
 impl Joiner {
-    pub fn new(request: JoinRequest, fingerprint: Fingerprint, sqlite: u64, modules: ModuleVersions) -> Self {
+    pub fn new(request: JoinRequest, fingerprint: Fingerprint, sqlite: u64, further: JoinerVersions) -> Self {
+        let JoinerVersions { modules, serves_since } = further;
         let JoinRequest {
             name,
             address,
@@ -183,7 +190,7 @@ impl Joiner {
         } = request;
         let identity = MemberLocal { name, address, certificate };
         let versions = Versions { schema_internal, schema_external, extensions, sqlite, modules };
-        Joiner { identity, fingerprint, versions, secret }
+        Joiner { identity, fingerprint, versions, serves_since, secret }
     }
 }
 
@@ -244,7 +251,10 @@ pub(crate) enum Refusal {
          cluster first"
     )]
     CertificateTaken { member: Name },
-    #[error("the cluster is being upgraded; join it when all its members are upgraded")]
+    #[error(
+        "the cluster is being upgraded; join it when all its members are upgraded, or now with the version before, \
+         because this one cannot serve with the older schema"
+    )]
     Upgrading,
     #[error("{what} of the joining daemon is {joiner}, the cluster has {cluster}; install the same version on both")]
     VersionDiffers { what: &'static str, joiner: String, cluster: String },
@@ -252,7 +262,7 @@ pub(crate) enum Refusal {
 
 /// Decides whether a joiner is admitted.
 pub(crate) fn admit(situation: &Situation<'_>, joiner: &Joiner) -> Result<Admission, Refusal> {
-    let Situation { members, own, now, .. } = *situation;
+    let Situation { members, now, .. } = *situation;
     let MemberLocal { name, address, .. } = &joiner.identity;
     let token = tokens::find(situation.tokens, &joiner.secret);
     let token = token.ok_or_else(|| Refusal::TokenUnknown { name: name.clone() })?;
@@ -275,42 +285,12 @@ pub(crate) fn admit(situation: &Situation<'_>, joiner: &Joiner) -> Result<Admiss
             return Err(Refusal::CertificateTaken { member: member.name.clone() });
         }
     }
-    let is_current = |row: &MemberRow| row.role == RowRole::Leaving || row.level().is_same(&own.level());
-    if !situation.cluster.is_same(&own.level()) || !members.iter().filter(|row| !is_earlier_try(row)).all(is_current) {
-        // The joiner's product would start with tables that are about to change.
-        return Err(Refusal::Upgrading);
-    }
-    same_versions(own, &joiner.versions)?;
-    same_modules(&situation.cluster.modules, &joiner.versions.modules)?;
+    versions::check(situation, joiner)?;
     let earlier = members.iter().find(is_earlier_try).map(|row| {
         let is_same = row.identity.address == *address && row.has_certificate(joiner.fingerprint);
         if is_same { Earlier::Same(row.id) } else { Earlier::Other(row.id) }
     });
     Ok(Admission { token_id: token.id, earlier })
-}
-
-fn same_versions(own: &Versions, joiner: &Versions) -> Result<(), Refusal> {
-    let (what, text): (_, fn(&Versions) -> String) = if joiner.schema_internal != own.schema_internal {
-        ("the internal schema version", |versions| versions.schema_internal.to_string())
-    } else if joiner.schema_external != own.schema_external {
-        ("the schema version", |versions| versions.schema_external.to_string())
-    } else if joiner.extensions != own.extensions {
-        ("the list of API extensions", |versions| format!("[{}]", versions.extensions.join(", ")))
-    } else if joiner.sqlite != own.sqlite {
-        ("the number of the SQLite version", |versions| versions.sqlite.to_string())
-    } else {
-        return Ok(());
-    };
-    Err(Refusal::VersionDiffers { what, joiner: text(joiner), cluster: text(own) })
-}
-
-/// Compares with the cluster and not with the leader, because either of the two daemons may have given up a module.
-fn same_modules(cluster: &ModuleVersions, joiner: &ModuleVersions) -> Result<(), Refusal> {
-    if cluster.lacks(joiner).is_empty() && joiner.lacks(cluster).is_empty() {
-        return Ok(());
-    }
-    let text = |modules: &ModuleVersions| format!("[{}]", modules.to_string().trim_start_matches(", "));
-    Err(Refusal::VersionDiffers { what: "the list of modules", joiner: text(joiner), cluster: text(cluster) })
 }
 
 #[cfg(test)]
@@ -351,6 +331,7 @@ mod tests {
                 fingerprint: Fingerprint::of_pem(&identity.certificate).unwrap(),
                 identity,
                 versions: own.clone(),
+                serves_since: None,
                 secret: tokens[0].secret.clone(),
             },
             tokens,
@@ -409,7 +390,6 @@ mod tests {
             refused(&|f| f.joiner.fingerprint = Fingerprint::of_pem(&f.members[0].identity.certificate).unwrap()),
             Refusal::CertificateTaken { member } if member == "c1"
         ));
-        assert!(matches!(refused(&|f| f.members[0].versions.schema_external = 1), Refusal::Upgrading));
         assert!(matches!(refused(&|f| f.cluster.internal = 0), Refusal::Upgrading));
         assert!(matches!(
             refused(&|f| f.joiner.versions.schema_internal = 2),
@@ -427,6 +407,21 @@ mod tests {
         let mut f = fixture();
         f.joiner.versions.modules = modules(None);
         assert!(f.admit().is_ok(), "a daemon that has given up the module needs no version of it");
+    }
+
+    #[test]
+    fn during_an_upgrade_a_joiner_is_admitted_if_it_serves_with_the_tables_of_the_cluster() {
+        let mut f = fixture();
+        f.members[0].versions.schema_external = 1;
+        assert!(f.admit().is_ok(), "the old version");
+        f.joiner.versions.schema_external = 1;
+        assert_eq!(f.admit(), Err(Refusal::Upgrading));
+        f.joiner.serves_since = Some(f.joiner.versions.level());
+        assert_eq!(f.admit(), Err(Refusal::Upgrading));
+        f.joiner.serves_since = Some(f.cluster.clone());
+        assert!(f.admit().is_ok(), "the new version");
+        f.joiner.versions.schema_external = 2;
+        assert!(matches!(f.admit(), Err(Refusal::VersionDiffers { .. })), "a join begins no upgrade");
     }
 
     #[test]

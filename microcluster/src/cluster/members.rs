@@ -236,8 +236,9 @@ pub(crate) fn set_modules(tx: &Transaction<'_>, id: NodeId, modules: &ModuleVers
 }
 
 /// An SQL expression that is true if a member lacks something of this level. Members that are being removed do not
-/// count.
-pub(crate) fn any_behind(level: &Level) -> String {
+/// count, nor those in `absent`.
+pub(crate) fn any_behind(level: &Level, absent: impl Iterator<Item = NodeId>) -> String {
+    let absent = absent.map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
     let Level { internal, external, extensions, sqlite, modules } = level;
     // The column may be missing as long as all members have the first SQLite.
     let by_sqlite = match sqlite {
@@ -250,8 +251,9 @@ pub(crate) fn any_behind(level: &Level) -> String {
         .map(|(module, version)| format!(" OR coalesce(json_extract(modules, '$.\"{module}\"'), 0) < {version}"));
     let by_modules: String = by_modules.collect();
     format!(
-        "EXISTS (SELECT 1 FROM core_cluster_members WHERE role <> 'leaving' AND (schema_internal < {internal} \
-         OR schema_external < {external} OR json_array_length(extensions) < {extensions}{by_sqlite}{by_modules}))"
+        "EXISTS (SELECT 1 FROM core_cluster_members WHERE role <> 'leaving' AND id NOT IN ({absent}) \
+         AND (schema_internal < {internal} OR schema_external < {external} \
+         OR json_array_length(extensions) < {extensions}{by_sqlite}{by_modules}))"
     )
 }
 

@@ -18,7 +18,7 @@ use super::upgrade::{Upgrades, Versions};
 use super::users::Users;
 use crate::changes::{Feeds, History};
 use crate::config::{MemberConfig, RoleFlags};
-use crate::db::{self, Consistency, Database, ModuleSchemas, NodeId, SchemaUpdate, Status};
+use crate::db::{self, Consistency, Database, Level, ModuleSchemas, NodeId, SchemaUpdate, Status};
 use crate::events::{self, StoredEvent};
 use crate::state_dir::StateDir;
 use crate::tasks::Tasks;
@@ -69,6 +69,8 @@ pub(crate) struct NodeParts {
     pub config: MemberConfig,
     pub listens_on: Address,
     pub versions: Versions,
+    /// The lowest level of a cluster in which this member serves.
+    pub serves_since: Level,
     pub role_flags: RoleFlags,
     pub pending_timeout: Duration,
     pub external_schema: Vec<SchemaUpdate>,
@@ -110,7 +112,7 @@ impl Node {
             certificates: Certificates::new(parts.cluster_certificate),
             fleet: Fleet::default(),
             users: Users::default(),
-            upgrades: Upgrades::new(applied_at_start, parts.external_schema, parts.module_schemas),
+            upgrades: Upgrades::new(applied_at_start, parts.serves_since, parts.external_schema, parts.module_schemas),
         })
     }
 

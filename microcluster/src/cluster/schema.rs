@@ -19,6 +19,10 @@ pub(crate) const INTERNAL: &[&str] = &[
     BOUNDED,
 ];
 
+/// The lowest version of these tables with which a member serves: that of the last release. So all code that needs a
+/// later update asks `Database::has_version` first.
+pub(crate) const SERVED_SINCE: u64 = 10;
+
 /// `id` is the Raft node id. AUTOINCREMENT gives no id twice, because a member that lost its log must not vote again
 /// under the same id.
 ///

@@ -1,10 +1,12 @@
-//! The settings of the cluster: how many members vote, and how many stand by.
+//! The settings of the cluster: how many members vote, how many stand by, and how long an upgrade waits for a silent one.
 //!
 //! The bootstrap stores them from the flags of the first member. In a cluster of an earlier version the leader stores
 //! them from its own flags after the upgrade. From then on the flags have no effect; a daemon logs a warning if they
 //! differ.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use microcluster_client::{ClusterSettings, ClusterSettingsUpdate};
 use rusqlite::Connection;
@@ -16,9 +18,11 @@ use crate::db::{self, Consistency, Transaction};
 
 const VOTERS: &str = "voters";
 const STAND_BYS: &str = "stand_bys";
+const UPGRADE_WITHOUT_AFTER: &str = "upgrade_without_after_seconds";
 const INSERT: &str = "INSERT INTO core_cluster_settings (name, value) VALUES (?1, ?2) ON CONFLICT (name) DO NOTHING";
-const PUT: &str = "INSERT INTO core_cluster_settings (name, value) VALUES (?1, ?2) \
-                   ON CONFLICT (name) DO UPDATE SET value = excluded.value";
+pub(super) const DELETE: &str = "DELETE FROM core_cluster_settings WHERE name = ?1";
+pub(super) const PUT: &str = "INSERT INTO core_cluster_settings (name, value) VALUES (?1, ?2) \
+                              ON CONFLICT (name) DO UPDATE SET value = excluded.value";
 const SELECT: &str = "SELECT name, value FROM core_cluster_settings";
 
 /// Why the settings were not changed or read.
@@ -68,13 +72,23 @@ impl Stored {
 
 /// The stored settings; `None` while the cluster lacks the table.
 fn stored(db: &Connection) -> rusqlite::Result<Option<Stored>> {
+    Ok(all(db)?.map(Stored::from_rows))
+}
+
+/// All rows by name; `None` while the cluster lacks the table.
+pub(super) fn all(db: &Connection) -> rusqlite::Result<Option<BTreeMap<String, String>>> {
     let has_table = "SELECT count(*) FROM sqlite_schema WHERE name = 'core_cluster_settings'";
     if db.query_row(has_table, (), |row| row.get::<_, i64>(0))? == 0 {
         return Ok(None);
     }
     let mut statement = db.prepare_cached(SELECT)?;
     let rows = statement.query_map((), |row| Ok((row.get(0)?, row.get(1)?)))?;
-    Ok(Some(Stored::from_rows(rows.collect::<rusqlite::Result<Vec<_>>>()?)))
+    rows.collect::<rusqlite::Result<_>>().map(Some)
+}
+
+/// For how long a member has to be silent until an upgrade goes on without it; `None` if the upgrade waits.
+pub(super) fn upgrade_without_after(rows: &BTreeMap<String, String>) -> Option<Duration> {
+    rows.get(UPGRADE_WITHOUT_AFTER)?.parse().ok().filter(|seconds| *seconds > 0).map(Duration::from_secs)
 }
 
 /// How many members vote and stand by: the settings of the cluster, else this daemon's flags.
@@ -108,8 +122,8 @@ impl Node {
 
     /// The settings of the cluster.
     pub async fn settings(&self) -> Result<ClusterSettings, SettingsError> {
-        let flags = self.changes.role_flags;
-        Ok(public(self.db.read(Consistency::Linearizable, move |db| role_counts(db, flags)).await?))
+        let rows = self.db.read(Consistency::Linearizable, all).await?;
+        Ok(public(rows.unwrap_or_default(), self.changes.role_flags))
     }
 
     /// Changes the settings of the cluster, and returns the new ones. The reconciler then changes the roles.
@@ -123,21 +137,22 @@ impl Node {
         let flags = self.changes.role_flags;
         let changed = self.db.transaction(move |tx| {
             set_first(tx, flags.counts())?;
-            for (name, value) in [(VOTERS, update.voters), (STAND_BYS, update.stand_bys)] {
+            let seconds = update.upgrade_without_after_seconds;
+            for (name, value) in
+                [(VOTERS, update.voters), (STAND_BYS, update.stand_bys), (UPGRADE_WITHOUT_AFTER, seconds)]
+            {
                 if let Some(value) = value {
                     tx.execute(PUT, (name, value.to_string()))?;
                 }
             }
-            Ok(Stored::from_rows(tx.query(SELECT, (), |row| Ok((row.get(0)?, row.get(1)?)))?).or(flags))
+            let rows = tx.query(SELECT, (), |row| Ok((row.get(0)?, row.get(1)?)))?;
+            Ok(public(rows.into_iter().collect(), flags))
         });
-        let counts = changed.await?;
-        tracing::info!(
-            voters = counts.voters,
-            stand_bys = counts.stand_bys,
-            "the settings of the cluster were changed"
-        );
+        let settings = changed.await?;
+        let ClusterSettings { voters, stand_bys, upgrade_without_after_seconds, .. } = settings;
+        tracing::info!(voters, stand_bys, upgrade_without_after_seconds, "the settings of the cluster were changed");
         self.nudge();
-        Ok(public(counts))
+        Ok(settings)
     }
 
     /// Stores the settings of the cluster if it has none. Logs once if this daemon's flags have no effect, and once if
@@ -190,8 +205,10 @@ impl Node {
     }
 }
 
-fn public(counts: RoleCounts) -> ClusterSettings {
+fn public(rows: BTreeMap<String, String>, flags: RoleFlags) -> ClusterSettings {
     let mut settings = ClusterSettings::default();
+    settings.upgrade_without_after_seconds = upgrade_without_after(&rows).unwrap_or_default().as_secs();
+    let counts = Stored::from_rows(rows).or(flags);
     (settings.voters, settings.stand_bys) = (counts.voters as u64, counts.stand_bys as u64);
     settings
 }

@@ -100,7 +100,7 @@ pub enum StartError {
         /// What is wrong with it.
         source: db::OpenError,
     },
-    /// The cluster was upgraded, and this daemon was not.
+    /// This member had the version of its cluster, and has an older one again.
     #[error("{reason}")]
     TooOld {
         /// The versions of the daemon and of the cluster.

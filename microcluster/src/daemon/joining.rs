@@ -15,7 +15,7 @@ use super::member::{Identity, versions};
 use super::request_admission::{Presented, request_admission};
 use super::request_confirmation::request_confirmation;
 use crate::cluster::certificates::CLUSTER;
-use crate::cluster::join::{Claim, JoinRecord, JoinerModules, Outcome, Step};
+use crate::cluster::join::{Claim, JoinRecord, JoinerVersions, Outcome, Step};
 use crate::cluster::members;
 use crate::cluster::{HookError, Node, Versions};
 use crate::config::MemberConfig;
@@ -91,7 +91,8 @@ impl CoreShared {
             extensions,
             secret: token.secret.clone(),
         };
-        let joiner = Presented { request: joiner, modules: JoinerModules { modules } };
+        let further = JoinerVersions { modules, serves_since: Some(super::member::serves_since(&self.state)) };
+        let joiner = Presented { request: joiner, further };
         let answer = request_admission(token, &server.identity(), &joiner, sqlite).await?;
         Ok(JoinRecord {
             id: answer.member_id,

@@ -1,5 +1,6 @@
 //! The running parts of a member: its node, its listener on the cluster address, and its background tasks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +19,7 @@ use crate::cluster::{
     keep_upgraded, keep_users, removal_found, schema,
 };
 use crate::config::MemberConfig;
-use crate::db::{Database, Options, RaftState, Timings};
-use crate::error::Fatal;
+use crate::db::{Database, Level, Options, RaftState, Timings};
 use crate::jobs::keep_jobs;
 use crate::listener::Listener;
 use crate::state::{InitError, State};
@@ -69,6 +69,20 @@ pub(super) fn versions(state: &State) -> Versions {
     }
 }
 
+/// The lowest level of a cluster in which this daemon serves. API extensions are no reason to wait.
+pub(super) fn serves_since(state: &State) -> Level {
+    let (settings, since) = (state.settings(), &state.settings().serves_since);
+    let module =
+        |(name, version): (&String, &Option<u64>)| (name.clone(), since.modules.get(name).copied().or(*version));
+    Level {
+        internal: schema::SERVED_SINCE,
+        external: since.schema.unwrap_or(settings.schema_external_version),
+        extensions: 0,
+        sqlite: since.sqlite.unwrap_or(settings.sqlite).min(settings.sqlite),
+        modules: settings.modules.iter().map(module).collect::<BTreeMap<_, _>>().into(),
+    }
+}
+
 impl CoreShared {
     /// Opens the database of a node.
     pub(super) async fn open_node(&self, identity: Identity) -> Result<Arc<Node>, InitError> {
@@ -92,6 +106,7 @@ impl CoreShared {
             listens_on: state.settings().listens_on(config.address),
             config,
             versions: versions(state),
+            serves_since: serves_since(state),
             role_flags: state.settings().role_flags,
             pending_timeout: state.settings().pending_timeout,
             external_schema: self.schema.clone(),
@@ -127,7 +142,7 @@ impl CoreShared {
         tasks.spawn("reconciler", keep_reconciled(node.clone(), tasks.clone()));
         tasks.spawn("heartbeat", keep_heartbeat(node.clone(), interval, tasks.clone()));
         tasks.spawn("verification", keep_verified(node.clone(), verify_interval, tasks.clone()));
-        tasks.spawn("upgrade", stop_if_too_old(node.clone(), self.control.clone(), tasks.clone()));
+        tasks.spawn("upgrade", report_if_too_old(node.clone(), self.control.clone(), tasks.clone()));
         if !self.jobs.is_empty() {
             let (jobs, state) = (self.jobs.clone(), self.state.clone());
             tasks.spawn("jobs", keep_jobs(jobs, state, node.clone(), tasks.clone()));
@@ -186,10 +201,10 @@ async fn run_histories(histories: Histories, node: Arc<Node>, tasks: Tasks) {
     }
 }
 
-/// Carries out upgrades, and stops the daemon if the cluster was upgraded past its version.
-async fn stop_if_too_old(node: Arc<Node>, control: mpsc::Sender<Internal>, tasks: Tasks) {
+/// Carries out upgrades, and tells the daemon if the cluster was upgraded past its version.
+async fn report_if_too_old(node: Arc<Node>, control: mpsc::Sender<Internal>, tasks: Tasks) {
     if let Err(too_old) = keep_upgraded(node, tasks).await {
-        control.send(Internal::Fatal(Fatal::new("the daemon cannot be a member").caused_by(too_old))).await.ok();
+        control.send(Internal::TooOld(too_old)).await.ok();
     }
 }
 

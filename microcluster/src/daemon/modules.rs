@@ -18,6 +18,8 @@ enum ModuleError {
     GivenUp { name: String },
     #[error("Module::schema was called twice for the module {name}; give it one list with everything, oldest first")]
     SchemaTwice { name: String },
+    #[error("Module::serves_schema_since({since}) names more than the {updates} schema updates of the module {name}")]
+    ServesSince { name: String, since: u64, updates: usize },
     #[error(
         "the module {name} shares a second {value}, and a daemon shares one value of each type; share a type of the \
          module instead"
@@ -66,6 +68,7 @@ impl Product {
             name,
             schema,
             schemas,
+            serves_since,
             counters,
             servers,
             feeds,
@@ -79,6 +82,12 @@ impl Product {
         check_name(&name)?;
         if schemas > 1 {
             return Err(ModuleError::SchemaTwice { name });
+        }
+        if let Some(since) = serves_since {
+            if since > schema.len() as u64 {
+                return Err(ModuleError::ServesSince { name, since, updates: schema.len() });
+            }
+            self.settings.serves_since.modules.insert(name.clone(), since);
         }
         self.values.append(values).map_err(|value| ModuleError::ValueTwice { name: name.clone(), value })?;
         self.counters.extend(counters);

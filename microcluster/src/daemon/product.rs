@@ -96,8 +96,13 @@ impl Product {
     }
 
     /// Refuses two lists of one kind. The position of an entry is its version, so a second list would renumber entries
-    /// that were released.
+    /// that were released. Also refuses a version that the schema does not have.
     pub(super) fn check_lists(&self) -> Result<(), StartError> {
+        let updates = self.settings.schema_external_version;
+        if let Some(since) = self.settings.serves_since.schema.filter(|since| *since > updates) {
+            let reason = format!("Builder::serves_schema_since({since}) names more than the {updates} schema updates");
+            return Err(StartError::Description { reason });
+        }
         let is_given_before = |(place, name): &(usize, &&str)| self.lists[..*place].contains(name);
         match self.lists.iter().enumerate().find(is_given_before) {
             None => Ok(()),

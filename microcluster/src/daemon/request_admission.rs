@@ -11,7 +11,7 @@ use microcluster_client::{Address, Client, Error, Identity, JoinRequest, JoinRes
 use serde::Serialize;
 
 use super::hedged_calls::NEXT_CALL_AFTER;
-use crate::cluster::join::JoinerModules;
+use crate::cluster::join::JoinerVersions;
 use crate::error::Chain;
 use crate::state::InitError;
 use crate::token::JoinToken;
@@ -35,7 +35,7 @@ pub(super) struct Presented {
     #[serde(flatten)]
     pub request: JoinRequest,
     #[serde(flatten)]
-    pub modules: JoinerModules,
+    pub further: JoinerVersions,
 }
 
 /// Asks the cluster to admit a joiner. The client compares the server's certificate with the token before it sends

@@ -255,8 +255,14 @@ impl CoreShared {
         };
         if let Ok(Standing::TooOld(too_old)) = node.look_at_versions().await {
             node.db.shutdown().await;
-            return Err(StartError::TooOld { reason: too_old.to_string() });
+            if !too_old.is_left_behind {
+                return Err(StartError::TooOld { reason: too_old.to_string() });
+            }
+            self.wait_for_new_version(&node, &too_old);
+            return Ok(());
         }
+        // A database that cannot be read is rebuilt anyway.
+        node.distrust_entries_of_old_version().await.ok();
         // Before the first request. The task `users` logs a failure, and tries again.
         node.refresh_users().await.ok();
         self.serve(&node, tcp).await.map_err(failed)?;

@@ -280,8 +280,8 @@ impl Database {
         !self.inner.cancelled.is_cancelled() && !self.status().is_shut_down()
     }
 
-    /// How many of the product's schema updates the cluster has applied, on this replica. The database of
-    /// [`State::database`](crate::State::database) has all updates of this daemon.
+    /// How many of the product's schema updates the cluster has applied, on this replica. That is all updates of this
+    /// daemon, unless it [serves an older schema](crate::Builder::serves_schema_since) during an upgrade.
     ///
     /// # Errors
     /// As [`Database::read`] of the local replica.

@@ -116,6 +116,7 @@ async fn a_database_is_open_until_it_is_shut_down() {
         external: &external,
         modules: &ModuleSchemas::new(),
         unless: "false",
+        first: "",
         finally: "",
     };
     assert!(db.upgrade(upgrade).await.unwrap());

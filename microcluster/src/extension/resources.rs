@@ -86,7 +86,7 @@ pub struct Endpoint {
 #[derive(Clone)]
 #[must_use]
 pub struct Action {
-    handler: api::Handler,
+    pub(super) handler: api::Handler,
     /// `None` for that of the resources.
     access: Option<Access>,
     target: bool,

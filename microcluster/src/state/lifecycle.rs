@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use microcluster_client::{Address, Name};
+
 use super::State;
 use crate::cluster::{Node, WaitsForUpgrade};
 use crate::error::Error;
@@ -17,6 +19,8 @@ pub(crate) enum Lifecycle {
     Initialising(Option<Arc<Node>>),
     /// The daemon is a member.
     Member(Arc<Node>),
+    /// The cluster was upgraded without this member, which still has the old version.
+    LeftBehind { name: Name, address: Address },
     /// The daemon leaves its cluster.
     Resetting,
     /// The daemon stops.
@@ -33,6 +37,11 @@ pub(crate) enum NotNow {
     Uninitialised,
     #[error("Database is still starting")]
     Initialising,
+    #[error(
+        "Database is waiting for an upgrade: the cluster was upgraded without this member; install the version that \
+         the other members have, and restart the daemon"
+    )]
+    LeftBehind,
     #[error("Database is offline")]
     Resetting,
     #[error("Daemon is shutting down")]
@@ -66,9 +75,10 @@ impl State {
                     Lifecycle::Member(node) => node.is_usable().await,
                     Lifecycle::Uninitialised | Lifecycle::ShuttingDown => {}
                     // Wait for the next state.
-                    Lifecycle::Starting | Lifecycle::Initialising(_) | Lifecycle::Resetting => {
-                        std::future::pending().await
-                    }
+                    Lifecycle::Starting
+                    | Lifecycle::Initialising(_)
+                    | Lifecycle::LeftBehind { .. }
+                    | Lifecycle::Resetting => std::future::pending().await,
                 }
             };
             tokio::select! {
@@ -96,6 +106,7 @@ impl Lifecycle {
             Lifecycle::Uninitialised => NotNow::Uninitialised,
             // Not for `Member`: callers use its node.
             Lifecycle::Initialising(_) | Lifecycle::Member(_) => NotNow::Initialising,
+            Lifecycle::LeftBehind { .. } => NotNow::LeftBehind,
             Lifecycle::Resetting => NotNow::Resetting,
             Lifecycle::ShuttingDown => NotNow::ShuttingDown,
         }
@@ -107,7 +118,7 @@ impl From<NotNow> for Error {
         let error = Error::unavailable(reason.to_string());
         match reason {
             NotNow::Starting | NotNow::Initialising | NotNow::Resetting => error.retry_after(1),
-            NotNow::Uninitialised | NotNow::ShuttingDown => error,
+            NotNow::Uninitialised | NotNow::LeftBehind | NotNow::ShuttingDown => error,
         }
     }
 }

@@ -4,6 +4,7 @@ mod edit;
 mod labels;
 mod machines;
 mod settings;
+mod upgrade;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
@@ -17,7 +18,7 @@ use super::init::cluster_address;
 pub(super) use labels::{pair as label_pair, text as labels_text};
 
 use super::output::{Field, Listing, Look, Output, note, print, tell};
-use super::status::upgrade;
+use super::status;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -27,8 +28,10 @@ pub enum Command {
     Show(Show),
     /// Compare the databases of all members at one log index; fails if a database differs
     Verify(Output),
-    /// Show or change how many members vote, and how many stand by
+    /// Show or change how many members vote and stand by, and how long an upgrade waits for a silent one
     Settings(settings::Arguments),
+    /// Show where an upgrade stands, which member is next, and what blocks
+    Upgrade(upgrade::Arguments),
     /// Change the labels of a member
     Label(labels::Label),
     /// Decide whether a member may vote
@@ -122,9 +125,9 @@ impl Command {
                 print(&output.format.render(Look::of_stdout(), &members, |m| listing(m, show_labels))?)?;
                 // The list shows which members an upgrade waits for, but not why it fails.
                 if members.iter().any(|member| member.member.status == MemberStatus::Upgrading)
-                    && let Some(waits) = client.daemon_report().await.ok().and_then(|report| report.upgrade)
+                    && let Some(waits) = client.daemon_report().await.ok().and_then(|r| r.upgrade.or(r.coming_upgrade))
                 {
-                    note(&format!("The upgrade {}.", upgrade(&waits)));
+                    note(&format!("The upgrade {}.", status::upgrade(&waits)));
                 }
                 for (member, ahead_ms) in members.iter().filter_map(|m| Some((&m.member, m.clock_ahead_ms?))) {
                     note(&format!("Warning: the clock of {} is {}.", member.name, clock(ahead_ms)));
@@ -135,6 +138,7 @@ impl Command {
                 Ok(())
             }
             Command::Settings(arguments) => arguments.run(client).await,
+            Command::Upgrade(arguments) => arguments.run(client).await,
             Command::Label(arguments) => arguments.run(client).await,
             Command::Role(arguments) => arguments.run(client).await,
             Command::Waiting(arguments) => arguments.run(client).await,

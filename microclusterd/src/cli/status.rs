@@ -8,9 +8,7 @@ use std::process::exit;
 use std::time::Duration;
 
 use clap::Args;
-use microcluster_client::{
-    Client, DaemonReport, Error, MemberReport, MemberStatus, Name, Role, ServerStatus, Timestamp, UserRecord,
-};
+use microcluster_client::{Client, DaemonReport, Error, MemberReport, Name, Role, ServerStatus, Timestamp, UserRecord};
 
 use self::problems::Problem;
 use super::failure::advice;
@@ -106,7 +104,7 @@ fn verdict(report: &DaemonReport, members: &[MemberReport], problems: &[Problem]
     if problems.len() > PROBLEMS_MAX {
         lines.push(format!("- … and {} more: microctl status -f table", problems.len() - PROBLEMS_MAX));
     }
-    let is_online = |member: &&MemberReport| member.member.status == MemberStatus::Online;
+    let is_online = |member: &&MemberReport| problems::answers(&member.member);
     let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
     let leader =
         status.leader.as_ref().map_or_else(|| "no leader".to_owned(), |leader| format!("{} leads", leader.name));

@@ -271,6 +271,8 @@ impl From<ApiServer> for Module {
         let refused = api.limits.body_bytes.saturating_mul(REFUSED_FACTOR);
         let module = Module::new(ApiServer::MODULE)
             .schema(objects::SCHEMA)
+            // The tables of the last release: the later updates add rows and triggers alone.
+            .serves_schema_since(4)
             .history(service.history())
             .shared(Arc::new(Gate::new(service, api.audit, api.authenticate, api.authorize)))
             .part(Arc::new(api.kinds))

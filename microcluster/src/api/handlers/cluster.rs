@@ -6,6 +6,7 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
 use microcluster_client::{
     ClusterSettings, ClusterSettingsUpdate, Empty, JoinRequest, JoinResponse, MemberReport, MemberUpdate, RoleWish,
+    UpgradeReport, UpgradeRequest,
 };
 
 use crate::api::context::RequestContext;
@@ -13,7 +14,7 @@ use crate::api::envelope::{Answer, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
 use crate::api::{ListenerKind, forward, other_program};
 use crate::cluster::join::rebuild::{Readmission, RebuildRequest};
-use crate::cluster::join::{Claim, JoinerModules};
+use crate::cluster::join::{Claim, JoinerVersions};
 use crate::cluster::{ConfirmError, Confirmation, HookRefusal, JoinerState, Membership, Peers, Removal, RemoveError};
 use crate::error::Error;
 use crate::state::State;
@@ -104,20 +105,34 @@ pub(in crate::api) async fn settings_change(
     Ok(Answer(state.node()?.change_settings(update).await?))
 }
 
+/// GET `/core/1.0/upgrade`
+pub(in crate::api) async fn upgrade_show(state: State) -> Result<Answer<UpgradeReport>, Error> {
+    Ok(Answer(state.node()?.upgrade_report().await?))
+}
+
+/// POST `/core/1.0/upgrade`: the upgrade goes on without members that do not answer.
+pub(in crate::api) async fn upgrade_continue(
+    state: State,
+    Body(request): Body<UpgradeRequest>,
+) -> Result<Answer<UpgradeReport>, Error> {
+    state.node()?.upgrade_without(&request.without).await?;
+    upgrade_show(state).await
+}
+
 /// POST `/core/internal/cluster`: a joiner asks for admission with its token. In the query: `answering` if it answers
 /// at its address already, `clock` for its time, `sqlite` for its version of SQLite.
 pub(in crate::api) async fn joiner_admit(
     state: State,
     headers: HeaderMap,
     flags: Flags,
-    BothBodies(request, JoinerModules { modules }): BothBodies<JoinRequest, JoinerModules>,
+    BothBodies(request, further): BothBodies<JoinRequest, JoinerVersions>,
 ) -> Result<Answer<JoinResponse>, Error> {
     other_program::refuse(&state, &headers, &request.secret).await?;
     let joiner = JoinerState {
         answering: flags.has("answering"),
         clock_ms: flags.number("clock")?,
         sqlite: flags.number("sqlite")?,
-        modules,
+        further,
     };
     Ok(Answer(state.node()?.admit(request, joiner).await?))
 }

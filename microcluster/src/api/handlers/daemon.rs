@@ -36,6 +36,7 @@ pub(in crate::api) async fn server_show(state: State) -> Answer<ServerStatus> {
 pub(in crate::api) async fn ready_show(state: State) -> Result<Answer<Empty>, Error> {
     match state.lifecycle() {
         Lifecycle::Member(node) if let Err(waits) = node.is_current() => Err(waits.into()),
+        Lifecycle::LeftBehind { .. } => Err(NotNow::LeftBehind.into()),
         _ if !state.is_started() => Err(NotNow::Starting.into()),
         Lifecycle::Uninitialised => Ok(EMPTY),
         Lifecycle::Member(node) if node.has_quorum().await => Ok(EMPTY),
@@ -120,7 +121,8 @@ pub(in crate::api) async fn status_show(state: State) -> Result<Answer<DaemonRep
         certificates,
     });
     report.sqlite = Some(rusqlite::version().to_owned());
-    report.upgrade = node.is_current().err().map(|waits| UpgradeStatus::new(waits.members, waits.error));
+    report.upgrade = node.is_current().err().map(UpgradeStatus::from);
+    report.coming_upgrade = node.upgrades.coming().map(UpgradeStatus::from);
     let addresses = state.servers();
     let closed = node.config.closed_servers().into_iter();
     report.closed_servers = closed

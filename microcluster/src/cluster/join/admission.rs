@@ -8,12 +8,12 @@ use crate::cluster::fleet::registrations;
 use crate::cluster::hook_calls::HookError;
 use crate::cluster::join::tokens;
 use crate::cluster::join::way_back::{NoWayBack, try_way_back};
-use crate::cluster::join::{self, Admission, Earlier, Joiner, Refusal, Situation};
+use crate::cluster::join::{self, Admission, Earlier, Joiner, JoinerVersions, Refusal, Situation};
 use crate::cluster::liveness::ClockDifference;
 use crate::cluster::members::{self, MemberRow, NewMember, RowRole};
 use crate::cluster::membership::roles::{self, Candidate, Candidates, FullRole};
 use crate::cluster::node::Node;
-use crate::db::{self, Level, ModuleVersions, NodeId};
+use crate::db::{self, Level, NodeId};
 use crate::tls::{Certificate, CertificateError};
 
 /// Why a joiner was not admitted.
@@ -76,8 +76,8 @@ pub(crate) struct JoinerState {
     pub clock_ms: Option<u64>,
     /// The version of its SQLite, as SQLite numbers it.
     pub sqlite: Option<u64>,
-    /// How many schema updates of each module it has.
-    pub modules: ModuleVersions,
+    /// What it sends in the body.
+    pub further: JoinerVersions,
 }
 
 impl AdmitError {
@@ -118,7 +118,7 @@ impl Node {
             return Err(AdmitError::CertificateName { name: request.name, names });
         }
         let sqlite = state.sqlite.unwrap_or(Level::FIRST_SQLITE);
-        let joiner = Joiner::new(request, certificate.fingerprint, sqlite, state.modules);
+        let joiner = Joiner::new(request, certificate.fingerprint, sqlite, state.further);
         let MemberLocal { name, address, .. } = joiner.identity.clone();
         // Without the lock, so that refused joiners do not delay others. And before the leader connects to the address,
         // which it does only for the owner of a good token.
@@ -151,7 +151,7 @@ impl Node {
                 Some(Earlier::Other(id)) => drop(members::delete(tx, id, RowRole::Pending)?),
                 None => {}
             }
-            let id = members::insert(tx, &NewMember::joining(&joiner, token_id))?;
+            let id = members::insert(tx, &NewMember::joining(&joiner, &situation.cluster, token_id))?;
             registrations::mark_member(tx, token_id, id)?;
             Ok(id)
         });
@@ -415,13 +415,14 @@ impl Node {
 }
 
 impl NewMember {
-    fn joining(joiner: &Joiner, token_id: i64) -> Self {
+    fn joining(joiner: &Joiner, cluster: &Level, token_id: i64) -> Self {
         NewMember {
             id: None,
             identity: joiner.identity.clone(),
             role: RowRole::Pending,
             versions: joiner.versions.clone(),
-            sqlite_since: 0,
+            // With another SQLite, its rows have to be compared before the cluster changes its version.
+            sqlite_since: u64::from(joiner.versions.sqlite != cluster.sqlite),
             last_heartbeat: Timestamp::ZERO,
             token_id: Some(token_id),
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Standing, WaitsForUpgrade};
-use crate::changes::step_aside;
+use crate::changes::removal_of_triggers;
 use crate::cluster::node::Node;
 use crate::db::{self, Consistency, Level, Upgrade, level};
 use crate::tasks::Tasks;
@@ -30,42 +30,69 @@ pub(crate) async fn keep_feeds(node: Arc<Node>, tasks: Tasks) {
 }
 
 impl Node {
-    /// The standing of a member whose versions are those of the cluster.
-    pub(super) async fn standing_with_feeds(&self, cluster: &Level) -> Result<Standing, db::Error> {
+    /// Whether the cluster has all schema updates of this product and its modules. Until then the feeds keep the
+    /// triggers of the release before, because the tables of this release may be missing.
+    fn has_product_schema(&self, cluster: &Level) -> bool {
+        let Level { external, modules, .. } = self.versions.level();
+        cluster.is_same(&Level { external, modules, ..cluster.clone() })
+    }
+
+    /// What a member that could serve otherwise waits for; `None` if it has its triggers.
+    pub(super) async fn waits_for_feeds(&self, cluster: &Level) -> Result<Option<WaitsForUpgrade>, db::Error> {
+        if !self.has_product_schema(cluster) {
+            return Ok(None);
+        }
         let error = match self.feeds.are_made(&self.database, cluster.updates()).await {
-            Ok(true) => return Ok(Standing::Current),
+            Ok(true) => return Ok(None),
             Ok(false) => None,
             Err(db::Error::Other { message, .. }) => Some(message),
             Err(error) => return Err(error),
         };
-        let standing = Standing::Waits(WaitsForUpgrade { members: Vec::new(), error });
-        if let Standing::Waits(WaitsForUpgrade { error: Some(error), .. }) = &standing
-            && *self.upgrades.standing.borrow() != standing
+        let waits = WaitsForUpgrade { members: Vec::new(), error };
+        if let Some(error) = &waits.error
+            && *self.upgrades.standing.borrow() != Standing::Waits(waits.clone())
         {
             tracing::error!(
                 error,
                 "this member waits, because a feed cannot be made; install a version that mends that"
             );
         }
-        Ok(standing)
+        Ok(Some(waits))
     }
 
-    /// Makes the triggers that are missing, if this member has the versions of the cluster. Returns whether it has.
+    /// Makes the triggers that are missing, if this member can serve with the product's tables as they are. Returns
+    /// whether it can.
     pub(super) async fn make_feeds(&self) -> Result<bool, db::Error> {
         let cluster = self.db.read(Consistency::Local, level).await?;
-        if !cluster.is_same(&self.versions.level()) {
+        if !self.has_product_schema(&cluster) || cluster.is_behind(&self.upgrades.serves_since) {
             return Ok(false);
         }
         self.feeds.make(&self.database, cluster.updates()).await.map(|()| true)
     }
 
-    /// Applies an upgrade. Triggers of feeds are removed if they are in its way: no product writes while an upgrade is
-    /// due.
-    pub(super) async fn upgrade_beside_feeds(&self, upgrade: Upgrade<'_>) -> Result<bool, db::Error> {
+    /// Applies an upgrade while the product may write. Its log entry also removes the triggers of feeds that are in the
+    /// way, and makes the new ones.
+    pub(super) async fn upgrade_with_feeds(&self, upgrade: Upgrade<'_>) -> Result<bool, db::Error> {
+        let reached = upgrade.from.highest(&upgrade.to);
+        let mut plans_triggers = self.has_product_schema(&reached) && !self.has_product_schema(&upgrade.from);
+        let mut first = String::new();
         loop {
-            match self.db.upgrade(upgrade.clone()).await {
-                Err(error) if step_aside(&self.database, &error).await? => {}
-                upgraded => return upgraded,
+            let mut finally = upgrade.finally.to_owned();
+            if plans_triggers {
+                let texts = Upgrade { first: &first, ..upgrade.clone() }.product_texts();
+                let triggers = self.feeds.triggers_after(&self.database, texts, reached.updates()).await?;
+                plans_triggers = triggers.is_some();
+                finally.extend(triggers.map(|triggers| format!(";\n{triggers}")));
+            }
+            let error = match self.db.upgrade(Upgrade { first: &first, finally: &finally, ..upgrade.clone() }).await {
+                Ok(is_applied) => return Ok(is_applied),
+                Err(error) => error,
+            };
+            match removal_of_triggers(&self.database, &error).await? {
+                Some(removal) if !first.contains(&removal) => first.push_str(&removal),
+                // An update that is a function may have changed the tables. Then the members make the triggers later.
+                _ if plans_triggers && matches!(error, db::Error::Constraint { .. }) => plans_triggers = false,
+                _ => return Err(error),
             }
         }
     }

@@ -1,21 +1,21 @@
-//! The upgrade task of a member: records its versions, waits until the cluster has them, and applies updates while it
-//! leads.
+//! The upgrade task of a member: records its versions, follows those of the cluster, and applies updates while it leads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::sqlite::LEFT_OUT;
-use super::{Standing, TooOld, View};
+use super::{Standing, TooOld, Versions, View};
 use crate::cluster::ask;
-use crate::cluster::members;
+use crate::cluster::members::{self, MemberRow};
 use crate::cluster::node::Node;
-use crate::cluster::schema::INTERNAL;
 use crate::db::{self, Consistency, Level, NodeId, Upgrade, Watch, level, level_in};
 use crate::tasks::Tasks;
 
 /// The table with the versions of the cluster.
 const TABLE: &str = "core_schema";
+/// The tables that the steps follow from.
+const DECIDING_TABLES: [&str; 3] = [TABLE, "core_cluster_members", "core_cluster_settings"];
 /// How often the task runs without a change.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Pause before the first retry. It doubles with each failure of the same update.
@@ -49,6 +49,7 @@ struct Postponed {
 /// Runs until the member stops. Once the member has the versions of its cluster, they change only with a restore.
 pub(crate) async fn keep_upgraded(node: Arc<Node>, tasks: Tasks) -> Result<(), TooOld> {
     let (mut changes, mut restores) = (node.db.changes(), node.db.watch([TABLE]));
+    let (mut deciding, mut raft) = (node.db.watch(DECIDING_TABLES), node.db.status_watch());
     let mut keeper = Keeper { node: node.clone(), is_recorded: false, postponed: None, handed_over: None };
     loop {
         changes.mark_unchanged();
@@ -61,17 +62,21 @@ pub(crate) async fn keep_upgraded(node: Arc<Node>, tasks: Tasks) -> Result<(), T
                 }
                 continue;
             }
-            Ok(_) => keeper.pause(),
+            Ok(standing) => keeper.pause(standing),
             Err(e) => {
                 tracing::debug!(error = %e, "the upgrade cannot continue now");
                 RETRY_PAUSE
             }
         };
+        // A member may serve like this for days, so the writes of its product do not wake the task.
+        let is_calm = keeper.is_recorded && node.is_current().is_ok();
         tokio::select! {
             () = tasks.stopping() => return Ok(()),
             () = tokio::time::sleep(pause) => {}
             () = node.upgrades.upgraded.notified() => {}
-            changed = changes.changed() => if changed.is_err() { return Ok(()) },
+            changed = changes.changed(), if !is_calm => if changed.is_err() { return Ok(()) },
+            changed = deciding.changed() => if changed.is_err() { return Ok(()) },
+            changed = raft.changed() => if changed.is_err() { return Ok(()) },
         }
         tokio::select! {
             () = tasks.stopping() => return Ok(()),
@@ -83,14 +88,14 @@ pub(crate) async fn keep_upgraded(node: Arc<Node>, tasks: Tasks) -> Result<(), T
 impl Keeper {
     async fn step(&mut self) -> Result<Standing, db::Error> {
         let node = self.node.clone();
-        let mut found = node.look_at_versions().await?;
-        if matches!(found, Standing::Waits(_)) && node.make_feeds().await? {
-            found = node.look_at_versions().await?;
+        let mut standing = node.look_at_versions().await?;
+        if matches!(standing, Standing::Waits(_)) && node.make_feeds().await? {
+            standing = node.look_at_versions().await?;
         }
-        let serving = match found {
-            Standing::TooOld(_) => return Ok(found),
-            Standing::Current => BTreeSet::new(),
-            Standing::Waits(_) => node.view().await?.serving_voters(node.id),
+        let serving = match standing {
+            Standing::TooOld(_) => return Ok(standing),
+            Standing::Current | Standing::Ahead(_) => BTreeSet::new(),
+            Standing::Waits(_) => node.serving_voters().await?,
         };
         node.db.stand_back(!serving.is_empty());
         if !self.is_recorded {
@@ -101,23 +106,25 @@ impl Keeper {
         } else if !self.hand_over(&serving).await? {
             self.apply_due_updates().await?;
         }
-        let found = node.look_at_versions().await?;
-        match &found {
-            Standing::Current => node.db.stand_back(false),
-            Standing::Waits(_) if node.is_left_out().await? => node.db.condemn_own(LEFT_OUT.to_owned()).await,
-            Standing::Waits(waits) if waits.members.is_empty() && !node.db.status().is_leader() => {
-                node.note_upgrade_error(node.error_of_leader().await);
-            }
-            _ => {}
+        let mut standing = node.look_at_versions().await?;
+        if standing.serves() {
+            node.db.stand_back(false);
         }
-        Ok(found)
+        if matches!(standing, Standing::Waits(_)) && node.is_left_out().await? {
+            node.db.condemn_own(LEFT_OUT.to_owned()).await;
+        } else if standing.due().is_some() && !node.db.status().is_leader() {
+            node.note_upgrade_error(node.error_of_leader().await);
+        }
+        Ok(standing)
     }
 
     /// How long to wait for a change before the next step.
-    fn pause(&self) -> Duration {
+    fn pause(&self, mut standing: Standing) -> Duration {
+        // The leader's next attempt changes nothing here if it fails.
+        let usual = if standing.due().is_some() { RETRY_PAUSE } else { INTERVAL };
         self.postponed
             .as_ref()
-            .map_or(INTERVAL, |update| update.next.saturating_duration_since(Instant::now()).clamp(PAUSE, INTERVAL))
+            .map_or(usual, |update| update.next.saturating_duration_since(Instant::now()).clamp(PAUSE, INTERVAL))
     }
 
     /// Hands over to one of the voters in `serving`, if one answers, so that the product's work on the leader
@@ -151,11 +158,14 @@ impl Keeper {
             view = node.view().await?;
         }
         let from = view.cluster.clone();
-        let Some(to) = super::due(&node.versions.level(), &from, &view.rows) else {
+        let Some(to) = view.due(&node.versions.level()) else {
             self.postponed = None;
             return Ok(());
         };
         if self.postponed.as_ref().is_some_and(|update| update.to == to && Instant::now() < update.next) {
+            return Ok(());
+        }
+        if !node.are_still_absent(&view).await? {
             return Ok(());
         }
         let finally = if from.sqlite == to.sqlite {
@@ -168,23 +178,23 @@ impl Keeper {
             };
             finally
         };
-        let (unless, external, modules) =
-            (members::any_behind(&to), &node.upgrades.external_schema, &node.upgrades.module_schemas);
-        let (was, is) = (from.clone(), to.clone());
-        let upgrade =
-            Upgrade { from: was, to: is, internal: INTERNAL, external, modules, unless: &unless, finally: &finally };
-        match node.upgrade_beside_feeds(upgrade).await {
+        let unless = members::any_behind(&to, view.absent.keys().copied());
+        let upgrade = Upgrade { unless: &unless, finally: &finally, ..node.updates(from.clone(), to.clone()) };
+        match node.upgrade_with_feeds(upgrade).await {
             Ok(is_applied) => {
                 self.postponed = None;
                 node.note_upgrade_error(None);
                 // Otherwise another leader has applied it, or a row has changed.
                 if is_applied {
                     tracing::info!(%from, %to, "the cluster was upgraded");
+                    for row in view.rows.iter().filter(|row| view.absent.contains_key(&row.id)) {
+                        tracing::warn!(member = %row.identity.name, "the upgrade went on without a member");
+                    }
                 }
                 Ok(())
             }
             Err(e) if is_transient(&e) => Err(e),
-            // The upgraded members do not serve until an operator installs another version.
+            // The cluster stays as it is until an operator mends the rows or installs another version.
             Err(e) => {
                 let failed = Postponed::again(self.postponed.take(), to.clone(), Instant::now());
                 tracing::error!(%from, %to, error = %e, again_in = ?failed.pause, "an upgrade cannot be applied");
@@ -210,8 +220,14 @@ impl Postponed {
 impl Node {
     /// Hands over to another voter before this member stops, preferably to one that serves.
     pub async fn hand_over(&self) -> Result<(), db::Error> {
-        let serving = self.view().await?.serving_voters(self.id);
-        self.db.transfer_leadership_to(&serving).await
+        self.db.transfer_leadership_to(&self.serving_voters().await?).await
+    }
+
+    /// The other voters of which this member knows that they serve.
+    async fn serving_voters(&self) -> Result<BTreeSet<NodeId>, db::Error> {
+        let view = self.view().await?;
+        let level = if self.is_current().is_ok() { self.versions.level() } else { view.cluster.clone() };
+        Ok(view.voters_at(&level, self.id))
     }
 
     /// Waits until the cluster has other versions than this member: a restore can bring back tables without the newest
@@ -230,18 +246,9 @@ impl Node {
     async fn record_versions(&self) -> Result<bool, db::Error> {
         self.db.linearize().await?;
         let (own, id) = (self.versions.clone(), self.id);
-        let View { rows, cluster, .. } = self.view().await?;
-        let Some(before) = rows.into_iter().find(|row| row.id == id).map(|row| row.versions) else {
-            return Ok(false);
-        };
-        let mut new = own.clone();
-        // The table does not have these columns yet.
-        if cluster.internal < Level::STATEMENTS {
-            new.sqlite = before.sqlite;
-        }
-        if cluster.internal < Level::MODULES {
-            new.modules = before.modules.clone();
-        }
+        let view = self.view().await?;
+        let Some(row) = view.row(id) else { return Ok(false) };
+        let (before, new) = (row.versions.clone(), self.recordable(row, &view.cluster));
         let is_complete = new == own;
         if new == before {
             return Ok(is_complete);
@@ -263,6 +270,18 @@ impl Node {
         recorded.await
     }
 
+    /// The versions of this member, as far as its row has columns for them.
+    pub(super) fn recordable(&self, row: &MemberRow, cluster: &Level) -> Versions {
+        let mut versions = self.versions.clone();
+        if cluster.internal < Level::STATEMENTS {
+            versions.sqlite = row.versions.sqlite;
+        }
+        if cluster.internal < Level::MODULES {
+            versions.modules = row.versions.modules.clone();
+        }
+        versions
+    }
+
     /// Drops joiners that do not answer, if only joiners delay the upgrade; returns whether it dropped any. They have
     /// no vote yet, and can use their tokens again.
     async fn drop_silent_joiners(&self, view: &View) -> Result<bool, db::Error> {
@@ -281,13 +300,14 @@ impl Node {
     /// Asks the leader why it cannot apply the updates.
     async fn error_of_leader(&self) -> Option<String> {
         let client = self.leader_client(&self.db.status())?;
-        client.timeout(ASK_TIMEOUT).daemon_report().await.ok()?.upgrade?.error
+        let report = client.timeout(ASK_TIMEOUT).daemon_report().await.ok()?;
+        report.upgrade.or(report.coming_upgrade)?.error
     }
 
     /// Stores why the updates cannot be applied, if this member only waits for that.
     pub(super) fn note_upgrade_error(&self, error: Option<String>) {
-        self.upgrades.standing.send_if_modified(|standing| match standing {
-            Standing::Waits(waits) if waits.members.is_empty() && waits.error != error => {
+        self.upgrades.standing.send_if_modified(|standing| match standing.due() {
+            Some(waits) if waits.error != error => {
                 waits.error = error;
                 true
             }

@@ -1,5 +1,6 @@
 //! Upgrades to another version of SQLite. Two versions may store different rows for the same statement. So a member
-//! whose SQLite differs from the cluster's does not serve, and is not rebuilt if its rows differ.
+//! whose SQLite differs from the cluster's serves only if its product says that the two agree, and is not rebuilt if its
+//! rows differ.
 //!
 //! As soon as all members have the new version, the rows of the member that was upgraded last become the cluster's,
 //! because that member has served with the old version for longest. Members with other rows are rebuilt. Then the
@@ -10,7 +11,7 @@ use std::collections::BTreeSet;
 use super::View;
 use crate::cluster::members::MemberRow;
 use crate::cluster::node::Node;
-use crate::db::{self, NodeId, Verdict};
+use crate::db::{self, Level, NodeId, Verdict};
 
 /// Applied with the change of the version, because the order and the expressions of an index depend on SQLite too.
 const REINDEX: &str = "REINDEX";
@@ -22,8 +23,9 @@ pub(super) const LEFT_OUT: &str =
 impl Node {
     /// Whether the SQLite of any member differs from the cluster's.
     pub(in crate::cluster) async fn applies_differently(&self) -> Result<bool, db::Error> {
-        let View { rows, cluster, .. } = self.view().await?;
-        Ok(rows.iter().any(|row| row.versions.sqlite != cluster.sqlite))
+        let view = self.view().await?;
+        // A member that was left behind does not run with its older SQLite.
+        Ok(view.rows.iter().any(|row| row.versions.sqlite > view.cluster.sqlite))
     }
 
     /// Makes the rows of all members those of the member that was upgraded last, before the cluster changes its SQLite.
@@ -61,12 +63,19 @@ impl Node {
     /// version.
     pub(super) async fn is_left_out(&self) -> Result<bool, db::Error> {
         let View { rows, cluster, .. } = self.view().await?;
-        Ok(self.versions.level().is_same(&cluster) && is_left_out(&rows, self.id))
+        Ok(self.versions.sqlite == cluster.sqlite && is_left_out(&rows, self.id))
     }
 }
 
+/// Whether a member with the cluster's SQLite has used another one. Its row says so before and after the member records
+/// its version.
+pub(super) fn has_unchecked_rows(view: &View, id: NodeId, own: &Level) -> bool {
+    let had_other = view.rows.len() > 1 && view.row(id).is_some_and(|row| row.versions.sqlite != own.sqlite);
+    own.sqlite == view.cluster.sqlite && (had_other || is_left_out(&view.rows, id))
+}
+
 /// Whether a member has applied entries with another SQLite than the cluster's, and its rows were not compared since.
-pub(super) fn is_left_out(rows: &[MemberRow], id: NodeId) -> bool {
+fn is_left_out(rows: &[MemberRow], id: NodeId) -> bool {
     rows.len() > 1 && rows.iter().any(|row| row.id == id && row.sqlite_since > 0)
 }
 

@@ -247,7 +247,7 @@ impl Database {
         let internal = &self.inner.internal_schema;
         let to = Level { internal: internal.len() as u64, ..Level::default() };
         let (from, modules) = (Level::default(), &ModuleSchemas::new());
-        self.upgrade(Upgrade { from, to, internal, external: &[], modules, unless: "false", finally: "" })
+        self.upgrade(Upgrade { from, to, internal, external: &[], modules, unless: "false", first: "", finally: "" })
             .await
             .map(drop)
     }

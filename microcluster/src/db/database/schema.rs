@@ -114,7 +114,9 @@ pub(crate) struct Upgrade<'a> {
     pub modules: &'a ModuleSchemas,
     /// An SQL expression. While it is true, nothing is changed.
     pub unless: &'a str,
-    /// SQL that runs after the updates, for another version of SQLite.
+    /// SQL that runs before the updates.
+    pub first: &'a str,
+    /// SQL that runs after the updates.
     pub finally: &'a str,
 }
 
@@ -163,14 +165,13 @@ impl Database {
     /// From [`Level::STATEMENTS`] on, statements behave as in SQLite. The product's updates may rely on that, so an
     /// upgrade to this level applies them in a second entry.
     pub(crate) async fn upgrade(&self, upgrade: Upgrade<'_>) -> Result<bool, Error> {
-        let Upgrade { from, to, internal, external, modules, unless, finally } = upgrade;
+        let Upgrade { from, to, .. } = &upgrade;
         let between = Level { internal: to.internal, ..from.clone() };
-        if from.internal < Level::STATEMENTS && to.internal >= Level::STATEMENTS && between != to {
-            let first = Upgrade { from, to: between.clone(), internal, external, modules, unless, finally: "" };
-            let second = Upgrade { from: between, to, internal, external, modules, unless, finally };
-            return Ok(self.upgrade_at_once(first).await? && self.upgrade_at_once(second).await?);
+        if from.internal < Level::STATEMENTS && to.internal >= Level::STATEMENTS && between != *to {
+            let internal = Upgrade { to: between.clone(), first: "", finally: "", ..upgrade.clone() };
+            let rest = Upgrade { from: between, ..upgrade };
+            return Ok(self.upgrade_at_once(internal).await? && self.upgrade_at_once(rest).await?);
         }
-        let upgrade = Upgrade { from, to, internal, external, modules, unless, finally };
         self.upgrade_at_once(upgrade).await
     }
 
@@ -213,6 +214,12 @@ impl Database {
 }
 
 impl Upgrade<'_> {
+    /// The SQL that changes the product's tables, without the updates that are functions.
+    pub fn product_texts(&self) -> Vec<String> {
+        let updates = Upgrade { internal: &[], finally: "", ..self.clone() }.updates();
+        updates.into_iter().filter_map(|update| SchemaUpdate(update).text().map(str::to_owned)).collect()
+    }
+
     /// The updates between the two levels, in their order.
     fn updates(&self) -> Vec<Update> {
         let between = |from: u64, to: u64| {
@@ -226,8 +233,10 @@ impl Upgrade<'_> {
             let updates = self.modules.get(module).map_or(&[][..], Vec::as_slice);
             updates.get(between(self.from.modules.version(module), to)).unwrap_or_default()
         });
-        let finally = (!self.finally.is_empty()).then(|| Update::Sql(self.finally.to_owned()));
-        internal.chain(external.iter().chain(modules).map(|update| update.0.clone())).chain(finally).collect()
+        let [first, finally] =
+            [self.first, self.finally].map(|sql| (!sql.is_empty()).then(|| Update::Sql(sql.to_owned())));
+        let of_product = external.iter().chain(modules).map(|update| update.0.clone());
+        first.into_iter().chain(internal).chain(of_product).chain(finally).collect()
     }
 }
 
@@ -282,8 +291,16 @@ mod tests {
     fn run(db: &Connection, from: Level, to: Level, unless: &str) -> rusqlite::Result<()> {
         let external = ["CREATE TABLE b (x);", "INSERT INTO b VALUES (1)"].map(SchemaUpdate::from);
         let modules = ModuleSchemas::from([("m".to_owned(), vec!["CREATE TABLE c (x)".into(), "DROP TABLE c".into()])]);
-        let upgrade =
-            Upgrade { from, to, internal: &INTERNAL, external: &external, modules: &modules, unless, finally: "" };
+        let upgrade = Upgrade {
+            from,
+            to,
+            internal: &INTERNAL,
+            external: &external,
+            modules: &modules,
+            unless,
+            first: "",
+            finally: "",
+        };
         let updates = upgrade.updates();
         let texts: Vec<&str> = updates.iter().map(text_of).collect();
         // As on the writer thread: all or nothing.
@@ -340,7 +357,8 @@ mod tests {
         let from = db.read(Consistency::Local, level).await.unwrap();
         let to = Level { internal: Level::BOUNDED + 1, ..from.clone() };
         let modules = &ModuleSchemas::new();
-        let upgrade = Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", finally: "" };
+        let upgrade =
+            Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", first: "", finally: "" };
         assert!(db.upgrade(upgrade).await.unwrap());
         assert!(db.has_version(Level::BOUNDED + 1));
     }

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use rusqlite::Connection;
+use serde::{Deserialize, Serialize};
 
 use super::module_versions::ModuleVersions;
 
@@ -10,7 +11,8 @@ use super::module_versions::ModuleVersions;
 pub(crate) const SELECT: &str = "SELECT kind, version FROM core_schema";
 
 /// The level of a member or of the cluster: the lengths of the append-only lists, and the version of SQLite.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Level {
     /// Updates of the daemon's own tables.
     pub internal: u64,

@@ -1,8 +1,11 @@
 //! `microctl cluster settings`: the settings that all members share.
 
+use std::time::Duration;
+
 use clap::Args;
 use microcluster_client::{Client, ClusterSettings, ClusterSettingsUpdate, MemberReport};
 
+use crate::cli::duration::{DurationError, parse_duration};
 use crate::cli::output::{Field, Format, Listing, Look, Output, note, print};
 use crate::daemon::voters;
 
@@ -21,6 +24,9 @@ pub struct Arguments {
     /// How many members stand by to replace a voter
     #[arg(long, value_name = "COUNT")]
     stand_bys: Option<u64>,
+    /// Let an upgrade go on without a member that has been silent for so long, such as 1h; `never` to wait for it
+    #[arg(long, value_name = "DURATION", value_parser = seconds_or_never)]
+    upgrade_without_after: Option<u64>,
     #[command(flatten)]
     output: Output,
 }
@@ -29,6 +35,7 @@ impl Arguments {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let mut update = ClusterSettingsUpdate::default();
         (update.voters, update.stand_bys) = (self.voters.map(|count| count as u64), self.stand_bys);
+        update.upgrade_without_after_seconds = self.upgrade_without_after;
         let settings = if update == ClusterSettingsUpdate::default() {
             client.cluster_settings().await?
         } else {
@@ -42,7 +49,18 @@ fn listing(settings: &ClusterSettings) -> Listing {
     let mut listing = Listing::new(["SETTING", "VALUE"]);
     listing.row([Field::new("voters"), Field::new(settings.voters.to_string())]);
     listing.row([Field::new("stand-bys"), Field::new(settings.stand_bys.to_string())]);
+    if let seconds @ 1.. = settings.upgrade_without_after_seconds {
+        listing.row([Field::new("upgrade-without-after"), Field::new(format!("{seconds}s"))]);
+    }
     listing
+}
+
+/// Whole seconds, at least one; 0 for `never`.
+fn seconds_or_never(text: &str) -> Result<u64, DurationError> {
+    match text {
+        "never" => Ok(0),
+        _ => Ok(parse_duration(text)?.max(Duration::from_secs(1)).as_secs()),
+    }
 }
 
 /// Warns in the list of members when the cluster depends on a single voter.

@@ -41,6 +41,9 @@ pub(super) fn member(report: &DaemonReport, now: Timestamp) -> Listing {
     if let Some(waits) = &report.upgrade {
         row("upgrade", Field::bad(upgrade(waits)));
     }
+    if let Some(waits) = &report.coming_upgrade {
+        row("upgrade", Field::new(format!("{}; this member serves meanwhile", upgrade(waits))));
+    }
     for (name, job) in &report.jobs {
         row(&format!("job {name}"), job_state(job, now));
     }

@@ -115,7 +115,7 @@ impl fmt::Display for Problem {
             Problem::DiskNearlyFull { member, free } => {
                 write!(f, "The disk of {member} is nearly full: {free} left. Make room on it.")
             }
-            Problem::Upgrade { waits } => write!(f, "An upgrade {waits}. Install the same version on all members."),
+            Problem::Upgrade { waits } => write!(f, "An upgrade {waits}. See the next step: microctl cluster upgrade"),
             Problem::FewVoters { voters } => {
                 write!(f, "Only {voters} of the members vote. Run: microctl cluster settings --voters 3")
             }
@@ -170,11 +170,20 @@ pub(in crate::cli) fn of(
         let by = report.not_reached_by.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
         problems.push(Problem::NotReached { by, address: status.address.to_string() });
     }
-    if !status.quorum && (!is_not_reached || members.iter().any(|member| is_silent(&member))) {
+    // For a moment after the loss of the quorum, only the list of members shows it.
+    let voters = members.iter().filter(|member| member.member.role == Role::Voter);
+    let (silent_voters, voters) = (voters.clone().filter(is_silent).count(), voters.count());
+    let is_leader_silent = |member: &MemberReport| {
+        is_silent(&member) && status.leader.as_ref().is_some_and(|leader| leader.name == member.member.name)
+    };
+    let is_leader = status.leader.as_ref().is_some_and(|leader| leader.name == status.name);
+    let lacks_majority = silent_voters > 0 && 2 * silent_voters >= voters;
+    let has_quorum = status.quorum && !(lacks_majority && (is_leader || members.iter().any(is_leader_silent)));
+    if !has_quorum && (!is_not_reached || members.iter().any(|member| is_silent(&member))) {
         let silent = members.iter().filter(is_silent).map(|member| member.member.name.as_str());
         problems.push(Problem::NoQuorum { silent: silent.collect::<Vec<_>>().join(", ") });
     }
-    if status.quorum && !has_room(members, samples) {
+    if has_quorum && !has_room(members, samples) {
         let full = samples.iter().filter(|(_, sample)| sample.disk_full > 0.0).map(|(name, _)| name.as_str());
         problems.push(Problem::NoRoom { full: full.collect::<Vec<_>>().join(", ") });
     }
@@ -185,7 +194,7 @@ pub(in crate::cli) fn of(
         }
         match member.status {
             MemberStatus::Unreachable if *reaches_others => problems.push(Problem::OneWay { member: name }),
-            MemberStatus::Unreachable if status.quorum => problems.push(Problem::Silent { member: name }),
+            MemberStatus::Unreachable if has_quorum => problems.push(Problem::Silent { member: name }),
             MemberStatus::NotTrusted => problems.push(Problem::NotTrusted { member: name }),
             MemberStatus::NotFound => problems.push(Problem::OtherDaemon { member: name }),
             _ => {}
@@ -195,15 +204,15 @@ pub(in crate::cli) fn of(
     let disks = samples.iter().filter(|(_, sample)| !is_told || sample.disk_full == 0.0);
     problems.extend(disks.filter_map(|(name, sample)| disk(name, sample)));
     // Otherwise it is about to be applied.
-    let waits = report.upgrade.as_ref().filter(|waits| waits.error.is_some() || !waits.members.is_empty());
+    let waits = report.upgrade.as_ref().or(report.coming_upgrade.as_ref());
+    let waits = waits.filter(|waits| waits.error.is_some() || !waits.members.is_empty());
     // Without a quorum this member cannot know which of the others are upgraded.
-    let waits = waits.filter(|_| status.quorum);
+    let waits = waits.filter(|_| has_quorum);
     problems.extend(waits.map(|waits| Problem::Upgrade { waits: upgrade(waits) }));
-    if status.quorum && !status.ready && report.upgrade.is_none() {
+    if has_quorum && !status.ready && report.upgrade.is_none() {
         problems.push(Problem::NotStarted);
     }
     let full = members.iter().filter(|member| member.member.role != Role::Pending).count();
-    let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
     if full >= MEMBERS_SAFE && voters < MEMBERS_SAFE {
         problems.push(Problem::FewVoters { voters });
     }
@@ -248,6 +257,11 @@ pub(in crate::cli) fn of(
     let clocks = members.iter().filter(|member| member.clock_ahead_ms.is_some());
     problems.extend(clocks.map(|member| Problem::Clock { member: member.member.name.to_string() }));
     problems
+}
+
+/// Whether a member answers, also during an upgrade.
+pub(in crate::cli) fn answers(member: &Member) -> bool {
+    matches!(member.status, MemberStatus::Online | MemberStatus::Upgrading | MemberStatus::NeedsUpgrade)
 }
 
 /// Whether there is room for writes: on the disk of the leader, and for the log on those of a majority of the voters.

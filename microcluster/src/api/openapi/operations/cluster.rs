@@ -1,6 +1,6 @@
 //! Describes the operations on the members and the settings of the cluster.
 
-use microcluster_client::{ClusterSettings, ClusterSettingsUpdate, MemberReport};
+use microcluster_client::{ClusterSettings, ClusterSettingsUpdate, MemberReport, UpgradeReport, UpgradeRequest};
 
 use super::fleet;
 use super::{Answer, Operation, Query, body, of};
@@ -105,6 +105,29 @@ pub(super) const OPERATIONS: &[Operation] = &[
             "cluster",
             "Change the settings of the cluster",
             "Missing fields stay as they are. The answer has the new settings. The leader changes the roles at once.",
+        )
+    },
+    Operation {
+        answer: of::<UpgradeReport>(),
+        ..Operation::new(
+            "upgrade_show",
+            "cluster",
+            "Show where an upgrade stands",
+            "Which members are upgraded, which one is next, what blocks, and the pauses that clients will notice.",
+        )
+    },
+    Operation {
+        body: body::<UpgradeRequest>(),
+        answer: of::<UpgradeReport>(),
+        errors: &[
+            (404, "There is no member of that name."),
+            (409, "The member answers, or no member has a newer version."),
+        ],
+        ..Operation::new(
+            "upgrade_continue",
+            "cluster",
+            "Let the upgrade go on without members that do not answer",
+            "They stay members, and serve again once they have the new version.",
         )
     },
 ];

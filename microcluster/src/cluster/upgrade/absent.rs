@@ -1,0 +1,171 @@
+//! Members that an upgrade goes on without: an operator names them, or they are silent for longer than a setting of the
+//! cluster allows. Such a member keeps its row with the old versions, and records the new ones when it has them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use microcluster_client::{Name, Timestamp};
+use rusqlite::Connection;
+
+use super::{View, highest};
+use crate::cluster::members::MemberRow;
+use crate::cluster::node::Node;
+use crate::cluster::{schema, settings};
+use crate::db::{self, Level, NodeId, Statement};
+
+/// Why a member is rebuilt whose former version has applied log entries from after the upgrade.
+const APPLIED_BY_OLD_RULES: &str =
+    "the cluster was upgraded without this member, which has applied later entries with its old version";
+
+/// Why an upgrade does not wait for a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Absence {
+    /// An operator has named the member.
+    Named,
+    /// The member's last heartbeat is too long ago.
+    Silent,
+    /// An earlier upgrade went on without the member.
+    LeftBehind,
+}
+
+/// Why the upgrade cannot go on without a member.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LeaveOutError {
+    #[error("there is no member {name}; `microctl cluster upgrade` lists the members")]
+    NotFound { name: Name },
+    #[error("no upgrade waits for {name}, because no member has a newer version; upgrade another member first")]
+    NotBehind { name: Name },
+    #[error("{name} answers, so the upgrade waits for it; install the new version there, or stop its daemon")]
+    Answers { name: Name },
+    #[error("{}", schema::UPGRADING)]
+    Upgrading,
+    #[error("cannot record that the upgrade goes on without a member")]
+    Database(#[from] db::Error),
+}
+
+/// The absent members, by the replicated state. The leader also asks them before it relies on this.
+pub(super) fn find(
+    db: &Connection,
+    rows: &[MemberRow],
+    cluster: &Level,
+    now: Timestamp,
+) -> rusqlite::Result<BTreeMap<NodeId, Absence>> {
+    let target = highest(rows);
+    let behind: Vec<&MemberRow> = rows.iter().filter(|row| row.level().is_behind(&target)).collect();
+    if behind.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let settings = settings::all(db)?.unwrap_or_default();
+    let silence_max = settings::upgrade_without_after(&settings);
+    let absence = |row: &&MemberRow| {
+        // The note is for one upgrade, and not for a later one.
+        let is_named = settings.get(&note(row.id)) == Some(&target.to_string());
+        Some((row.id, absence(row, cluster, is_named, silence_max, now)?))
+    };
+    Ok(behind.iter().filter_map(absence).collect())
+}
+
+fn absence(
+    row: &MemberRow,
+    cluster: &Level,
+    is_named: bool,
+    silence_max: Option<Duration>,
+    now: Timestamp,
+) -> Option<Absence> {
+    let is_silent = silence_max.zip(now.since(row.last_heartbeat)).is_some_and(|(max, silence)| silence >= max);
+    if row.level().is_behind(cluster) {
+        Some(Absence::LeftBehind)
+    } else if is_named {
+        Some(Absence::Named)
+    } else {
+        // A member has no heartbeat until the first round after its join.
+        (is_silent && !row.role.is_joining()).then_some(Absence::Silent)
+    }
+}
+
+/// The name of the setting that notes the level which the cluster may reach without this member.
+fn note(id: NodeId) -> String {
+    format!("upgrade_without_{id}")
+}
+
+impl Node {
+    /// Lets the present upgrade go on without these members, as long as they do not answer.
+    pub async fn upgrade_without(&self, names: &[Name]) -> Result<(), LeaveOutError> {
+        self.db.linearize().await?;
+        if !self.db.has_version(Level::STATEMENTS) {
+            return Err(LeaveOutError::Upgrading);
+        }
+        let rows = self.view().await?.rows;
+        let target = highest(&rows);
+        let mut notes = Vec::new();
+        for name in names.iter().cloned() {
+            let Some(row) = rows.iter().find(|row| row.identity.name == name) else {
+                return Err(LeaveOutError::NotFound { name });
+            };
+            if !row.level().is_behind(&target) {
+                return Err(LeaveOutError::NotBehind { name });
+            }
+            if row.id == self.id || self.answers(row).await {
+                return Err(LeaveOutError::Answers { name });
+            }
+            notes.push(Statement::new(settings::PUT).bind(note(row.id)).bind(target.to_string()));
+        }
+        if !notes.is_empty() {
+            self.db.batch(notes).await?;
+            tracing::warn!(members = ?names, "the upgrade goes on without members, as an operator asked");
+        }
+        Ok(())
+    }
+
+    /// Whether the members are still silent that this upgrade is to leave behind. A named member that answers counts
+    /// again.
+    pub(super) async fn are_still_absent(&self, view: &View) -> Result<bool, db::Error> {
+        for row in &view.rows {
+            match view.absent.get(&row.id) {
+                Some(Absence::Named) if self.answers(row).await => {
+                    self.db.execute(settings::DELETE, [note(row.id)]).await?;
+                    return Ok(false);
+                }
+                // After a stop of the whole cluster all heartbeats are old, so this leader must have missed it too.
+                Some(Absence::Silent) if !self.unreachable().contains(&row.id) || self.answers(row).await => {
+                    return Ok(false);
+                }
+                _ => {}
+            }
+        }
+        Ok(true)
+    }
+
+    /// Has this member rebuilt if its replica is past an upgrade of the daemon's own tables that went on without it.
+    /// Such an upgrade can change what statements do. For the start, before the leader sends further entries.
+    pub async fn distrust_entries_of_old_version(&self) -> Result<(), db::Error> {
+        let view = self.view().await?;
+        if view.row(self.id).is_some_and(|row| row.versions.schema_internal < view.cluster.internal) {
+            self.db.condemn_own(APPLIED_BY_OLD_RULES.to_owned()).await;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::super::view::tests::{level_of, view};
+    use super::*;
+    use crate::cluster::members::RowRole;
+
+    #[test]
+    fn a_member_is_absent_by_name_by_silence_or_since_an_earlier_upgrade() {
+        let mut row = view(1, &[(1, RowRole::Voter, 1)], &[]).rows.remove(0);
+        row.last_heartbeat = Timestamp::from_unix_seconds(1_000).unwrap();
+        let now = Timestamp::from_unix_seconds(1_060).unwrap();
+        let absence = |cluster, is_named, seconds: Option<u64>| {
+            absence(&row, &level_of(cluster), is_named, seconds.map(Duration::from_secs), now)
+        };
+        assert_eq!(absence(1, false, None), None, "without the setting, the upgrade waits for ever");
+        assert_eq!(absence(1, false, Some(61)), None);
+        assert_eq!(absence(1, false, Some(60)), Some(Absence::Silent));
+        assert_eq!(absence(1, true, None), Some(Absence::Named));
+        assert_eq!(absence(2, false, None), Some(Absence::LeftBehind));
+    }
+}

@@ -1,0 +1,29 @@
+//! A member that its cluster was upgraded without, and that still has the old version. It takes no part in Raft, because
+//! it may not know the new log entries, and answers with the reason until an operator installs the new version.
+
+use std::time::Duration;
+
+use super::{Core, CoreShared};
+use crate::cluster::{Node, TooOld};
+use crate::error::Fatal;
+use crate::state::Lifecycle;
+
+impl Core {
+    /// Stops the running member. A daemon that is too old for another reason has to end.
+    pub(super) fn stay_behind(&self, too_old: TooOld) -> Result<(), Fatal> {
+        let shared = self.shared.clone();
+        let (Lifecycle::Member(node), true) = (shared.state.lifecycle(), too_old.is_left_behind) else {
+            return Err(Fatal::new("the daemon cannot be a member").caused_by(too_old));
+        };
+        shared.wait_for_new_version(&node, &too_old);
+        self.shared.changes.spawn("left behind", async move { shared.stop_member(Duration::ZERO).await });
+        Ok(())
+    }
+}
+
+impl CoreShared {
+    pub(super) fn wait_for_new_version(&self, node: &Node, too_old: &TooOld) {
+        tracing::error!("the cluster was upgraded without this member, which waits now: {too_old}");
+        self.state.set_lifecycle(Lifecycle::LeftBehind { name: node.name.clone(), address: node.address });
+    }
+}

@@ -1,0 +1,66 @@
+//! The schema and the API extensions that are in force: during an upgrade, those that all members have.
+
+use super::State;
+use crate::cluster::Node;
+use crate::db::Level;
+use crate::error::Error;
+
+impl State {
+    /// How many of the product's schema updates the cluster has applied. That is all updates of this release, unless it
+    /// [serves an older schema](crate::Builder::serves_schema_since) during an upgrade. The number follows this member's
+    /// replica within moments. Before initialisation it is that of this release.
+    #[must_use]
+    pub fn schema_version(&self) -> u64 {
+        self.cluster_level().map_or(self.settings().schema_external_version, |level| level.external)
+    }
+
+    /// How many schema updates of a [module](crate::Module) the cluster has applied, like [`State::schema_version`].
+    #[must_use]
+    pub fn module_schema_version(&self, module: &str) -> u64 {
+        let of_release = || self.settings().modules.get(module).copied().flatten().unwrap_or_default();
+        self.cluster_level().map_or_else(of_release, |level| level.modules.version(module))
+    }
+
+    /// Whether the daemon or the product has this API extension. During an upgrade, a new one counts once all members
+    /// have it.
+    #[must_use]
+    pub fn has_extension(&self, name: &str) -> bool {
+        self.extensions().iter().any(|extension| extension == name)
+    }
+
+    /// The API extensions that are in force.
+    pub(super) fn extensions(&self) -> Vec<String> {
+        let mut extensions = self.settings().extensions();
+        if let Some(level) = self.cluster_level() {
+            extensions.truncate(usize::try_from(level.extensions).unwrap_or(usize::MAX));
+        }
+        extensions
+    }
+
+    /// Refuses a request until the upgrade has brought `what`. Before it refuses, it waits for all committed entries,
+    /// because the client may have seen the upgrade on another member.
+    pub(crate) async fn check_upgraded(&self, what: &str, is_in: impl Fn(&State) -> bool) -> Result<(), Error> {
+        if is_in(self) {
+            return Ok(());
+        }
+        let node = self.node()?;
+        node.db.linearize().await?;
+        node.look_at_versions().await?;
+        match node.upgrades.coming() {
+            _ if is_in(self) => Ok(()),
+            None if node.is_current().is_ok() => {
+                Err(Error::internal(format!("this action needs {what}, which the product does not have")))
+            }
+            _ => Err(comes_with_upgrade(&node, what)),
+        }
+    }
+
+    fn cluster_level(&self) -> Option<Level> {
+        self.node().ok().map(|node| node.upgrades.cluster())
+    }
+}
+
+pub(super) fn comes_with_upgrade(node: &Node, what: &str) -> Error {
+    let reason = node.upgrades.coming().unwrap_or_default().reason();
+    Error::unavailable(format!("{what} comes with the upgrade of the cluster{reason}")).retry_after(10)
+}
