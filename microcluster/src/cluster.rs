@@ -20,7 +20,7 @@ mod trust;
 mod upgrade;
 mod users;
 
-pub(crate) use certificates::{InstallError, keep_certificates};
+pub(crate) use certificates::{InstallError, RenewalError, keep_certificates, keep_own_certificate};
 pub(crate) use counters::{jump_ahead, keep_counters};
 pub(crate) use events::keep_events;
 pub(crate) use fleet::{MarkError, RegisterError, TicketError, keep_fleet};

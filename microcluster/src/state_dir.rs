@@ -193,10 +193,10 @@ impl StateDir {
         stems(&self.certificates(), "crt")
     }
 
-    /// The files of the key pair of that name: `server`, `cluster`, or that of an additional server.
+    /// The files of the key pair of that name: `server`, `server_next`, `cluster`, or that of an additional server.
     pub fn key_pair(&self, name: &str) -> KeyPairPaths {
         let directory = match name {
-            "server" | "cluster" => self.path.to_path_buf(),
+            "server" | "server_next" | "cluster" => self.path.to_path_buf(),
             _ => self.certificates(),
         };
         let file = |extension: &str| directory.join(format!("{name}.{extension}"));

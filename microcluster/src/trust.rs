@@ -12,6 +12,9 @@ use crate::state_dir::{FileError, MODE_PUBLIC, remove_file, sync_directory, writ
 
 /// How much of a longer name its file's name holds, before the fingerprint.
 const STEM_NAME_MAX: usize = 160;
+/// The extensions of the files with a member's certificate, and with the one that it is renewing.
+const PRESENT: &str = "yaml";
+const REPLACED: &str = "replaced";
 
 /// A trusted member or joiner.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +25,8 @@ pub(crate) struct TrustedMember {
     pub certificate: String,
     pub fingerprint: Fingerprint,
     pub trusted_as: TrustedAs,
+    /// The member is renewing this certificate, and has a second entry with the new one.
+    pub is_replaced: bool,
 }
 
 /// How far the owner of a certificate is trusted.
@@ -45,7 +50,7 @@ impl TrustedMember {
     pub fn new(member: MemberLocal) -> Result<Self, FingerprintError> {
         let fingerprint = Fingerprint::of_pem(&member.certificate)?;
         let MemberLocal { name, address, certificate } = member;
-        Ok(TrustedMember { name, address, certificate, fingerprint, trusted_as: TrustedAs::Member })
+        Ok(TrustedMember { name, address, certificate, fingerprint, trusted_as: TrustedAs::Member, is_replaced: false })
     }
 
     /// The same, as a joiner.
@@ -68,7 +73,13 @@ impl TrustSet {
         self.0.is_empty()
     }
 
+    /// Each member and joiner with its present certificate.
     pub fn iter(&self) -> impl Iterator<Item = &TrustedMember> {
+        self.certificates().filter(|member| !member.is_replaced)
+    }
+
+    /// An entry for each certificate, also for those that are being renewed.
+    pub fn certificates(&self) -> impl Iterator<Item = &TrustedMember> {
         self.0.values()
     }
 
@@ -79,8 +90,9 @@ impl TrustSet {
 
     /// Replaces the cache on disk with the members of this set. Joiners are only in the member table.
     pub fn store(&self, truststore: &Path) -> Result<(), FileError> {
-        for member in self.members() {
-            let path = truststore.join(format!("{}.yaml", stem(member)));
+        let stored = || self.certificates().filter(|member| member.trusted_as == TrustedAs::Member);
+        for member in stored() {
+            let path = truststore.join(file_name(member));
             let text = serde_norway::to_string(&member.public()).map_err(|e| FileError {
                 action: "write",
                 path: path.clone(),
@@ -95,9 +107,7 @@ impl TrustSet {
         for entry in fs::read_dir(truststore).map_err(error)? {
             let path = entry.map_err(error)?.path();
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            let is_current =
-                name.strip_suffix(".yaml").is_some_and(|name| self.members().any(|member| stem(member) == name));
-            if !is_current {
+            if !stored().any(|member| file_name(member) == name) {
                 remove_file(&path)?;
             }
         }
@@ -111,9 +121,11 @@ impl TrustSet {
         let mut members = Vec::new();
         for entry in fs::read_dir(truststore).map_err(error)? {
             let path = entry.map_err(error)?.path();
-            if path.extension().is_none_or(|extension| extension != "yaml") {
-                continue;
-            }
+            let is_replaced = match path.extension().and_then(|extension| extension.to_str()) {
+                Some(PRESENT) => false,
+                Some(REPLACED) => true,
+                _ => continue,
+            };
             let content = match fs::read(&path) {
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
                 read => read.map_err(|source| FileError { action: "read", path: path.clone(), source })?,
@@ -122,7 +134,7 @@ impl TrustSet {
                 .map_err(|e| e.to_string())
                 .and_then(|member| TrustedMember::new(member).map_err(|e| e.to_string()));
             match parsed {
-                Ok(member) => members.push(member),
+                Ok(member) => members.push(TrustedMember { is_replaced, ..member }),
                 Err(reason) => {
                     tracing::warn!(path = %path.display(), reason, "ignoring a damaged file of the trust store");
                 }
@@ -132,12 +144,12 @@ impl TrustSet {
     }
 }
 
-/// The name of a member's file, without its extension. Long names are cut, because the system limits names of files.
-fn stem(member: &TrustedMember) -> String {
-    let name = member.name.as_str();
+/// The name of a member's file. Long names are cut, because the system limits names of files.
+fn file_name(member: &TrustedMember) -> String {
+    let (name, extension) = (member.name.as_str(), if member.is_replaced { REPLACED } else { PRESENT });
     match name.get(..STEM_NAME_MAX) {
-        Some(start) => format!("{start}-{}", member.fingerprint),
-        None => name.to_owned(),
+        Some(start) => format!("{start}-{}.{extension}", member.fingerprint),
+        None => format!("{name}.{extension}"),
     }
 }
 
@@ -226,6 +238,16 @@ mod tests {
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
         fs::write(dir.path().join("c4.yaml"), "name: [").unwrap();
         assert_eq!(TrustSet::load(dir.path()).unwrap(), new);
+    }
+
+    #[test]
+    fn a_member_that_renews_its_certificate_is_listed_once_and_stored_with_both() {
+        let (new, old) = (member("c1"), TrustedMember { is_replaced: true, ..member("c1") });
+        let both: TrustSet = [new.clone(), old.clone()].into_iter().collect();
+        assert_eq!((both.iter().collect::<Vec<_>>(), both.get(&old.fingerprint)), (vec![&new], Some(&old)));
+        let dir = tempfile::tempdir().unwrap();
+        both.store(dir.path()).unwrap();
+        assert_eq!(TrustSet::load(dir.path()).unwrap(), both);
     }
 
     #[test]

@@ -15,6 +15,7 @@ mod failure;
 mod handbook;
 mod init;
 mod kubeconfig;
+mod leading_format;
 mod lifecycle;
 mod log;
 mod output;
@@ -183,7 +184,7 @@ impl Command {
 
 /// Runs `microctl` with the arguments of the process.
 pub fn main() -> ExitCode {
-    let Microctl { context, command } = Microctl::parse();
+    let Microctl { context, command } = Microctl::parse_from(leading_format::moved(std::env::args_os().collect()));
     match command {
         MicroctlCommand::DemoDaemon(daemon) => daemon.main(),
         MicroctlCommand::Daemon(command) => block_on(async { command.run(&context).await }),

@@ -41,4 +41,13 @@ impl Client {
     pub async fn renew_cluster_certificate(&self, renewal: &CertificateRenewal) -> Result<RenewedCertificate, Error> {
         self.query(Method::POST, "/core/1.0/cluster/certificates/cluster", renewal).await
     }
+
+    /// Replaces the own certificate of the member that answers by a new one. The member serves meanwhile.
+    ///
+    /// # Errors
+    /// See [`Error`]; 409 when an operator has set the present certificate, 503 during an upgrade from a version that
+    /// cannot do this.
+    pub async fn renew_member_certificate(&self) -> Result<RenewedCertificate, Error> {
+        self.query(Method::POST, "/core/1.0/cluster/certificates/server", CertificateRenewal::default()).await
+    }
 }

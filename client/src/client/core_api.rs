@@ -215,11 +215,11 @@ impl Client {
         self.empty(Method::POST, &format!("/core/internal/hooks/{}{target}", hook.name()), hook).await
     }
 
-    /// Replaces a certificate: `server` only before initialisation, `cluster` and those of additional servers on all
+    /// Replaces a certificate: `server` on the daemon that answers, `cluster` and those of additional servers on all
     /// members.
     ///
     /// # Errors
-    /// See [`Error`]; 400 for an invalid pair, 409 for `server` when the daemon is a member.
+    /// See [`Error`]; 400 for an invalid pair, 409 for a `server` without the name of the member.
     pub async fn set_certificate(&self, name: &Name, pair: &KeyPair) -> Result<(), Error> {
         self.empty(Method::PUT, &format!("/core/1.0/cluster/certificates/{name}"), pair).await
     }

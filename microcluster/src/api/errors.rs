@@ -12,7 +12,7 @@ use crate::cluster::join::tokens::{AddError, RevokeError};
 use crate::cluster::settings::SettingsError;
 use crate::cluster::{
     AdmitError, ConfigError, ConfirmError, HeartbeatError, HookError, InstallError, LeaveOutError, MarkError,
-    RegisterError, RemoveError, TicketError, UserError,
+    RegisterError, RemoveError, RenewalError, TicketError, UserError,
 };
 use crate::db;
 use crate::error::Error;
@@ -281,6 +281,23 @@ impl From<RenewError> for Error {
             RenewError::Database(source) => source.into(),
             RenewError::Install(source) => source.into(),
             RenewError::KeyPair(_) => Error::internal(error.to_string()).caused_by(error),
+        }
+    }
+}
+
+impl From<RenewalError> for Error {
+    fn from(error: RenewalError) -> Error {
+        let message = error.to_string();
+        match error {
+            RenewalError::Upgrading => Error::unavailable(message),
+            RenewalError::Given { .. } | RenewalError::OtherName { .. } | RenewalError::Taken { .. } => {
+                Error::conflict(message)
+            }
+            RenewalError::Database(source) => source.into(),
+            RenewalError::Lost(lost) => lost.into(),
+            RenewalError::Files(_) | RenewalError::KeyPair(_) | RenewalError::Tls(_) | RenewalError::File(_) => {
+                Error::internal(message).caused_by(error)
+            }
         }
     }
 }

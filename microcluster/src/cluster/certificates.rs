@@ -2,6 +2,7 @@
 //! authoritative; each member installs its rows as files.
 
 mod keeper;
+mod renewal;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use rusqlite::{Connection, Row};
 use tokio::sync::Notify;
 
 pub(crate) use self::keeper::keep_certificates;
+pub(crate) use self::renewal::{RenewalError, SERVER, keep_own_certificate};
 use crate::cluster::members;
 use crate::cluster::node::Node;
 use crate::db::{self, Consistency, Transaction};
@@ -31,6 +33,12 @@ const TELL_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Certificates {
     /// What clients see on the cluster address.
     pub cluster: CertificateCell,
+    /// This member's own.
+    server: CertificateCell,
+    /// Held while this member renews its own certificate.
+    renewing: tokio::sync::Mutex<()>,
+    /// Has this member look for its next certificate.
+    pub next_due: Notify,
     /// The rows of the table that are installed here.
     installed: tokio::sync::Mutex<Vec<CertificateRow>>,
     /// Wakes the keeper after another certificate was installed.
@@ -38,8 +46,9 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    pub fn new(cluster: CertificateCell) -> Certificates {
-        Certificates { cluster, installed: tokio::sync::Mutex::default(), changed: Notify::new() }
+    pub fn new(cluster: CertificateCell, server: CertificateCell) -> Certificates {
+        let (renewing, installed) = (tokio::sync::Mutex::default(), tokio::sync::Mutex::default());
+        Certificates { cluster, server, renewing, next_due: Notify::new(), installed, changed: Notify::new() }
     }
 }
 

@@ -30,6 +30,8 @@ pub(crate) enum RowRole {
 pub(crate) struct MemberRow {
     pub id: NodeId,
     pub identity: MemberLocal,
+    /// The certificate before that in `identity`, until the member has finished its renewal.
+    pub replaced_certificate: Option<String>,
     pub role: RowRole,
     pub versions: Versions,
     /// The last log entry that the member applied with the cluster's SQLite, before it got another version. 0 if it
@@ -107,9 +109,10 @@ impl MemberRow {
         self.role.is_full() && !self.marks.never_votes
     }
 
-    /// Whether this is the member's certificate.
+    /// Whether this is the member's certificate. During a renewal it has two.
     pub fn has_certificate(&self, certificate: Fingerprint) -> bool {
-        Fingerprint::of_pem(&self.identity.certificate) == Ok(certificate)
+        let mut both = self.replaced_certificate.iter().chain([&self.identity.certificate]);
+        both.any(|pem| Fingerprint::of_pem(pem) == Ok(certificate))
     }
 
     /// The member as Raft knows it.
@@ -207,6 +210,17 @@ pub(crate) fn set_address(tx: &Transaction<'_>, id: NodeId, address: Address) ->
     Ok(tx.execute("UPDATE core_cluster_members SET address = ?2 WHERE id = ?1", values)? == 1)
 }
 
+/// Records the certificate of a member, and the one that it may still use.
+pub(crate) fn set_certificates(
+    tx: &Transaction<'_>,
+    id: NodeId,
+    new: &str,
+    replaced: Option<&str>,
+) -> Result<(), Error> {
+    let sql = "UPDATE core_cluster_members SET certificate = ?2, replaced_certificate = ?3 WHERE id = ?1";
+    tx.execute(sql, (id.cast_signed(), new, replaced)).map(drop)
+}
+
 /// Records the versions of a member, except those of its SQLite and its modules; returns whether it has a row.
 pub(crate) fn set_versions(tx: &Transaction<'_>, id: NodeId, versions: &Versions) -> Result<bool, Error> {
     let (internal, external) = (versions.schema_internal.cast_signed(), versions.schema_external.cast_signed());
@@ -277,13 +291,19 @@ pub(crate) fn trust_set(rows: &[MemberRow], voters: &BTreeSet<NodeId>) -> TrustS
         let is_member = row.role != RowRole::Pending || voters.contains(&row.id);
         Some(if is_member { member } else { member.joiner() })
     };
-    rows.iter().filter_map(trusted).collect()
+    let replaced = |row: &MemberRow| {
+        let identity = MemberLocal { certificate: row.replaced_certificate.clone()?, ..row.identity.clone() };
+        Some(TrustedMember { is_replaced: true, ..TrustedMember::new(identity).ok()? })
+    };
+    // The present certificate comes last and counts, because the two may be the same.
+    rows.iter().filter_map(replaced).chain(rows.iter().filter_map(trusted)).collect()
 }
 
 fn from_row(row: &Row<'_>) -> rusqlite::Result<MemberRow> {
     Ok(MemberRow {
         id: row.get::<_, i64>(0)?.cast_unsigned(),
         identity: MemberLocal { name: parsed(row, 1)?, address: parsed(row, 2)?, certificate: row.get(3)? },
+        replaced_certificate: new_column(row, "replaced_certificate")?,
         role: RowRole::parse(&row.get::<_, String>(4)?).ok_or(FromSqlError::InvalidType)?,
         versions: Versions {
             schema_internal: row.get::<_, i64>(5)?.cast_unsigned(),
@@ -362,6 +382,7 @@ pub(crate) mod tests {
                 address: format!("127.0.0.1:{}", 9000 + id).parse().unwrap(),
                 certificate: format!("certificate {id}"),
             },
+            replaced_certificate: None,
             role,
             versions: versions(),
             sqlite_since: 0,

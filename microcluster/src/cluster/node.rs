@@ -80,6 +80,7 @@ pub(crate) struct NodeParts {
     pub trust: Trust,
     pub peers: Peers,
     pub cluster_certificate: CertificateCell,
+    pub server_certificate: CertificateCell,
     pub dir: StateDir,
     pub hooks: Arc<dyn NodeHooks>,
 }
@@ -109,7 +110,7 @@ impl Node {
             changes: MembershipChanges::new(parts.pending_timeout, parts.role_flags),
             trust_keeper: TrustKeeper::new(trust.current()),
             trust,
-            certificates: Certificates::new(parts.cluster_certificate),
+            certificates: Certificates::new(parts.cluster_certificate, parts.server_certificate),
             fleet: Fleet::default(),
             users: Users::default(),
             upgrades: Upgrades::new(applied_at_start, parts.serves_since, parts.external_schema, parts.module_schemas),

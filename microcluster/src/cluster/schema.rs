@@ -17,6 +17,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     RESTORES,
     FLEET,
     BOUNDED,
+    RENEWALS,
 ];
 
 /// The lowest version of these tables with which a member serves: that of the last release. So all code that needs a
@@ -251,6 +252,21 @@ CREATE TRIGGER core_events_hanging AFTER INSERT ON core_cluster_hanging BEGIN
     SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'member-hangs', NEW.member;
 END;
 ";
+
+/// While a member renews its own certificate, `replaced_certificate` has the one before, and both are trusted.
+const RENEWALS: &str = "
+ALTER TABLE core_cluster_members ADD COLUMN replaced_certificate TEXT;
+CREATE TRIGGER core_events_member_certificate AFTER UPDATE OF certificate ON core_cluster_members
+WHEN NEW.certificate <> OLD.certificate BEGIN
+    INSERT INTO core_cluster_events (at, kind, member, detail)
+    SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'certificate', NEW.name, 'server';
+END;
+";
+
+/// The version from which on a member can renew its own certificate.
+pub(super) fn renewals_version() -> u64 {
+    version_of(RENEWALS)
+}
 
 /// The version from which on all members know log entries that restore tables.
 pub(crate) fn restores_version() -> u64 {

@@ -26,11 +26,13 @@ pub struct TrustKeeper {
     learned: Mutex<Arc<TrustSet>>,
     /// Wakes the keeper after a client has shown an unknown certificate.
     stranger: Notify,
+    /// Held while the cache on disk is written.
+    storing: tokio::sync::Mutex<()>,
 }
 
 impl TrustKeeper {
     pub fn new(learned: Arc<TrustSet>) -> TrustKeeper {
-        TrustKeeper { learned: Mutex::new(learned), stranger: Notify::new() }
+        TrustKeeper { learned: Mutex::new(learned), stranger: Notify::new(), storing: tokio::sync::Mutex::new(()) }
     }
 }
 
@@ -50,7 +52,7 @@ impl Node {
         }
         let learned = self.trust_keeper.learned.lock().clone();
         let table = members::trust_set(&rows, &self.db.status().voters);
-        Ok(self.trust.replace(learned.iter().chain(table.iter()).cloned().collect()))
+        Ok(self.trust.replace(learned.certificates().chain(table.certificates()).cloned().collect()))
     }
 
     /// How far the owner of a certificate is trusted. Reads the table unless a member has the certificate. For a joiner

@@ -13,7 +13,7 @@ mod sqlite;
 mod versions;
 mod view;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use microcluster_client::{Name, UpgradeStatus};
 use parking_lot::Mutex;
@@ -32,6 +32,8 @@ pub(super) use view::{highest, shown};
 
 /// Pause before a starting member asks its leader again how far the cluster is.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(50);
+/// How long the member that completes an upgrade waits for the updates before its product starts without them.
+const UPDATES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How far the upgrade of this member is.
 pub(crate) struct Upgrades {
@@ -199,14 +201,21 @@ impl Node {
         }
     }
 
-    /// Waits until the product can use the database, and there is a quorum.
+    /// Waits until the product can use the database, and there is a quorum. The member that completes an upgrade also
+    /// waits a while for the updates, so that a script finds them when that member is ready.
     pub async fn is_usable(&self) {
+        let mut since = None;
         loop {
             self.reaches(Standing::serves).await;
+            let is_patient = since.get_or_insert_with(Instant::now).elapsed() < UPDATES_TIMEOUT;
             // The cluster may have been upgraded while this member was down.
-            let is_caught_up = self.db.status().is_leader() || self.db.linearize().await.is_ok();
-            if is_caught_up && self.look_at_versions().await.is_ok_and(|standing| standing.serves()) {
-                return;
+            if self.db.status().is_leader() || self.db.linearize().await.is_ok() {
+                let is_last = |members: &[Name]| members.iter().all(|member| *member == self.name);
+                match self.look_at_versions().await {
+                    Ok(Standing::Ahead(waits)) if is_patient && waits.error.is_none() && is_last(&waits.members) => {}
+                    Ok(Standing::Current | Standing::Ahead(_)) => return,
+                    Ok(Standing::Waits(_) | Standing::TooOld(_)) | Err(_) => {}
+                }
             }
             tokio::time::sleep(CONFIRM_PAUSE).await;
         }

@@ -79,20 +79,25 @@ impl CoreShared {
         Ok(())
     }
 
-    /// Reads the daemon's own certificate again. If it cannot be used, the one in use is kept.
+    /// Reads the daemon's own certificate again, and has a member look for its next one. If the certificate cannot be
+    /// used, the one in use is kept.
     pub(super) async fn reload_server_certificate(&self) {
         let dir = self.state.dir().clone();
         let Ok(loaded) = blocking("certificates", move || load(&dir, "server")).await else {
             return;
         };
         let member = self.state.joined_node();
+        if let Ok(node) = &member {
+            node.certificates.next_due.notify_one();
+        }
         match loaded {
             Ok(Some(pair)) => {
                 let is_other = pair.fingerprint() != self.state.server_certificate().current().fingerprint();
                 if member.is_ok() && is_other {
                     tracing::error!(
-                        "server.crt has changed and is not used: the other members know this member by the certificate \
-                         that it joined with"
+                        "server.crt has changed and is not used: the other members know this member by its present \
+                         certificate. Put that back before the next start, and give the new pair as server_next.crt and \
+                         server_next.key"
                     );
                 } else {
                     self.state.server_certificate().set(pair);

@@ -15,8 +15,8 @@ use crate::changes::{Feeds, Histories};
 use crate::cluster::join::rebuild::keep_verified;
 use crate::cluster::{
     Node, NodeParts, Peers, Versions, keep_address, keep_certificates, keep_counters, keep_events, keep_feeds,
-    keep_fleet, keep_heartbeat, keep_own_row, keep_reconciled, keep_room, keep_small, keep_time, keep_trust,
-    keep_upgraded, keep_users, removal_found, schema,
+    keep_fleet, keep_heartbeat, keep_own_certificate, keep_own_row, keep_reconciled, keep_room, keep_small, keep_time,
+    keep_trust, keep_upgraded, keep_users, removal_found, schema,
 };
 use crate::config::MemberConfig;
 use crate::db::{Database, Level, Options, RaftState, Timings};
@@ -116,6 +116,7 @@ impl CoreShared {
             trust,
             peers,
             cluster_certificate: CertificateCell::new(cluster),
+            server_certificate: state.server_certificate().clone(),
             dir: state.dir().clone(),
             hooks: self.hooks.of_node(state),
         }))
@@ -125,7 +126,7 @@ impl CoreShared {
     pub(super) async fn serve(&self, node: &Arc<Node>, tcp: TcpListener) -> Result<(), InitError> {
         let own = self.state.server_certificate().clone();
         let (cluster, tickets) = (node.certificates.cluster.clone(), node.fleet.ticket_key.clone());
-        let resolver = ClusterResolver { tickets, cluster, own: own.clone() };
+        let resolver = ClusterResolver { tickets, cluster, own };
         let config = tls::server_config(resolver).map_err(|e| InitError::Tls(e.into()))?;
         let api = Api::core(ListenerKind::Tls, &self.routes, &self.state, &self.requests);
         let listener = Listener::tls(tcp, config, ListenerKind::Tls, api);
@@ -136,7 +137,8 @@ impl CoreShared {
         tasks.spawn("time", keep_time(node.clone(), tasks.clone()));
         tasks.spawn("users", keep_users(node.clone(), tasks.clone()));
         tasks.spawn("tickets and machines", keep_fleet(node.clone(), tasks.clone()));
-        tasks.spawn("certificates", keep_certificates(node.clone(), own, tasks.clone()));
+        tasks.spawn("certificates", keep_certificates(node.clone(), tasks.clone()));
+        tasks.spawn("own certificate", keep_own_certificate(node.clone(), tasks.clone()));
         tasks.spawn("servers", keep_servers(self.servers.clone(), node.clone(), tasks.clone()));
         tasks.spawn("own row", keep_own_row(node.clone(), tasks.clone()));
         tasks.spawn("reconciler", keep_reconciled(node.clone(), tasks.clone()));

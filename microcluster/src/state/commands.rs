@@ -124,10 +124,7 @@ impl State {
 /// Why the daemon's own certificate was not replaced.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SetServerError {
-    #[error(
-        "the server certificate is fixed, because the other members identify {name} by it; to replace it, remove the \
-         member, set the certificate, and join again"
-    )]
+    #[error("the daemon has just become the member {name}; set its certificate again")]
     Member { name: Name },
     #[error(transparent)]
     NotNow(#[from] NotNow),

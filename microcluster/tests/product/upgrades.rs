@@ -132,7 +132,7 @@ async fn the_member_list_shows_an_upgrade_and_hooks_wait_for_it() {
     })
     .await;
     assert_eq!(journal.take(), ["c2 on_stop", "c3 on_stop"], "on_start ran before the upgrade");
-    // During the upgrade no daemon can join, through any member.
+    // A daemon that cannot serve with the old schema cannot join yet.
     let mut c4 = Member::new("c4", &journal);
     release(&mut c4, V2);
     c4.start_again().await;
@@ -338,20 +338,24 @@ async fn a_downgraded_member_that_missed_the_upgrade_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_api_extensions_are_upgraded_like_a_schema() {
+async fn a_new_api_extension_makes_no_member_wait_and_counts_when_all_have_it() {
     let mut members = first_release(2).await;
     members[0].stop().await;
     members[0].extensions(&["history"]);
     members[0].begin().await;
-    eventually("c1 waits", async || members[1].members().await[0].status == MemberStatus::Upgrading).await;
-    check_waiting(&members[0]).await;
-    write(&members[1], "meanwhile").await;
+    eventually("c1 is upgraded", async || members[1].members().await[0].status == MemberStatus::Upgrading).await;
+    let has_history = |member: &Member| member.handle.as_ref().unwrap().state().has_extension("history");
+    for member in &members {
+        write(member, "meanwhile").await;
+        assert!(!has_history(member));
+    }
     members[1].stop().await;
     members[1].extensions(&["history"]);
     members[1].begin().await;
     for member in &members {
         member.client().wait_ready(crate::member::DEADLINE).await.unwrap();
         write(member, "after").await;
+        eventually("the extension counts", async || has_history(member)).await;
     }
     assert!(members[1].members().await.iter().all(|member| member.extensions.contains(&"history".to_owned())));
 }
@@ -368,8 +372,7 @@ async fn an_api_extension_can_be_removed_only_before_all_members_have_it() {
     let extensions = async |member: &Member| member.members().await[0].extensions.clone();
     let fewer = extensions(&members[1]).await;
     restart(&mut members[0], &["history", "labels"]).await;
-    eventually("c1 waits", async || members[1].members().await[0].status == MemberStatus::Upgrading).await;
-    check_waiting(&members[0]).await;
+    eventually("c1 is upgraded", async || members[1].members().await[0].status == MemberStatus::Upgrading).await;
     restart(&mut members[0], &[]).await;
     members[0].client().wait_ready(crate::member::DEADLINE).await.unwrap();
     eventually("c1 has its old extensions", async || extensions(&members[1]).await == fewer).await;
@@ -378,7 +381,8 @@ async fn an_api_extension_can_be_removed_only_before_all_members_have_it() {
         restart(member, &["history", "labels"]).await;
     }
     for member in &members {
-        member.client().wait_ready(crate::member::DEADLINE).await.unwrap();
+        eventually("the extensions count", async || member.handle.as_ref().unwrap().state().has_extension("labels"))
+            .await;
     }
     let more = extensions(&members[1]).await;
     assert_eq!(more.len(), fewer.len() + 2);

@@ -1,4 +1,4 @@
-//! `microctl certificates`: the certificates of the cluster, and the daemon's own before initialisation.
+//! `microctl certificates`: the certificates of the cluster, and the daemon's own.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -17,18 +17,19 @@ const FILE_BYTES_MAX: u64 = 128 << 10;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Replace a certificate on all members, without a restart
+    /// Replace a certificate by one of your own, without a restart
     Set(Set),
-    /// Replace the cluster's certificate by a new one, with the present addresses of the members
+    /// Make a new certificate for the cluster, or for this member
     ///
-    /// Clients that pin the old certificate refuse the cluster until they get the new one. Join tokens that were handed
-    /// out stop working too: `microctl tokens list` shows the new ones.
+    /// That of the cluster gets the present addresses of the members. Clients that pin the old one refuse the cluster
+    /// until they get the new one. Join tokens that were handed out stop working too: `microctl tokens list` shows the
+    /// new ones.
     Renew(Renew),
 }
 
 #[derive(Debug, Args)]
 pub struct Renew {
-    /// `cluster`
+    /// `cluster`, or `server` for this member's own
     name: Name,
     /// DNS names and IP addresses beside these addresses, in place of those in the present certificate
     #[arg(long, value_name = "NAME,IP…", value_delimiter = ',')]
@@ -37,7 +38,7 @@ pub struct Renew {
 
 #[derive(Debug, Args)]
 pub struct Set {
-    /// `cluster`, the name of an additional server, or, before `microctl init`, `server`
+    /// `cluster`, the name of an additional server, or `server` for this daemon's own
     name: Name,
     /// File with the certificate, PEM; intermediate certificates may follow it
     #[arg(long, value_name = "FILE")]
@@ -62,11 +63,23 @@ impl Command {
 impl Renew {
     async fn run(self, client: &Client) -> anyhow::Result<()> {
         let Renew { name, cert_names } = self;
-        let cluster = "cluster";
-        anyhow::ensure!(
-            name.as_str() == cluster,
-            "only the certificate {cluster} can be renewed; replace {name} with `microctl certificates set {name}`"
-        );
+        match name.as_str() {
+            "cluster" => {}
+            "server" => {
+                anyhow::ensure!(
+                    cert_names.is_none(),
+                    "a member's own certificate has its name; leave out --cert-names"
+                );
+                let RenewedCertificate { replaced, fingerprint, .. } = client.renew_member_certificate().await?;
+                return print(&format!(
+                    "This member has a new certificate:\n  old  {replaced}\n  new  {fingerprint}\n"
+                ));
+            }
+            _ => anyhow::bail!(
+                "only the certificates cluster and server can be renewed; replace {name} with `microctl certificates \
+                 set {name}`"
+            ),
+        }
         let renewal = CertificateRenewal::default();
         let renewal = match cert_names {
             Some(names) => renewal.names(names),

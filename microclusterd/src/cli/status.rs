@@ -27,13 +27,17 @@ pub struct Arguments {
     /// Fail with exit code 1 unless the cluster is fine; otherwise 0 means that the daemon answers
     #[arg(long)]
     check: bool,
+    /// Show all details of this member instead of the short answer
+    #[arg(long)]
+    details: bool,
     #[arg(short, long, value_enum, value_name = "FORMAT", hide_possible_values = true)]
-    #[arg(help = "Show all details of this member: table, compact, csv (no header), json or yaml")]
+    #[arg(help = "As --details, in this format: table, compact, csv (no header), json or yaml")]
     format: Option<Format>,
 }
 
 impl Arguments {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
+        let format = self.format.or(self.details.then_some(Format::Table));
         let (text, is_fine) =
             match client.daemon_report().await {
                 Ok(report) => {
@@ -41,7 +45,7 @@ impl Arguments {
                     let samples = samples(client, &members).await;
                     let ending = ending(client, &samples).await;
                     let problems = problems::of(&report, &members, &samples, &ending, Timestamp::now());
-                    let text = match self.format {
+                    let text = match format {
                         Some(format) => format
                             .render(Look::of_stdout(), &report, |report| details::member(report, Timestamp::now()))?,
                         None => verdict(&report, &members, &problems),
@@ -54,7 +58,7 @@ impl Arguments {
                     if status.address.is_some() {
                         return Err(error.into());
                     }
-                    let text = match self.format {
+                    let text = match format {
                         Some(format) => format
                             .render(Look::of_stdout(), &status, |status| details::without_cluster(status, &error))?,
                         None => without_cluster(&status, &error),
@@ -102,7 +106,7 @@ fn verdict(report: &DaemonReport, members: &[MemberReport], problems: &[Problem]
     // A reason may have several lines.
     lines.extend(problems.iter().take(PROBLEMS_MAX).map(|problem| format!("- {problem}").replace('\n', " ")));
     if problems.len() > PROBLEMS_MAX {
-        lines.push(format!("- … and {} more: microctl status -f table", problems.len() - PROBLEMS_MAX));
+        lines.push(format!("- … and {} more: microctl status --details", problems.len() - PROBLEMS_MAX));
     }
     let is_online = |member: &&MemberReport| problems::answers(&member.member);
     let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
@@ -128,6 +132,34 @@ fn without_cluster(status: &ServerStatus, error: &Error) -> String {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    /// What c1 answers as the leader with a quorum, while the three voters have these statuses.
+    fn answer(statuses: [&str; 3]) -> String {
+        let report: DaemonReport = serde_json::from_value(serde_json::json!({
+            "name": "c1", "address": "10.0.0.1:9000", "version": "1.0.0", "ready": true, "role": "voter",
+            "leader": {"name": "c1", "address": "10.0.0.1:9000"}, "quorum": true, "members": 3,
+            "database": {"state": "leader", "term": 1, "last_log_index": 1, "applied_index": 1},
+        }))
+        .unwrap();
+        let member = |(number, status): (u32, &str)| {
+            serde_json::json!({"name": format!("c{number}"), "address": "10.0.0.1:9000", "certificate": "",
+                "role": "voter", "status": status, "schema_internal_version": 1, "schema_external_version": 1,
+                "last_heartbeat": "2026-01-31T12:00:00Z"})
+        };
+        let members: Vec<MemberReport> = serde_json::from_value((1..).zip(statuses).map(member).collect()).unwrap();
+        verdict(&report, &members, &problems::of(&report, &members, &BTreeMap::new(), &[], Timestamp::now()))
+    }
+
+    #[test]
+    fn members_are_online_during_an_upgrade() {
+        assert!(answer(["UPGRADING", "NEEDS UPGRADE", "UNREACHABLE"]).contains("3 members, 2 online"));
+    }
+
+    #[test]
+    fn a_leader_that_reaches_no_majority_advises_no_removal() {
+        let answer = answer(["ONLINE", "UNREACHABLE", "UNREACHABLE"]);
+        assert!(answer.starts_with("The cluster has no quorum") && !answer.contains("remove"), "{answer}");
+    }
 
     #[test]
     fn an_answer_has_ten_lines_at_most() {

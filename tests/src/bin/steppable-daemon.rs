@@ -24,19 +24,38 @@ struct SteppableDaemon {
     /// Reports this SQLite version to the cluster, as SQLite numbers them
     #[arg(long, value_name = "NUMBER")]
     sqlite_version: Option<u64>,
+    /// The product's statements store the same rows with each SQLite since this one
+    #[arg(long, value_name = "NUMBER")]
+    serves_sqlite_since: Option<u64>,
+    /// Is this release of a product for notes
+    #[arg(long, value_name = "NUMBER")]
+    release: Option<usize>,
     #[command(flatten)]
     options: Options,
 }
 
 fn main() -> ExitCode {
-    let SteppableDaemon { state_dir, pending_timeout_ms, metrics_listen, sqlite_version, options } =
-        SteppableDaemon::parse();
+    let SteppableDaemon {
+        state_dir,
+        pending_timeout_ms,
+        metrics_listen,
+        sqlite_version,
+        serves_sqlite_since,
+        release,
+        options,
+    } = SteppableDaemon::parse();
     options.run(state_dir, |mut builder| {
         if let Some(timeout) = pending_timeout_ms {
             builder = builder.pending_timeout(Duration::from_millis(timeout));
         }
         if let Some(number) = sqlite_version {
             builder = builder.sqlite_version(number);
+        }
+        if let Some(number) = serves_sqlite_since {
+            builder = builder.serves_sqlite_since(number);
+        }
+        if let Some(release) = release {
+            builder = cluster_tests::notes::describe(builder, release);
         }
         if let Some(address) = metrics_listen {
             let metrics = Endpoint::new("metrics").get(action(metrics_show).access(Access::Open));

@@ -67,7 +67,7 @@ async fn an_invalid_key_pair_is_refused_and_changes_nothing() {
     assert!(said.contains("/nowhere"), "{said}");
 }
 
-/// An operator can replace the certificate by which the members will know a daemon, until the daemon is a member.
+/// An operator can replace the certificate by which the members will know a daemon, before it is a member.
 #[tokio::test]
 async fn the_certificate_of_a_daemon_can_be_set_before_it_joins() {
     let first = TestCluster::start(1).await;
@@ -291,6 +291,6 @@ async fn the_certificate_of_the_cluster_has_the_chosen_names() {
     first.client().set_certificate(&"cluster".parse().unwrap(), &given).await.unwrap();
     let said = microctl(first, &["certificates", "renew", "cluster"]).await.failed();
     assert!(said.contains("certificates set cluster"), "{said}");
-    let said = microctl(first, &["certificates", "renew", "server"]).await.failed();
-    assert!(said.contains("certificates set server"), "{said}");
+    let said = microctl(first, &["certificates", "renew", "metrics"]).await.failed();
+    assert!(said.contains("certificates set metrics"), "{said}");
 }

@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use cluster_tests::{Daemon, TestCluster, Writers, binary};
+use cluster_tests::{Daemon, Requests, RollingUpgrade, TestCluster, Writers, binary};
 
 /// The oldest version whose members today's can replace one by one.
 const RELEASED: &str = "4ca4af6";
+/// The last release, beside whose members today's serve.
+const LAST: &str = "8040838";
 /// Rows that each writer writes between two steps.
 const ROWS: u64 = 200;
 
@@ -40,6 +42,15 @@ async fn an_upgrade_under_load_loses_no_write() {
     writers.advance(ROWS).await;
     writers.stop_and_check(&cluster).await;
     cluster.all_same(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "builds a released commit once, and takes minutes: run it by hand before a release"]
+async fn clients_notice_no_upgrade_from_the_last_release() {
+    let released = build(LAST).join("microclusterd");
+    let old = |daemon: &mut Daemon| daemon.run_program(&released);
+    let new = |daemon: &mut Daemon| daemon.run_program(binary("microclusterd"));
+    RollingUpgrade { old: &old, new: &new, requests: Requests::Sql, old_version_waits: false }.run_many().await;
 }
 
 /// Builds the programs of a commit unless they exist, and returns their folder.

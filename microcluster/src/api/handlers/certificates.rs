@@ -1,16 +1,14 @@
-//! Replaces certificates: before initialisation on this daemon, afterwards on all members.
+//! Replaces certificates: the daemon's own, and those that all members share.
 
 use microcluster_client::{CertificateRenewal, Empty, KeyPair, Name, RenewedCertificate, Timestamp};
 
 use crate::api::envelope::{Answer, EMPTY};
 use crate::api::extract::{Body, PathName};
-use crate::cluster::certificates::CLUSTER;
+use crate::cluster::certificates::{CLUSTER, SERVER};
 use crate::error::Error;
 use crate::state::State;
 use crate::tls::check;
 
-/// The name of a daemon's own certificate.
-const SERVER: &str = "server";
 /// Longest name of a server with its own certificate, because files are named after the server.
 const NAME_LENGTH_MAX: usize = 200;
 
@@ -32,25 +30,30 @@ pub(in crate::api) async fn certificate_set(
 ) -> Result<Answer<Empty>, Error> {
     check_name(&state, &name)?;
     let shared = check(&given.cert, &given.key, &given.ca, Timestamp::now())?;
-    if name.as_str() == SERVER {
-        state.set_server_certificate(shared).await?;
-    } else {
-        state.node()?.set_certificate(name.as_str(), &shared).await?;
+    match (name.as_str(), state.node()) {
+        (SERVER, Ok(node)) => node.set_own_certificate(shared).await?,
+        (SERVER, Err(_)) => state.set_server_certificate(shared).await?,
+        (name, node) => node?.set_certificate(name, &shared).await?,
     }
     Ok(EMPTY)
 }
 
-/// POST `/core/1.0/cluster/certificates/{name}`: the cluster makes itself a new certificate.
+/// POST `/core/1.0/cluster/certificates/{name}`: the cluster, or this member, makes itself a new certificate.
 pub(in crate::api) async fn certificate_renew(
     state: State,
     PathName(name): PathName,
     Body(renewal): Body<CertificateRenewal>,
 ) -> Result<Answer<RenewedCertificate>, Error> {
-    if name.as_str() != CLUSTER {
-        let message = format!("only the certificate {CLUSTER} can be made anew; replace {name} with PUT");
-        return Err(Error::bad_request(message));
-    }
-    let (replaced, renewed) = state.node()?.renew_certificate(renewal.names).await?;
+    let (replaced, renewed) = match (name.as_str(), renewal.names) {
+        (CLUSTER, names) => state.node()?.renew_certificate(names).await?,
+        (SERVER, None) => state.node()?.renew_own_certificate().await?,
+        (SERVER, Some(_)) => return Err(Error::bad_request("a member's own certificate has its name, and no others")),
+        _ => {
+            let message =
+                format!("only the certificates {CLUSTER} and {SERVER} can be made anew; replace {name} with PUT");
+            return Err(Error::bad_request(message));
+        }
+    };
     let names = renewed.all_names();
     Ok(Answer(RenewedCertificate::new(renewed.pem, renewed.fingerprint, replaced.fingerprint, names)))
 }

@@ -8,7 +8,6 @@ use microcluster_client::{CertificateExpiry, Timestamp};
 use crate::cluster::node::Node;
 use crate::error::Chain;
 use crate::tasks::Tasks;
-use crate::tls::CertificateCell;
 
 /// Pause after a change, so that a busy database does not cause a read for every write.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -27,15 +26,15 @@ enum Expiry {
     Over,
 }
 
-/// Follows the table until the tasks are stopped. `server` is this member's own certificate.
-pub(crate) async fn keep_certificates(node: Arc<Node>, server: CertificateCell, tasks: Tasks) {
+/// Follows the table until the tasks are stopped.
+pub(crate) async fn keep_certificates(node: Arc<Node>, tasks: Tasks) {
     tokio::select! {
         () = tasks.stopping() => {}
-        () = follow(&node, &server) => {}
+        () = follow(&node) => {}
     }
 }
 
-async fn follow(node: &Node, server: &CertificateCell) {
+async fn follow(node: &Node) {
     let mut changes = node.db.watch(["core_certificates"]);
     let mut dates = tokio::time::interval(DATES_INTERVAL);
     loop {
@@ -49,7 +48,7 @@ async fn follow(node: &Node, server: &CertificateCell) {
             changed = changes.changed() => if changed.is_err() { return },
             () = node.certificates.changed.notified() => dates.reset_immediately(),
             _ = dates.tick() => {
-                let expires_at = server.current().certificate.expires_at;
+                let expires_at = node.certificates.server.current().certificate.expires_at;
                 let own = CertificateExpiry { name: "server".into(), expires_at };
                 let others = node.expiry().await;
                 others.iter().chain([&own]).for_each(|certificate| warn(certificate, node.now()));
@@ -62,7 +61,7 @@ async fn follow(node: &Node, server: &CertificateCell) {
 fn warn(certificate: &CertificateExpiry, now: Timestamp) {
     let CertificateExpiry { name, expires_at } = certificate;
     let remedy = match name.as_str() {
-        "server" => "the members still accept it from each other; to replace it, remove this member and join it again",
+        "server" => "the members still accept it from each other; replace it with `microctl certificates set server`",
         _ => "replace it with `microctl certificates set`",
     };
     match expiry(*expires_at, now) {

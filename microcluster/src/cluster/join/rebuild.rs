@@ -112,6 +112,9 @@ impl Node {
             members::delete(tx, row.id, row.role)?;
             let new = members::insert(tx, &NewMember::rebuilding(row, db::level_in(tx)?, token_id))?;
             row.marks.store(tx, new)?;
+            if let Some(replaced) = &row.replaced_certificate {
+                members::set_certificates(tx, new, &row.identity.certificate, Some(replaced))?;
+            }
             Ok((gone, new, new_secret.clone()))
         });
         let (gone, new, secret) = match replaced.await {

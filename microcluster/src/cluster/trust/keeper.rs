@@ -7,13 +7,13 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::Method;
-use microcluster_client::{Address, Client, Error, Member, MemberLocal, Role};
+use microcluster_client::{Address, Client, Error, Fingerprint, Member, MemberLocal, Role};
 
 use crate::cluster::node::Node;
 use crate::db;
 use crate::error::Chain;
 use crate::tasks::{Tasks, blocking};
-use crate::trust::{TrustSet, TrustedMember};
+use crate::trust::{TrustSet, TrustedAs, TrustedMember};
 
 /// Pause after a change, so that a busy database does not cause a read for every write.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -75,22 +75,27 @@ impl Node {
     /// Tells the other members of a new one, so that they trust it before it connects. A member that does not answer
     /// finds it in the log, or asks when it sees the unknown certificate.
     pub async fn introduce(&self, member: &MemberLocal) {
-        let tell =
-            |client: Client| async move { client.query(Method::POST, "/core/internal/truststore", member).await };
-        self.tell_others("a new member", INTRODUCE_TIMEOUT, tell).await;
+        self.introduce_within(member, INTRODUCE_TIMEOUT).await;
     }
 
-    /// Reads the member table again, because another member has told of a new one.
+    pub async fn introduce_within(&self, member: &MemberLocal, timeout: Duration) {
+        let tell =
+            |client: Client| async move { client.query(Method::POST, "/core/internal/truststore", member).await };
+        self.tell_others("the certificate of a member", timeout, tell).await;
+    }
+
+    /// Reads the member table again, because a member has told of a joiner, or of its own new certificate.
     pub async fn be_introduced(&self, member: MemberLocal) -> Result<(), db::Error> {
-        let known = |node: &Node| {
-            TrustedMember::new(member.clone()).is_ok_and(|member| node.trust.is_trusted(&member.fingerprint))
-        };
-        if !known(self) {
+        let trusted_as = || self.trust.trusted_as(&Fingerprint::of_pem(&member.certificate).ok()?);
+        if trusted_as().is_none() {
             self.db.linearize().await?;
             self.refresh_trust().await?;
         }
-        if !known(self) {
-            self.stranger_seen();
+        match trusted_as() {
+            None => self.stranger_seen(),
+            // After a power failure the replica may lack the row, and the log would have to come from that member.
+            Some(TrustedAs::Member) => store(self, &self.dir.truststore()).await,
+            Some(TrustedAs::Joiner) => {}
         }
         Ok(())
     }
@@ -127,7 +132,7 @@ impl Node {
             let member = TrustedMember::new(MemberLocal { name, address, certificate }).ok()?;
             Some(if role == Role::Pending { member.joiner() } else { member })
         });
-        let all: TrustSet = known.iter().cloned().chain(learned).collect();
+        let all: TrustSet = known.certificates().cloned().chain(learned).collect();
         *self.trust_keeper.learned.lock() = Arc::new(all.clone());
         self.trust.replace(all);
     }
@@ -182,6 +187,7 @@ async fn ask(client: Client) -> Result<Vec<Member>, NoAnswer> {
 
 /// Writes the cache. A failure is only logged, because the table is authoritative and the next change retries.
 async fn store(node: &Node, truststore: &Path) {
+    let _storing = node.trust_keeper.storing.lock().await;
     let members = node.trust.current();
     node.peers.retain(&members);
     let path = truststore.to_owned();

@@ -39,6 +39,7 @@ pub(crate) struct Peers(Arc<Mutex<Shared>>);
 #[derive(Debug)]
 struct Shared {
     identity: Identity,
+    verifier: Arc<MemberVerifier>,
     /// The server name for which members show their own certificates.
     name: ServerName<'static>,
     config: rustls::ClientConfig,
@@ -56,11 +57,13 @@ impl Peers {
 
     /// Connects with the certificate in `identity`, and accepts servers with the certificate of a trusted member.
     pub fn new(identity: &Identity, trust: Trust) -> Result<Peers, TlsError> {
-        let config = client_config_with_verifier(Some(identity), Arc::new(MemberVerifier::new(trust)))?;
+        let verifier = Arc::new(MemberVerifier::new(trust));
+        let config = client_config_with_verifier(Some(identity), verifier.clone())?;
         let name =
             ServerName::try_from(MEMBER_SERVER_NAME).map_err(|_| TlsError::Name { name: MEMBER_SERVER_NAME.into() })?;
         let shared = Shared {
             identity: identity.clone(),
+            verifier,
             name,
             config,
             clients: HashMap::new(),
@@ -68,6 +71,15 @@ impl Peers {
             moved: HashMap::new(),
         };
         Ok(Peers(Arc::new(Mutex::new(shared))))
+    }
+
+    /// Connects with another certificate from now on. The other members close the Raft connections of the old one.
+    pub fn identify_as(&self, identity: Identity) -> Result<(), TlsError> {
+        let mut shared = self.0.lock();
+        shared.config = client_config_with_verifier(Some(&identity), shared.verifier.clone())?;
+        shared.identity = identity;
+        shared.clients.clear();
+        Ok(())
     }
 
     /// Sets the recovery that this member's database stems from, for all further requests.

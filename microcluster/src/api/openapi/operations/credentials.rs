@@ -24,31 +24,33 @@ pub(super) const OPERATIONS: &[Operation] = &[
         errors: &[
             (400, "The daemon has no certificate of that name."),
             (400, "The pair is invalid: not PEM, a key that does not fit, expired, or not signed by the authority."),
-            (409, "The name is `server`, and the daemon is a member already."),
+            (
+                409,
+                "The name is `server`, and the certificate lacks the name of this member, or belongs to another one.",
+            ),
         ],
         ..Operation::new(
             "certificate_set",
             "certificates",
             "Replace a certificate",
-            "The name is `cluster`, an additional server, or before initialisation `server` for the daemon's own \
-             certificate. All members use the new certificate without a restart. A member that is down gets it when it \
-             is back.",
+            "The name is `cluster`, an additional server, or `server` for this daemon's own certificate. All members \
+             use the new certificate without a restart. A member that is down gets it when it is back.",
         )
     },
     Operation {
         body: body::<CertificateRenewal>(),
         answer: of::<RenewedCertificate>(),
         errors: &[
-            (400, "The name is not `cluster`."),
+            (400, "The name is neither `cluster` nor `server`."),
             (409, "The certificate was given to the cluster, not made by it."),
         ],
         ..Operation::new(
             "certificate_renew",
             "certificates",
-            "Make a new certificate for the cluster",
-            "It has the present addresses of the members. Clients that pin the old certificate refuse the cluster from \
-             then on, and so do joiners with an old token. The list of tokens shows the valid tokens with the new \
-             certificate.",
+            "Make a new certificate for the cluster, or for this member",
+            "`server` is this member's own certificate. That of the `cluster` has the present addresses of the members. \
+             Clients that pin the old one refuse the cluster from then on, and so do joiners with an old token. The \
+             list of tokens shows the valid tokens with the new certificate.",
         )
     },
     Operation {

@@ -1,0 +1,38 @@
+//! Upgrades of real daemons that clients do not notice, and renewals of the members' own certificates.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod absent;
+mod own_certificate;
+mod rolling;
+mod serving;
+
+use cluster_tests::{Daemon, TestCluster, binary, microctl};
+
+/// Installs a release of the product for notes.
+fn install(daemon: &mut Daemon, release: u32) {
+    daemon.run_program(binary("steppable-daemon"));
+    daemon.arguments(["--release", &release.to_string()]);
+}
+
+fn daemon_of(name: &str, release: u32) -> Daemon {
+    let mut daemon = Daemon::new(name);
+    install(&mut daemon, release);
+    daemon
+}
+
+async fn cluster_of(count: usize, release: u32) -> TestCluster {
+    TestCluster::of((1..=count).map(|number| daemon_of(&format!("c{number}"), release)).collect()).await
+}
+
+/// Restarts a member with a release, and returns what `cluster upgrade --wait` prints there.
+async fn restart(daemon: &mut Daemon, release: u32) -> String {
+    assert!(daemon.stop().await.success());
+    install(daemon, release);
+    daemon.spawn();
+    microctl(daemon, &["cluster", "upgrade", "--wait", "50s"]).await.done()
+}
+
+#[track_caller]
+fn assert_has(text: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|part| text.contains(part)), "{parts:?} in: {text}");
+}
