@@ -314,12 +314,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_second_list_is_refused_before_anything_is_opened() {
+    async fn a_wrong_list_is_refused_before_anything_is_opened() {
         let dir = tempfile::tempdir().unwrap();
         let builder = || Daemon::builder(dir.path()).schema(["CREATE TABLE a (x)"]).api_extensions(["a"]);
         for (twice, named) in [
             (builder().schema(["CREATE TABLE b (x)"]), "Builder::schema was called twice"),
             (builder().api_extensions(["b"]), "Builder::api_extensions was called twice"),
+            (builder().serves_schema_since(2), "Builder::serves_schema_since(2) names more than the 1 schema updates"),
+            (builder().module(Module::new("m").serves_schema_since(1)), "0 schema updates of the module m"),
         ] {
             let refused = twice.start().await.map(|_| ()).unwrap_err().to_string();
             assert!(refused.contains(named), "{refused}");

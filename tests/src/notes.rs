@@ -2,7 +2,7 @@
 
 use microcluster::db::Consistency;
 use microcluster::{
-    Builder, Endpoint, Json, Path, Resources, Response, Result, SchemaUpdate, Server, State, action, feed,
+    Builder, Endpoint, Json, Module, Path, Resources, Response, Result, SchemaUpdate, Server, State, action, feed,
 };
 
 const FIRST: &str = "CREATE TABLE notes (id INTEGER PRIMARY KEY, draft TEXT)";
@@ -10,7 +10,7 @@ const SECOND: &str = "ALTER TABLE notes ADD COLUMN author TEXT; CREATE TABLE tag
 /// Fails while two notes have the same author.
 const THIRD: &str = "ALTER TABLE notes DROP COLUMN draft; CREATE UNIQUE INDEX authors ON notes (author)";
 
-/// Release 2 adds authors and tags, 3 drops a column, and 4 has an update that is a function.
+/// Release 2 adds authors, tags and a module, 3 drops a column, and 4 has an update that is a function.
 pub fn describe(builder: Builder, release: usize) -> Builder {
     let fourth = SchemaUpdate::function(|tx| tx.execute("ALTER TABLE notes ADD COLUMN title TEXT", ()).map(drop));
     let schema = [FIRST.into(), SECOND.into(), THIRD.into(), fourth];
@@ -23,10 +23,12 @@ pub fn describe(builder: Builder, release: usize) -> Builder {
         .endpoint(Endpoint::new("notes/{id}").get(note_count).put(note_add))
         .endpoint(Endpoint::new("changes/notes").get(feed("notes")));
     if release >= 2 {
-        builder = builder.api_extensions(["tags"]).feed("tags", ["tags"]);
+        let labels = Module::new("labels").schema(["CREATE TABLE labels (name TEXT)"]).serves_schema_since(0);
+        builder = builder.module(labels).api_extensions(["tags"]).feed("tags", ["tags"]);
         resources = resources
             .endpoint(Endpoint::new("tags").get(action(tags_count).needs_schema(2)))
             .endpoint(Endpoint::new("tags/count").get(action(tags_count).needs_extension("tags")))
+            .endpoint(Endpoint::new("labels/version").get(labels_version))
             .endpoint(Endpoint::new("changes/tags").get(feed("tags")));
     }
     builder.server("notes", Server::core_api().serve_unix().resources(resources))
@@ -52,6 +54,10 @@ async fn note_count(state: State, Path(id): Path<i64>) -> Result<Json<i64>> {
 
 async fn tags_count(state: State) -> Result<Json<i64>> {
     count(&state, "tags").await
+}
+
+async fn labels_version(state: State) -> Json<u64> {
+    Json(state.module_schema_version("labels"))
 }
 
 async fn count(state: &State, rows: &str) -> Result<Json<i64>> {

@@ -33,8 +33,8 @@ impl Builder {
     }
 
     /// Says that the product's statements store the same rows with each SQLite from `number` on, up to that of this
-    /// release: 3_054_001 is 3.54.1. An upgraded member then serves at once beside members with such a version. Default:
-    /// a member with a newer SQLite waits for the others.
+    /// release: 3_054_001 is 3.54.1. An upgraded member then serves at once beside members with such a version.
+    /// Default: a member with a newer SQLite waits for the others.
     ///
     /// The members still compare their rows before the cluster changes its version, and those that differ are rebuilt.
     pub fn serves_sqlite_since(mut self, number: u64) -> Self {

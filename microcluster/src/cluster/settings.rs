@@ -1,4 +1,4 @@
-//! The settings of the cluster: how many members vote, how many stand by, and how long an upgrade waits for a silent one.
+//! The settings of the cluster: how many members vote and stand by, and how long an upgrade waits for a silent one.
 //!
 //! The bootstrap stores them from the flags of the first member. In a cluster of an earlier version the leader stores
 //! them from its own flags after the upgrade. From then on the flags have no effect; a daemon logs a warning if they

@@ -201,12 +201,12 @@ impl Node {
         }
     }
 
-    /// Waits until the product can use the database, and there is a quorum. The member that completes an upgrade also
-    /// waits a while for the updates, so that a script finds them when that member is ready.
+    /// Waits until the product can use the database after all committed entries. The member that completes an upgrade
+    /// also waits a while for the updates, so that a script finds them when that member is ready.
     pub async fn is_usable(&self) {
         let mut since = None;
         loop {
-            self.reaches(Standing::serves).await;
+            self.is_serving().await;
             let is_patient = since.get_or_insert_with(Instant::now).elapsed() < UPDATES_TIMEOUT;
             // The cluster may have been upgraded while this member was down.
             if self.db.status().is_leader() || self.db.linearize().await.is_ok() {
@@ -219,6 +219,11 @@ impl Node {
             }
             tokio::time::sleep(CONFIRM_PAUSE).await;
         }
+    }
+
+    /// Waits until the product can use the database by this member's replica, and there is a quorum.
+    pub async fn is_serving(&self) {
+        self.reaches(Standing::serves).await;
     }
 
     /// Waits until the cluster has all versions of this member, and there is a quorum.

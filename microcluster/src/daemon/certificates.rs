@@ -96,8 +96,8 @@ impl CoreShared {
                 if member.is_ok() && is_other {
                     tracing::error!(
                         "server.crt has changed and is not used: the other members know this member by its present \
-                         certificate. Put that back before the next start, and give the new pair as server_next.crt and \
-                         server_next.key"
+                         certificate. Put that back before the next start, and give the new pair as server_next.crt \
+                         and server_next.key"
                     );
                 } else {
                     self.state.server_certificate().set(pair);

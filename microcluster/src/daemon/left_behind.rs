@@ -1,5 +1,5 @@
-//! A member that its cluster was upgraded without, and that still has the old version. It takes no part in Raft, because
-//! it may not know the new log entries, and answers with the reason until an operator installs the new version.
+//! A member that its cluster was upgraded without, and that still has the old version. It takes no part in Raft,
+//! because it may not know the new log entries, and answers with the reason until an operator installs the new version.
 
 use std::time::Duration;
 

@@ -192,7 +192,7 @@ async fn run_histories(histories: Histories, node: Arc<Node>, tasks: Tasks) {
         return;
     }
     let run = async {
-        node.is_usable().await;
+        node.is_serving().await;
         histories.run(&node.database).await
     };
     tokio::select! {

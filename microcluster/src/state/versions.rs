@@ -7,8 +7,8 @@ use crate::error::Error;
 
 impl State {
     /// How many of the product's schema updates the cluster has applied. That is all updates of this release, unless it
-    /// [serves an older schema](crate::Builder::serves_schema_since) during an upgrade. The number follows this member's
-    /// replica within moments. Before initialisation it is that of this release.
+    /// [serves an older schema](crate::Builder::serves_schema_since) during an upgrade. The number follows this
+    /// member's replica within moments. Before initialisation it is that of this release.
     #[must_use]
     pub fn schema_version(&self) -> u64 {
         self.cluster_level().map_or(self.settings().schema_external_version, |level| level.external)

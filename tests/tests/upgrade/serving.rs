@@ -40,6 +40,7 @@ async fn what_is_new_comes_when_all_members_have_it() {
     }
     let has_tags = async |member: &Daemon| member.client().status().await.unwrap().extensions.contains(&"tags".into());
     assert!(!has_tags(upgraded).await);
+    assert_eq!(count(upgraded, "/1.0/labels/version").await.unwrap(), 0);
     assert_has(&microctl(upgraded, &["status"]).await.done(), &["An upgrade waits for c1, c3", "3 online"]);
 
     restart(&mut cluster.members[0], 2).await;
@@ -47,6 +48,7 @@ async fn what_is_new_comes_when_all_members_have_it() {
     for member in &cluster.members {
         assert_eq!(count(member, "/1.0/tags").await.unwrap(), 0, "at once on every member");
         assert!(has_tags(member).await);
+        assert_eq!(count(member, "/1.0/labels/version").await.unwrap(), 1);
     }
     add_note(&cluster.members[1], 2).await;
     assert_eq!(row_after(&cluster.members[1], 1).await, r#"{"id":2,"draft":null,"author":"author 2"}"#);

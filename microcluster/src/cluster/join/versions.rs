@@ -4,8 +4,8 @@ use super::{Joiner, Refusal, Situation};
 use crate::cluster::upgrade::highest;
 use crate::db::{Level, ModuleVersions};
 
-/// Refuses a joiner that is older than the cluster, newer than all members, or cannot serve before the upgrade ends: its
-/// hook `post_join` needs the database.
+/// Refuses a joiner that is older than the cluster, newer than all members, or cannot serve before the upgrade ends:
+/// its hook `post_join` needs the database.
 pub(super) fn check(situation: &Situation<'_>, joiner: &Joiner) -> Result<(), Refusal> {
     let Situation { members, own, cluster, .. } = situation;
     let (level, newest) = (joiner.versions.level(), highest(members).highest(&own.level()).highest(cluster));

@@ -78,7 +78,7 @@ fn absence(
     } else if is_named {
         Some(Absence::Named)
     } else {
-        // A member has no heartbeat until the first round after its join.
+        // A joiner has a timeout of its own.
         (is_silent && !row.role.is_joining()).then_some(Absence::Silent)
     }
 }
@@ -117,23 +117,28 @@ impl Node {
         Ok(())
     }
 
-    /// Whether the members are still silent that this upgrade is to leave behind. A named member that answers counts
-    /// again.
-    pub(super) async fn are_still_absent(&self, view: &View) -> Result<bool, db::Error> {
-        for row in &view.rows {
-            match view.absent.get(&row.id) {
-                Some(Absence::Named) if self.answers(row).await => {
-                    self.db.execute(settings::DELETE, [note(row.id)]).await?;
-                    return Ok(false);
-                }
-                // After a stop of the whole cluster all heartbeats are old, so this leader must have missed it too.
-                Some(Absence::Silent) if !self.unreachable().contains(&row.id) || self.answers(row).await => {
-                    return Ok(false);
-                }
-                _ => {}
+    /// Has the upgrade wait again for named members that answer; returns whether there are any. Each upgraded member
+    /// does this, because the leader may be such a member.
+    pub(super) async fn count_returned(&self, view: &View) -> Result<bool, db::Error> {
+        let mut is_any_back = false;
+        for row in view.absent_by(Absence::Named) {
+            if self.answers(row).await {
+                self.db.execute(settings::DELETE, [note(row.id)]).await?;
+                is_any_back = true;
             }
         }
-        Ok(true)
+        Ok(is_any_back)
+    }
+
+    /// Whether the members are still silent that this leader is about to leave behind.
+    pub(super) async fn are_still_absent(&self, view: &View) -> Result<bool, db::Error> {
+        for row in view.absent_by(Absence::Silent) {
+            // After a stop of the whole cluster all heartbeats are old, so this leader must have missed it too.
+            if !self.unreachable().contains(&row.id) || self.answers(row).await {
+                return Ok(false);
+            }
+        }
+        Ok(!self.count_returned(view).await?)
     }
 
     /// Has this member rebuilt if its replica is past an upgrade of the daemon's own tables that went on without it.

@@ -15,7 +15,7 @@ pub(crate) async fn keep_feeds(node: Arc<Node>, tasks: Tasks) {
         return;
     }
     let kept = async {
-        node.is_usable().await;
+        node.is_serving().await;
         tokio::select! {
             ended = node.feeds.run(&node.database) => ended,
             ended = node.follow_schema() => ended,
@@ -81,7 +81,6 @@ impl Node {
             if plans_triggers {
                 let texts = Upgrade { first: &first, ..upgrade.clone() }.product_texts();
                 let triggers = self.feeds.triggers_after(&self.database, texts, reached.updates()).await?;
-                plans_triggers = triggers.is_some();
                 finally.extend(triggers.map(|triggers| format!(";\n{triggers}")));
             }
             let error = match self.db.upgrade(Upgrade { first: &first, finally: &finally, ..upgrade.clone() }).await {
@@ -91,7 +90,9 @@ impl Node {
             match removal_of_triggers(&self.database, &error).await? {
                 Some(removal) if !first.contains(&removal) => first.push_str(&removal),
                 // An update that is a function may have changed the tables. Then the members make the triggers later.
-                _ if plans_triggers && matches!(error, db::Error::Constraint { .. }) => plans_triggers = false,
+                _ if finally != upgrade.finally && matches!(error, db::Error::Constraint { .. }) => {
+                    plans_triggers = false
+                }
                 _ => return Err(error),
             }
         }

@@ -1,4 +1,5 @@
-//! The upgrade task of a member: records its versions, follows those of the cluster, and applies updates while it leads.
+//! The upgrade task of a member: records its versions, follows those of the cluster, and applies updates while it
+//! leads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -113,6 +114,7 @@ impl Keeper {
         if matches!(standing, Standing::Waits(_)) && node.is_left_out().await? {
             node.db.condemn_own(LEFT_OUT.to_owned()).await;
         } else if standing.due().is_some() && !node.db.status().is_leader() {
+            node.count_returned(&node.view().await?).await?;
             node.note_upgrade_error(node.error_of_leader().await);
         }
         Ok(standing)

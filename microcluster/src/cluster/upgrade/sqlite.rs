@@ -1,6 +1,6 @@
 //! Upgrades to another version of SQLite. Two versions may store different rows for the same statement. So a member
-//! whose SQLite differs from the cluster's serves only if its product says that the two agree, and is not rebuilt if its
-//! rows differ.
+//! whose SQLite differs from the cluster's serves only if its product says that the two agree, and is not rebuilt if
+//! its rows differ.
 //!
 //! As soon as all members have the new version, the rows of the member that was upgraded last become the cluster's,
 //! because that member has served with the old version for longest. Members with other rows are rebuilt. Then the

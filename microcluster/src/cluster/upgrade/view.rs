@@ -36,6 +36,10 @@ impl View {
         self.rows.iter().filter(|row| row.role != RowRole::Leaving && !self.absent.contains_key(&row.id))
     }
 
+    pub fn absent_by(&self, absence: Absence) -> impl Iterator<Item = &MemberRow> {
+        self.rows.iter().filter(move |row| self.absent.get(&row.id) == Some(&absence))
+    }
+
     /// The standing of the member `id`, which has the level `own` and serves in clusters from `serves_since` on.
     pub fn standing(&self, id: NodeId, own: &Level, serves_since: &Level) -> Standing {
         let cluster = &self.cluster;

@@ -48,9 +48,9 @@ pub(super) const OPERATIONS: &[Operation] = &[
             "certificate_renew",
             "certificates",
             "Make a new certificate for the cluster, or for this member",
-            "`server` is this member's own certificate. That of the `cluster` has the present addresses of the members. \
-             Clients that pin the old one refuse the cluster from then on, and so do joiners with an old token. The \
-             list of tokens shows the valid tokens with the new certificate.",
+            "`server` is this member's own certificate. That of the `cluster` has the present addresses of the \
+             members. Clients that pin the old one refuse the cluster from then on, and so do joiners with an old \
+             token. The list of tokens shows the valid tokens with the new certificate.",
         )
     },
     Operation {
