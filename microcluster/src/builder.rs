@@ -3,6 +3,7 @@
 mod jobs;
 mod observe;
 mod unattended;
+mod upgrades;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -136,7 +137,8 @@ impl Builder {
     /// [function](SchemaUpdate::function).
     ///
     /// Append only: never change an entry that was released. The cluster applies a new update once, when all members
-    /// have it. Until then the members that have it wait (`Database is waiting for an upgrade`), and the others serve.
+    /// have it. Until then the members that have it wait (`Database is waiting for an upgrade`) and the others serve,
+    /// unless the release [serves the older schema](Builder::serves_schema_since) too.
     /// An update runs on every member, so its result may depend only on the database.
     ///
     /// Call this once. With two lists, an update added to the first would renumber those of the second, so the daemon
@@ -149,7 +151,8 @@ impl Builder {
     }
 
     /// Names of the additions to the product's API since its first version, oldest first. Append only, and one list,
-    /// like the schema: members with more entries wait for the others.
+    /// like the schema. A member with new entries serves at once, and has them
+    /// ([`State::has_extension`](crate::State::has_extension)) when all members do.
     pub fn api_extensions<S: Into<String>>(mut self, extensions: impl IntoIterator<Item = S>) -> Self {
         self.product.note_list("api_extensions");
         self.product.settings.api_extensions = extensions.into_iter().map(Into::into).collect();
@@ -311,12 +314,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_second_list_is_refused_before_anything_is_opened() {
+    async fn a_wrong_list_is_refused_before_anything_is_opened() {
         let dir = tempfile::tempdir().unwrap();
         let builder = || Daemon::builder(dir.path()).schema(["CREATE TABLE a (x)"]).api_extensions(["a"]);
         for (twice, named) in [
             (builder().schema(["CREATE TABLE b (x)"]), "Builder::schema was called twice"),
             (builder().api_extensions(["b"]), "Builder::api_extensions was called twice"),
+            (builder().serves_schema_since(2), "Builder::serves_schema_since(2) names more than the 1 schema updates"),
+            (builder().module(Module::new("m").serves_schema_since(1)), "0 schema updates of the module m"),
         ] {
             let refused = twice.start().await.map(|_| ()).unwrap_err().to_string();
             assert!(refused.contains(named), "{refused}");

@@ -21,7 +21,7 @@ mod trust;
 mod upgrade;
 mod users;
 
-pub(crate) use certificates::{InstallError, keep_certificates};
+pub(crate) use certificates::{InstallError, RenewalError, keep_certificates, keep_own_certificate};
 pub(crate) use counters::{jump_ahead, keep_counters};
 pub(crate) use events::keep_events;
 pub(crate) use fleet::{MarkError, RegisterError, TicketError, keep_fleet};
@@ -35,6 +35,6 @@ pub(crate) use membership::{Move, MoveError, Moved, Removal, RemoveError, keep_a
 pub(crate) use node::{Node, NodeParts};
 pub use recovery::{MembersError, RaftMember};
 pub(crate) use trust::{Membership, Peers, keep_trust, removal_found, was_removed};
-pub(crate) use upgrade::{Standing, Versions, WaitsForUpgrade, keep_feeds, keep_upgraded};
+pub(crate) use upgrade::{LeaveOutError, Standing, TooOld, Versions, WaitsForUpgrade, keep_feeds, keep_upgraded};
 pub use users::User;
 pub(crate) use users::{Credential, Owner, SESSION_TIME, TOKEN_PREFIX, UserError, keep_users};

@@ -16,6 +16,7 @@ mod handbook;
 mod init;
 mod interruption;
 mod kubeconfig;
+mod leading_format;
 mod lifecycle;
 mod log;
 mod output;
@@ -186,7 +187,7 @@ impl Command {
 
 /// Runs `microctl` with the arguments of the process.
 pub fn main() -> ExitCode {
-    let Microctl { context, command } = parse();
+    let Microctl { context, command } = tips::parse_from(leading_format::moved(std::env::args_os().collect()));
     match command {
         MicroctlCommand::DemoDaemon(daemon) => daemon.main(),
         MicroctlCommand::Daemon(command) => block_on(async { command.run(&context).await }),

@@ -11,8 +11,8 @@ use crate::cluster::join::rebuild::ReadmitError;
 use crate::cluster::join::tokens::{AddError, RevokeError};
 use crate::cluster::settings::SettingsError;
 use crate::cluster::{
-    AdmitError, ConfigError, ConfirmError, HeartbeatError, HookError, InstallError, MarkError, RegisterError,
-    RemoveError, TicketError, UserError,
+    AdmitError, ConfigError, ConfirmError, HeartbeatError, HookError, InstallError, LeaveOutError, MarkError,
+    RegisterError, RemoveError, RenewalError, TicketError, UserError,
 };
 use crate::db;
 use crate::error::Error;
@@ -200,6 +200,17 @@ impl From<FilterError> for Error {
     }
 }
 
+impl From<LeaveOutError> for Error {
+    fn from(error: LeaveOutError) -> Error {
+        match error {
+            LeaveOutError::NotFound { .. } => Error::not_found(error.to_string()),
+            LeaveOutError::NotBehind { .. } | LeaveOutError::Answers { .. } => Error::conflict(error.to_string()),
+            LeaveOutError::Upgrading => Error::unavailable(error.to_string()),
+            LeaveOutError::Database(source) => source.into(),
+        }
+    }
+}
+
 impl From<SettingsError> for Error {
     fn from(error: SettingsError) -> Error {
         match error {
@@ -267,6 +278,23 @@ impl From<RenewError> for Error {
             RenewError::Database(source) => source.into(),
             RenewError::Install(source) => source.into(),
             RenewError::KeyPair(_) => Error::internal(error.to_string()).caused_by(error),
+        }
+    }
+}
+
+impl From<RenewalError> for Error {
+    fn from(error: RenewalError) -> Error {
+        let message = error.to_string();
+        match error {
+            RenewalError::Upgrading => Error::unavailable(message),
+            RenewalError::Given { .. } | RenewalError::OtherName { .. } | RenewalError::Taken { .. } => {
+                Error::conflict(message)
+            }
+            RenewalError::Database(source) => source.into(),
+            RenewalError::Lost(lost) => lost.into(),
+            RenewalError::Files(_) | RenewalError::KeyPair(_) | RenewalError::Tls(_) | RenewalError::File(_) => {
+                Error::internal(message).caused_by(error)
+            }
         }
     }
 }

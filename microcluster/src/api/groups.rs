@@ -50,6 +50,7 @@ mod tests {
             "GET /core/1.0/cluster",
             "GET /core/1.0/cluster/{name}",
             "GET /core/1.0/settings",
+            "GET /core/1.0/upgrade",
             "GET /core/1.0/registrations",
         ];
         assert_eq!(of(VIEWERS), viewers.map(String::from).into());

@@ -17,7 +17,12 @@ pub(crate) const INTERNAL: &[&str] = &[
     RESTORES,
     FLEET,
     BOUNDED,
+    RENEWALS,
 ];
+
+/// The lowest version of these tables with which a member serves: that of the last release. So all code that needs a
+/// later update asks `Database::has_version` first.
+pub(crate) const SERVED_SINCE: u64 = 10;
 
 /// `id` is the Raft node id. AUTOINCREMENT gives no id twice, because a member that lost its log must not vote again
 /// under the same id.
@@ -254,6 +259,21 @@ WHEN NEW.version <> (SELECT version FROM core_schema WHERE kind = NEW.kind)
     SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'schema', NEW.kind || ' ' || NEW.version;
 END;
 ";
+
+/// While a member renews its own certificate, `replaced_certificate` has the one before, and both are trusted.
+const RENEWALS: &str = "
+ALTER TABLE core_cluster_members ADD COLUMN replaced_certificate TEXT;
+CREATE TRIGGER core_events_member_certificate AFTER UPDATE OF certificate ON core_cluster_members
+WHEN NEW.certificate <> OLD.certificate BEGIN
+    INSERT INTO core_cluster_events (at, kind, member, detail)
+    SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'certificate', NEW.name, 'server';
+END;
+";
+
+/// The version from which on a member can renew its own certificate.
+pub(super) fn renewals_version() -> u64 {
+    version_of(RENEWALS)
+}
 
 /// The version from which on all members know log entries that restore tables.
 pub(crate) fn restores_version() -> u64 {

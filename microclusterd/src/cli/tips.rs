@@ -24,7 +24,11 @@ const MEANINGS: [(&[&str], &str, &str); 8] = [
 /// `members` or `ui`, and never one such as `reset` only because its spelling is similar.
 #[must_use]
 pub fn parse<P: Parser>() -> P {
-    P::try_parse().unwrap_or_else(|error| with_tips(error, &P::command()).exit())
+    parse_from(std::env::args_os().collect())
+}
+
+pub(super) fn parse_from<P: Parser>(arguments: Vec<std::ffi::OsString>) -> P {
+    P::try_parse_from(arguments).unwrap_or_else(|error| with_tips(error, &P::command()).exit())
 }
 
 fn with_tips(mut error: clap::Error, program: &Command) -> clap::Error {

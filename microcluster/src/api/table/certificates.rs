@@ -21,28 +21,30 @@ pub(super) fn routes() -> Vec<Route> {
             .phase(Phase::Always)
             .body_max(CERTIFICATE_BODY_MAX)
             .details(
-                "The name is `cluster`, an additional server, or before initialisation `server` for the daemon's own \
-                 certificate. All members use the new certificate without a restart. A member that is down gets it \
-                 when it is back.",
+                "The name is `cluster`, an additional server, or `server` for this daemon's own certificate. All \
+                 members use the new certificate without a restart. A member that is down gets it when it is back.",
             )
             .fails(400, "The daemon has no certificate of that name.")
             .fails(
                 400,
                 "The pair is invalid: not PEM, a key that does not fit, expired, or not signed by the authority.",
             )
-            .fails(409, "The name is `server`, and the daemon is a member already."),
+            .fails(
+                409,
+                "The name is `server`, and the certificate lacks the name of this member, or belongs to another one.",
+            ),
         post(
             "/core/1.0/cluster/certificates/{name}",
-            "Make a new certificate for the cluster",
+            "Make a new certificate for the cluster, or for this member",
             certificates::certificate_renew,
         )
         .body_max(CERTIFICATE_BODY_MAX)
         .details(
-            "It has the present addresses of the members. Clients that pin the old certificate refuse the cluster \
-                 from then on, and so do joiners with an old token. The list of tokens shows the valid tokens with \
-                 the new certificate.",
+            "`server` is this member's own certificate. That of the `cluster` has the present addresses of the \
+             members. Clients that pin the old one refuse the cluster from then on, and so do joiners with an old \
+             token. The list of tokens shows the valid tokens with the new certificate.",
         )
-        .fails(400, "The name is not `cluster`.")
+        .fails(400, "The name is neither `cluster` nor `server`.")
         .fails(409, "The certificate was given to the cluster, not made by it."),
     ]
 }

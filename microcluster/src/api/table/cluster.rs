@@ -2,7 +2,7 @@
 
 use microcluster_client::Empty;
 
-use super::row::{delete, get, patch, put};
+use super::row::{delete, get, patch, post, put};
 use super::{CONTROL_BODY_MAX, FILTER_ERRORS};
 use crate::api::groups::{APPROVERS, VIEWERS};
 use crate::api::handlers::{cluster, events};
@@ -95,5 +95,17 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .fails(400, "The number of voters is even.")
             .fails(503, "Some members do not have this version yet."),
+        get("/core/1.0/upgrade", "Show where an upgrade stands", cluster::upgrade_show).groups(&[VIEWERS]).details(
+            "Which members are upgraded, which one is next, what blocks, and the pauses that clients will notice.",
+        ),
+        post(
+            "/core/1.0/upgrade",
+            "Let the upgrade go on without members that do not answer",
+            cluster::upgrade_continue,
+        )
+        .body_max(CONTROL_BODY_MAX)
+        .details("They stay members, and serve again once they have the new version.")
+        .fails(404, "There is no member of that name.")
+        .fails(409, "The member answers, or no member has a newer version."),
     ]
 }

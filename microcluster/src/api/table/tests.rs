@@ -39,6 +39,8 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/1.0/cluster/{name}", "DELETE", "ut", Access::Member, Phase::Member, Done::Leader),
     ("/core/1.0/settings", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/settings", "PATCH", "ut", Access::Member, Phase::Member, Done::Here),
+    ("/core/1.0/upgrade", "GET", "ut", Access::Member, Phase::Member, Done::Here),
+    ("/core/1.0/upgrade", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/cluster/certificates/{name}", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/cluster/certificates/{name}", "PUT", "ut", Access::Member, Phase::Always, Done::Here),
     ("/core/1.0/cluster/certificates/{name}", "POST", "ut", Access::Member, Phase::Member, Done::Here),
