@@ -1,22 +1,20 @@
 //! The daemon: a handle on it, the main loop that changes its state, and its stop.
 
-mod answering;
 mod certificates;
 mod error;
 mod hedged_calls;
 mod initialise;
-mod joining;
+mod join;
 mod left_behind;
 mod member;
 mod modules;
 mod notify;
 mod pre_init;
 mod product;
+mod product_parts;
 mod readdress;
 mod rebuild;
 mod register;
-mod request_admission;
-mod request_confirmation;
 mod reset;
 mod servers;
 mod signals;
@@ -32,15 +30,13 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use tracing::{Instrument, Span};
 
 use self::member::Running;
+use self::product_parts::ProductParts;
 use self::servers::Servers;
 use self::signals::{SecondSignal, Signal, Signals};
-use crate::api::Route;
-use crate::changes::{Feed, Histories};
 use crate::cluster::{HookError, Node, TooOld};
-use crate::db::{ModuleSchemas, SchemaUpdate};
 use crate::error::{Chain, Fatal};
-use crate::hooks::{Event, Runner};
-use crate::jobs::{Job, Progress};
+use crate::hooks::Event;
+use crate::jobs::Progress;
 use crate::listener::Listener;
 use crate::state::{Command, InitError, InitRequest, Lifecycle, State};
 use crate::tasks::{Tasks, blocking};
@@ -177,26 +173,10 @@ struct CoreShared {
     /// The running parts of a member. `None` while the daemon is not a member.
     running: Mutex<Option<Running>>,
     pre_init: Mutex<Option<(Listener, Tasks)>>,
-    /// The product's routes beside the Core API.
-    routes: Vec<Route>,
     servers: Arc<Servers>,
     /// Set during a rebuild: the database may stop then.
     is_rebuilding: AtomicBool,
-    hooks: Runner,
-    /// A member that is removed runs `on_stop` and `on_start`.
-    restart_hooks: bool,
-    /// The failure domain of a member whose bootstrap or join names no other one.
-    failure_domain: u64,
-    /// The product's jobs.
-    jobs: Vec<Job>,
-    /// The product's schema updates.
-    schema: Vec<SchemaUpdate>,
-    /// The product's feeds.
-    feeds: Vec<(String, Feed)>,
-    /// The histories of tables that the product and its modules write themselves.
-    histories: Histories,
-    /// The schema updates of the product's modules.
-    module_schemas: ModuleSchemas,
+    product: ProductParts,
     control: mpsc::Sender<Internal>,
 }
 
@@ -320,7 +300,7 @@ impl CoreShared {
                 () = shared.state.stopping().cancelled() => return,
                 () = shared.state.has_settled() => {}
             }
-            match shared.hooks.run(&shared.state, None, Event::OnStart).await {
+            match shared.product.hooks.run(&shared.state, None, Event::OnStart).await {
                 Ok(()) => shared.state.set_started(),
                 Err(HookError::Stopped { .. }) => {}
                 Err(e) => shared.give_up(Fatal::new("the product's hook on_start failed").caused_by(e)).await,
@@ -339,7 +319,7 @@ impl CoreShared {
         if !self.state.is_started() {
             return;
         }
-        if let Err(e) = self.hooks.run_within(&self.state, None, Event::OnStop, limit).await {
+        if let Err(e) = self.product.hooks.run_within(&self.state, None, Event::OnStop, limit).await {
             tracing::error!(error = %Chain(&e), "a hook failed while the daemon stopped");
         }
     }

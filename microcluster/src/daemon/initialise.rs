@@ -126,7 +126,7 @@ impl CoreShared {
 
     /// Runs a hook of a bootstrap or a join.
     pub(super) async fn run_hook(&self, node: Option<&Arc<Node>>, event: Event) -> Result<(), InitError> {
-        self.hooks.run(&self.state, node.cloned(), event).await.map_err(InitError::Hook)
+        self.product.hooks.run(&self.state, node.cloned(), event).await.map_err(InitError::Hook)
     }
 
     async fn bootstrap(&self, request: &InitRequest, tcp: TcpListener, server: &KeyPair) -> Result<(), InitError> {
@@ -142,7 +142,7 @@ impl CoreShared {
         let me = MemberLocal { name: name.clone(), address, certificate: server.certificate.pem.clone() };
         let trusted = TrustedMember::new(me.clone()).map_err(|e| InitError::BadAnswer { reason: e.to_string() })?;
         let trust = Trust::new([trusted].into_iter().collect());
-        let failure_domain = request.failure_domain.unwrap_or(self.failure_domain);
+        let failure_domain = request.failure_domain.unwrap_or(self.product.failure_domain);
         let config = MemberConfig { failure_domain, ..MemberConfig::new(FIRST_ID, name.clone(), address) };
         let identity = Identity { config, is_member: false, trust, cluster };
         let node = self.open_node(identity).await?;

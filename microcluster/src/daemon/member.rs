@@ -109,16 +109,16 @@ impl CoreShared {
             serves_since: serves_since(state),
             role_flags: state.settings().role_flags,
             pending_timeout: state.settings().pending_timeout,
-            external_schema: self.schema.clone(),
-            feeds: Feeds::new(&self.feeds),
-            module_schemas: self.module_schemas.clone(),
+            external_schema: self.product.schema.clone(),
+            feeds: Feeds::new(&self.product.feeds),
+            module_schemas: self.product.module_schemas.clone(),
             db,
             trust,
             peers,
             cluster_certificate: CertificateCell::new(cluster),
             server_certificate: state.server_certificate().clone(),
             dir: state.dir().clone(),
-            hooks: self.hooks.of_node(state),
+            hooks: self.product.hooks.of_node(state),
         }))
     }
 
@@ -128,7 +128,7 @@ impl CoreShared {
         let (cluster, tickets) = (node.certificates.cluster.clone(), node.fleet.ticket_key.clone());
         let resolver = ClusterResolver { tickets, cluster, own };
         let config = tls::server_config(resolver).map_err(|e| InitError::Tls(e.into()))?;
-        let api = Api::core(ListenerKind::Tls, &self.routes, &self.state, &self.requests);
+        let api = Api::core(ListenerKind::Tls, &self.product.routes, &self.state, &self.requests);
         let listener = Listener::tls(tcp, config, ListenerKind::Tls, api);
         let tasks = Tasks::new("keepers");
         let settings = self.state.settings();
@@ -145,8 +145,8 @@ impl CoreShared {
         tasks.spawn("heartbeat", keep_heartbeat(node.clone(), interval, tasks.clone()));
         tasks.spawn("verification", keep_verified(node.clone(), verify_interval, tasks.clone()));
         tasks.spawn("upgrade", report_if_too_old(node.clone(), self.control.clone(), tasks.clone()));
-        if !self.jobs.is_empty() {
-            let (jobs, state) = (self.jobs.clone(), self.state.clone());
+        if !self.product.jobs.is_empty() {
+            let (jobs, state) = (self.product.jobs.clone(), self.state.clone());
             tasks.spawn("jobs", keep_jobs(jobs, state, node.clone(), tasks.clone()));
         }
         tasks.spawn("feeds", keep_feeds(node.clone(), tasks.clone()));
@@ -156,7 +156,7 @@ impl CoreShared {
         let counters = self.state.shared::<Restores>().map_or_else(Vec::new, |restores| restores.counters());
         tasks.spawn("counters", keep_counters(node.clone(), counters, tasks.clone()));
         tasks.spawn("backups", keep_backups(self.state.clone(), node.clone(), tasks.clone()));
-        tasks.spawn("histories", run_histories(self.histories.clone(), node.clone(), tasks.clone()));
+        tasks.spawn("histories", run_histories(self.product.histories.clone(), node.clone(), tasks.clone()));
         let watch = watch_database(node.db.clone(), self.control.clone(), tasks.clone());
         tasks.spawn("database watch", watch);
         *self.running.lock().await = Some(Running { node: node.clone(), listener, tasks });

@@ -73,24 +73,24 @@ impl CoreShared {
     /// Stops what runs for the member, and forgets its cluster.
     pub(super) async fn reset(&self, force: bool) -> Result<(), Fatal> {
         // Before `on_start` is done, it has yet to run anyway.
-        let restarts_hooks = self.restart_hooks && self.state.is_started();
+        let restarts_hooks = self.product.restart_hooks && self.state.is_started();
         if restarts_hooks {
             let node = self.running.lock().await.as_ref().map(|running| running.node.clone());
-            if let Err(e) = self.hooks.run(&self.state, node, Event::OnStop).await {
+            if let Err(e) = self.product.hooks.run(&self.state, node, Event::OnStop).await {
                 tracing::error!(error = %Chain(&e), "a hook failed before this member forgets its cluster");
             }
         }
         self.stop_member(self.state.settings().drain_timeout).await;
         self.forget().await?;
         // Before the daemon can join again.
-        if let Err(e) = self.hooks.run(&self.state, None, Event::PostRemove { force }).await {
+        if let Err(e) = self.product.hooks.run(&self.state, None, Event::PostRemove { force }).await {
             tracing::error!(error = %Chain(&e), "a hook failed after this member had forgotten its cluster");
         }
         self.become_uninitialised().await;
         if !restarts_hooks {
             return Ok(());
         }
-        match self.hooks.run(&self.state, None, Event::OnStart).await {
+        match self.product.hooks.run(&self.state, None, Event::OnStart).await {
             Ok(()) | Err(HookError::Stopped { .. }) => Ok(()),
             Err(e) => Err(Fatal::new("the product's hook on_start failed after the removal").caused_by(e)),
         }

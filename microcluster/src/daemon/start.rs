@@ -11,6 +11,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::certificates::load_or_make_server;
 use super::member::Identity;
+use super::product_parts::ProductParts;
 use super::rebuild::Damaged;
 use super::servers::{Servers, check_plain_http, keep_certificates};
 use super::{COMMANDS_MAX, Core, CoreShared, Handle, Product, StartError, register};
@@ -113,20 +114,22 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
     let shared = Arc::new(CoreShared {
         state: state.clone(),
         servers: Arc::new(Servers::new(additional, state.clone())),
-        routes,
         requests,
         changes: Tasks::new("bootstrap, join, reset or rebuild"),
         running: Mutex::new(None),
         pre_init: Mutex::new(None),
         is_rebuilding: AtomicBool::new(false),
-        hooks: Runner::new(hooks, state.settings().hook_timeout),
-        restart_hooks,
-        failure_domain,
-        jobs,
-        schema,
-        feeds,
-        histories,
-        module_schemas,
+        product: ProductParts {
+            routes,
+            hooks: Runner::new(hooks, state.settings().hook_timeout),
+            restart_hooks,
+            failure_domain,
+            jobs,
+            schema,
+            feeds,
+            histories,
+            module_schemas,
+        },
         control: control.clone(),
     });
     let (done, wait) = oneshot::channel();

@@ -1,7 +1,7 @@
 //! The way back to a joiner: before the leader admits a joiner, it connects to the joiner's address.
 //!
 //! The leader sends the log to a joiner, so an unreachable joiner could never become a member. The joiner listens at
-//! its address while it presents its token, and shows its certificate there (`daemon/answering.rs`).
+//! its address while it presents its token, and shows its certificate there (`daemon/join/answering.rs`).
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;

@@ -1,5 +1,9 @@
 //! Joins a cluster: carries out the steps that `cluster::join` decides on.
 
+mod answering;
+mod request_admission;
+mod request_confirmation;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -7,13 +11,13 @@ use http::Method;
 use microcluster_client::{Empty, JoinRequest, MemberLocal};
 use tokio::net::TcpListener;
 
+use self::answering::answering;
+use self::request_admission::{Presented, request_admission};
+use self::request_confirmation::request_confirmation;
 use super::CoreShared;
-use super::answering::answering;
 use super::hedged_calls::HedgedCalls;
 use super::initialise::is_passing;
 use super::member::{Identity, versions};
-use super::request_admission::{Presented, request_admission};
-use super::request_confirmation::request_confirmation;
 use crate::cluster::certificates::CLUSTER;
 use crate::cluster::join::{Claim, JoinRecord, JoinerVersions, Outcome, Step};
 use crate::cluster::members;
@@ -105,7 +109,7 @@ impl CoreShared {
             members: answer.cluster_members,
             is_rebuild: false,
             is_agreed: false,
-            failure_domain: request.failure_domain.unwrap_or(self.failure_domain),
+            failure_domain: request.failure_domain.unwrap_or(self.product.failure_domain),
         })
     }
 

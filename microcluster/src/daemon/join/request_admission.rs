@@ -10,8 +10,8 @@ use http::Method;
 use microcluster_client::{Address, Client, Error, Identity, JoinRequest, JoinResponse, ServerTrust, TlsError};
 use serde::Serialize;
 
-use super::hedged_calls::NEXT_CALL_AFTER;
 use crate::cluster::join::JoinerVersions;
+use crate::daemon::hedged_calls::NEXT_CALL_AFTER;
 use crate::error::Chain;
 use crate::state::InitError;
 use crate::token::JoinToken;

@@ -9,9 +9,9 @@ use futures_util::stream::FuturesUnordered;
 use http::Method;
 use microcluster_client::MemberLocal;
 
-use super::hedged_calls::NEXT_CALL_AFTER;
 use crate::cluster::join::{Claim, JoinRecord};
 use crate::cluster::{Confirmation, HookRefusal, Node};
+use crate::daemon::hedged_calls::NEXT_CALL_AFTER;
 use crate::error::Chain;
 use crate::state::{InitError, NotNow};
 use crate::tasks::Tasks;

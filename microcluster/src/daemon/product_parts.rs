@@ -1,0 +1,25 @@
+//! What a running daemon keeps of the description of its product.
+
+use crate::api::Route;
+use crate::changes::{Feed, Histories};
+use crate::db::{ModuleSchemas, SchemaUpdate};
+use crate::hooks::Runner;
+use crate::jobs::Job;
+
+/// The parts of the product and of its modules.
+pub(super) struct ProductParts {
+    /// The routes beside the Core API.
+    pub routes: Vec<Route>,
+    pub hooks: Runner,
+    /// A member that is removed runs `on_stop` and `on_start`.
+    pub restart_hooks: bool,
+    /// The failure domain of a member whose bootstrap or join names no other one.
+    pub failure_domain: u64,
+    pub jobs: Vec<Job>,
+    pub schema: Vec<SchemaUpdate>,
+    pub feeds: Vec<(String, Feed)>,
+    /// The histories of tables that the product and its modules write themselves.
+    pub histories: Histories,
+    /// The schema updates of the product's modules.
+    pub module_schemas: ModuleSchemas,
+}
