@@ -96,8 +96,8 @@ async fn prepare(db: &Database) {
 async fn select(db: Database, consistency: Consistency, turn: u64) {
     let key = (turn * 7919).cast_signed() % ROWS;
     let sql = "SELECT v FROM kv WHERE k = ?1";
-    let found: Option<String> = db.query_row(consistency, sql, [key], |row| row.get(0)).await.unwrap();
-    assert!(found.is_some());
+    let value: Option<String> = db.query_row(consistency, sql, [key], |row| row.get(0)).await.unwrap();
+    assert!(value.is_some());
 }
 
 async fn transact(db: Database, task: usize, _: u64) {

@@ -175,8 +175,8 @@ impl Settings {
 
     /// All API extensions: the daemon's own and the product's.
     pub fn extensions(&self) -> Vec<String> {
-        let own = EXTENSIONS_INTERNAL.iter().map(ToString::to_string);
-        own.chain(self.api_extensions.iter().cloned()).collect()
+        let internal = EXTENSIONS_INTERNAL.iter().map(ToString::to_string);
+        internal.chain(self.api_extensions.iter().cloned()).collect()
     }
 }
 

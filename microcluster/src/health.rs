@@ -125,7 +125,7 @@ async fn own(state: &State) -> Vec<Outcome> {
     OWN[1..]
         .iter()
         .zip(outcomes)
-        .map(|(name, found)| Outcome { name: (*name).to_owned(), failure: found.err() })
+        .map(|(name, checked)| Outcome { name: (*name).to_owned(), failure: checked.err() })
         .collect()
 }
 

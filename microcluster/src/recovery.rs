@@ -192,8 +192,8 @@ impl PreparedRecovery {
         };
         archive::write(draft.path(), meta, &staging.archive())?;
         draft.finish(recovery, outline.vote)?;
-        if let Some(own) = members.iter().find(|member| member.id == config.id) {
-            config.address = own.address;
+        if let Some(local) = members.iter().find(|member| member.id == config.id) {
+            config.address = local.address;
         }
         staging.put_config(&config)?;
         staging.put_mark(recovery)?;
@@ -218,12 +218,12 @@ fn warnings(outline: &Outline, config: &MemberConfig) -> Vec<String> {
         return Vec::new();
     };
     let name = outline.nodes.get(&id).map_or_else(|| format!("the member with the id {id}"), |peer| peer.name.clone());
-    let own = LogPosition::of(outline);
+    let local_end = LogPosition::of(outline);
     let did = if has_led { "led" } else { "was a candidate" };
     vec![format!(
         "{name} {did} in term {term}, and the log here ends in term {}, at entry {}: the log of {name} is at least as \
          new, and may have writes that are lost if the cluster is recovered here",
-        own.term, own.index
+        local_end.term, local_end.index
     )]
 }
 

@@ -99,7 +99,7 @@ impl TrustSet {
                 source: std::io::Error::other(e),
             })?;
             // A file that cannot be read is replaced, too.
-            if !fs::read(&path).is_ok_and(|found| found == text.as_bytes()) {
+            if !fs::read(&path).is_ok_and(|stored| stored == text.as_bytes()) {
                 write_file(&path, text.as_bytes(), MODE_PUBLIC)?;
             }
         }

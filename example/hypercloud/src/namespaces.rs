@@ -41,8 +41,8 @@ pub(crate) async fn namespace_extend(state: State, person: Person, parameters: P
     }
     let namespaces: Api<Namespace> = Api::all(state.kube());
     for _ in 0..TRIES {
-        let found = namespaces.get_opt(name).await?;
-        let mut namespace = found.ok_or_else(|| Refusal::bad_request(format!("there is no namespace {name}")))?;
+        let existing = namespaces.get_opt(name).await?;
+        let mut namespace = existing.ok_or_else(|| Refusal::bad_request(format!("there is no namespace {name}")))?;
         let trial = Trial::of(&namespace);
         let trial = trial.ok_or_else(|| Refusal::bad_request(format!("the namespace {name} is no trial")))?;
         let total = trial.period.saturating_add(period);

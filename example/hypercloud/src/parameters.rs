@@ -17,8 +17,8 @@ impl Parameters {
 
     /// All values of a parameter.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
-        let own = self.0.iter().filter(move |(key, value)| key == name && !value.is_empty());
-        own.map(|(_, value)| value.as_str())
+        let pairs = self.0.iter().filter(move |(key, value)| key == name && !value.is_empty());
+        pairs.map(|(_, value)| value.as_str())
     }
 
     /// The value of a parameter that is a count or a time.

@@ -95,8 +95,9 @@ async fn advance(
             tell(program, &owner, &name, end).await?;
         }
         tracing::info!(namespace = name, owner, %end, "a trial ends soon");
-        let told = Patch::Merge(json!({"metadata": {"annotations": BTreeMap::from([(TOLD, end.to_string())])}}));
-        version = namespaces.patch(&name, &PatchParams::default(), &told).await.map_err(of_kube)?.resource_version();
+        let annotation = Patch::Merge(json!({"metadata": {"annotations": BTreeMap::from([(TOLD, end.to_string())])}}));
+        version =
+            namespaces.patch(&name, &PatchParams::default(), &annotation).await.map_err(of_kube)?.resource_version();
     }
     if now >= end {
         tracing::info!(namespace = name, "the trial is over, and the namespace is deleted");

@@ -60,14 +60,14 @@ pub(crate) async fn versions_list(state: State) -> Result<Json<Vec<Version>>> {
 }
 
 async fn members(state: &State) -> Vec<Version> {
-    let own = state.name().map(|name| Version::normal(name.as_str(), state.version()));
-    let Ok(connect) = state.connect() else { return own.into_iter().collect() };
+    let daemon_version = state.name().map(|name| Version::normal(name.as_str(), state.version()));
+    let Ok(connect) = state.connect() else { return daemon_version.into_iter().collect() };
     let answers = connect.query_all(true, ANSWER_TIMEOUT, async |member| member.client.status().await).await;
     let others = answers.into_iter().map(|(name, answer)| match answer {
         Ok(status) => Version::normal(name.as_str(), &status.version),
         Err(_) => Version::abnormal(name.as_str(), String::new()),
     });
-    let mut members: Vec<_> = own.into_iter().chain(others).collect();
+    let mut members: Vec<_> = daemon_version.into_iter().chain(others).collect();
     members.sort_by(|one, other| one.name.cmp(&other.name));
     members
 }

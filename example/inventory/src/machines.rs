@@ -110,7 +110,7 @@ pub(crate) async fn machine_beat(
     // The own replica costs nothing, but it may lack a new machine. So only the cluster can say that there is none.
     let status: Option<Status> = match status(Consistency::Local).await? {
         None => status(Consistency::Linearizable).await?,
-        found => found,
+        outcome => outcome,
     };
     let status = status.or_not_found("machine", &name)?;
     state.presence("machines").beat(name.as_str(), Duration::from_secs(beat.period_seconds)).await?;

@@ -47,8 +47,8 @@ pub(crate) async fn items_list(state: State, Query(Prefix { prefix }): Query<Pre
 /// GET `/1.0/kv/{key}`
 pub(crate) async fn item_show(state: State, Path(key): Path<String>) -> Result<Json<Item>> {
     let sql = "SELECT key, value, revision FROM kv WHERE key = ?1";
-    let found = state.database()?.query_row(Consistency::Linearizable, sql, (key.clone(),), item).await?;
-    found.map(Json).ok_or_else(|| store::unknown(&key))
+    let stored = state.database()?.query_row(Consistency::Linearizable, sql, (key.clone(),), item).await?;
+    stored.map(Json).ok_or_else(|| store::unknown(&key))
 }
 
 /// PUT `/1.0/kv/{key}`: answers with the new revision.

@@ -28,9 +28,9 @@ pub(crate) async fn node_jobs(objects: Objects, Place { name, .. }: Place) -> Re
 }
 
 async fn selected<K: Kind>(objects: &Objects, namespace: Option<&str>, which: ListParams) -> Result<Answer> {
-    let found = objects.of::<K>(namespace).list(&which).await?;
-    let mut shown = Vec::with_capacity(found.items.len());
-    for object in found {
+    let listed = objects.of::<K>(namespace).list(&which).await?;
+    let mut shown = Vec::with_capacity(listed.items.len());
+    for object in listed {
         let mut object = show(&typed::<K>(object)?);
         for pointer in K::SECRETS {
             if let Some(secret) = object.pointer_mut(pointer) {

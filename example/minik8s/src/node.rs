@@ -71,7 +71,7 @@ pub async fn run(settings: Settings) -> io::Result<()> {
 async fn follow(settings: &Settings, pods: &mut Pods) {
     let api = Arc::new(Api::new(settings.servers.clone()));
     let (mut jobs, mut load) = (Jobs::new(settings, api.clone()), Load::default());
-    let (mut interval, mut told) = (tokio::time::interval(INTERVAL), String::new());
+    let (mut interval, mut last_report) = (tokio::time::interval(INTERVAL), String::new());
     loop {
         interval.tick().await;
         load.refresh();
@@ -81,10 +81,10 @@ async fn follow(settings: &Settings, pods: &mut Pods) {
             jobs.follow().await
         };
         let error = done.await.err().map(|error| error.to_string()).unwrap_or_default();
-        if !error.is_empty() && error != told {
+        if !error.is_empty() && error != last_report {
             eprintln!("{error}");
         }
-        told = error;
+        last_report = error;
     }
 }
 

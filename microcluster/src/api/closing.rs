@@ -174,12 +174,12 @@ impl AsyncRead for OwnedStream {
 
 impl AsyncWrite for OwnedStream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let own = self.get_mut();
-        let written = own.stream()?.poll_write(cx, bytes);
+        let this = self.get_mut();
+        let written = this.stream()?.poll_write(cx, bytes);
         if let Poll::Ready(Ok(count)) = written
-            && own.owner.is_websocket()
+            && this.owner.is_websocket()
         {
-            own.frames.written(&bytes[..count]);
+            this.frames.written(&bytes[..count]);
         }
         written
     }

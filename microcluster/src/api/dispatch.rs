@@ -193,7 +193,7 @@ impl PathRoutes {
             Method::HEAD => &Method::GET,
             ref method => method,
         };
-        let has_method = |route: &&Route| route.method.as_ref().is_none_or(|own| own == method);
+        let has_method = |route: &&Route| route.method.as_ref().is_none_or(|route_method| route_method == method);
         let Some(route) = self.routes.iter().find(has_method) else {
             return self.other_method(context, request).await;
         };

@@ -24,7 +24,7 @@ impl From<db::Error> for Error {
     fn from(error: db::Error) -> Error {
         // A closure's own error stays as it is.
         let error = match error.downcast::<Error>() {
-            Ok(own) => return own,
+            Ok(specific) => return specific,
             Err(error) => error,
         };
         let message = error.to_string();

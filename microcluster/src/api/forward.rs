@@ -84,8 +84,8 @@ pub(super) async fn to_new_leader(node: &Arc<Node>, request: Request) -> Result<
     if is_forwarded(&request) {
         return Err(misdirected());
     }
-    let (own, request) = (node.id, with_member_id(node, request).await?);
-    match to_accepted_leader(node, request, |leader| leader != own).await? {
+    let (node_id, request) = (node.id, with_member_id(node, request).await?);
+    match to_accepted_leader(node, request, |leader| leader != node_id).await? {
         Outcome::Answered(response) => Ok(response),
         Outcome::Here(_) => Err(no_leader()),
     }

@@ -139,7 +139,7 @@ where
     answer.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("Upgrade"));
     let theirs = hyper::upgrade::on(response);
     let is_websocket = request_protocol.is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"));
-    let own = tasks.clone();
+    let owner = tasks.clone();
     tasks.spawn("proxied upgrade", async move {
         let (ours, theirs) = match tokio::try_join!(ours, theirs) {
             Ok(both) => both,
@@ -155,7 +155,7 @@ where
                 // The other member has sent its own close frame, unless the connection broke.
                 End::Stop
             },
-            () = own.stopping() => End::Stop,
+            () = owner.stopping() => End::Stop,
             end = removal => end,
         };
         drop((ours, theirs));

@@ -26,11 +26,11 @@ impl RotatedFile {
         // Absolute, because the working directory may change before the file is opened again.
         let path = std::path::absolute(path)?;
         let file = append(&path)?;
-        let found = file.metadata()?;
-        let bytes_max = if found.is_file() { BYTES_MAX } else { u64::MAX };
+        let metadata = file.metadata()?;
+        let bytes_max = if metadata.is_file() { BYTES_MAX } else { u64::MAX };
         // A link stays, and the older files are beside the file that it leads to.
         let path = fs::canonicalize(&path).unwrap_or(path);
-        Ok(RotatedFile { bytes: found.len(), path, file, bytes_max })
+        Ok(RotatedFile { bytes: metadata.len(), path, file, bytes_max })
     }
 
     pub fn path(&self) -> &Path {

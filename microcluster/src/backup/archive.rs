@@ -88,11 +88,11 @@ pub(super) fn read<E: From<ArchiveError>>(
             ArchiveError::Damaged { reason: format!("{STATE} has another size than {DESCRIPTION} says") }.into()
         );
     }
-    let found = copy(&mut entry, state)?;
+    let copied = copy(&mut entry, state)?;
     drop(entry);
     let mut sums = String::new();
     next(SUMS)?.take(SUMS_BYTES_MAX).read_to_string(&mut sums).map_err(damaged)?;
-    let expected = format!("{}  {DESCRIPTION}\n{found}  {STATE}\n", hex(Sha256::new_with_prefix(&text)));
+    let expected = format!("{}  {DESCRIPTION}\n{copied}  {STATE}\n", hex(Sha256::new_with_prefix(&text)));
     if sums != expected {
         return Err(ArchiveError::Damaged { reason: format!("a file does not match its checksum in {SUMS}") }.into());
     }

@@ -127,9 +127,9 @@ pub(super) fn remove_left(dir: &Path, is_left: impl Fn(&str) -> bool) -> io::Res
 }
 
 /// Whether this is the standard output of the process, which may be a file that the shell has opened.
-fn is_stdout(found: &Metadata) -> bool {
+fn is_stdout(target: &Metadata) -> bool {
     let stdout = rustix::fs::fstat(io::stdout());
-    stdout.is_ok_and(|stdout| (stdout.st_dev, stdout.st_ino) == (found.dev(), found.ino()))
+    stdout.is_ok_and(|stdout| (stdout.st_dev, stdout.st_ino) == (target.dev(), target.ino()))
 }
 
 /// The path that a link leads to, also if there is no file yet.

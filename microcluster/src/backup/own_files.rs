@@ -61,14 +61,14 @@ impl OwnFiles {
     /// The backups with their times, oldest first, without those from the future: their time says nothing.
     pub fn all(&self, now: Timestamp) -> io::Result<Vec<(Timestamp, PathBuf)>> {
         let latest = now.checked_add(AHEAD_MAX).unwrap_or(now);
-        let mut found = Vec::new();
+        let mut backups = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
             let made_at = entry.file_name().to_str().and_then(|file| self.made_at(file));
-            found.extend(made_at.filter(|made_at| *made_at <= latest).map(|made_at| (made_at, entry.path())));
+            backups.extend(made_at.filter(|made_at| *made_at <= latest).map(|made_at| (made_at, entry.path())));
         }
-        found.sort();
-        Ok(found)
+        backups.sort();
+        Ok(backups)
     }
 
     /// Makes the folder if it is missing. Fails if the last backup was on another disk, which is not there now.

@@ -121,14 +121,14 @@ async fn restore_file(
     let path = file.path();
     let prepare = move || -> Result<_, RestoreError> {
         let description = fill(&path)?;
-        let found = keep_product_tables(&path, if with_users { USERS } else { &[] })?;
-        Ok((description, found))
+        let contents = keep_product_tables(&path, if with_users { USERS } else { &[] })?;
+        Ok((description, contents))
     };
     // The file moves along, so that it is removed only after the work if the caller is dropped.
     let (file, prepared) = blocking("file of a restore", move || (file, prepare())).await?;
-    let (backup, found) = prepared?;
+    let (backup, contents) = prepared?;
     let cluster = node.db.read(Consistency::Local, level).await?;
-    let level = match found.level {
+    let level = match contents.level {
         // What is not the product's is the same for all tables.
         Some(Level { external, modules, .. }) => Level { external, modules, ..cluster.clone() },
         None => level_of_tables(node, &file.path(), &cluster)?,
@@ -144,7 +144,7 @@ async fn restore_file(
     let is_upgrading = !cluster.is_same(&level);
     let is_of_product = |kind: &str| kind == "external" || ModuleVersions::is_kind(kind);
     let schema = level.all_kinds().filter(|(kind, _)| is_of_product(kind)).collect();
-    let mut then = found.rows;
+    let mut then = contents.rows;
     then.push(record(backup.as_ref()));
     let counters: Vec<Counter> = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();
     if with_users {

@@ -195,7 +195,7 @@ impl Feeds {
     }
 
     pub fn new(feeds: &[(String, Feed)]) -> Feeds {
-        let own = |(name, feed): &(String, Feed)| {
+        let feed_of = |(name, feed): &(String, Feed)| {
             let columns = Columns {
                 table: &format!("feed_{name}"),
                 number: "number",
@@ -205,7 +205,7 @@ impl Feeds {
             let history = History::new(columns, feed.kept, FeedChange::read);
             (name.clone(), OwnFeed { tables: feed.tables.clone(), history })
         };
-        Feeds(feeds.iter().map(own).collect())
+        Feeds(feeds.iter().map(feed_of).collect())
     }
 
     pub fn is_empty(&self) -> bool {

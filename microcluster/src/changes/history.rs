@@ -368,15 +368,16 @@ impl<T: Send + Sync + 'static> Inner<T> {
     }
 
     async fn page(self: &Arc<Self>, database: &Database, after: i64, size: PageSize) -> Result<Page<T>, Error> {
-        let own = Arc::clone(self);
-        let page = database.read(Consistency::Local, move |connection| own.read_from(connection, after, size)).await?;
+        let history = Arc::clone(self);
+        let page =
+            database.read(Consistency::Local, move |connection| history.read_from(connection, after, size)).await?;
         self.read.fetch_add(page.changes.len() as u64, Ordering::Relaxed);
         Ok(page)
     }
 
-    fn read_from(&self, connection: &Connection, asked: i64, size: PageSize) -> rusqlite::Result<Page<T>> {
+    fn read_from(&self, connection: &Connection, start: i64, size: PageSize) -> rusqlite::Result<Page<T>> {
         let newest: i64 = connection.prepare_cached(&self.bounds_sql)?.query_row([], |row| row.get(1))?;
-        let mut page = Page { after: asked.min(newest), changes: Vec::new(), is_full: false };
+        let mut page = Page { after: start.min(newest), changes: Vec::new(), is_full: false };
         let mut bytes = 0;
         let mut statement = connection.prepare_cached(&self.page_sql)?;
         let mut rows = statement.query([page.after])?;

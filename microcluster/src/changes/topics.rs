@@ -115,8 +115,8 @@ impl Topics {
         for name in names {
             let topic = self.topics.get(name).filter(|topic| topic.since <= after).ok_or(Unknown)?;
             let place = topic.numbers.partition_point(|number| *number <= after);
-            let own = topic.numbers.get(place).copied();
-            next = next.into_iter().chain(own).min();
+            let number = topic.numbers.get(place).copied();
+            next = next.into_iter().chain(number).min();
         }
         Ok(next)
     }

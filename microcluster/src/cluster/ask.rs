@@ -36,17 +36,17 @@ impl Node {
     {
         let rows = self.db.read(Consistency::Local, members::all).await.unwrap_or_default();
         let others = rows.iter().filter(|row| row.id != self.id && row.role.is_full());
-        let told = others.map(|row| {
-            let told = tell(self.peers.client(row.identity.address).timeout(timeout).notification());
+        let calls = others.map(|row| {
+            let call = tell(self.peers.client(row.identity.address).timeout(timeout).notification());
             async move {
                 let member = &row.identity.name;
-                match self.while_there(row, NEWS, told).await {
+                match self.while_there(row, NEWS, call).await {
                     Some(Ok(Empty {})) => {}
                     Some(Err(e)) => tracing::debug!(%member, error = %Chain(&e), "cannot tell a member of {what}"),
                     None => tracing::debug!(%member, "a member does not answer, and was not told of {what}"),
                 }
             }
         });
-        join_all(told).await;
+        join_all(calls).await;
     }
 }

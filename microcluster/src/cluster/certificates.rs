@@ -239,8 +239,8 @@ impl Node {
 
     async fn install(&self, row: &CertificateRow) -> Result<bool, InstallError> {
         let shared = row.read()?;
-        let (dir, name, own) = (self.dir.clone(), row.name.clone(), shared.clone());
-        let changed = blocking("certificate", move || install(&dir, &name, &own, true)).await??;
+        let (dir, name, installed) = (self.dir.clone(), row.name.clone(), shared.clone());
+        let changed = blocking("certificate", move || install(&dir, &name, &installed, true)).await??;
         // Even if the files are unchanged, the listener may still have an older certificate.
         if row.name == CLUSTER && self.certificates.cluster.current().certificate != shared.pair.certificate {
             self.certificates.cluster.set(shared.pair);

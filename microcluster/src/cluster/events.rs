@@ -10,7 +10,7 @@ use crate::changes::{FollowError, Follower};
 use crate::cluster::members::MemberRow;
 use crate::cluster::node::Node;
 use crate::cluster::schema;
-use crate::db::{self, Consistency, NodeId, PingError, Statement};
+use crate::db::{self, Consistency, NodeId, PingError, SilenceTimeout, Statement};
 use crate::error::Error;
 use crate::events::{self, StoredEvent, TABLE};
 use crate::tasks::Tasks;
@@ -18,7 +18,8 @@ use crate::tasks::Tasks;
 /// Most events of a list.
 const LIST_MAX: u64 = 1_000;
 /// How long the last leader may take to answer its successor.
-const LAST_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+const LAST_LEADER_TIMEOUT: SilenceTimeout =
+    SilenceTimeout { silence: Duration::from_secs(1), least: Duration::from_secs(1) };
 /// The time of the log entry, in milliseconds since 1970.
 const NOW: &str = "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)";
 
@@ -144,7 +145,7 @@ impl Node {
         let name: Option<String> = self.db.query_row_as(Consistency::Linearizable, &sql, ()).await?;
         let last_leader = self.db.status().nodes.into_iter().find(|(_, peer)| Some(&*peer.name) == name.as_deref());
         if let Some((id, peer)) = last_leader
-            && let Err(PingError::Silent { .. }) = self.db.ping(id, &peer.address, LAST_LEADER_TIMEOUT).await
+            && let Err(PingError::Silent { .. }) = self.db.is_there(id, &peer.address, LAST_LEADER_TIMEOUT).await
         {
             let sql = "INSERT OR IGNORE INTO core_cluster_silent
                        SELECT name FROM core_cluster_members WHERE name = ?1 AND role <> 'leaving'";

@@ -117,13 +117,13 @@ impl Node {
             // A joiner was never a member.
             return Ok(Told::Ran);
         }
-        let told = self.run_hook_on(row, &Hook::PreRemove(RemovalHook { force })).await;
-        match told {
+        let outcome = self.run_hook_on(row, &Hook::PreRemove(RemovalHook { force })).await;
+        match outcome {
             Err(e) if force => {
                 tracing::warn!(member = %row.identity.name, error = %e, "a member is removed although its hook failed");
                 Ok(Told::Ran)
             }
-            told => told,
+            outcome => outcome,
         }
     }
 

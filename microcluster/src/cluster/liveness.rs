@@ -53,9 +53,9 @@ pub struct Liveness {
 
 impl Node {
     /// Records which members have answered a heartbeat. The reconciler may replace members that are silent for long.
-    pub fn note_heartbeat(&self, asked: &[NodeId], alive: &[NodeId]) {
+    pub fn note_heartbeat(&self, pinged: &[NodeId], alive: &[NodeId]) {
         let term = self.db.status().term;
-        if self.liveness.silent.lock().note(term, asked, alive, Instant::now()) {
+        if self.liveness.silent.lock().note(term, pinged, alive, Instant::now()) {
             tracing::info!(unreachable = ?self.unreachable(), "the set of unreachable members has changed");
             self.nudge();
         }

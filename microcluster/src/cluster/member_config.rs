@@ -144,7 +144,7 @@ impl CurrentConfig {
     /// Waits for up to `limit` until the cluster has this member's address or refuses it. The error is the reason.
     pub async fn has_told_address(&self, limit: Duration) -> Result<(), String> {
         let mut address = self.address.subscribe();
-        let is_decided = |told: &Option<Result<(), NotTold>>| match told {
+        let is_decided = |outcome: &Option<Result<(), NotTold>>| match outcome {
             Some(Err(not_told)) => not_told.is_refused,
             Some(Ok(())) => true,
             None => false,
@@ -283,10 +283,10 @@ impl Node {
     /// Writes the failure domain into this member's row; returns whether the row exists.
     async fn record_failure_domain(&self, wanted: u64) -> Result<bool, db::Error> {
         let rows = self.db.read(Consistency::AtLeast(self.db.seen_index()), members::all).await?;
-        let Some(own) = rows.iter().find(|row| row.id == self.id) else {
+        let Some(own_row) = rows.iter().find(|row| row.id == self.id) else {
             return Ok(false);
         };
-        if own.failure_domain != wanted {
+        if own_row.failure_domain != wanted {
             let sql = "UPDATE core_cluster_members SET failure_domain = ?2 WHERE id = ?1";
             self.db.execute(sql, (self.id.cast_signed(), wanted.cast_signed())).await?;
             self.nudge();
@@ -372,10 +372,10 @@ async fn try_to_listen(
 ) -> Result<(), ConfigError> {
     let present = present.servers.values().map(|server| server.address);
     // The present address of a server is free after the change.
-    let own: Vec<Address> = known.values().copied().flatten().chain(present).collect();
+    let addresses: Vec<Address> = known.values().copied().flatten().chain(present).collect();
     let mut failed = Vec::new();
     for (name, ServerConfig { address }) in &changed.servers {
-        if !own.iter().any(|own| own.overlaps(*address))
+        if !addresses.iter().any(|addresses| addresses.overlaps(*address))
             && let Err(source) = TcpListener::bind(address.socket_addr()).await
         {
             failed.push((name.clone(), *address, source));

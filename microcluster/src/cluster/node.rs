@@ -137,8 +137,8 @@ impl Node {
     pub async fn own_role(&self) -> Result<(Role, u64), db::Error> {
         let rows = self.db.read(Consistency::Local, members::all).await?;
         let voters = self.db.status().voters;
-        let own = rows.iter().find(|row| row.id == self.id);
-        let role = own.map_or(Role::Pending, |row| row.role(&voters));
+        let own_row = rows.iter().find(|row| row.id == self.id);
+        let role = own_row.map_or(Role::Pending, |row| row.role(&voters));
         Ok((role, rows.len() as u64))
     }
 
@@ -158,13 +158,13 @@ impl Node {
         if address != self.address {
             return self.peers.client(address);
         }
-        let own = self.listens_on.socket_addr();
-        let ip = match own.ip() {
+        let listening = self.listens_on.socket_addr();
+        let ip = match listening.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
             IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
             ip => ip,
         };
-        self.peers.client(SocketAddr::new(ip, own.port()).into())
+        self.peers.client(SocketAddr::new(ip, listening.port()).into())
     }
 
     /// A client of the leader, if another member leads.

@@ -305,7 +305,7 @@ pub(crate) fn events_version() -> u64 {
 }
 
 fn version_of(update: &str) -> u64 {
-    INTERNAL.iter().position(|own| *own == update).map_or(u64::MAX, |index| index as u64 + 1)
+    INTERNAL.iter().position(|known| *known == update).map_or(u64::MAX, |index| index as u64 + 1)
 }
 
 /// A database with the cluster's own tables, and the right to write them. It works until the returned cluster is

@@ -280,8 +280,8 @@ fn log(standing: &Standing, own: &Level, cluster: &Level) {
 }
 
 /// Names the modules that the cluster has and the daemon lacks.
-fn lacking(own: &Level, cluster: &Level) -> String {
-    match &own.modules.lacks(&cluster.modules)[..] {
+fn lacking(local: &Level, cluster: &Level) -> String {
+    match &local.modules.lacks(&cluster.modules)[..] {
         [] => String::new(),
         modules => format!(
             ". The daemon lacks schema updates of the module {}: if its product has given the module up, the product \

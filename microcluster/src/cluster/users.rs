@@ -130,9 +130,9 @@ impl Node {
         let (users, credentials) = self.db.read(Consistency::Linearizable, table::all).await?;
         let now = self.now();
         let record = |(name, groups): (Name, Vec<Name>)| {
-            let own = credentials.iter().filter(|(user, credential)| *user == name && credential.expires_at > now);
-            let own = own.map(|(_, credential)| credential.public()).collect();
-            UserRecord::new(name, groups, own)
+            let valid = credentials.iter().filter(|(user, credential)| *user == name && credential.expires_at > now);
+            let valid = valid.map(|(_, credential)| credential.public()).collect();
+            UserRecord::new(name, groups, valid)
         };
         Ok(users.into_iter().map(record).collect())
     }
@@ -145,8 +145,9 @@ impl Node {
         let (users, credentials) = self.db.read(Consistency::Local, table::all).await?;
         let now = self.now();
         let ending = users.into_iter().map(|(name, groups)| {
-            let own = credentials.iter().filter(|(user, _)| *user == name).map(|(_, credential)| credential.public());
-            UserRecord::new(name.clone(), groups, own.collect()).ending(now).len()
+            let of_user =
+                credentials.iter().filter(|(user, _)| *user == name).map(|(_, credential)| credential.public());
+            UserRecord::new(name.clone(), groups, of_user.collect()).ending(now).len()
         });
         Ok(ending.sum())
     }
@@ -185,8 +186,8 @@ impl Node {
 
     /// Removes a user with all credentials.
     pub async fn remove_user(&self, name: Name) -> Result<(), UserError> {
-        let own = name.clone();
-        self.db.transaction(move |tx| table::remove(tx, &own)).await?;
+        let user_name = name.clone();
+        self.db.transaction(move |tx| table::remove(tx, &user_name)).await?;
         tracing::info!(user = %name, "a user was removed");
         self.tell_of_users().await;
         Ok(())
@@ -194,8 +195,8 @@ impl Node {
 
     /// Revokes one credential of a user.
     pub async fn revoke_credential(&self, name: Name, fingerprint: Fingerprint) -> Result<(), UserError> {
-        let own = name.clone();
-        self.db.transaction(move |tx| table::revoke(tx, &own, fingerprint)).await?;
+        let user_name = name.clone();
+        self.db.transaction(move |tx| table::revoke(tx, &user_name, fingerprint)).await?;
         tracing::info!(user = %name, %fingerprint, "a credential was revoked");
         self.tell_of_users().await;
         Ok(())
@@ -282,8 +283,9 @@ impl Node {
     /// Has all members use the changed users. Members that do not answer in time follow the log.
     async fn tell_of_users(&self) {
         let tell = |client: Client| async move { client.query(Method::POST, "/core/internal/users", ()).await };
-        let (own, ()) = tokio::join!(self.follow_users(), self.tell_others("a change of users", TELL_TIMEOUT, tell));
-        if let Err(e) = own {
+        let (followed, ()) =
+            tokio::join!(self.follow_users(), self.tell_others("a change of users", TELL_TIMEOUT, tell));
+        if let Err(e) = followed {
             tracing::debug!(error = %Chain(&e), "cannot read the users yet");
         }
     }

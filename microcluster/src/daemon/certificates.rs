@@ -53,9 +53,9 @@ pub(super) async fn ensure_server_carries(state: &State, name: &Name) -> Result<
         return Ok(current);
     }
     check_server_can_carry(state, name)?;
-    let (dir, own) = (state.dir().clone(), name.clone());
+    let (dir, certificate_name) = (state.dir().clone(), name.clone());
     let pair = blocking("server certificate", move || -> Result<KeyPair, InitError> {
-        let pair = KeyPair::generate(&Generate { name: own.as_str(), addresses: &[] })?;
+        let pair = KeyPair::generate(&Generate { name: certificate_name.as_str(), addresses: &[] })?;
         install(&dir, "server", &SharedPair::own(pair.clone()), false)?;
         Ok(pair)
     })
@@ -72,8 +72,8 @@ impl CoreShared {
             Lifecycle::Member(node) => return Err(SetServerError::Member { name: node.name.clone() }),
             other => return Err(other.not_now().into()),
         }
-        let (dir, own) = (self.state.dir().clone(), new.clone());
-        blocking("server certificate", move || install(&dir, "server", &own, false)).await??;
+        let (dir, key_pair) = (self.state.dir().clone(), new.clone());
+        blocking("server certificate", move || install(&dir, "server", &key_pair, false)).await??;
         tracing::info!(fingerprint = %new.pair.fingerprint(), "the server certificate was replaced");
         self.state.server_certificate().set(new.pair);
         Ok(())

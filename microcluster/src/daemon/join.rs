@@ -254,8 +254,8 @@ impl Joining<'_> {
                 Ok(()) => {
                     let rows = node.db.read(Consistency::Local, members::all).await?;
                     // Without a row the leader is asked again, because it knows whether the row was dropped.
-                    let own = rows.iter().find(|row| row.id == id).ok_or(InitError::StillJoining)?;
-                    own.role.is_full()
+                    let own_row = rows.iter().find(|row| row.id == id).ok_or(InitError::StillJoining)?;
+                    own_row.role.is_full()
                 }
                 Err(e) if is_passing(&e) => false,
                 Err(e) => return Err(e.into()),
@@ -320,9 +320,9 @@ impl Joining<'_> {
                 // Only another leader can remove this node.
                 tracing::warn!(error = %e, "leadership was not handed over");
             }
-            let mut asked = HedgedCalls::new(&self.record.members);
+            let mut calls = HedgedCalls::new(&self.record.members);
             let ask = |member| ask_to_drop(&node, member, &path, timeout, self.claim());
-            while let Some((member, answer)) = asked.next(ask).await {
+            while let Some((member, answer)) = calls.next(ask).await {
                 match answer {
                     // This node deletes its log after this answer, so it counts only from a member of this cluster.
                     Ok(Empty {}) if node.is_of_this_cluster(member.address).await => return Ok(()),
@@ -350,9 +350,9 @@ impl Joining<'_> {
             matches!(self.cause, Some(InitError::Gone | InitError::NotTakenIn { .. } | InitError::Hook(_)));
         if !is_dropped && let Some(node) = &self.node {
             let path = format!("/core/internal/cluster/{}/drop", self.record.name);
-            let mut asked = HedgedCalls::new(&self.record.members);
+            let mut calls = HedgedCalls::new(&self.record.members);
             let ask = |member| ask_to_drop(node, member, &path, DROP_TIMEOUT, self.claim());
-            while let Some((_, answer)) = asked.next(ask).await {
+            while let Some((_, answer)) = calls.next(ask).await {
                 if answer.is_ok() {
                     break;
                 }
@@ -371,12 +371,12 @@ impl Joining<'_> {
 
     /// The members from the admission, and this node.
     fn trusted(&self) -> Result<TrustSet, InitError> {
-        let own = MemberLocal {
+        let local = MemberLocal {
             name: self.record.name.clone(),
             address: self.record.address,
             certificate: self.core.state.server_certificate().current().certificate.pem,
         };
-        let all = self.record.members.iter().cloned().chain([own]);
+        let all = self.record.members.iter().cloned().chain([local]);
         all.map(|member| TrustedMember::new(member).map_err(|e| InitError::BadAnswer { reason: e.to_string() }))
             .collect()
     }

@@ -88,8 +88,8 @@ impl CoreShared {
     pub(super) async fn open_node(&self, identity: Identity) -> Result<Arc<Node>, InitError> {
         let Identity { config, is_member, trust, cluster } = identity;
         let state = &self.state;
-        let own = state.server_certificate().current().identity();
-        let peers = Peers::new(&own, trust.clone())?;
+        let identity = state.server_certificate().current().identity();
+        let peers = Peers::new(&identity, trust.clone())?;
         let options = Options {
             dir: state.dir().database(),
             node_id: config.id,

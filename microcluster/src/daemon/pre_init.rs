@@ -31,7 +31,7 @@ impl CoreShared {
     /// Closes the pre-init address if a member could not listen on `listen` beside it. A bootstrap or a join that fails
     /// opens it again.
     pub(super) async fn make_way_for(&self, listen: Address) {
-        if self.state.settings().pre_init_listen.is_some_and(|own| own.overlaps(listen)) {
+        if self.state.settings().pre_init_listen.is_some_and(|pre_init| pre_init.overlaps(listen)) {
             self.close_pre_init().await;
         }
     }

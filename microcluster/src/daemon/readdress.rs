@@ -147,14 +147,14 @@ fn own_ip_towards(other: Address) -> Option<IpAddr> {
     let any: IpAddr = if other.ip().is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).ok()?;
     socket.connect(other.socket_addr()).ok()?;
-    let own = socket.local_addr().ok()?.ip();
-    (!own.is_unspecified()).then_some(own)
+    let local_ip = socket.local_addr().ok()?.ip();
+    (!local_ip.is_unspecified()).then_some(local_ip)
 }
 
 /// The error for an address that the machine has lost, with the commands that help.
-pub(super) fn address_gone(address: &SocketAddr, own: Option<&SocketAddr>, state_dir: &Path) -> String {
+pub(super) fn address_gone(address: &SocketAddr, present: Option<&SocketAddr>, state_dir: &Path) -> String {
     let (ip, dir) = (address.ip(), state_dir.display());
-    let new = own.map_or_else(|| format!("IP:{}", address.port()), ToString::to_string);
+    let new = present.map_or_else(|| format!("IP:{}", address.port()), ToString::to_string);
     format!(
         "cannot listen on {address}: this machine does not have the address {ip} any more. If its address has changed \
          for good, run `microctl --state-dir {dir} cluster readdress {new}` and start the daemon again, which tells \

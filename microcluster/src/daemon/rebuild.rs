@@ -186,8 +186,8 @@ impl Damaged {
             self.hand_over().await;
             let mut is_unknown = false;
             // Members that are asked at the same time give the same answer.
-            let mut asked = HedgedCalls::new(self.others.iter().copied());
-            while let Some((address, answer)) = asked.next(|address| self.ask_one(address, &path)).await {
+            let mut calls = HedgedCalls::new(self.others.iter().copied());
+            while let Some((address, answer)) = calls.next(|address| self.ask_one(address, &path)).await {
                 match answer {
                     Ok(readmission) => return Ok(readmission),
                     Err(e) => {

@@ -79,14 +79,14 @@ pub(super) async fn keep_member(state: State, tasks: Tasks) {
 }
 
 async fn join_again_and_again(state: &State) {
-    let (mut requests, mut pause, mut told) = (Requests::default(), PAUSE.0, String::new());
+    let (mut requests, mut pause, mut last_report) = (Requests::default(), PAUSE.0, String::new());
     loop {
         state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member(_))).await;
         if let Lifecycle::Member(_) = state.lifecycle() {
             if let Err(e) = note_member(state).await {
                 tracing::warn!(error = %Chain(&e), "cannot record that this daemon is a member");
             }
-            (pause, told) = (PAUSE.0, String::new());
+            (pause, last_report) = (PAUSE.0, String::new());
             state.until(|now| !matches!(now, Lifecycle::Member(_))).await;
             continue;
         }
@@ -99,9 +99,9 @@ async fn join_again_and_again(state: &State) {
         if let Err(e) = joined {
             // The same failure again and again is one line in the log.
             let reason = Chain(&e).to_string();
-            if told != reason {
+            if last_report != reason {
                 tracing::warn!(error = %reason, "this daemon is no member yet; it tries again");
-                (told, pause) = (reason, PAUSE.0);
+                (last_report, pause) = (reason, PAUSE.0);
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE.1);

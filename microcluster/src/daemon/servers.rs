@@ -200,8 +200,8 @@ impl Servers {
         };
         let closing = join_all(servers.into_iter().map(|(name, server)| self.close(name, server)));
         // As long as the slowest server may take.
-        let own = self.state.settings().drain_timeout;
-        let longest = self.described.iter().filter_map(|server| server.drain_timeout).fold(own, Duration::max);
+        let usual = self.state.settings().drain_timeout;
+        let longest = self.described.iter().filter_map(|server| server.drain_timeout).fold(usual, Duration::max);
         tokio::join!(closing, self.moved.shutdown(longest.saturating_add(CLOSE_MARGIN)));
     }
 

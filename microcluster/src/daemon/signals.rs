@@ -39,13 +39,13 @@ impl SecondSignal {
     /// `ends` have passed [`Signals::new`], which refuses signals that cannot be handled.
     pub fn new(ends: &[SignalKind]) -> io::Result<SecondSignal> {
         let is_second = Arc::new(AtomicBool::new(false));
-        let mut own = SecondSignal(Vec::new());
+        let mut handlers = SecondSignal(Vec::new());
         for signal in ends.iter().filter(|signal| **signal != POWER).map(SignalKind::as_raw_value) {
             // In this order, so that the first signal finds the flag unset.
-            own.0.push(flag::register_conditional_shutdown(signal, 1, Arc::clone(&is_second))?);
-            own.0.push(flag::register(signal, Arc::clone(&is_second))?);
+            handlers.0.push(flag::register_conditional_shutdown(signal, 1, Arc::clone(&is_second))?);
+            handlers.0.push(flag::register(signal, Arc::clone(&is_second))?);
         }
-        Ok(own)
+        Ok(handlers)
     }
 }
 

@@ -93,7 +93,7 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
     let settings = complete_settings(settings, &described, listen.as_deref())?;
     let health = health_listen.as_deref().map(|text| parse_listen(text, "for health checks")).transpose()?;
     let path = settings.state_dir.clone();
-    let (dir, server, found) = blocking("state directory", move || load(&path)).await??;
+    let (dir, server, standing) = blocking("state directory", move || load(&path)).await??;
     let group = socket_group_id(&settings)?;
     let (commands_in, commands) = mpsc::channel(COMMANDS_MAX);
     let (control, internal) = mpsc::channel(COMMANDS_MAX);
@@ -134,7 +134,7 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
     });
     let (done, wait) = oneshot::channel();
     let core = Core { shared: shared.clone(), commands, internal, control_socket, health };
-    if let Err(e) = shared.begin(found).await {
+    if let Err(e) = shared.begin(standing).await {
         core.stop().await;
         return Err(e);
     }
@@ -196,8 +196,8 @@ fn socket_group_id(settings: &Settings) -> Result<Option<u32>, StartError> {
 
 impl CoreShared {
     /// Becomes what the state directory says.
-    async fn begin(self: &Arc<Self>, found: Found) -> Result<(), StartError> {
-        match found {
+    async fn begin(self: &Arc<Self>, standing: Found) -> Result<(), StartError> {
+        match standing {
             Found::Nothing => {
                 register::check(&self.state).await?;
                 self.open_pre_init().await?;
@@ -210,7 +210,7 @@ impl CoreShared {
                 let shared = self.clone();
                 self.changes.spawn("join", async move { shared.resume_join(*record).await });
             }
-            Found::Member(found) => self.be_member(*found, None).await?,
+            Found::Member(standing) => self.be_member(*standing, None).await?,
         }
         Ok(())
     }
@@ -309,8 +309,8 @@ fn load(path: &Path) -> Result<(StateDir, KeyPair, Found), StartError> {
         other => StartError::Content { path: archive, reason: other.to_string() },
     })?;
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let found = find(&dir)?;
-    let server = match found {
+    let standing = find(&dir)?;
+    let server = match standing {
         // Not generated again, because the other members know this one by its certificate.
         Found::Member(_) | Found::Joiner(_) => {
             let path = dir.key_pair("server").certificate;
@@ -319,7 +319,7 @@ fn load(path: &Path) -> Result<(StateDir, KeyPair, Found), StartError> {
         }
         Found::Nothing => load_or_make_server(&dir, &machine)?,
     };
-    match found {
+    match standing {
         Found::Nothing => remove_interrupted_bootstrap(&dir)?,
         Found::Joiner(_) => {}
         Found::Member(_) => {
@@ -328,7 +328,7 @@ fn load(path: &Path) -> Result<(StateDir, KeyPair, Found), StartError> {
             }
         }
     }
-    Ok((dir, server, found))
+    Ok((dir, server, standing))
 }
 
 /// Removes the files of a bootstrap that a crash interrupted. Its caller was not told that it succeeded.

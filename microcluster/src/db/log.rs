@@ -343,11 +343,11 @@ impl LogStore {
 impl LogReader {
     /// The entries in `range`, up to `bytes_max` in total, but at least one.
     async fn entries(&self, range: Range<u64>, bytes_max: u64) -> Result<Vec<Entry>, LogError> {
-        let found = self.shared.lock().find(self.shared.storage(), range, bytes_max);
-        if !found.needs_io() {
-            return found.read();
+        let located = self.shared.lock().find(self.shared.storage(), range, bytes_max);
+        if !located.needs_io() {
+            return located.read();
         }
         // Fails only if the runtime shuts down.
-        spawn_blocking(move || found.read()).await.map_err(|_| LogError::Closed)?
+        spawn_blocking(move || located.read()).await.map_err(|_| LogError::Closed)?
     }
 }

@@ -125,8 +125,8 @@ pub(crate) fn look<T>(
     let state = |source| OfflineError::State { dir: state_dir.clone(), source };
     let connection = open_read_only(&current(dir)?).map_err(|e| state(e.into()))?;
     let position = read_position(&connection).map_err(state)?;
-    let found = read(&connection).map_err(|e| state(e.into()))?;
-    Ok((outline(dir, &log, &position)?, found))
+    let read_value = read(&connection).map_err(|e| state(e.into()))?;
+    Ok((outline(dir, &log, &position)?, read_value))
 }
 
 /// The state file of a database folder that is not complete yet: a copy, or from an archive.
@@ -267,8 +267,8 @@ impl Draft {
         state_file::install(&state_dir, file.path(), log_id.index)
             .map_err(file_error("put the state in place in", &state_dir))?;
         // In the term of the recovery, all members have voted for the member that made it.
-        let own = Vote::new(log_id.leader_id.term, log_id.leader_id.node_id);
-        let vote = vote.filter(|vote| vote.leader_id.term > own.leader_id.term).unwrap_or(own);
+        let leader_vote = Vote::new(log_id.leader_id.term, log_id.leader_id.node_id);
+        let vote = vote.filter(|vote| vote.leader_id.term > leader_vote.leader_id.term).unwrap_or(leader_vote);
         let log_dir = dir.join("log");
         let log = LogStore::open(&log_dir, LogOptions::default()).map_err(log_error(&dir))?;
         tokio::runtime::Handle::current()
@@ -326,8 +326,8 @@ fn open_log(dir: &Path) -> Result<LogView, OfflineError> {
 /// The present state file. Does not create one.
 fn current(dir: &Path) -> Result<PathBuf, OfflineError> {
     let state_dir = dir.join("state");
-    let found = state_file::existing(&state_dir).map_err(file_error("find the state file in", &state_dir))?;
-    found.filter(|path| path.exists()).ok_or_else(|| OfflineError::File {
+    let existing = state_file::existing(&state_dir).map_err(file_error("find the state file in", &state_dir))?;
+    existing.filter(|path| path.exists()).ok_or_else(|| OfflineError::File {
         action: "find the state file in",
         path: state_dir,
         source: io::ErrorKind::NotFound.into(),

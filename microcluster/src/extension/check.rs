@@ -186,14 +186,14 @@ fn check_beside_core(name: &Name, path: &str) -> Result<(), DescriptionError> {
     Ok(())
 }
 
-fn check_address(name: &Name, own: &OwnPlace) -> Result<Option<Address>, DescriptionError> {
-    if own.address.is_empty() {
+fn check_address(name: &Name, place: &OwnPlace) -> Result<Option<Address>, DescriptionError> {
+    if place.address.is_empty() {
         return Ok(None);
     }
-    let parsed = own.address.parse::<Address>();
+    let parsed = place.address.parse::<Address>();
     let address = parsed.map_err(|source| DescriptionError::Address {
         name: name.clone(),
-        address: own.address.clone(),
+        address: place.address.clone(),
         source,
     })?;
     if address.port() == 0 {

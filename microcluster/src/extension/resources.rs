@@ -536,9 +536,9 @@ fn full_path(prefix: &str, path: &str) -> String {
 
 /// The paths of a mounted service: its own, with and without a slash at the end, and everything below.
 fn mount_paths(prefix: &str, path: &str) -> Vec<String> {
-    let own = full_path(prefix, path);
-    let base = own.trim_end_matches('/').to_owned();
-    let mut paths = vec![own, format!("{base}/"), format!("{base}/{{*below}}")];
+    let full = full_path(prefix, path);
+    let base = full.trim_end_matches('/').to_owned();
+    let mut paths = vec![full, format!("{base}/"), format!("{base}/{{*below}}")];
     paths.dedup();
     paths
 }

@@ -34,12 +34,12 @@ pub(super) enum Step {
 }
 
 /// The next step of a member that serves, and that runs the jobs of the generation `own`.
-pub(super) fn step(part: Part, own: Option<u64>, raft: &Status) -> Step {
+pub(super) fn step(part: Part, generation: Option<u64>, raft: &Status) -> Step {
     if !raft.has_quorum {
         // Another member may have taken over.
         return Step::Leave;
     }
-    let runs = own == Some(part.generation);
+    let runs = generation == Some(part.generation);
     let leader_has_it = part.term == raft.term && raft.leader == Some(part.member);
     match (raft.is_leader(), runs, leader_has_it) {
         (true, true, true) | (false, true, false) => Step::Run,

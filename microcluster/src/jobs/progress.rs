@@ -84,7 +84,7 @@ pub(super) async fn ask(node: &Node, member: NodeId) -> Option<Running> {
 }
 
 /// The jobs of the cluster for the status of a member. `own` is what this member runs.
-pub(crate) async fn report(node: &Node, own: &Progress) -> Result<BTreeMap<String, JobStatus>, Error> {
+pub(crate) async fn report(node: &Node, progress: &Progress) -> Result<BTreeMap<String, JobStatus>, Error> {
     if node.is_current().is_err() {
         // The tables may be missing until the upgrade.
         return Ok(BTreeMap::new());
@@ -94,7 +94,7 @@ pub(crate) async fn report(node: &Node, own: &Progress) -> Result<BTreeMap<Strin
         return Ok(BTreeMap::new());
     }
     let mut jobs = recorded(&node.db).await?;
-    let running = if part.member == node.id { Some(own.running()) } else { ask(node, part.member).await };
+    let running = if part.member == node.id { Some(progress.running()) } else { ask(node, part.member).await };
     let name = node.db.status().nodes.get(&part.member).and_then(|peer| peer.name.parse::<Name>().ok());
     if let Some(running) = running.filter(|running| running.generation == Some(part.generation)) {
         jobs = running.jobs;

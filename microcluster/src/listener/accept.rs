@@ -37,10 +37,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(super) async fn unix_loop(listener: UnixListener, limits: Limits, api: Api, tasks: Tasks) {
     let slots = ConnectionSlots::new(&limits);
     let busy_poll = BusyPoll::default();
-    let (polling, own) = (busy_poll.clone().run(), tasks.clone());
+    let (polling, owner) = (busy_poll.clone().run(), tasks.clone());
     tasks.spawn("busy polling", async move {
         tokio::select! {
-            () = own.stopping() => {}
+            () = owner.stopping() => {}
             () = polling => {}
         }
     });
@@ -66,7 +66,7 @@ pub(super) async fn unix_loop(listener: UnixListener, limits: Limits, api: Api, 
                 Peer::Unknown
             }
         };
-        let (api, own, running) = (api.clone(), tasks.clone(), Running::polled(busy_poll.clone()));
+        let (api, owner, running) = (api.clone(), tasks.clone(), Running::polled(busy_poll.clone()));
         let (open, crowded_out) = (open.clone(), open.add(running.clone()));
         tasks.spawn("control connection", async move {
             tracing::debug!(%peer, "control connection opened");
@@ -80,7 +80,7 @@ pub(super) async fn unix_loop(listener: UnixListener, limits: Limits, api: Api, 
             };
             let place = Place::new(slot, connection.user.clone(), None).until(crowded_out);
             let limits = ClientLimits::of_known(&limits, place);
-            serve(Box::new(stream), connection, limits, running.clone(), api, &own).await;
+            serve(Box::new(stream), connection, limits, running.clone(), api, &owner).await;
             open.remove(&running);
         });
     }
@@ -100,10 +100,10 @@ pub(super) async fn tls_loop(
         let Some((tcp, address)) = accept(listener.accept(), &mut is_failing, &tasks).await else {
             continue;
         };
-        let (acceptor, api, own, slots) = (acceptor.clone(), api.clone(), tasks.clone(), slots.clone());
+        let (acceptor, api, owner, slots) = (acceptor.clone(), api.clone(), tasks.clone(), slots.clone());
         let running = handshakes.begin();
         tasks.spawn("TLS connection", async move {
-            let stream = match handshake(acceptor, tcp, &running, &limits, &own).await {
+            let stream = match handshake(acceptor, tcp, &running, &limits, &owner).await {
                 Ok(stream) => stream,
                 Err(e) => return tracing::debug!(peer = %address, error = %e, "a TLS handshake failed"),
             };
@@ -138,7 +138,7 @@ pub(super) async fn tls_loop(
                 let listening = stream.get_ref().0.local_addr().ok();
                 super::partition::Divisible::new(stream, certificate, listening)
             };
-            serve(Box::new(stream), connection, client_limits, Running::default(), api, &own).await;
+            serve(Box::new(stream), connection, client_limits, Running::default(), api, &owner).await;
         });
     }
 }
@@ -150,7 +150,7 @@ pub(super) async fn plain_loop(listener: TcpListener, limits: Limits, api: Api, 
         let Some((tcp, address)) = accept(listener.accept(), &mut is_failing, &tasks).await else {
             continue;
         };
-        let (api, own) = (api.clone(), tasks.clone());
+        let (api, owner) = (api.clone(), tasks.clone());
         tasks.spawn("plain connection", async move {
             if let Err(e) = tcp.set_nodelay(true) {
                 return tracing::debug!(peer = %address, error = %e, "a connection ended at once");
@@ -165,7 +165,7 @@ pub(super) async fn plain_loop(listener: TcpListener, limits: Limits, api: Api, 
             };
             let place = Place::new(slot, connection.user.clone(), None);
             let (client_limits, running) = (ClientLimits::of_known(&limits, place), Running::default());
-            serve(Box::new(tcp), connection, client_limits, running, api, &own).await;
+            serve(Box::new(tcp), connection, client_limits, running, api, &owner).await;
         });
     }
 }

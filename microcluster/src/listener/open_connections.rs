@@ -22,7 +22,7 @@ impl OpenConnections {
 
     /// Removes a connection that has ended.
     pub fn remove(&self, running: &Running) {
-        self.0.lock().retain(|(own, _)| !own.is_same(running));
+        self.0.lock().retain(|(open, _)| !open.is_same(running));
     }
 
     /// Ends the oldest connection without a request.

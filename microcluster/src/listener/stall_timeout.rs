@@ -59,11 +59,11 @@ impl<S> StallTimeout<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for StallTimeout<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let own = self.get_mut();
+        let this = self.get_mut();
         let filled = buffer.filled().len();
-        let read = Pin::new(&mut own.stream).poll_read(cx, buffer);
-        own.note(&read);
-        let Some(beginning) = &mut own.beginning else {
+        let read = Pin::new(&mut this.stream).poll_read(cx, buffer);
+        this.note(&read);
+        let Some(beginning) = &mut this.beginning else {
             return read;
         };
         if read.is_pending() {
@@ -71,10 +71,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for StallTimeout<S> {
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client sends nothing")));
         }
         let new = &buffer.filled()[filled..];
-        let rest = &PREFACE[own.begun..];
-        own.begun += new.len();
+        let rest = &PREFACE[this.begun..];
+        this.begun += new.len();
         if new.len() >= rest.len() || !rest.starts_with(new) {
-            own.beginning = None;
+            this.beginning = None;
         }
         read
     }
@@ -82,10 +82,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for StallTimeout<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for StallTimeout<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let own = self.get_mut();
-        let written = Pin::new(&mut own.stream).poll_write(cx, bytes);
-        own.note(&written);
-        own.watch_bytes(cx, written)
+        let this = self.get_mut();
+        let written = Pin::new(&mut this.stream).poll_write(cx, bytes);
+        this.note(&written);
+        this.watch_bytes(cx, written)
     }
 
     fn poll_write_vectored(
@@ -93,10 +93,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for StallTimeout<S> {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let own = self.get_mut();
-        let written = Pin::new(&mut own.stream).poll_write_vectored(cx, slices);
-        own.note(&written);
-        own.watch_bytes(cx, written)
+        let this = self.get_mut();
+        let written = Pin::new(&mut this.stream).poll_write_vectored(cx, slices);
+        this.note(&written);
+        this.watch_bytes(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -104,15 +104,15 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for StallTimeout<S> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let own = self.get_mut();
-        let flushed = Pin::new(&mut own.stream).poll_flush(cx);
-        own.watch_bytes(cx, flushed)
+        let this = self.get_mut();
+        let flushed = Pin::new(&mut this.stream).poll_flush(cx);
+        this.watch_bytes(cx, flushed)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let own = self.get_mut();
-        let shut = Pin::new(&mut own.stream).poll_shutdown(cx);
-        own.watch(cx, shut)
+        let this = self.get_mut();
+        let shut = Pin::new(&mut this.stream).poll_shutdown(cx);
+        this.watch(cx, shut)
     }
 }
 

@@ -64,9 +64,9 @@ fn closed_folder(file: &Path, group: u32) -> Option<(PathBuf, u32)> {
     let mut folders: Vec<&Path> = file.ancestors().skip(1).collect();
     folders.reverse();
     folders.into_iter().find_map(|folder| {
-        let found = fs::metadata(folder).ok()?;
-        let needed = if found.gid() == group { 0o010 } else { 0o001 };
-        (found.mode() & needed == 0).then(|| (folder.to_owned(), found.mode() & 0o777))
+        let metadata = fs::metadata(folder).ok()?;
+        let needed = if metadata.gid() == group { 0o010 } else { 0o001 };
+        (metadata.mode() & needed == 0).then(|| (folder.to_owned(), metadata.mode() & 0o777))
     })
 }
 

@@ -57,8 +57,8 @@ impl<M: Clone> Family<M> {
     /// The series with these labels.
     pub fn find(&self, labels: &Labels) -> M {
         let mut series = self.series.lock();
-        if let Some(found) = series.get(labels) {
-            return found.clone();
+        if let Some(existing) = series.get(labels) {
+            return existing.clone();
         }
         let labels = match series.len() < SERIES_MAX {
             true => labels.clone(),

@@ -123,17 +123,17 @@ impl Watcher<'_> {
         let status = self.db.status();
         let connect = self.state.connect().ok();
         let others = status.nodes.iter().filter(|(id, _)| **id != status.node_id);
-        let asked = others.map(|(id, peer)| {
+        let questions = others.map(|(id, peer)| {
             let client = connect.as_ref().and_then(|connect| connect.member(&peer.name).ok());
             async move {
                 let client = client?.client.timeout(ANSWER_TIMEOUT).notification();
                 Some((*id, client.query::<Testimony>(Method::POST, ROUTE, question).await))
             }
         });
-        let answers = join_all(asked).await;
+        let answers = join_all(questions).await;
         let now = Instant::now();
         let mut testimonies: Vec<Testimony> =
-            self.state.shared::<Memory>().iter().map(|own| own.testify(question, now)).collect();
+            self.state.shared::<Memory>().iter().map(|memory| memory.testify(question, now)).collect();
         for (id, answer) in answers.into_iter().flatten() {
             match answer {
                 Ok(testimony) => {

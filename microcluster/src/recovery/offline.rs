@@ -93,8 +93,8 @@ fn hold(path: &Path) -> Result<StateDir, RecoverError> {
 pub(super) fn check_owner(path: &Path) -> Result<(), RecoverError> {
     // The first start of the daemon makes this file. Without it no daemon was here.
     let lock = path.join("daemon.lock");
-    let own = if lock.exists() { &lock } else { path };
-    let owner = std::fs::metadata(own).map_err(failed("look at", own))?.uid();
+    let folder = if lock.exists() { &lock } else { path };
+    let owner = std::fs::metadata(folder).map_err(failed("look at", folder))?.uid();
     if owner == rustix::process::geteuid().as_raw() {
         return Ok(());
     }

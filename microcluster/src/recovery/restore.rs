@@ -49,9 +49,9 @@ fn lost_config(dir: &StateDir) -> Result<Option<MemberConfig>, RestoreError> {
         return Ok(Some(config));
     }
     // Earlier versions made no copy.
-    let Ok(own) = own_fingerprint(dir) else { return Ok(None) };
+    let Ok(local) = own_fingerprint(dir) else { return Ok(None) };
     let (outline, rows) = match look(&dir.database(), members::all) {
-        Ok(found) => found,
+        Ok(outcome) => outcome,
         // A bootstrap may have been interrupted before its database was complete.
         Err(e) if e.is_damage() => return Ok(None),
         Err(e) => return Err(RestoreError::Database { reason: Chain(&e).to_string() }),
@@ -59,7 +59,7 @@ fn lost_config(dir: &StateDir) -> Result<Option<MemberConfig>, RestoreError> {
     // An interrupted bootstrap has one member and is in its first term. Each later start of that member begins another
     // term.
     let is_member = rows.len() > 1 || outline.vote.is_some_and(|vote| vote.leader_id.term > 1);
-    let row = rows.into_iter().find(|row| row.has_certificate(own) && !row.role.is_joining());
+    let row = rows.into_iter().find(|row| row.has_certificate(local) && !row.role.is_joining());
     Ok(row.filter(|_| is_member).map(|row| MemberConfig {
         failure_domain: row.failure_domain,
         ..MemberConfig::new(row.id, row.identity.name, row.identity.address)

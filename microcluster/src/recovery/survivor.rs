@@ -10,14 +10,14 @@ use crate::state_dir::{StateDir, remove_file};
 /// spare, and the caller removes it. Blocks, and needs a runtime.
 pub(crate) fn without(dir: StateDir, lost: NodeId) -> Result<(), RecoverError> {
     let prepared = PreparedRecovery::of(dir.clone())?;
-    let own = prepared.config.id;
-    if prepared.outline.voters != [own, lost].into() {
+    let node_id = prepared.config.id;
+    if prepared.outline.voters != [node_id, lost].into() {
         let voters = prepared.outline.voters.len();
         let reason = format!("its cluster has {voters} voters that can have newer writes; run `microctl cluster edit`");
         return Err(RecoverError::NotMember { path: dir.path().to_owned(), reason });
     }
     let mut members = prepared.members().to_vec();
-    for member in members.iter_mut().filter(|member| member.id != own) {
+    for member in members.iter_mut().filter(|member| member.id != node_id) {
         member.role = Role::Spare;
     }
     prepared.commit_blocking(members)?;

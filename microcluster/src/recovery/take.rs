@@ -77,8 +77,8 @@ pub(crate) fn take(dir: &StateDir) -> Result<(), TakeError> {
     }
     let recovery = meta.recovery;
     let known = last_recovery(dir)?;
-    let own = own_database(dir, &config)?;
-    if let Some((_, earlier)) = &own {
+    let database_of = own_database(dir, &config)?;
+    if let Some((_, earlier)) = &database_of {
         if earlier.contains(&recovery) {
             tracing::warn!(path = %path.display(), "this archive was taken before; it is removed");
             return Ok(remove(dir)?);
@@ -88,11 +88,11 @@ pub(crate) fn take(dir: &StateDir) -> Result<(), TakeError> {
         }
     }
     // This member would forget the votes and entries that it has acknowledged since then, and could contradict them.
-    let is_lost = own.is_none() && known.is_some_and(|known| recovery.term <= known.term);
+    let is_lost = database_of.is_none() && known.is_some_and(|known| recovery.term <= known.term);
     if is_lost || known == Some(recovery) {
         return Ok(refuse(dir)?);
     }
-    replace_database(dir, meta, config, &fingerprint, own.map(|(outline, _)| outline))
+    replace_database(dir, meta, config, &fingerprint, database_of.map(|(outline, _)| outline))
 }
 
 /// Replaces the member's database with that of the archive. The old one is kept in a backup.
@@ -117,8 +117,8 @@ fn replace_database(
         return Err(TakeError::Database { reason });
     }
     let rows = draft.read(members::all)?;
-    let own = own_row(&rows, &config.name, fingerprint)?;
-    (config.id, config.address) = (own.id, own.identity.address);
+    let local_row = own_row(&rows, &config.name, fingerprint)?;
+    (config.id, config.address) = (local_row.id, local_row.identity.address);
     let own_log = outline.as_ref().map_or_else(LogPosition::default, LogPosition::of);
     if own_log > meta.log_before {
         tracing::warn!(
@@ -170,7 +170,7 @@ fn own_database(dir: &StateDir, config: &MemberConfig) -> Result<Option<(Outline
         return Ok(None);
     }
     match look(&dir.database(), recoveries) {
-        Ok(found) => Ok(found.0.last.is_some().then_some(found)),
+        Ok(outline) => Ok(outline.0.last.is_some().then_some(outline)),
         Err(e) if e.is_damage() => {
             tracing::warn!(error = %Chain(&e), "this member's own database cannot be read");
             Ok(None)
@@ -204,10 +204,10 @@ fn size(path: &Path) -> Result<u64, FileError> {
 }
 
 /// This member's row in the archive. Refuses a row with another certificate.
-fn own_row<'a>(rows: &'a [MemberRow], name: &Name, own: &Fingerprint) -> Result<&'a MemberRow, TakeError> {
+fn own_row<'a>(rows: &'a [MemberRow], name: &Name, fingerprint: &Fingerprint) -> Result<&'a MemberRow, TakeError> {
     let row = rows.iter().find(|row| row.identity.name == *name);
     let row = row.ok_or_else(|| TakeError::Stranger { name: name.clone(), known: "others".to_owned() })?;
-    if !row.has_certificate(*own) {
+    if !row.has_certificate(*fingerprint) {
         return Err(TakeError::OtherCertificate { name: name.clone() });
     }
     if row.role.is_joining() {

@@ -119,7 +119,7 @@ impl Connect {
         F: Fn(MemberClient) -> R,
         R: Future<Output = Result<T, microcluster_client::Error>>,
     {
-        let asked = self.cluster().into_iter().map(|member| {
+        let calls = self.cluster().into_iter().map(|member| {
             let client = member.client.notification().timeout(timeout);
             let (name, server) = (member.name.clone(), client.server().clone());
             let answer = query(MemberClient { client, ..member });
@@ -129,11 +129,11 @@ impl Connect {
             }
         });
         if concurrent {
-            return join_all(asked).await;
+            return join_all(calls).await;
         }
         let mut answers = Vec::new();
-        for asked in asked {
-            answers.push(asked.await);
+        for calls in calls {
+            answers.push(calls.await);
         }
         answers
     }

@@ -71,8 +71,8 @@ impl SharedValues {
 
     /// The parts of a type, each with the name of its module.
     pub fn parts<T: Send + Sync + 'static>(&self) -> Vec<(Arc<str>, Arc<T>)> {
-        let own = |part: &Part| Some((part.module.clone(), part.value.clone().downcast().ok()?));
-        self.parts.iter().filter_map(own).collect()
+        let typed = |part: &Part| Some((part.module.clone(), part.value.clone().downcast().ok()?));
+        self.parts.iter().filter_map(typed).collect()
     }
 
     /// Takes the parts of a type. The check gets all of them before the daemon starts.

@@ -215,7 +215,7 @@ impl Certificate {
 
     /// Whether the certificate was issued for that name.
     pub fn carries(&self, name: &str) -> bool {
-        self.names.iter().any(|own| own.eq_ignore_ascii_case(name))
+        self.names.iter().any(|carried| carried.eq_ignore_ascii_case(name))
     }
 
     /// The DNS names that the certificate was issued for.

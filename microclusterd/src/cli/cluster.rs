@@ -149,10 +149,10 @@ impl Command {
                 print(&output.format.render(Look::of_stdout(), &member, details)?)
             }
             Command::Verify(output) => {
-                let found = client.timeout(TIMEOUT_INIT).verify_database().await?;
-                print(&output.format.render(Look::of_stdout(), &found, verdicts)?)?;
+                let verification = client.timeout(TIMEOUT_INIT).verify_database().await?;
+                print(&output.format.render(Look::of_stdout(), &verification, verdicts)?)?;
                 let bad = |member: &&MemberVerdict| matches!(member.verdict, Verdict::Different | Verdict::Damaged);
-                let bad: Vec<_> = found.members.iter().filter(bad).map(|member| &*member.name).collect();
+                let bad: Vec<_> = verification.members.iter().filter(bad).map(|member| &*member.name).collect();
                 if !bad.is_empty() {
                     bail!(
                         "different or damaged databases: {}. Wait for members whose detail says that they are \
@@ -229,9 +229,9 @@ fn listing(members: &[MemberReport], shows_labels: bool) -> Listing {
     listing
 }
 
-fn verdicts(found: &Verification) -> Listing {
+fn verdicts(verification: &Verification) -> Listing {
     let mut listing = Listing::new(["NAME", "ADDRESS", "DATABASE", "DETAIL"]).wrapping(3);
-    for member in &found.members {
+    for member in &verification.members {
         let verdict = match member.verdict {
             Verdict::Same => Field::good("same"),
             Verdict::Different => Field::bad("different"),

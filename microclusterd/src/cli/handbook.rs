@@ -14,19 +14,19 @@ fn the_commands_of_the_handbook_are_valid() {
     let readmes = ["README.md", "example/extended/README.md", "example/kv/README.md", "example/notes/README.md"];
     let files = pages.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     let files: Vec<_> = files.chain(readmes.map(|readme| root.join(readme))).collect();
-    let (mut found, mut wrong) = (0, Vec::new());
+    let (mut checked, mut wrong) = (0, Vec::new());
     for file in files {
         let text = fs::read_to_string(&file).unwrap();
         for line in text.lines().filter_map(|line| line.trim_start().strip_prefix("$ ")) {
             for arguments in commands(line) {
-                found += 1;
+                checked += 1;
                 if let Err(error) = Microctl::try_parse_from(&arguments) {
                     wrong.push(format!("{}: {}: {error}", file.display(), arguments.join(" ")));
                 }
             }
         }
     }
-    assert!(found > 40, "only {found} commands were found");
+    assert!(checked > 40, "only {checked} commands were found");
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
@@ -44,18 +44,18 @@ fn commands_are_found_in_a_line_of_a_shell() {
 /// The commands of `microctl` in a line, those within `$(…)` first.
 fn commands(line: &str) -> Vec<Vec<String>> {
     let mut line = line.to_owned();
-    let mut found = Vec::new();
+    let mut documented = Vec::new();
     while let Some(start) = line.rfind("$(") {
         let end = line[start..].find(')').map_or(line.len(), |end| start + end);
-        found.extend(commands(&line[start + 2..end]));
+        documented.extend(commands(&line[start + 2..end]));
         line.replace_range(start..(end + 1).min(line.len()), "X");
     }
     for words in simple_commands(&line) {
         if words.first().is_some_and(|program| program == "microctl") {
-            found.push(words);
+            documented.push(words);
         }
     }
-    found
+    documented
 }
 
 /// The words of each simple command, without quotes.

@@ -195,14 +195,14 @@ impl Restored {
 
     /// Fails if the cluster of the backup still runs. Its users would not know which of the two they use.
     async fn check_old_cluster(&self, backup: &BackupDescription) -> anyhow::Result<()> {
-        let mut asked = JoinSet::new();
+        let mut calls = JoinSet::new();
         for (name, address) in backup.members.clone() {
             let client = Client::tls(address, None, &ServerTrust::Pinned(backup.cluster))?.timeout(ANSWER_TIMEOUT);
-            asked.spawn(
+            calls.spawn(
                 async move { client.status().await.is_ok_and(|status| status.ready).then_some((name, address)) },
             );
         }
-        let mut running: Vec<(Name, Address)> = asked.join_all().await.into_iter().flatten().collect();
+        let mut running: Vec<(Name, Address)> = calls.join_all().await.into_iter().flatten().collect();
         running.sort();
         match running.first() {
             Some((name, address)) if 2 * running.len() > backup.members.len() => bail!(

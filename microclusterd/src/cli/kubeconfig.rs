@@ -37,10 +37,10 @@ impl Arguments {
     /// When the member has no API server, or refuses, with a text for people.
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
         let client = context.client()?;
-        let own = client.status().await?;
+        let status = client.status().await?;
         let mut servers = Vec::new();
         for member in client.cluster_members().await? {
-            let is_own = member.name.as_str() == own.name;
+            let is_own = member.name.as_str() == status.name;
             let at = if is_own { client.clone() } else { client.target(member.name.clone()).timeout(MEMBER_TIMEOUT) };
             let address = match (&self.server, is_own) {
                 (Some(server), true) => Ok(server.clone()),

@@ -207,8 +207,8 @@ impl Remote {
     }
 
     /// The cluster's certificate, as a member with this certificate of its own says.
-    async fn ask_member(&self, address: Address, own: Fingerprint) -> anyhow::Result<Fingerprint> {
-        let client = member_client(address, own, Some(&self.identity()))?;
+    async fn ask_member(&self, address: Address, pinned: Fingerprint) -> anyhow::Result<Fingerprint> {
+        let client = member_client(address, pinned, Some(&self.identity()))?;
         certificate(&client.timeout(ANSWER_TIMEOUT), "cluster").await
     }
 
@@ -259,8 +259,8 @@ pub(super) fn member_client(
 async fn renew(dir: &Path) -> anyhow::Result<()> {
     let mut remote = Remote::read(dir)?;
     let mut failed = None;
-    for (address, own) in &remote.members {
-        match remote.ask_member(*address, *own).await {
+    for (address, pinned) in &remote.members {
+        match remote.ask_member(*address, *pinned).await {
             Ok(fingerprint) => {
                 remote.fingerprint = fingerprint;
                 remote.learn_members().await;

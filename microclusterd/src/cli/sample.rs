@@ -14,14 +14,14 @@ const OWN_ROUTES: [&str; 4] = ["/core/1.0/cluster", "/core/1.0/daemon/status", "
 
 /// The metrics of all members that answer.
 pub(super) async fn samples(client: &Client, members: &[MemberReport]) -> BTreeMap<Name, Sample> {
-    let mut asked = JoinSet::new();
+    let mut calls = JoinSet::new();
     for member in members.iter().filter(|member| member.member.status != MemberStatus::Unreachable) {
         let name = member.member.name.clone();
         let client = client.target(name.clone()).timeout(ANSWER_TIMEOUT);
         // A member of an earlier version has no metrics.
-        asked.spawn(async move { Some((name, Sample::parse(&client.metrics().await.ok()?))) });
+        calls.spawn(async move { Some((name, Sample::parse(&client.metrics().await.ok()?))) });
     }
-    asked.join_all().await.into_iter().flatten().collect()
+    calls.join_all().await.into_iter().flatten().collect()
 }
 
 /// What these commands need of the metrics of a member.

@@ -96,8 +96,8 @@ pub(super) fn find<'a>(users: &'a [UserRecord], name: &Name, beginning: &str) ->
     };
     let beginning = beginning.to_ascii_lowercase();
     let is_meant = |credential: &&CredentialRecord| credential.fingerprint.to_string().starts_with(&beginning);
-    let mut found = user.credentials.iter().filter(is_meant);
-    match (found.next(), found.next()) {
+    let mut meant = user.credentials.iter().filter(is_meant);
+    match (meant.next(), meant.next()) {
         (Some(credential), None) if !beginning.is_empty() => Ok(credential),
         (None, _) => bail!("{name} has no credential {beginning}; `microctl users list` shows the credentials"),
         _ => bail!("{name} has several credentials that begin with {beginning:?}; give more of the fingerprint"),

@@ -70,15 +70,15 @@ fn retry(claim: Arc<NamespaceClaim>, error: &kube::Error, _: Arc<Client>) -> Act
 /// Makes the namespace of an approved claim and then the binding of its owner, or notes that the namespace has gone.
 async fn fulfil(client: &Client, claim: &NamespaceClaim, status: &ClaimStatus) -> kube::Result<()> {
     let namespaces: Api<Namespace> = Api::all(client.clone());
-    let found = namespaces.get_opt(&claim.resource_name).await?;
+    let existing = namespaces.get_opt(&claim.resource_name).await?;
     if let Some(made) = &status.namespace_uid {
-        if found.is_none_or(|namespace| namespace.uid().as_ref() != Some(made)) {
+        if existing.is_none_or(|namespace| namespace.uid().as_ref() != Some(made)) {
             let reason = "the namespace was deleted";
             set_status(client, claim, ClaimPhase::NamespaceDeleted, reason, Some(made.clone())).await?;
         }
         return Ok(());
     }
-    let namespace = match found {
+    let namespace = match existing {
         Some(namespace) if namespace.labels().get(FROM_CLAIM) == Some(&claim.name_any()) => namespace,
         Some(_) => {
             let reason = format!("there is another namespace {} already", claim.resource_name);

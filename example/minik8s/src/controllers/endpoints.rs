@@ -10,9 +10,9 @@ pub(super) async fn pass(client: Client) -> kube::Result<()> {
     let services = Api::<Service>::all(client.clone()).list(&Default::default()).await?;
     let pods = Api::<Pod>::all(client.clone()).list(&Default::default()).await?;
     for service in &services {
-        let own = pods.iter().filter(|pod| pod.namespace() == service.namespace() && pod.is_alive());
-        let own = own.filter(|pod| selects(&service.spec.selector, *pod));
-        let endpoints: Vec<Endpoint> = own.filter_map(endpoint).collect();
+        let selected = pods.iter().filter(|pod| pod.namespace() == service.namespace() && pod.is_alive());
+        let selected = selected.filter(|pod| selects(&service.spec.selector, *pod));
+        let endpoints: Vec<Endpoint> = selected.filter_map(endpoint).collect();
         if service.status.clone().unwrap_or_default().endpoints != endpoints {
             set_status(&client, service, json!({"Endpoints": endpoints})).await?;
         }

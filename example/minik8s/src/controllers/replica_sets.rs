@@ -18,8 +18,8 @@ pub(super) async fn pass(client: Client) -> kube::Result<()> {
     let sets = Api::<ReplicaSet>::all(client.clone()).list(&Default::default()).await?;
     let pods = Api::<Pod>::all(client.clone()).list(&Default::default()).await?;
     for set in sets.iter().filter(|set| set.meta().deletion_timestamp.is_none()) {
-        let own: Vec<&Pod> = pods.iter().filter(|pod| belongs(pod, set)).collect();
-        adjust(&client, set, own).await?;
+        let replicas: Vec<&Pod> = pods.iter().filter(|pod| belongs(pod, set)).collect();
+        adjust(&client, set, replicas).await?;
     }
     Ok(())
 }

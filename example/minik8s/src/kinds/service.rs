@@ -82,7 +82,7 @@ const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 0);
 pub(super) async fn admit(mut change: Change<Service>) -> Result<Change<Service>, Refused> {
     let old = change.old.as_ref().map(|service| service.spec.cluster_ip.clone()).unwrap_or_default();
     let Some(service) = &mut change.new else { return Ok(change) };
-    let own = (service.namespace(), service.name_any());
+    let service_key = (service.namespace(), service.name_any());
     let address = &mut service.spec.cluster_ip;
     if address.is_empty() {
         *address = old.clone();
@@ -93,7 +93,7 @@ pub(super) async fn admit(mut change: Change<Service>) -> Result<Change<Service>
     let services = Api::<Service>::all(change.state.kube()).list(&Default::default()).await;
     let services = services.map_err(|error| microcluster::Error::unavailable(error.to_string()))?;
     // A service with this name is no obstacle: either it is the same one, or the name is refused.
-    let others = services.iter().filter(|other| (other.namespace(), other.name_any()) != own);
+    let others = services.iter().filter(|other| (other.namespace(), other.name_any()) != service_key);
     let taken: BTreeSet<_> = others.map(|other| other.spec.cluster_ip.as_str()).collect();
     if taken.contains(address.as_str()) {
         return Err(Refused::field("spec.ClusterIP", format!("another service has the address {address}")));

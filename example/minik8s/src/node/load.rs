@@ -37,8 +37,8 @@ impl Load {
             }
         };
         // Threads share the memory of their process.
-        let own = processes.iter().filter(|(id, process)| process.thread_kind().is_none() && belongs(**id));
-        let (cpu, memory) = own.fold((0.0, 0), |(cpu, memory), (_, process)| {
+        let children = processes.iter().filter(|(id, process)| process.thread_kind().is_none() && belongs(**id));
+        let (cpu, memory) = children.fold((0.0, 0), |(cpu, memory), (_, process)| {
             (cpu + f64::from(process.cpu_usage()), memory + process.memory())
         });
         let processors = self.0.cpus().len().max(1) as f64;

@@ -203,19 +203,19 @@ pub(in crate::api) async fn member_reset(
     headers: HeaderMap,
 ) -> Result<Answer<Empty>, Error> {
     let node = state.node()?;
-    let own = &node.name;
-    if *own != name {
-        return Err(Error::not_found(format!("this is the member {own}, not {name}")));
+    let member_name = &node.name;
+    if *member_name != name {
+        return Err(Error::not_found(format!("this is the member {member_name}, not {name}")));
     }
     if flags.number("id")?.is_some_and(|id| id != node.id) {
-        return Err(Error::not_found(format!("the member {own} has joined again since then, with another id")));
+        return Err(Error::not_found(format!("the member {member_name} has joined again since then, with another id")));
     }
     // Members of earlier versions do not send the recovery that their database stems from.
     if !headers.contains_key(Peers::RECOVERY)
         && let Some(certificate) = context.connection.certificate
         && let Some(reason) = node.differs_in_recovery(&certificate).await
     {
-        let message = format!("{own} does not forget its cluster: {reason}");
+        let message = format!("{member_name} does not forget its cluster: {reason}");
         return Err(Error::new(StatusCode::PRECONDITION_FAILED, message));
     }
     // Recorded on disk before the answer, so that the next start finishes the reset after a crash.

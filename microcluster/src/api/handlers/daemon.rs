@@ -136,8 +136,8 @@ pub(in crate::api) async fn status_show(state: State) -> Result<Answer<DaemonRep
     if let Some(health) = state.shared::<Health>() {
         report.failed_checks = health.failed_checks(&state).await;
     }
-    if let Some(own) = state.shared::<Progress>() {
-        report.jobs = jobs::report(&node, &own).await?;
+    if let Some(progress) = state.shared::<Progress>() {
+        report.jobs = jobs::report(&node, &progress).await?;
     }
     Ok(Answer(report))
 }

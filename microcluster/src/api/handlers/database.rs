@@ -18,16 +18,16 @@ use crate::state::State;
 /// POST `/core/internal/database` with `Upgrade`
 pub(in crate::api) async fn transport_open(state: State, mut request: Request) -> Result<Response, Error> {
     let node = state.joined_node()?;
-    let asked = request.headers().get(UPGRADE).cloned();
+    let protocol = request.headers().get(UPGRADE).cloned();
     let upgrade = request.extensions_mut().remove::<OnUpgrade>();
-    let (Some(asked), Some(upgrade), Version::HTTP_11) = (asked, upgrade, request.version()) else {
+    let (Some(protocol), Some(upgrade), Version::HTTP_11) = (protocol, upgrade, request.version()) else {
         return Err(Error::bad_request(format!(
             "members open the Raft transport here: HTTP/1.1 with `Upgrade: {PROTOCOL}`"
         )));
     };
-    if asked != PROTOCOL {
+    if protocol != PROTOCOL {
         return Err(Error::bad_request(format!(
-            "the Raft transport {asked:?} is not known here, {PROTOCOL} is; do the members run the same version?"
+            "the Raft transport {protocol:?} is not known here, {PROTOCOL} is; do the members run the same version?"
         )));
     }
     let certificate = RequestContext::of(request.extensions())?.connection.certificate;
@@ -66,9 +66,9 @@ async fn serve(node: &Node, upgrade: OnUpgrade) {
 
 /// POST `/core/1.0/database/verify`: compares the databases of the members. A member that differs from most is rebuilt.
 pub(in crate::api) async fn database_verify(state: State) -> Result<Answer<Verification>, Error> {
-    let found = state.node()?.verify().await?;
-    let wrong: Vec<_> = found.wrong().map(|(id, _, _)| *id).collect();
-    let members = found.members.into_iter().map(|(id, peer, verdict)| {
+    let verification = state.node()?.verify().await?;
+    let wrong: Vec<_> = verification.wrong().map(|(id, _, _)| *id).collect();
+    let members = verification.members.into_iter().map(|(id, peer, verdict)| {
         let (verdict, mut detail) = match verdict {
             db::Verdict::Same => (Verdict::Same, String::new()),
             db::Verdict::Different => (Verdict::Different, "its content differs from that of the others".to_owned()),
@@ -87,8 +87,8 @@ pub(in crate::api) async fn database_verify(state: State) -> Result<Answer<Verif
         MemberVerdict { name: peer.name, address: peer.address, verdict, detail }
     });
     Ok(Answer(Verification {
-        index: found.index,
-        digest: found.digest.unwrap_or_default(),
+        index: verification.index,
+        digest: verification.digest.unwrap_or_default(),
         members: members.collect(),
     }))
 }

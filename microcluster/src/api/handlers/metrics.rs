@@ -13,31 +13,31 @@ use crate::state::{Measurements, State};
 /// GET `/core/1.0/metrics`
 pub(crate) async fn metrics_show(state: State) -> Result<Response, Error> {
     // For this answer alone, so that values that are gone do not stay. The metrics of the state count on.
-    let (own, product) = (Metrics::default(), Metrics::default());
-    metrics::process::measure(&own);
-    own.gauge("microcluster_build_info", "The version of the product").with("version", state.version()).set(1.0);
+    let (core, product) = (Metrics::default(), Metrics::default());
+    metrics::process::measure(&core);
+    core.gauge("microcluster_build_info", "The version of the product").with("version", state.version()).set(1.0);
     if let Some(health) = state.shared::<Health>() {
         for outcome in health.outcomes(&state).await {
-            let checks = own.gauge("microcluster_check_ok", "1 if a check of /readyz succeeds");
+            let checks = core.gauge("microcluster_check_ok", "1 if a check of /readyz succeeds");
             checks.with("check", outcome.name).set(number(outcome.failure.is_none().into()));
         }
     }
     if let Some(audit) = state.audit() {
-        let lost = own.counter("microcluster_audit_lines_lost_total", "Lines that the audit log lost to a slow disk");
+        let lost = core.counter("microcluster_audit_lines_lost_total", "Lines that the audit log lost to a slow disk");
         lost.add(number(audit.lost()));
     }
     if let Ok(node) = state.joined_node() {
-        node.measure(&own).await;
+        node.measure(&core).await;
     }
     if let Some(backups) = state.shared::<Backups>() {
-        backups.measure(&state, &own);
+        backups.measure(&state, &core);
     }
     let server = state.server_certificate().current().certificate.expires_at;
-    measure_certificate(&own, "server", server);
+    measure_certificate(&core, "server", server);
     if let Some(measurements) = state.shared::<Measurements>() {
         measurements.run(&state, &product).await;
     }
-    let text = Metrics::text(&[&own, state.metrics(), &product]);
+    let text = Metrics::text(&[&core, state.metrics(), &product]);
     let text = text.map_err(|_| Error::internal("the metrics cannot be written as text"))?;
     Ok(([(CONTENT_TYPE, metrics::TEXT)], text).into_response())
 }

@@ -42,18 +42,18 @@ pub(super) fn plan(
     let refused = |table: &str, source| FeedError { feed: feed.to_owned(), table: table.to_owned(), source };
     let names = Names::new(feed);
     let found = existing(connection, &names).map_err(|e| refused(&names.changes, e.into()))?;
-    let own = Stamp { schema, form: FORM };
+    let wanted = Stamp { schema, form: FORM };
     let (mut steps, mut known) = (Vec::new(), Vec::new());
     let mut expected = Vec::new();
     let (mut keys, mut is_new_to_feed) = (1, false);
     for name in tables {
         let table = Table::read(connection, name).map_err(|source| refused(name, source))?;
         keys = keys.max(table.key.len());
-        let triggers = names.triggers(&table, &own.to_string());
+        let triggers = names.triggers(&table, &wanted.to_string());
         is_new_to_feed |= !triggers.iter().any(|trigger| found.contains_key(&trigger.name));
         for trigger in triggers {
             let text = found.get(&trigger.name);
-            if text.is_none_or(|text| *text != trigger.sql && Stamp::of(text) <= own) {
+            if text.is_none_or(|text| *text != trigger.sql && Stamp::of(text) <= wanted) {
                 steps.push(format!("DROP TRIGGER IF EXISTS {}", quoted(&trigger.name)));
                 steps.push(trigger.sql);
             }
@@ -61,7 +61,7 @@ pub(super) fn plan(
         }
         known.push(table.name);
     }
-    let is_left = |(name, text): &(&String, &String)| !expected.contains(name) && Stamp::of(text) < own;
+    let is_left = |(name, text): &(&String, &String)| !expected.contains(name) && Stamp::of(text) < wanted;
     let triggers = found.iter().filter(|(name, _)| **name != names.changes && **name != names.notes);
     steps.extend(triggers.filter(is_left).map(|(name, _)| format!("DROP TRIGGER {}", quoted(name))));
 
@@ -72,7 +72,7 @@ pub(super) fn plan(
         return Ok(None);
     }
     let mut text = vec![changes_table(feed)];
-    if notes_found.is_none_or(|found| found.len() < notes.len()) {
+    if notes_found.is_none_or(|existing| existing.len() < notes.len()) {
         text.push(format!("DROP TABLE IF EXISTS {}", quoted(&names.notes)));
         text.push(notes);
     }

@@ -49,9 +49,9 @@ async fn follow(node: &Node) {
             () = node.certificates.changed.notified() => dates.reset_immediately(),
             _ = dates.tick() => {
                 let expires_at = node.certificates.server.current().certificate.expires_at;
-                let own = CertificateExpiry { name: "server".into(), expires_at };
+                let server = CertificateExpiry { name: "server".into(), expires_at };
                 let others = node.expiry().await;
-                others.iter().chain([&own]).for_each(|certificate| warn(certificate, node.now()));
+                others.iter().chain([&server]).for_each(|certificate| warn(certificate, node.now()));
             }
         }
     }

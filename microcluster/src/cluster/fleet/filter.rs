@@ -55,8 +55,8 @@ impl Node {
             };
             FilteredMember { report, time_since_heartbeat: format!("{}ms", since.as_millis()) }
         };
-        let found = matching(Subject::Member, filter, reports.into_iter().map(member).collect()).await?;
-        Ok(found.into_iter().map(|member| member.report).collect())
+        let selected = matching(Subject::Member, filter, reports.into_iter().map(member).collect()).await?;
+        Ok(selected.into_iter().map(|member| member.report).collect())
     }
 }
 

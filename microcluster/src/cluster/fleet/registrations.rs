@@ -149,11 +149,12 @@ impl Situation {
         let ticket = tickets.into_iter().find(|ticket| ticket.secret == secret);
         let closed = ticket.as_ref().and_then(|ticket| ticket.closed(waiting(&machines, &ticket.record.name), now));
         let is_same = |row: &&MemberRow| row.role.is_full() && row.marks.machine == Some(machine);
-        let (registered, found) = (machines.len(), machines.into_iter().find(|row| row.record.fingerprint == machine));
-        let secret = found.as_ref().and_then(|row| row.secret.clone());
+        let (registered, existing) =
+            (machines.len(), machines.into_iter().find(|row| row.record.fingerprint == machine));
+        let secret = existing.as_ref().and_then(|row| row.secret.clone());
         // A member that has not spent its token is still joining.
         let member = members.iter().find(is_same).filter(|_| secret.is_none()).map(|row| row.identity.name.clone());
-        Situation { machine: found.map(|row| row.record), secret, registered, ticket, closed, member, now }
+        Situation { machine: existing.map(|row| row.record), secret, registered, ticket, closed, member, now }
     }
 
     /// Refuses a machine, or returns the record that the table is to have.
@@ -198,10 +199,10 @@ impl Node {
         request: RegistrationRequest,
     ) -> Result<RegistrationAnswer, RegisterError> {
         let machine = machine.ok_or(RegisterError::NoCertificate)?;
-        let (asked, now) = (request.clone(), self.now());
+        let (sent_request, now) = (request.clone(), self.now());
         let read = move |db: &Connection| {
             let (tickets, machines, members) = (tickets::all(db)?, all(db, now)?, members::all(db)?);
-            Ok(Situation::new(machine, &asked, tickets, machines, &members, now))
+            Ok(Situation::new(machine, &sent_request, tickets, machines, &members, now))
         };
         // The leader's own replica is enough for a machine that waits: it asks again. A refusal needs the newest state.
         let mut situation = self.db.read(Consistency::Local, read.clone()).await?;

@@ -131,10 +131,10 @@ impl Node {
         }
         let _membership = self.changes.turn.lock().await;
         let raft = self.db.status();
-        let (own, now) = (self.versions.clone(), self.now());
+        let (local, now) = (self.versions.clone(), self.now());
         let admitted = self.db.transaction(move |tx| {
             let (tokens, members, cluster) = (tokens::all_in(tx)?, members::all_in(tx)?, db::level_in(tx)?);
-            let situation = Situation { tokens: &tokens, members: &members, own: &own, cluster, now };
+            let situation = Situation { tokens: &tokens, members: &members, own: &local, cluster, now };
             let Admission { token_id, earlier } =
                 join::admit(&situation, &joiner).map_err(|refusal| db::Error::other(AdmitError::from(refusal)))?;
             let name = || joiner.identity.name.clone();
@@ -158,8 +158,8 @@ impl Node {
         let id = match admitted.await {
             Ok(id) => id,
             Err(e) => {
-                let own = e.downcast::<AdmitError>();
-                return Err(own.unwrap_or_else(|source| AdmitError::Database { name, source }));
+                let admit_error = e.downcast::<AdmitError>();
+                return Err(admit_error.unwrap_or_else(|source| AdmitError::Database { name, source }));
             }
         };
         self.reached("admitted");
@@ -196,7 +196,7 @@ impl Node {
             Err(ConfirmError::Gone { name }) if was_confirming || is_confirming() => {
                 return Err(ConfirmError::InProgress { name });
             }
-            found => found?,
+            outcome => outcome?,
         };
         let Some(row) = row else {
             return Ok(());
@@ -267,7 +267,7 @@ impl Node {
     async fn withdraw(self: &Arc<Self>, name: Name, id: NodeId, secret: Secret) -> Result<(), ConfirmError> {
         let database = |source| ConfirmError::Database { name: name.clone(), source };
         let membership = self.changes.turn.lock().await;
-        let (own, joiner) = (self.id, name.clone());
+        let (leader_id, joiner) = (self.id, name.clone());
         let marked = self.db.transaction(move |tx| {
             let Some(row) = members::all_in(tx)?.into_iter().find(|row| row.id == id && row.identity.name == joiner)
             else {
@@ -275,7 +275,7 @@ impl Node {
             };
             let token = tokens::find(&tokens::all_in(tx)?, &secret).map(|token| token.id);
             let is_joining = token.is_some() && row.token_id == token;
-            if row.id == own || !(is_joining || row.role == RowRole::Leaving) {
+            if row.id == leader_id || !(is_joining || row.role == RowRole::Leaving) {
                 return Err(db::Error::other(ConfirmError::IsMember { name: joiner.clone() }));
             }
             members::mark_leaving(tx, id)?;

@@ -81,12 +81,13 @@ pub(crate) async fn keep_verified(node: Arc<Node>, interval: Duration, tasks: Ta
 impl Node {
     /// Compares the data of all members, and has those rebuilt that differ from the majority.
     pub async fn verify(&self) -> Result<Verification, db::Error> {
-        let mut found = self.db.verify().await?;
+        let mut verification = self.db.verify().await?;
         if self.applies_differently().await? {
-            found.excuse("members may differ until the upgrade is complete, because their versions of SQLite differ");
+            verification
+                .excuse("members may differ until the upgrade is complete, because their versions of SQLite differ");
         }
-        self.db.condemn(&found).await;
-        Ok(found)
+        self.db.condemn(&verification).await;
+        Ok(verification)
     }
 
     /// Gives a member with damaged files a new id. Idempotent: retries get the same id until the member uses it.
@@ -95,13 +96,13 @@ impl Node {
         let _membership = self.changes.turn.lock().await;
         // A former leader may not know this member yet.
         self.db.linearize().await.map_err(&database)?;
-        let (own, joiner) = (self.id, name.clone());
+        let (leader_id, joiner) = (self.id, name.clone());
         let in_raft: BTreeSet<NodeId> = self.db.status().nodes.into_keys().collect();
         let new_secret = token::new_secret();
         let replaced = self.db.transaction(move |tx| {
             let rows = members::all_in(tx)?;
             let claimed = request.member_id;
-            let row = replaceable(&rows, &joiner, claimed, own, &in_raft).map_err(db::Error::other)?;
+            let row = replaceable(&rows, &joiner, claimed, leader_id, &in_raft).map_err(db::Error::other)?;
             let is_free = rows.iter().all(|other| other.id != claimed || other.id == row.id);
             let mut gone: BTreeSet<NodeId> = is_free.then_some(claimed).into_iter().collect();
             if let Some(secret) = earlier_secret(row, claimed, &tokens::all_in(tx)?) {

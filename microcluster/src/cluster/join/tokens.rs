@@ -118,13 +118,13 @@ fn delete(tx: &Transaction<'_>, id: i64) -> Result<(), db::Error> {
 /// nor the row.
 pub(crate) fn find<'a>(tokens: &'a [TokenRow], secret: &Secret) -> Option<&'a TokenRow> {
     let given = secret.expose().as_bytes();
-    let mut found = None;
+    let mut matching_row = None;
     for row in tokens {
         if bool::from(row.secret.expose().as_bytes().ct_eq(given)) {
-            found = Some(row);
+            matching_row = Some(row);
         }
     }
-    found
+    matching_row
 }
 
 impl Node {
@@ -136,8 +136,8 @@ impl Node {
             Some(after) => now.checked_add(after).ok_or(AddError::ExpiresTooLate)?,
         };
         let secret = token::new_secret();
-        let (own, key) = (name.clone(), secret.clone());
-        let added = self.db.transaction(move |tx| add(tx, &own, &key, expires_at, now)).await;
+        let (token_name, key) = (name.clone(), secret.clone());
+        let added = self.db.transaction(move |tx| add(tx, &token_name, &key, expires_at, now)).await;
         match added {
             Ok(()) => {}
             Err(db::Error::Constraint { unique: true, .. }) => return Err(AddError::NameTaken { name }),

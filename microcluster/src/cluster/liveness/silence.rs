@@ -37,13 +37,13 @@ impl Silence {
 impl SilentMembers {
     /// Records one round: the members that were asked, and those that answered. Returns whether the set of unreachable
     /// members has changed.
-    pub fn note(&mut self, term: u64, asked: &[NodeId], alive: &[NodeId], now: Instant) -> bool {
+    pub fn note(&mut self, term: u64, pinged: &[NodeId], alive: &[NodeId], now: Instant) -> bool {
         let before = self.unreachable(self.term);
         if self.term != term {
             *self = SilentMembers { term, silent: HashMap::new() };
         }
-        self.silent.retain(|id, _| asked.contains(id) && !alive.contains(id));
-        for id in asked.iter().filter(|id| !alive.contains(id)) {
+        self.silent.retain(|id, _| pinged.contains(id) && !alive.contains(id));
+        for id in pinged.iter().filter(|id| !alive.contains(id)) {
             let silence = self.silent.entry(*id).or_insert(Silence { since: now, last: now, rounds: 0 });
             silence.rounds += 1;
             silence.last = now;

@@ -81,7 +81,7 @@ impl Node {
         let (mut changes, mut pause) = (self.db.changes(), PAUSE.0);
         loop {
             changes.mark_unchanged();
-            let told = match self.has_recorded_address().await {
+            let outcome = match self.has_recorded_address().await {
                 Ok(Some(true)) => match self.is_confirmed().await {
                     true => break,
                     // The replica may be older than the last change of the address.
@@ -95,7 +95,7 @@ impl Node {
                 }
                 Err(e) => Err(NotTold { reason: e.to_string(), is_refused: false }),
             };
-            if let Err(not_told) = told
+            if let Err(not_told) = outcome
                 && self.config.address_not_told(&not_told)
             {
                 let (address, reason) = (self.address, not_told.reason);
@@ -143,9 +143,9 @@ impl Node {
             let moved = self.move_member(self.id, self.address).await;
             return moved.map_err(|e| NotTold { reason: Chain(&e).to_string(), is_refused: false });
         }
-        let (own, path) = (self.name.clone(), format!("/core/internal/cluster/{}/address", self.name));
+        let (member_name, path) = (self.name.clone(), format!("/core/internal/cluster/{}/address", self.name));
         let trusted = self.trust.current();
-        let others = trusted.members().filter(|member| member.name != own);
+        let others = trusted.members().filter(|member| member.name != member_name);
         let request = Move { member_id: self.id, address: self.address };
         // All at the same time: each of them needs the address, and one of them leads.
         let mut asked: FuturesUnordered<_> = others
@@ -178,7 +178,7 @@ impl Node {
         let database = |source| MoveError::Database { name: name.clone(), source };
         let rows = self.db.read(Consistency::Local, members::all).await.map_err(database)?;
         let is_itself = |row: &&MemberRow| {
-            row.id == id && row.identity.name == name && certificate.is_some_and(|own| row.has_certificate(own))
+            row.id == id && row.identity.name == name && certificate.is_some_and(|shown| row.has_certificate(shown))
         };
         let row = rows.iter().find(is_itself).ok_or_else(|| MoveError::NotItself { name: name.clone(), id })?;
         if self.is_recorded(row, address) {

@@ -91,14 +91,14 @@ impl Node {
             return Err(RemoveError::OtherAddress { name: name.clone(), present: row.identity.address, given });
         }
         // No lock is held while hooks run, because they may use the cluster.
-        let asked = self.tell_pre_remove(row, force).await;
-        let told = asked.map_err(|hook| RemoveError::PreRemove { name: name.clone(), hook })?;
+        let hook_run = self.tell_pre_remove(row, force).await;
+        let told = hook_run.map_err(|hook| RemoveError::PreRemove { name: name.clone(), hook })?;
         if told == Told::Skipped && !force {
             return Err(RemoveError::Unreachable { name: name.clone() });
         }
         self.remove_row(removal, row.id).await?;
-        let told = self.tell_post_remove(force).await;
-        told.map_err(|hook| RemoveError::PostRemove { name: name.clone(), hook })
+        let hook_outcome = self.tell_post_remove(force).await;
+        hook_outcome.map_err(|hook| RemoveError::PostRemove { name: name.clone(), hook })
     }
 
     /// Fails if an operator gives up the other one of two voters, which does not answer.
@@ -139,12 +139,12 @@ impl Node {
         if !silent.is_empty() {
             return Err(RemoveError::NoMajority { name: name.clone(), silent });
         }
-        let (id, own, removed) = (row.id, self.id, name.clone());
+        let (id, leader_id, removed) = (row.id, self.id, name.clone());
         let note_deletion = *delete_data && self.can_note_deletions();
         let marked = self.db.transaction(move |tx| {
             // Checked again with all committed entries, because a former leader may be removing other members.
             let rows = members::all_in(tx)?;
-            let row = removable(&rows, &removed, Some(id), own).map_err(db::Error::other)?;
+            let row = removable(&rows, &removed, Some(id), leader_id).map_err(db::Error::other)?;
             members::mark_leaving(tx, id)?;
             if note_deletion {
                 deletions::note(tx, id)?;
@@ -220,10 +220,10 @@ impl Node {
     /// The members among `ids` that do not answer. Stops as soon as a majority has answered.
     async fn silent_among(&self, ids: &BTreeSet<NodeId>, rows: &[MemberRow]) -> BTreeSet<NodeId> {
         let others = rows.iter().filter(|row| ids.contains(&row.id) && row.id != self.id);
-        let mut asked: FuturesUnordered<_> = others.map(|row| async { (row.id, self.is_alive(row).await) }).collect();
+        let mut pings: FuturesUnordered<_> = others.map(|row| async { (row.id, self.is_alive(row).await) }).collect();
         let (mut answering, mut silent) = (ids.contains(&self.id).into(), BTreeSet::new());
         while !is_majority(answering, ids.len())
-            && let Some((id, is_alive)) = asked.next().await
+            && let Some((id, is_alive)) = pings.next().await
         {
             match is_alive {
                 true => answering += 1,

@@ -159,19 +159,19 @@ async fn first_answer<C, A, F>(
 where
     F: Future<Output = Result<A, NoAnswer>>,
 {
-    let asked = addresses.iter().filter_map(|address| Some((*address, ask(by_certificate(*address)?))));
+    let questions = addresses.iter().filter_map(|address| Some((*address, ask(by_certificate(*address)?))));
     // All at the same time, so that a silent member does not delay the answer.
-    let mut asked: FuturesUnordered<_> = asked.map(async |(address, answer)| (address, answer.await)).collect();
+    let mut questions: FuturesUnordered<_> = questions.map(async |(address, answer)| (address, answer.await)).collect();
     let mut others = Vec::new();
-    while let Some((address, answer)) = asked.next().await {
+    while let Some((address, answer)) = questions.next().await {
         match answer {
             Ok(answer) => return Some(answer),
             Err(NoAnswer::OtherCertificate) => others.push(address),
             Err(NoAnswer::Failed) => {}
         }
     }
-    let mut asked: FuturesUnordered<_> = others.into_iter().filter_map(by_cluster).map(ask).collect();
-    while let Some(answer) = asked.next().await {
+    let mut questions: FuturesUnordered<_> = others.into_iter().filter_map(by_cluster).map(ask).collect();
+    while let Some(answer) = questions.next().await {
         if let Ok(answer) = answer {
             return Some(answer);
         }
@@ -181,8 +181,8 @@ where
 
 async fn ask(client: Client) -> Result<Vec<Member>, NoAnswer> {
     let client = client.timeout(ASK_TIMEOUT).notification();
-    let asked = client.query::<Vec<Member>>(Method::GET, "/core/1.0/cluster", ()).await;
-    asked.map_err(|e| if matches!(e, Error::Tls { .. }) { NoAnswer::OtherCertificate } else { NoAnswer::Failed })
+    let answer = client.query::<Vec<Member>>(Method::GET, "/core/1.0/cluster", ()).await;
+    answer.map_err(|e| if matches!(e, Error::Tls { .. }) { NoAnswer::OtherCertificate } else { NoAnswer::Failed })
 }
 
 /// Writes the cache. A failure is only logged, because the table is authoritative and the next change retries.

@@ -146,9 +146,9 @@ async fn ask(peers: &Peers, cluster: Fingerprint, address: Address) -> Answer {
 
 /// What the answers from one address mean: by the owner of a member's certificate, and by the owner of the cluster's.
 /// `own` is the recovery that this member's database stems from, which may be unknown if the database is lost.
-fn finding(own: Option<RecoveryMark>, by_member: Option<Membership>, by_cluster: Option<Membership>) -> Finding {
+fn finding(local: Option<RecoveryMark>, by_member: Option<Membership>, by_cluster: Option<Membership>) -> Finding {
     let answers: Vec<Membership> = by_member.into_iter().chain(by_cluster).collect();
-    let is_other = |answer: &Membership| answer.recovery.is_some_and(|other| own.is_some_and(|own| own != other));
+    let is_other = |answer: &Membership| answer.recovery.is_some_and(|other| local.is_some_and(|local| local != other));
     if answers.iter().any(|answer| answer.is_member) {
         Finding::Member
     } else if answers.is_empty() || answers.iter().any(is_other) {

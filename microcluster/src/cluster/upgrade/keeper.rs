@@ -247,18 +247,18 @@ impl Node {
     /// versions than those from then on.
     async fn record_versions(&self) -> Result<bool, db::Error> {
         self.db.linearize().await?;
-        let (own, id) = (self.versions.clone(), self.id);
+        let (local, id) = (self.versions.clone(), self.id);
         let view = self.view().await?;
         let Some(row) = view.row(id) else { return Ok(false) };
         let (before, new) = (row.versions.clone(), self.recordable(row, &view.cluster));
-        let is_complete = new == own;
+        let is_complete = new == local;
         if new == before {
             return Ok(is_complete);
         }
         let since = self.upgrades.applied_at_start;
         let recorded = self.db.transaction(move |tx| {
             // The cluster may have been upgraded meanwhile.
-            if own.level().is_behind(&level_in(tx)?) {
+            if local.level().is_behind(&level_in(tx)?) {
                 return Ok(false);
             }
             if new.sqlite != before.sqlite {

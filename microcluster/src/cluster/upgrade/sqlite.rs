@@ -32,8 +32,8 @@ impl Node {
     /// Returns the SQL to run with that change, or `None` while some members have other rows.
     pub(super) async fn settle_rows(&self, view: &View) -> Result<Option<String>, db::Error> {
         let Some(last) = upgraded_last(&view.rows) else { return Ok(Some(REINDEX.to_owned())) };
-        let found = self.db.verify_against(last.id).await?;
-        if found.verdict(last.id) != Some(&Verdict::Same) {
+        let verification = self.db.verify_against(last.id).await?;
+        if verification.verdict(last.id) != Some(&Verdict::Same) {
             self.note_upgrade_error(Some(format!(
                 "the cluster needs the rows of {0}, which was upgraded last and does not answer; start {0}, or run \
                  `microctl cluster remove {0} --force` if it is gone for good",
@@ -41,17 +41,17 @@ impl Node {
             )));
             return Ok(None);
         }
-        if found.verdict(self.id) != Some(&Verdict::Same) {
+        if verification.verdict(self.id) != Some(&Verdict::Same) {
             // Members are rebuilt from the leader's rows.
             tracing::info!(to = %last.identity.name, "handing over to the member whose rows the cluster will keep");
             self.db.transfer_leadership_to(&BTreeSet::from([last.id])).await?;
             return Ok(None);
         }
-        self.db.condemn(&found).await;
-        if found.wrong().next().is_some() {
+        self.db.condemn(&verification).await;
+        if verification.wrong().next().is_some() {
             return Ok(None);
         }
-        let is_same = |row: &&MemberRow| found.verdict(row.id) == Some(&Verdict::Same);
+        let is_same = |row: &&MemberRow| verification.verdict(row.id) == Some(&Verdict::Same);
         let same: Vec<String> = view.rows.iter().filter(is_same).map(|row| row.id.to_string()).collect();
         Ok(Some(format!(
             "{REINDEX};\nUPDATE core_cluster_members SET sqlite_since = 0 WHERE id IN ({})",

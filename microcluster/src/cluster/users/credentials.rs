@@ -58,7 +58,7 @@ impl User {
     /// # let _ = access;
     /// ```
     pub fn is_in(&self, group: &str) -> bool {
-        self.groups.iter().any(|own| own == group)
+        self.groups.iter().any(|joined| joined == group)
     }
 }
 

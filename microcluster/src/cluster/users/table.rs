@@ -93,8 +93,8 @@ pub(super) fn grant(tx: &Transaction<'_>, grant: &Grant, now: Timestamp) -> Resu
     let valid =
         "SELECT count(*) FILTER (WHERE user = ?1), count(*) FROM core_cluster_credentials WHERE expires_at > ?2";
     let values = (grant.user.as_str(), now.unix_seconds());
-    let (own, all) = tx.query_row(valid, values, |row| Ok((row.get(0)?, row.get(1)?)))?;
-    check_count(own, OWN_CREDENTIALS_MAX, "credentials of this user")?;
+    let (of_user, all) = tx.query_row(valid, values, |row| Ok((row.get(0)?, row.get(1)?)))?;
+    check_count(of_user, OWN_CREDENTIALS_MAX, "credentials of this user")?;
     check_count(all, CREDENTIALS_MAX, "credentials")?;
     insert(tx, &grant.user, &grant.credential)
 }
@@ -167,17 +167,17 @@ pub(super) fn accept(
         let sql = "SELECT user, kind, fingerprint, created_at, expires_at, access_until, made_from \
                    FROM core_cluster_credentials WHERE fingerprint = ?1 AND expires_at > ?2";
         let values = (fingerprint.to_string(), now.unix_seconds());
-        let found = tx.query(sql, values, |row| Ok((parsed::<Name>(row, 0)?, credential(row)?)));
-        Ok::<_, db::Error>(found?.pop())
+        let rows = tx.query(sql, values, |row| Ok((parsed::<Name>(row, 0)?, credential(row)?)));
+        Ok::<_, db::Error>(rows?.pop())
     };
     let refused = || db::Error::other(UserError::Invitation);
     let (user, expires_at) = match find(certificate)? {
         Some((user, accepted)) if accepted.made_from == Some(invitation) => (user, accepted.expires_at),
         Some(_) => return Err(refused()),
         None => {
-            let found = find(invitation)?.filter(|(_, found)| found.kind == CredentialKind::Invitation);
+            let rows = find(invitation)?.filter(|(_, rows)| rows.kind == CredentialKind::Invitation);
             let (user, expires_at) =
-                found.and_then(|(user, row)| Some((user, row.access_until?))).ok_or_else(refused)?;
+                rows.and_then(|(user, row)| Some((user, row.access_until?))).ok_or_else(refused)?;
             revoke(tx, &user, invitation)?;
             let row = CredentialRow::new(CredentialKind::Certificate, certificate, now, expires_at);
             insert(tx, &user, &CredentialRow { made_from: Some(invitation), ..row })?;

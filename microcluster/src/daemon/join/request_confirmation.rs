@@ -46,13 +46,13 @@ async fn ask_all(record: &JoinRecord, claim: &Claim, node: &Node, timeout: Durat
     };
     let mut to_ask: VecDeque<MemberLocal> = record.members.iter().cloned().collect();
     let (mut to_ask_again, mut denied) = (VecDeque::new(), BTreeSet::new());
-    let (mut asked, mut pause) = (FuturesUnordered::new(), PAUSE.0);
+    let (mut calls, mut pause) = (FuturesUnordered::new(), PAUSE.0);
     let mut late = std::pin::pin!(tokio::time::sleep(WARN_AFTER));
     let mut has_warned = false;
     loop {
-        asked.extend(to_ask.pop_front().map(ask));
+        calls.extend(to_ask.pop_front().map(ask));
         tokio::select! {
-            Some((member, answer)) = asked.next() => match answer {
+            Some((member, answer)) = calls.next() => match answer {
                 Ok(Confirmation { refused: None }) => return Ok(()),
                 Ok(Confirmation { refused: Some(HookRefusal { code, message }) }) => {
                     return Err(InitError::NotTakenIn { code, message });

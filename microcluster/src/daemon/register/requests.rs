@@ -86,7 +86,7 @@ impl Requests {
                 Ok(answer) => {
                     let others = answer.addresses.iter().copied().filter(|other| *other != address);
                     self.known = std::iter::once(address).chain(others).collect();
-                    self.clients.retain(|own, _| *own == address);
+                    self.clients.retain(|known, _| *known == address);
                     return Ok(answer);
                 }
                 Err(Error::Status { code, message, .. }) if code < 500 => {
@@ -117,7 +117,7 @@ impl Requests {
         for host in &ticket.addresses {
             let late = |_| Err(io::Error::from(io::ErrorKind::TimedOut));
             match tokio::time::timeout(TIMEOUT, lookup_host(host.as_str())).await.unwrap_or_else(late) {
-                Ok(found) => addresses.extend(found.map(Address::from)),
+                Ok(resolved) => addresses.extend(resolved.map(Address::from)),
                 Err(e) => tried.push(format!("{host}: {e}")),
             }
         }

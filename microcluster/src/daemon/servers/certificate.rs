@@ -30,10 +30,10 @@ impl ServerCertificate {
     pub async fn open(state: &State, server: &Additional, address: Address) -> Result<Self, OpenServerError> {
         let (dir, name, dedicated) = (state.dir().clone(), server.name.clone(), server.dedicated);
         let own = blocking("server certificate", move || -> Result<Option<KeyPair>, OpenServerError> {
-            let found = tls::load(&dir, name.as_str());
-            let found = found.map_err(|source| OpenServerError::Load { name: name.clone(), source })?;
-            if found.is_some() || !dedicated {
-                return Ok(found);
+            let loaded = tls::load(&dir, name.as_str());
+            let loaded = loaded.map_err(|source| OpenServerError::Load { name: name.clone(), source })?;
+            if loaded.is_some() || !dedicated {
+                return Ok(loaded);
             }
             let pair = KeyPair::generate(&Generate { name: name.as_str(), addresses: &[address.ip()] });
             let pair = pair.map_err(|source| OpenServerError::Make { name: name.clone(), source })?;
@@ -61,11 +61,11 @@ impl ServerCertificate {
             let path = self.state.dir().key_pair(self.name.as_str()).certificate;
             return self.log_problem(format!("{} and its key are gone", path.display()));
         }
-        let mut own = self.own.write();
+        let mut current = self.own.write();
         let fingerprint = |pair: &Option<KeyPair>| pair.as_ref().map(KeyPair::fingerprint);
-        if fingerprint(&own) != fingerprint(&pair) {
-            tracing::info!(server = %self.name, own = pair.is_some(), "a server presents another certificate");
-            *own = pair;
+        if fingerprint(&current) != fingerprint(&pair) {
+            tracing::info!(server = %self.name, current = pair.is_some(), "a server presents another certificate");
+            *current = pair;
         }
         self.logged.write().clear();
     }
@@ -81,8 +81,8 @@ impl ServerCertificate {
     }
 
     fn current(&self) -> KeyPair {
-        let own = self.own.read().clone();
-        own.unwrap_or_else(|| match self.state.joined_node() {
+        let current = self.own.read().clone();
+        current.unwrap_or_else(|| match self.state.joined_node() {
             Ok(node) => node.certificates.cluster.current(),
             Err(_) => self.state.server_certificate().current(),
         })

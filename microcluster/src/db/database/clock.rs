@@ -69,9 +69,9 @@ impl Database {
         if !self.has_version(Level::STATEMENTS) {
             return None;
         }
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         match self.inner.consensus.peers.ask(id, address, Call::Clock, patience).await {
-            Ok(Reply::Clock(other_ms)) => Some(ClockOffset::new(now_ms(), other_ms, asked.elapsed())),
+            Ok(Reply::Clock(other_ms)) => Some(ClockOffset::new(now_ms(), other_ms, sent_at.elapsed())),
             _ => None,
         }
     }

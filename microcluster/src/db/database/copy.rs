@@ -42,11 +42,11 @@ impl Database {
     ) -> Result<(DatabaseCopy, T), CopyError> {
         let (shared, dir) = (Arc::clone(&self.inner.shared), self.state_dir());
         let copy = move || -> Result<_, SnapshotError> {
-            let (meta, file, found) = OwnState::new(shared).copy(&dir, read)?;
+            let (meta, file, read_value) = OwnState::new(shared).copy(&dir, read)?;
             // A single file, that is read where nothing can be written.
             Connection::open(file.path())?.execute_batch("PRAGMA journal_mode = DELETE")?;
             let log = meta.last_log_id.map_or((0, 0), |log_id| (log_id.leader_id.term, log_id.index));
-            Ok((DatabaseCopy { file, log }, found))
+            Ok((DatabaseCopy { file, log }, read_value))
         };
         Ok(blocking("copy of the database", copy).await??)
     }

@@ -131,12 +131,12 @@ impl Database {
         path: &Path,
     ) -> Result<BTreeMap<String, String>, RestoreError> {
         let status = self.status();
-        let own = status.node_id;
-        let others = status.nodes.iter().filter(|(id, _)| **id != own);
+        let node_id = status.node_id;
+        let others = status.nodes.iter().filter(|(id, _)| **id != node_id);
         let sent = join_all(others.map(|(id, peer)| async move {
             (*id, peer.name.clone(), send_file(&self.inner.consensus.peers, *id, &peer.address, start, path).await)
         }));
-        let (mut having, mut without) = (BTreeSet::from([own]), BTreeMap::new());
+        let (mut having, mut without) = (BTreeSet::from([node_id]), BTreeMap::new());
         for (id, name, sent) in sent.await {
             match sent {
                 Ok(()) => {

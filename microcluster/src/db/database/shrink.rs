@@ -51,8 +51,8 @@ impl Database {
             let (bytes, unused) = (row.get::<_, i64>(0)?, row.get::<_, i64>(1)?);
             Ok(StateSize { bytes: bytes.cast_unsigned(), unused: unused.cast_unsigned() })
         };
-        let found = self.query_row(Consistency::Local, sql, (), size).await?;
-        found.ok_or_else(|| Error::Fatal("the state file has no size".to_owned()))
+        let sizes = self.query_row(Consistency::Local, sql, (), size).await?;
+        sizes.ok_or_else(|| Error::Fatal("the state file has no size".to_owned()))
     }
 
     /// Replaces this member's state file by a copy without the space of deleted rows.

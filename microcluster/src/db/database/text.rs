@@ -184,7 +184,7 @@ fn written_rows_of(text: &str) -> Vec<bool> {
     let mut statements = Vec::new();
     let mut words: Vec<&str> = Vec::new();
     for (_, token) in tokens(text).chain([(text.len(), ";")]) {
-        let is = |word: &str, at: Option<&&str>| at.is_some_and(|found| found.eq_ignore_ascii_case(word));
+        let is = |word: &str, at: Option<&&str>| at.is_some_and(|token| token.eq_ignore_ascii_case(word));
         if token != ";" {
             words.push(token);
             continue;
@@ -240,8 +240,8 @@ fn parts(sql: &str, values: &[Value]) -> Result<Option<Vec<Statement>>, Error> {
         let first = if is_numbered { 0 } else { used };
         used += if is_numbered { 0 } else { count };
         highest = highest.max(first + count);
-        let own = values.get(first..first + count).unwrap_or_default();
-        parts.push(Statement { sql: text.to_owned(), parameters: own.to_vec() });
+        let bound = values.get(first..first + count).unwrap_or_default();
+        parts.push(Statement { sql: text.to_owned(), parameters: bound.to_vec() });
     }
     match parts.len() {
         0 | 1 => Ok(None),

@@ -90,11 +90,11 @@ impl Database {
         let index = self.mark().await?;
         let deadline = Instant::now() + TIMEOUT;
         let nodes = self.status().nodes;
-        let asked = nodes.into_iter().map(|(id, peer)| async move {
+        let questions = nodes.into_iter().map(|(id, peer)| async move {
             let digest = self.digest_of(id, &peer, index, deadline).await;
             (id, peer, digest)
         });
-        let digests = futures_util::future::join_all(asked).await;
+        let digests = futures_util::future::join_all(questions).await;
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for (_, _, digest) in &digests {
             if let Ok(Digest::Done(digest)) = digest {
@@ -133,16 +133,16 @@ impl Database {
     }
 
     /// Has the members rebuilt whose state is wrong by this comparison.
-    pub(crate) async fn condemn(&self, found: &Verification) {
-        let index = found.index;
-        let wrong = found.wrong().map(|(id, peer, verdict)| {
+    pub(crate) async fn condemn(&self, verification: &Verification) {
+        let index = verification.index;
+        let wrong = verification.wrong().map(|(id, peer, verdict)| {
             let reason = match verdict {
                 Verdict::Damaged(reason) => format!("the state cannot be read: {reason}"),
                 _ => format!("at log entry {index} its content was not that of the other members"),
             };
             (*id, peer, reason)
         });
-        let told = wrong.map(|(id, peer, reason)| async move {
+        let calls = wrong.map(|(id, peer, reason)| async move {
             tracing::error!(member = %peer, reason, "a member's database is wrong; it is rebuilt from the others");
             if id == self.inner.node_id() {
                 return self.inner.condemn(&reason);
@@ -152,7 +152,7 @@ impl Database {
                 tracing::warn!(member = %peer, %error, "this member does not know yet that its database is wrong");
             }
         });
-        futures_util::future::join_all(told).await;
+        futures_util::future::join_all(calls).await;
     }
 
     async fn mark(&self) -> Result<u64, Error> {

@@ -84,10 +84,10 @@ impl GroupEncoder {
 
 /// Checks the start of a segment.
 pub(super) fn check_prologue(segment: u64, file: &[u8]) -> Result<(), FormatError> {
-    let Some(found) = file.first_chunk::<PROLOGUE_BYTES>() else {
+    let Some(prologue) = file.first_chunk::<PROLOGUE_BYTES>() else {
         return Err("the segment ends within its prologue".into());
     };
-    let (content, crc) = found.split_at(PROLOGUE_BYTES - 4);
+    let (content, crc) = prologue.split_at(PROLOGUE_BYTES - 4);
     if &content[..8] != PROLOGUE_MAGIC || crc != crc32c::crc32c(content).to_le_bytes() {
         return Err("the segment does not start with a valid prologue".into());
     }
@@ -95,9 +95,9 @@ pub(super) fn check_prologue(segment: u64, file: &[u8]) -> Result<(), FormatErro
     if version != FORMAT_VERSION {
         return Err(FormatError::UnknownVersion(version));
     }
-    let found = read_u64(content, 12);
-    if found != segment {
-        return Err(FormatError::Malformed(format!("the file is segment {found} by its content")));
+    let stored = read_u64(content, 12);
+    if stored != segment {
+        return Err(FormatError::Malformed(format!("the file is segment {stored} by its content")));
     }
     Ok(())
 }

@@ -216,8 +216,8 @@ impl State {
 
     /// Finds the entries in `range`, up to `bytes_max` in total, but at least one.
     pub(super) fn find(&self, storage: &dyn Storage, range: Range<u64>, bytes_max: u64) -> Found {
-        let mut found = Found::default();
-        let Some(last) = self.last else { return found };
+        let mut located = Found::default();
+        let Some(last) = self.last else { return located };
         let start = self.purged.map_or(range.start, |purged| range.start.max(purged.index + 1));
         let end = range.end.min(last.index + 1);
         let cached_from = self.cache.front().map_or(last.index + 1, |cached| cached.entry.log_id.index);
@@ -225,24 +225,24 @@ impl State {
         for index in start..end.min(cached_from) {
             let Some((segment, position)) = self.index.find(index) else {
                 // The index is before the first entry of a log that did not start with 0.
-                debug_assert!(found.is_empty(), "no hole at {index}");
+                debug_assert!(located.is_empty(), "no hole at {index}");
                 continue;
             };
             bytes += u64::from(position.len);
-            if bytes > bytes_max && !found.is_empty() {
-                return found;
+            if bytes > bytes_max && !located.is_empty() {
+                return located;
             }
-            found.push_stored(index, segment, position, storage);
+            located.push_stored(index, segment, position, storage);
         }
         let from = usize::try_from(start.saturating_sub(cached_from)).unwrap_or(usize::MAX);
         for cached in self.cache.iter().skip(from).take_while(|cached| cached.entry.log_id.index < end) {
             bytes += cached.bytes;
-            if bytes > bytes_max && !found.is_empty() {
-                return found;
+            if bytes > bytes_max && !located.is_empty() {
+                return located;
             }
-            found.push_cached(cached.entry.clone());
+            located.push_cached(cached.entry.clone());
         }
-        found
+        located
     }
 
     /// The newest entries that fit into the cache.

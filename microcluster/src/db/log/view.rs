@@ -44,8 +44,8 @@ impl LogView {
 
     /// The entries in `range`, up to `bytes_max` in total, but at least one. Blocks.
     pub(crate) fn entries(&self, range: Range<u64>, bytes_max: u64) -> Result<Vec<Entry>, LogError> {
-        let found = self.0.lock().find(self.0.storage(), range, bytes_max);
-        found.read()
+        let located = self.0.lock().find(self.0.storage(), range, bytes_max);
+        located.read()
     }
 }
 

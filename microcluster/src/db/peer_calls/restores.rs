@@ -40,25 +40,25 @@ pub(crate) async fn receive_file(service: &Service, start: Frame, frames: &mut F
 }
 
 /// Sends this member's state, if it has applied the log up to the index in the frame.
-pub(crate) async fn send_state(service: &Service, asked: &Frame, writer: &mut WriteHalf<PeerStream>) -> io::Result<()> {
-    let least: u64 = asked.decode().map_err(io::Error::other)?;
+pub(crate) async fn send_state(service: &Service, call: &Frame, writer: &mut WriteHalf<PeerStream>) -> io::Result<()> {
+    let least: u64 = call.decode().map_err(io::Error::other)?;
     let mut buffer = Vec::with_capacity(CHUNK_BYTES + 64);
     let applied = *service.shared.applied.borrow();
     if applied < least {
         let reply = Reply::Failed(format!("it has applied the log up to {applied} alone"));
-        message::put_frame(&mut buffer, kind::REPLY, asked.number, &reply).map_err(io::Error::other)?;
+        message::put_frame(&mut buffer, kind::REPLY, call.number, &reply).map_err(io::Error::other)?;
         writer.write_all(&buffer).await?;
         return writer.flush().await;
     }
-    let (own, dir) = (OwnState::new(Arc::clone(&service.shared)), service.dir.join("state"));
+    let (state, dir) = (OwnState::new(Arc::clone(&service.shared)), service.dir.join("state"));
     let copy = move || {
-        let (meta, file) = own.copy_to(&dir)?;
+        let (meta, file) = state.copy_to(&dir)?;
         let (size, checksum) = measure(file.path())?;
         io::Result::Ok((StateStart { index: meta.last_log_id.map_or(0, |log_id| log_id.index), size, checksum }, file))
     };
     let (start, file) = blocking("copy of the state", copy).await.map_err(io::Error::other)??;
     tracing::info!(size = start.size, index = start.index, "sending the state to a member that lacks a file");
-    message::put_frame(&mut buffer, kind::STATE, asked.number, &start).map_err(io::Error::other)?;
+    message::put_frame(&mut buffer, kind::STATE, call.number, &start).map_err(io::Error::other)?;
     writer.write_all(&buffer).await?;
     let mut source = tokio::fs::File::open(file.path()).await?;
     let mut chunk = vec![0; CHUNK_BYTES];
@@ -68,7 +68,7 @@ pub(crate) async fn send_state(service: &Service, asked: &Frame, writer: &mut Wr
             return writer.flush().await;
         }
         buffer.clear();
-        message::put_raw_frame(&mut buffer, kind::CHUNK, asked.number, &chunk[..length]);
+        message::put_raw_frame(&mut buffer, kind::CHUNK, call.number, &chunk[..length]);
         bounded(CHUNK_TIMEOUT, writer.write_all(&buffer)).await?;
     }
 }

@@ -155,12 +155,12 @@ impl Elections {
     /// # Errors
     /// Raft's, when it has stopped.
     pub async fn vote(&self, request: VoteRequest<NodeId>) -> Result<VoteResponse<NodeId>, RaftError<NodeId>> {
-        let (own, last) = (self.log.vote(), self.log.ends().1);
-        let is_synced = own.is_some_and(|own| own >= request.vote);
+        let (stored_vote, last) = (self.log.vote(), self.log.ends().1);
+        let is_synced = stored_vote.is_some_and(|stored_vote| stored_vote >= request.vote);
         let _grant = {
             let mut state = self.vote.lock();
             if state.candidacy().is_some_and(|candidacy| candidacy > request.vote) {
-                return Ok(VoteResponse::new(own.unwrap_or_default(), last, false));
+                return Ok(VoteResponse::new(stored_vote.unwrap_or_default(), last, false));
             }
             state.grants += 1;
             Grant(self)
@@ -206,13 +206,13 @@ impl Elections {
     /// Collects the votes of a majority, and then has openraft do its election. Gives up if the vote or the state of
     /// this member is no longer as `before`.
     async fn become_candidate(&self, before: (Vote, ServerState)) {
-        let (own, last_contact) = (before.0, self.leadership.contact.last());
-        let vote = Vote::new(own.leader_id.term + 1, self.node_id);
+        let (present_vote, last_contact) = (before.0, self.leadership.contact.last());
+        let vote = Vote::new(present_vote.leader_id.term + 1, self.node_id);
         let Some(mut candidacy) = self.begin_candidacy(vote) else { return };
-        let has_votes = self.is_voted_for(own, vote).await;
+        let has_votes = self.is_voted_for(present_vote, vote).await;
         // openraft may not know the new leader yet, because it waits for the disk.
         let is_following =
-            || self.leadership.contact.last() != last_contact && self.leadership.contact.leader() > Some(own);
+            || self.leadership.contact.last() != last_contact && self.leadership.contact.leader() > Some(present_vote);
         if !has_votes || self.vote_and_state() != before || is_following() || !candidacy.renew() {
             return;
         }
@@ -228,16 +228,16 @@ impl Elections {
     /// Ends a failed candidacy with `own`, by a vote that names no candidate. Asked for another election, openraft
     /// would start the next term at once. And this member cannot collect votes of that term first: it may still win in
     /// its own term, and openraft cannot handle a leader whose followers have voted for it in a later term.
-    async fn step_down(&self, own: Vote) {
+    async fn step_down(&self, candidacy: Vote) {
         let last = self.log.ends().1;
-        let is_elected = last.is_some_and(|last| last.leader_id == own.leader_id);
+        let is_elected = last.is_some_and(|last| last.leader_id == candidacy.leader_id);
         // If it is elected, openraft may not have said so yet, because it waits for the disk. If the leader's first
         // entry is not in the log yet either, openraft refuses the vote below, because it knows a later entry than
         // `last`.
         if is_elected || !self.vote.lock().is_free() {
             return;
         }
-        let nobody = VoteRequest::new(Vote::new(own.leader_id.term, NOBODY), last);
+        let nobody = VoteRequest::new(Vote::new(candidacy.leader_id.term, NOBODY), last);
         if let Err(error) = self.raft.vote(nobody).await {
             tracing::debug!(%error, "this member could not step back from an election");
         }
@@ -274,7 +274,7 @@ impl Elections {
     /// Whether a majority gives `vote`, which is of the term after this member's `own`. These votes do not count yet,
     /// because this member has not synced its own. But openraft, which asks for them again, gets them without a sync.
     /// Also true if a voter has a greater vote, because openraft has to learn that vote.
-    async fn is_voted_for(&self, own: Vote, vote: Vote) -> bool {
+    async fn is_voted_for(&self, present_vote: Vote, vote: Vote) -> bool {
         let (last, last_contact, later) = (self.log.ends().1, self.leadership.contact.last(), Notify::new());
         let given = self.has_majority(|id, peer| {
             let later = &later;
@@ -302,7 +302,7 @@ impl Elections {
         let mut metrics = self.raft.server_metrics();
         tokio::select! {
             biased;
-            _ = metrics.wait_for(|now| now.vote != own) => false,
+            _ = metrics.wait_for(|now| now.vote != present_vote) => false,
             () = later.notified() => true,
             given = timeout(VOTE_TIMEOUT, given) => given == Ok(true) || later.notified().now_or_never().is_some(),
         }
@@ -318,7 +318,7 @@ impl Elections {
         }
         let mut willing = BTreeSet::from([self.node_id]);
         let others = membership.nodes().filter(|(id, _)| **id != self.node_id && possible.contains(id));
-        let mut asked: FuturesUnordered<_> = others
+        let mut answers: FuturesUnordered<_> = others
             .map(|(&id, peer)| {
                 let answer = ask(id, peer.clone());
                 async move { (id, answer.await) }
@@ -326,7 +326,7 @@ impl Elections {
             .collect();
         let is_majority = |of: &BTreeSet<NodeId>| is_majority(membership.get_joint_config(), of);
         while !is_majority(&willing) && is_majority(&possible) {
-            match asked.next().await {
+            match answers.next().await {
                 Some((id, true)) => _ = willing.insert(id),
                 Some((id, false)) => _ = possible.remove(&id),
                 None => return false,
@@ -393,11 +393,11 @@ impl Elections {
         if known.vote >= vote {
             return;
         }
-        let own = known
+        let vote_time = known
             .candidacy
             .filter(|(candidacy, _)| *candidacy == vote)
             .map_or(Duration::ZERO, |(_, since)| since.elapsed());
-        let vote_time_max = if vote.is_committed() { Duration::ZERO } else { known.vote_time_max.max(own) };
+        let vote_time_max = if vote.is_committed() { Duration::ZERO } else { known.vote_time_max.max(vote_time) };
         *known = OwnVote { vote, since: Instant::now(), candidacy: None, vote_time_max, ..*known };
     }
 

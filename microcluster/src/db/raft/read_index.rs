@@ -161,14 +161,14 @@ impl Quorum {
     /// The index, once a majority has confirmed that this member still leads.
     async fn confirm(&self) -> Result<u64, SubmitError> {
         let leader_state = self.leader_state().await?;
-        let asked =
+        let confirmations =
             leader_state.addresses.iter().filter(|(id, _)| **id != self.node_id).map(|(&id, address)| async move {
                 (id, self.peers.call(id, address, Call::Confirm(leader_state.vote)).await)
             });
-        let mut asked: FuturesUnordered<_> = asked.collect();
+        let mut confirmations: FuturesUnordered<_> = confirmations.collect();
         let mut confirmed = BTreeSet::from([self.node_id]);
         while !is_majority(&leader_state.voters, &confirmed) {
-            match asked.next().await {
+            match confirmations.next().await {
                 Some((id, Ok(Reply::Confirmed(true)))) => _ = confirmed.insert(id),
                 Some((peer, refused)) => {
                     tracing::debug!(peer, ?refused, "a voter does not confirm that this member leads")

@@ -123,10 +123,10 @@ pub(crate) fn install(connection: &Connection, environment: &Arc<Environment>, w
     texts::install(connection, &Arc::new(call_work))?;
     checks::install(connection)?;
     let changing = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
-    let own = Arc::clone(environment);
-    connection.create_scalar_function(c"random", 0, changing, move |_| Ok(own.next_random().cast_signed()))?;
-    let own = Arc::clone(environment);
-    connection.create_scalar_function(c"randomblob", 1, changing, move |context| random_blob(&own, context))
+    let shared = Arc::clone(environment);
+    connection.create_scalar_function(c"random", 0, changing, move |_| Ok(shared.next_random().cast_signed()))?;
+    let shared = Arc::clone(environment);
+    connection.create_scalar_function(c"randomblob", 1, changing, move |context| random_blob(&shared, context))
 }
 
 /// Gives `connection` the functions of `rules`. After the functions of earlier rules, it cannot have those of

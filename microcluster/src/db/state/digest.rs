@@ -55,14 +55,14 @@ impl Digests {
             Ok(pinned) => pinned,
             Err(error) => return self.set(index, unreadable(&error)),
         };
-        let own = self.clone();
+        let digests = self.clone();
         let work = move || {
             let _running = running;
             let digest = match pinned.read(digest) {
                 Ok(digest) => Digest::Done(digest),
                 Err(error) => unreadable(&error),
             };
-            own.set(index, digest);
+            digests.set(index, digest);
         };
         // Not joined: the thread has its own connection, and ends with its work.
         if let Err(error) = std::thread::Builder::new().name("checksum".to_owned()).spawn(work) {

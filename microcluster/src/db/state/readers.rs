@@ -232,8 +232,8 @@ impl Reader {
         let mut connection = open_read_only(path)?;
         connection.set_prepared_statement_cache_capacity(STATEMENTS_CACHED);
         let deadline = Arc::new(Deadline { epoch, at: AtomicU64::new(u64::MAX) });
-        let own = Arc::clone(&deadline);
-        connection.progress_handler(STEPS_PER_CHECK, Some(move || own.is_over()))?;
+        let expires_at = Arc::clone(&deadline);
+        connection.progress_handler(STEPS_PER_CHECK, Some(move || expires_at.is_over()))?;
         determinism::bound_values(&connection)?;
         determinism::install_texts(&connection, &deadline)?;
         let guard = Guard::install(&mut connection)?;
@@ -320,12 +320,12 @@ impl Drop for Readers {
 /// SQLite's message about damage in a state file or its indexes. Needs a new connection. A full-text index that does
 /// not match its table is not damage, because it is the same on every member.
 pub(super) fn damage_in(connection: &Connection) -> Option<String> {
-    let found = connection.prepare("PRAGMA integrity_check").and_then(|mut check| {
+    let lines = connection.prepare("PRAGMA integrity_check").and_then(|mut check| {
         let rows = check.query_map([], |row| row.get::<_, String>(0))?;
         rows.collect::<rusqlite::Result<Vec<String>>>()
     });
-    match found {
-        Ok(found) => found.into_iter().find(|line| line != "ok" && !line.contains("inverted index for FTS")),
+    match lines {
+        Ok(lines) => lines.into_iter().find(|line| line != "ok" && !line.contains("inverted index for FTS")),
         Err(error) => is_corruption(&error).then(|| error.to_string()),
     }
 }

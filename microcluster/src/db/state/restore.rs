@@ -252,7 +252,7 @@ fn statements(present: &Path, file: &Path, restoration: Restoration) -> Result<V
 /// The result of a query for a number; `None` if it names a table that does not exist.
 fn number(connection: &Connection, sql: &str) -> rusqlite::Result<Option<Option<i64>>> {
     match connection.query_row(sql, [], |row| row.get(0)).optional() {
-        Ok(found) => Ok(Some(found.flatten())),
+        Ok(stored) => Ok(Some(stored.flatten())),
         // All members read the same schema, so this is the same on each.
         Err(error) if error.sqlite_error_code() == Some(rusqlite::ErrorCode::Unknown) => Ok(None),
         Err(rusqlite::Error::SqlInputError { .. }) => Ok(None),

@@ -86,14 +86,14 @@ impl StateMachine {
     }
 
     async fn own(&self) -> Result<Snapshot, StorageError> {
-        let own = OwnState::new(Arc::clone(&self.shared));
-        let state = own.clone();
+        let source = OwnState::new(Arc::clone(&self.shared));
+        let state = source.clone();
         let meta = tokio::task::spawn_blocking(move || state.meta())
             .await
             .map_err(io::Error::other)
             .map_err(|error| StorageIOError::read_snapshot(None, AnyError::new(&error)))?
             .map_err(|error| StorageIOError::read_snapshot(None, AnyError::new(&error)))?;
-        Ok(Snapshot { meta, snapshot: Box::new(SnapshotData::Own(Arc::new(own))) })
+        Ok(Snapshot { meta, snapshot: Box::new(SnapshotData::Own(Arc::new(source))) })
     }
 }
 
@@ -151,9 +151,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             .await
             .map_err(|error| failed(AnyError::new(&error)))?;
         if position.last_applied != meta.last_log_id {
-            let found = position.last_applied;
+            let installed_at = position.last_applied;
             return Err(failed(AnyError::error(format!(
-                "the snapshot's file is at the log id {found:?}, not at the announced one"
+                "the snapshot's file is at the log id {installed_at:?}, not at the announced one"
             )))
             .into());
         }

@@ -301,7 +301,7 @@ impl<A: Ask> LeaderCall for Asking<'_, A> {
             self.ask.again();
         }
         let Asking { forwarder, ask, deadline } = &*self;
-        let (asked, is_sent) = (leader.id(), AtomicBool::new(false));
+        let (leader_id, is_sent) = (leader.id(), AtomicBool::new(false));
         let answer = async {
             match &leader {
                 Leader::Here(_) => {
@@ -327,7 +327,7 @@ impl<A: Ask> LeaderCall for Asking<'_, A> {
             },
             // The former leader may never answer. Its successor can get the same request, because the id stays the
             // same.
-            () = leader_changed(status, asked) => unanswered(no_quorum("the leader has changed")),
+            () = leader_changed(status, leader_id) => unanswered(no_quorum("the leader has changed")),
         }
     }
 }
@@ -441,10 +441,11 @@ impl Ask for AskingIndex {
     }
 }
 
-async fn leader_changed(status: &mut watch::Receiver<Status>, asked: NodeId) {
+async fn leader_changed(status: &mut watch::Receiver<Status>, leader_id: NodeId) {
     // An error means that the database is closed, which the status shows too.
-    let _ =
-        status.wait_for(|status| status.leader.is_some_and(|leader| leader != asked) || status.is_shut_down()).await;
+    let _ = status
+        .wait_for(|status| status.leader.is_some_and(|leader| leader != leader_id) || status.is_shut_down())
+        .await;
 }
 
 #[cfg(test)]

@@ -93,12 +93,12 @@ fn find<'a>(machines: &'a [RegistrationRecord], text: &str) -> anyhow::Result<&'
     let is_meant = |machine: &&RegistrationRecord| {
         machine.name == *text || machine.fingerprint.to_string().starts_with(&beginning)
     };
-    let found: Vec<_> = machines.iter().filter(is_meant).collect();
-    match found[..] {
+    let meant: Vec<_> = machines.iter().filter(is_meant).collect();
+    match meant[..] {
         [machine] if !text.is_empty() => Ok(machine),
         [] => bail!("no machine {text} has registered; `microctl cluster waiting` shows the machines"),
         _ => {
-            let all = found.iter().map(|machine| short(machine)).collect::<Vec<_>>().join(", ");
+            let all = meant.iter().map(|machine| short(machine)).collect::<Vec<_>>().join(", ");
             bail!("{text:?} fits several machines; give the beginning of one of these fingerprints: {all}")
         }
     }

@@ -75,8 +75,8 @@ impl Door {
         let text = Secret::from(text);
         let mut keys = self.keys.lock();
         let is_for = |key: &Key| key.user.is_none_or(|user| peer::user_of(client, self.address) == Some(user));
-        let found = keys.iter().position(|key| key.text == text && is_for(key));
-        found.map(|index| keys.swap_remove(index)).is_some()
+        let position = keys.iter().position(|key| key.text == text && is_for(key));
+        position.map(|index| keys.swap_remove(index)).is_some()
     }
 
     fn knows(&self, headers: &HeaderMap) -> bool {
@@ -123,9 +123,9 @@ pub(super) async fn check(State(door): State<Arc<Door>>, request: Request, next:
 /// Whether the browser says that the page itself sends a request, or its user, by hand. A change needs an origin.
 fn is_from_page(method: &Method, headers: &HeaderMap) -> bool {
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-    let own = text(HOST.as_str()).map(|host| format!("http://{host}"));
+    let expected = text(HOST.as_str()).map(|host| format!("http://{host}"));
     let origin = match headers.get(ORIGIN) {
-        Some(_) => text(ORIGIN.as_str()) == own.as_deref(),
+        Some(_) => text(ORIGIN.as_str()) == expected.as_deref(),
         None => *method == Method::GET,
     };
     origin && text("sec-fetch-site").is_none_or(|site| matches!(site, "same-origin" | "none"))

@@ -45,7 +45,7 @@ pub(in crate::cli) async fn send(client: &Client, file: &Path, users: bool) -> a
 /// What a backup says of itself. `None` for another file, and for a pipe, which can be read only once.
 pub(in crate::cli) async fn described(file: &Path) -> anyhow::Result<Option<BackupDescription>> {
     let path = file.to_owned();
-    if fs::metadata(&path).is_ok_and(|found| !found.is_file() && !found.is_dir()) {
+    if fs::metadata(&path).is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir()) {
         return Ok(None);
     }
     Ok(tokio::task::spawn_blocking(move || describe_backup(&path)).await??)

@@ -103,8 +103,8 @@ fn open(path: &Path) -> anyhow::Result<File> {
 /// The columns of a table that can be written; `None` if there is no such table.
 async fn columns(client: &Client, table: &str) -> anyhow::Result<Option<Vec<Column>>> {
     let sql = "SELECT name, type, hidden FROM pragma_table_xinfo(?1) ORDER BY cid";
-    let found = client.sql(&SqlRequest::new(sql).with_parameters(vec![json!({ "text": table })])).await?;
-    let rows: Vec<Vec<Value>> = found.into_iter().flat_map(|result| result.rows.unwrap_or_default()).collect();
+    let tables = client.sql(&SqlRequest::new(sql).with_parameters(vec![json!({ "text": table })])).await?;
+    let rows: Vec<Vec<Value>> = tables.into_iter().flat_map(|result| result.rows.unwrap_or_default()).collect();
     if rows.is_empty() {
         return Ok(None);
     }

@@ -196,10 +196,10 @@ pub(super) fn place(message: &str) -> Option<(usize, &str)> {
 /// Fails if rows refer to missing rows, after a text that has switched foreign keys off.
 async fn check_foreign_keys(client: &Client) -> anyhow::Result<()> {
     let sql = "SELECT \"table\", rowid, parent FROM pragma_foreign_key_check LIMIT 4";
-    let found = client.sql(&SqlRequest::new(sql)).await;
-    let found = found
+    let answer = client.sql(&SqlRequest::new(sql)).await;
+    let answer = answer
         .context("the whole text is loaded, but its foreign keys are not checked; run PRAGMA foreign_key_check")?;
-    let rows: Vec<_> = found.into_iter().flat_map(|result| result.rows.unwrap_or_default()).collect();
+    let rows: Vec<_> = answer.into_iter().flat_map(|result| result.rows.unwrap_or_default()).collect();
     if rows.is_empty() {
         return Ok(());
     }

@@ -83,8 +83,10 @@ impl Pieces {
     /// The next piece; `None` if that needs more text, and after the last piece.
     pub fn next(&mut self) -> anyhow::Result<Option<Piece>> {
         loop {
-            let found = self.splitter.read(&self.text[self.splitter.position() - self.offset..]);
-            let Some(span) = found.or_else(|| if self.is_ended { self.splitter.finish() } else { None }) else { break };
+            let boundary = self.splitter.read(&self.text[self.splitter.position() - self.offset..]);
+            let Some(span) = boundary.or_else(|| if self.is_ended { self.splitter.finish() } else { None }) else {
+                break;
+            };
             if let Some(piece) = self.take(span)? {
                 return Ok(Some(piece));
             }

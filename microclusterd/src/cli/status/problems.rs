@@ -224,14 +224,14 @@ pub(in crate::cli) fn of(
     problems.extend(failed(&report.failed_checks).map(|(name, reason)| Problem::Check { name, reason }));
     let jobs = report.jobs.iter().filter_map(|(name, job)| Some((name.clone(), job.error.clone()?)));
     problems.extend(jobs.map(|(name, reason)| Problem::Job { name, reason }));
-    let own = status.certificates.iter().map(|certificate| (certificate.name.clone(), certificate.expires_at));
+    let certificates = status.certificates.iter().map(|certificate| (certificate.name.clone(), certificate.expires_at));
     let others = samples.iter().filter(|(name, sample)| **name != status.name && sample.server_certificate_ends > 0.0);
     let others = others.filter_map(|(name, sample)| {
         #[allow(clippy::cast_possible_truncation)]
         let ends = Timestamp::from_unix_seconds(sample.server_certificate_ends as i64)?;
         Some((format!("server of {name}"), ends))
     });
-    for (name, ends) in own.chain(others) {
+    for (name, ends) in certificates.chain(others) {
         let days = ends.since(now).map(|left| left.as_secs() / 86_400);
         if days.is_none_or(|days| days < EXPIRY_WARNING_DAYS) {
             problems.push(Problem::Certificate { name, days });

@@ -31,7 +31,7 @@ impl Heard {
     pub(super) fn note(&self, machine: Fingerprint, run: u64, now: Instant) -> Result<(), Twins> {
         let mut machines = self.0.lock();
         let runs = machines.runs.entry(machine).or_default();
-        let before = runs.iter().position(|(own, _)| *own == run);
+        let before = runs.iter().position(|(known_run, _)| *known_run == run);
         let is_twin = before.is_some_and(|index| index + 1 < runs.len());
         if let Some(index) = before {
             runs.remove(index);

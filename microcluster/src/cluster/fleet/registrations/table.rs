@@ -115,8 +115,8 @@ pub(in crate::cluster) fn mark_member(tx: &Transaction<'_>, token: i64, member: 
         return Ok(());
     }
     let sql = "SELECT machine, labels FROM core_cluster_registrations WHERE token = ?1";
-    let found = tx.query(sql, [token], |row| Ok((parsed::<Fingerprint>(row, 0)?, labels(row, 1)?)))?;
-    found.into_iter().try_for_each(|(machine, labels)| {
+    let machines = tx.query(sql, [token], |row| Ok((parsed::<Fingerprint>(row, 0)?, labels(row, 1)?)))?;
+    machines.into_iter().try_for_each(|(machine, labels)| {
         Marks { labels, machine: Some(machine), ..Marks::default() }.store(tx, member)
     })
 }
@@ -164,8 +164,8 @@ pub(super) fn free_name(tx: &Transaction<'_>, machine: &RegistrationRecord, now:
     let names = std::iter::once(Ok(machine.name.clone())).chain([6, 12].map(longer));
     let free = names.filter_map(Result::ok).find(|name| !taken.contains(name));
     // The host name can be too long for an addition.
-    let own = || format!("machine-{}", &fingerprint[..48]).parse::<Name>();
-    free.map_or_else(|| own().map_err(db::Error::other), Ok)
+    let generated = || format!("machine-{}", &fingerprint[..48]).parse::<Name>();
+    free.map_or_else(|| generated().map_err(db::Error::other), Ok)
 }
 
 /// Whether the cluster has the tables, which is not so during an upgrade from an earlier version.

@@ -341,8 +341,8 @@ async fn connect(
         let (reader, mut writer) = tokio::io::split(stream);
         let mut frames = FramedRead::new(reader, message::frames());
         let mut hello = Vec::new();
-        let own = generation.own();
-        message::put_frame(&mut hello, kind::HELLO, 0, &Hello { version: VERSION, to: id, recovery: own })
+        let recovery = generation.own();
+        message::put_frame(&mut hello, kind::HELLO, 0, &Hello { version: VERSION, to: id, recovery })
             .map_err(io::Error::other)?;
         writer.write_all(&hello).await?;
         writer.flush().await?;

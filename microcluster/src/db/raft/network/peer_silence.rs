@@ -49,7 +49,7 @@ impl PeerSilence {
 
     /// Whether the member has had an unanswered call for `limit`.
     pub fn is_silent(&self, limit: Duration, now: Instant) -> bool {
-        self.0.lock().asked.is_some_and(|asked| now.saturating_duration_since(asked) >= limit)
+        self.0.lock().asked.is_some_and(|sent_at| now.saturating_duration_since(sent_at) >= limit)
     }
 
     /// When a wait since `begun` times out, if the member sends nothing until then.

@@ -113,8 +113,8 @@ impl Network {
             }
             let empty = AppendEntriesRequest { vote, prev_log_id: None, leader_commit: None, entries: Vec::new() };
             // Without an answer, the next heartbeat follows. A failure of the snapshot shows in its own call.
-            let told = tokio::time::timeout(self.heartbeat, self.call(Call::Append(empty))).await;
-            if let Ok(Ok(Reply::Append(AppendEntriesResponse::HigherVote(higher)))) = told {
+            let reply = tokio::time::timeout(self.heartbeat, self.call(Call::Append(empty))).await;
+            if let Ok(Ok(Reply::Append(AppendEntriesResponse::HigherVote(higher)))) = reply {
                 return higher;
             }
         }

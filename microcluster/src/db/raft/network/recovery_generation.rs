@@ -92,18 +92,18 @@ struct Difference {
     is_own: bool,
 }
 
-fn compare(own: Option<RecoveryMark>, other: Option<RecoveryMark>) -> Result<(), Difference> {
-    let (Some(own), Some(other)) = (own, other) else { return Ok(()) };
-    if own == other {
+fn compare(local: Option<RecoveryMark>, other: Option<RecoveryMark>) -> Result<(), Difference> {
+    let (Some(local), Some(other)) = (local, other) else { return Ok(()) };
+    if local == other {
         return Ok(());
     }
-    if own.term > other.term {
+    if local.term > other.term {
         let reason = "it has the database of before the cluster was recovered, and needs the archive \
                       recovery_db.tar.gz; if it still has a quorum the recovery was a mistake, and this member is the \
                       one to join anew";
         return Err(Difference { reason, is_own: false });
     }
-    let reason = if own.term < other.term {
+    let reason = if local.term < other.term {
         "another member was recovered from the loss of the quorum, and this one has the database of before. If this \
          one still has a quorum the recovery was a mistake: remove the other member here, empty its state directory, \
          and have it join anew. If not, stop this one, copy recovery_db.tar.gz from the member that the cluster was \

@@ -60,9 +60,9 @@ async fn fetch_from(
     dir: &Path,
 ) -> io::Result<(u64, IncomingSnapshot)> {
     let (mut frames, mut writer) = peers.dedicated(target, address).await?;
-    let mut asked = Vec::new();
-    message::put_frame(&mut asked, kind::STATE, 1, &least).map_err(io::Error::other)?;
-    writer.write_all(&asked).await?;
+    let mut tried = Vec::new();
+    message::put_frame(&mut tried, kind::STATE, 1, &least).map_err(io::Error::other)?;
+    writer.write_all(&tried).await?;
     writer.flush().await?;
     let answer = bounded(COPY_TIMEOUT, next_frame(&mut frames)).await?;
     if answer.kind != kind::STATE {

@@ -43,10 +43,10 @@ pub(super) fn install(connection: &Connection, environment: &Arc<Environment>) -
     bound_values(&calendar)?;
     let calendar = Arc::new(Mutex::new(calendar));
     for (name, arguments, call, first_time) in FUNCTIONS {
-        let own = Arc::clone(environment);
+        let shared = Arc::clone(environment);
         let calendar = Arc::clone(&calendar);
         connection.create_scalar_function(name, arguments, CHANGING, move |context| {
-            date_function(&own, &calendar, call, first_time, context)
+            date_function(&shared, &calendar, call, first_time, context)
         })?;
     }
     Ok(())

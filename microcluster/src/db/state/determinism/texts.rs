@@ -34,26 +34,27 @@ pub(in crate::db::state) trait Bound: Send + Sync + 'static {
 
 /// Adds the functions to `connection`.
 pub(in crate::db::state) fn install<B: Bound>(connection: &Connection, bound: &Arc<B>) -> Result<()> {
-    let own = Arc::clone(bound);
-    connection.create_scalar_function("instr", 2, FLAGS, move |context| instr(&*own, context))?;
-    let own = Arc::clone(bound);
-    connection.create_scalar_function("replace", 3, FLAGS, move |context| replace(&*own, context))?;
+    let limit_of = Arc::clone(bound);
+    connection.create_scalar_function("instr", 2, FLAGS, move |context| instr(&*limit_of, context))?;
+    let limit_of = Arc::clone(bound);
+    connection.create_scalar_function("replace", 3, FLAGS, move |context| replace(&*limit_of, context))?;
     for (name, at_start, at_end) in [("trim", true, true), ("ltrim", true, false), ("rtrim", false, true)] {
-        let own = Arc::clone(bound);
-        connection.create_scalar_function(name, 2, FLAGS, move |context| trim(&*own, context, at_start, at_end))?;
+        let limit_of = Arc::clone(bound);
+        connection
+            .create_scalar_function(name, 2, FLAGS, move |context| trim(&*limit_of, context, at_start, at_end))?;
     }
-    let own = Arc::clone(bound);
-    connection.create_scalar_function("unhex", 2, FLAGS, move |context| unhex(&*own, context))?;
-    let own = Arc::clone(bound);
+    let limit_of = Arc::clone(bound);
+    connection.create_scalar_function("unhex", 2, FLAGS, move |context| unhex(&*limit_of, context))?;
+    let limit_of = Arc::clone(bound);
     let is_json = FunctionFlags::SQLITE_RESULT_SUBTYPE;
     connection.create_scalar_function("json_patch", 2, FLAGS | is_json, move |context| {
-        let patched = json_patch(&*own, context, "SELECT json_patch(?1, ?2)")?.map(Text);
+        let patched = json_patch(&*limit_of, context, "SELECT json_patch(?1, ?2)")?.map(Text);
         let mark = patched.as_ref().map(|_| JSON);
         Ok((patched, mark))
     })?;
-    let own = Arc::clone(bound);
+    let limit_of = Arc::clone(bound);
     connection.create_scalar_function("jsonb_patch", 2, FLAGS, move |context| {
-        json_patch(&*own, context, "SELECT jsonb_patch(?1, ?2)")
+        json_patch(&*limit_of, context, "SELECT jsonb_patch(?1, ?2)")
     })
 }
 
@@ -71,12 +72,12 @@ fn instr(bound: &impl Bound, context: &Context<'_>) -> Result<Option<i64>> {
     let is_binary = matches!((text, part), (ValueRef::Blob(_), ValueRef::Blob(_)));
     let (Some(text), Some(part)) = (text_of(text)?, text_of(part)?) else { return Ok(None) };
     count(bound, text.len() + part.len())?;
-    let found = match part.first() {
+    let position = match part.first() {
         // Inside of a character, SQLite looks for nothing.
         Some(first) if !is_binary && is_continuation(*first) => text.starts_with(&part).then_some(0),
         _ => memmem::find(&text, &part),
     };
-    let Some(at) = found else { return Ok(Some(0)) };
+    let Some(at) = position else { return Ok(Some(0)) };
     let before = &text[..at];
     let characters = before.iter().skip(1).filter(|byte| is_binary || !is_continuation(**byte)).count();
     Ok(Some(1 + (characters + usize::from(at > 0)) as i64))

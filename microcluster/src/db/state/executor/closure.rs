@@ -229,9 +229,9 @@ impl Executor {
     pub fn next_statement(&self, script: &mut Script) -> Result<Option<String>, Error> {
         self.guard.set_mode(Mode::Write(self.scope.get()));
         self.guard.set_script(true);
-        let found = self.find_statement(script);
+        let analysis = self.find_statement(script);
         self.guard.set_script(false);
-        found.or_else(|error| self.sort(error).map_err(Error::from).and_then(|failure| Err(failure.into())))
+        analysis.or_else(|error| self.sort(error).map_err(Error::from).and_then(|failure| Err(failure.into())))
     }
 
     fn find_statement(&self, script: &mut Script) -> rusqlite::Result<Option<String>> {

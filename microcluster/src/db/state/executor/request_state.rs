@@ -160,7 +160,7 @@ impl Executor {
             "SELECT \"table\", rowid, parent, fkid FROM pragma_foreign_key_check{} ORDER BY 1, 2, 3, 4 LIMIT 1",
             if table.is_some() { "(?1)" } else { "" }
         );
-        let found = self.as_engine(|connection| {
+        let violation = self.as_engine(|connection| {
             let row = |row: &rusqlite::Row<'_>| {
                 Ok((
                     row.get::<_, String>(0)?,
@@ -180,7 +180,7 @@ impl Executor {
             let columns: String = connection.query_row(columns, (&table, key), |row| row.get(0))?;
             Ok(Some((table, rowid, parent, columns)))
         })?;
-        let Some((table, rowid, parent, columns)) = found else { return Ok(()) };
+        let Some((table, rowid, parent, columns)) = violation else { return Ok(()) };
         let row = rowid.map_or_else(|| "a row".to_owned(), |rowid| format!("row {rowid}"));
         let message = format!(
             "FOREIGN KEY constraint failed: {row} of table {table} refers with {columns} to a row that table {parent} \

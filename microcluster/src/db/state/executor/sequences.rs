@@ -48,7 +48,7 @@ impl Executor {
             }
             for (name, number) in &before {
                 let is_missing = match now.get(name) {
-                    Some(found) => is_kept(name) && found != number,
+                    Some(stored) => is_kept(name) && stored != number,
                     None => is_kept(name) || (was_emptied && is_table(connection, name)?),
                 };
                 if is_missing {

@@ -90,15 +90,15 @@ fn prepare(connection: &Connection, kept: &[&str]) -> Result<Found, ProductFileE
     if let Some(reason) = damage_in(connection) {
         return Err(ProductFileError::Damaged { reason });
     }
-    let mut found = Found::default();
+    let mut contents = Found::default();
     if is_of_cluster {
         if tables.iter().any(|(name, _)| name == "core_schema") {
-            found.level = Some(level(connection)?);
+            contents.level = Some(level(connection)?);
         }
         for table in kept.iter().filter(|kept| tables.iter().any(|(name, _)| name == *kept)) {
-            found.rows.extend(rows(connection, table)?);
+            contents.rows.extend(rows(connection, table)?);
         }
-        if found.rows.iter().map(Statement::size).sum::<usize>() > KEPT_BYTES_MAX {
+        if contents.rows.iter().map(Statement::size).sum::<usize>() > KEPT_BYTES_MAX {
             return Err(ProductFileError::TooManyRows);
         }
         connection.execute_batch("BEGIN IMMEDIATE")?;
@@ -110,7 +110,7 @@ fn prepare(connection: &Connection, kept: &[&str]) -> Result<Found, ProductFileE
         tracing::warn!(%error, "the restored schema keeps its texts in double quotes");
     }
     check_names(connection)?;
-    Ok(found)
+    Ok(contents)
 }
 
 /// Writes the texts in double quotes of a schema in single quotes. SQLite reads a name in double quotes as a text if no

@@ -59,8 +59,8 @@ impl OwnState {
         let size = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size";
         let size: i64 = pinned.read(|connection| connection.query_row(size, [], |row| row.get(0)))?;
         check_room(dir, size.cast_unsigned())?;
-        let found = pinned.read(read)?;
-        Ok((pinned.meta(), pinned.copy_to(dir)?, found))
+        let read_value = pinned.read(read)?;
+        Ok((pinned.meta(), pinned.copy_to(dir)?, read_value))
     }
 }
 

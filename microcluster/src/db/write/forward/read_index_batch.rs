@@ -60,7 +60,7 @@ async fn run(peers: &Peers, follower: impl Fn() -> Option<Follower>, mut waiting
             continue;
         };
         // The reads that ask another leader get an error, because their channel is dropped.
-        let asked: Vec<_> = next.drain(..).filter(|question| question.leader == leader).collect();
+        let questions: Vec<_> = next.drain(..).filter(|question| question.leader == leader).collect();
         // Read `follower` after all of these reads have begun.
         let mut call = std::pin::pin!(peers.call(leader, &address, Call::ReadIndex(follower())));
         let answer = loop {
@@ -81,7 +81,7 @@ async fn run(peers: &Peers, follower: impl Fn() -> Option<Follower>, mut waiting
                 else => return,
             }
         };
-        for question in asked {
+        for question in questions {
             let _ = question.answer.send(answer.clone());
         }
     }

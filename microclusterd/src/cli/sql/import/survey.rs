@@ -162,14 +162,14 @@ fn separator_of(line: &[u8]) -> anyhow::Result<u8> {
         !is_quoted
     });
     let outside: Vec<u8> = outside.collect();
-    let mut found = SEPARATORS.into_iter().filter(|separator| outside.contains(separator));
-    match (found.next(), found.next()) {
+    let mut candidates = SEPARATORS.into_iter().filter(|separator| outside.contains(separator));
+    match (candidates.next(), candidates.next()) {
         (Some(one), Some(other)) => bail!(
             "line 1 has {:?} and {:?}, and either could be between its cells: give the right one with --separator",
             char::from(one),
             char::from(other)
         ),
-        (found, _) => Ok(found.unwrap_or(b',')),
+        (candidates, _) => Ok(candidates.unwrap_or(b',')),
     }
 }
 
