@@ -20,6 +20,8 @@ const TABLE: &str =
     "CREATE TABLE IF NOT EXISTS core_schema(kind TEXT PRIMARY KEY, version INTEGER NOT NULL) STRICT, WITHOUT ROWID";
 /// SQLite's message for the constraint that stops a script.
 const GUARDED: &str = "NOT NULL constraint failed: core_schema.version";
+/// Follows each update in a script. On its own line, because the update may end in a comment.
+const UPDATE_END: &str = "\n;\n";
 /// How long it may take to read the version of the cluster's own tables.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -217,7 +219,10 @@ impl Upgrade<'_> {
     /// The SQL that changes the product's tables, without the updates that are functions.
     pub fn product_texts(&self) -> Vec<String> {
         let updates = Upgrade { internal: &[], finally: "", ..self.clone() }.updates();
-        updates.into_iter().filter_map(|update| SchemaUpdate(update).text().map(str::to_owned)).collect()
+        let updates: Vec<SchemaUpdate> = updates.into_iter().map(SchemaUpdate).collect();
+        // As in the log entry, because SQLite stores the text of an index up to its semicolon.
+        let end = if updates.iter().all(|update| update.text().is_some()) { UPDATE_END } else { "" };
+        updates.iter().filter_map(SchemaUpdate::text).map(|text| format!("{text}{end}")).collect()
     }
 
     /// The updates between the two levels, in their order.
@@ -260,8 +265,7 @@ fn script(upgrade: &Upgrade<'_>, updates: &[&str]) -> String {
     ));
     for update in updates {
         script.push_str(update);
-        // On its own line, because the update may end in a comment.
-        script.push_str("\n;\n");
+        script.push_str(UPDATE_END);
     }
     script.push_str(&arrived(to));
     script
