@@ -25,7 +25,7 @@ use crate::bed::{Load, assert_undamaged, assert_whole};
 use crate::sql::{Tables, Workload};
 use crate::{assert_none, setting};
 
-const LOAD: Load = Load { clients: 4, pause_max: Duration::from_millis(20) };
+const LOAD: Load = Load { clients: 3, pause_max: Duration::from_millis(30) };
 const RESTORES: usize = 4;
 
 #[derive(Clone, Copy)]

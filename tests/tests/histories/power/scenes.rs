@@ -2,12 +2,14 @@
 //! a scene.
 
 use std::future::pending;
+use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_tests::{address_free, binary, eventually, microctl, microctl_command};
 use http::Method;
-use microcluster_client::{Client, ControlRequest, Error};
+use microcluster_client::{Client, ControlRequest, Error, SqlRequest};
 use rand::RngExt;
 use serde_json::json;
 
@@ -99,7 +101,7 @@ impl Site {
         write_ballast(&client).await;
         // The members look at their logs twice a second.
         self.plan(other, Step::Rare, 0..5);
-        self.cut_during("shortening of the log", tokio::time::sleep(std::time::Duration::from_secs(1))).await;
+        self.cut_during("shortening of the log", tokio::time::sleep(Duration::from_secs(1))).await;
         (0..MEMBERS).filter(|member| *member != behind).for_each(|member| self.spawn(member));
         for member in self.cluster.running() {
             eventually("the log is short", async || match log_bytes(&member.dir()) {
@@ -187,7 +189,7 @@ impl Site {
 }
 
 async fn serves(member: &Client) {
-    let request = microcluster_client::SqlRequest::new("SELECT count(*) FROM sqlite_schema");
+    let request = SqlRequest::new("SELECT count(*) FROM sqlite_schema");
     eventually("the member serves", async || member.sql(&request).await).await;
 }
 
@@ -206,7 +208,7 @@ async fn write_ballast(member: &Client) {
     }
 }
 
-fn log_bytes(state_dir: &std::path::Path) -> u64 {
+fn log_bytes(state_dir: &Path) -> u64 {
     let segments = std::fs::read_dir(state_dir.join("database/log")).unwrap();
     segments.filter_map(|segment| segment.ok()?.metadata().ok()).map(|segment| segment.len()).sum()
 }
