@@ -42,7 +42,9 @@ pub struct Arguments {
     how: How,
     /// Name of the new cluster, such as production, which `status`, the console and the prompt of `sql` show
     #[arg(long, value_name = "NAME", conflicts_with = "token")]
-    cluster_name: Option<ClusterName>,
+    // Boxed, because products have these arguments in an enum, beside small ones.
+    #[arg(value_parser = |text: &str| text.parse::<ClusterName>().map(Box::new))]
+    cluster_name: Option<Box<ClusterName>>,
     /// Further names for the certificate of the new cluster: the DNS names, also *.db.example, and IP addresses at
     /// which browsers, curl and other clients reach the members
     #[arg(long, value_name = "NAME,IP…", value_delimiter = ',', conflicts_with = "token")]
@@ -146,7 +148,7 @@ impl Arguments {
         if let Some(name) = cluster_name {
             let again =
                 || format!("the new cluster runs, and has no name yet: microctl cluster settings --name {name}");
-            let settings = client.change_cluster_settings(&ClusterSettingsUpdate::default().name(name)).await;
+            let settings = client.change_cluster_settings(&ClusterSettingsUpdate::default().name(*name)).await;
             settings.with_context(again)?.name.with_context(again)?;
         }
         if let Some(restored) = restored {
