@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::builder::{FalseyValueParser, RangedU64ValueParser};
-use clap::{Args, Parser};
+use clap::{Args, Parser, ValueEnum};
 use microcluster::{BackupSchedule, Builder, Daemon, RunError};
 use microcluster_apiserver::{ApiServer, AuditPolicy};
 use microcluster_client::Address;
@@ -37,12 +37,21 @@ struct Microclusterd {
     /// Members with this option wait until all have it, as for an upgrade.
     #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_APISERVER")]
     apiserver: Option<Address>,
+    /// Further kinds that the Kubernetes API serves; give the same to all members
+    #[arg(long, value_name = "SET", env = "MICROCLUSTERD_KINDS", requires = "apiserver")]
+    kinds: Option<KindSet>,
     /// File with a policy of Kubernetes: what --audit-log has of the requests to the Kubernetes API
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_AUDIT_POLICY", requires = "apiserver")]
     #[arg(value_parser = audit_policy)]
     audit_policy: Option<AuditPolicy>,
     #[command(flatten)]
     options: Options,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum KindSet {
+    /// Pods, deployments, services and the other kinds of Kubernetes: they are stored, and no pod runs
+    Kubernetes,
 }
 
 /// Reads the policy at a path.
@@ -137,13 +146,16 @@ pub(crate) struct DemoDaemon {
 
 /// Runs `microclusterd` with the arguments of the process.
 pub fn main() -> ExitCode {
-    let Microclusterd { state_dir, apiserver, audit_policy, options } = parse();
+    let Microclusterd { state_dir, apiserver, kinds, audit_policy, options } = parse();
     options.run(state_dir, |builder| {
         let builder = builder.version(env!("CARGO_PKG_VERSION"));
         match apiserver {
             Some(address) => {
-                let api = ApiServer::new().listen(address.to_string());
-                builder.module(api.audit_policy(audit_policy.unwrap_or_default()))
+                let api = match kinds {
+                    Some(KindSet::Kubernetes) => ApiServer::new().kubernetes_kinds(),
+                    None => ApiServer::new(),
+                };
+                builder.module(api.listen(address.to_string()).audit_policy(audit_policy.unwrap_or_default()))
             }
             // The cluster may have the tables from a time with the option.
             None => builder.without_module(ApiServer::MODULE),

@@ -4,6 +4,7 @@
 pub(crate) mod conversion;
 pub(crate) mod definition;
 pub(crate) mod label_selector;
+pub(crate) mod label_text;
 pub(crate) mod metadata;
 pub(crate) mod schema;
 pub(crate) mod selector;

@@ -15,5 +15,7 @@ pub(crate) mod patch;
 pub(crate) mod protobuf;
 pub(crate) mod refused;
 pub(crate) mod request;
+pub(crate) mod template;
+pub(crate) mod types;
 pub(crate) mod validation;
 pub(crate) mod worker;

@@ -256,8 +256,7 @@ fn type_named(name: &str) -> Option<Node> {
 fn field_type(expression: &Expression, operand: &Type, field: &str) -> Result<Type, CompileError> {
     match &operand.kind {
         Kind::Object(object) => {
-            let field =
-                object.fields.get(field).ok_or_else(|| expression.error(format!("there is no field '{field}'")));
+            let field = object.fields.get(field).ok_or_else(|| expression.error(format!("undefined field '{field}'")));
             field.map(|field| field.value.clone())
         }
         Kind::Map(map) if matches!(map.key.kind, Kind::String | Kind::Dyn | Kind::Free) => Ok(map.value.clone()),

@@ -6,8 +6,17 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use crate::value::network::Cidr;
-use crate::value::time;
 use crate::value::url::Url;
+use crate::value::{quantity, time};
+
+/// An amount as Kubernetes writes it. `None` for a text that is no amount.
+///
+/// ```
+/// assert_eq!(microcluster_rules::formats::canonical_quantity("0.5").as_deref(), Some("500m"));
+/// ```
+pub fn canonical_quantity(text: &str) -> Option<String> {
+    quantity::canonical(text)
+}
 
 /// The check for a `format` of a schema. `None` for formats that are not checked.
 ///

@@ -47,7 +47,9 @@ impl Rule {
     /// Reads a rule and checks its types.
     pub fn compile(text: &str, environment: &Environment) -> Result<Self, CompileError> {
         let compile = || {
-            let root = check(&parse(text)?, environment)?;
+            let syntax =
+                |error: CompileError| CompileError { message: format!("Syntax error: {}", error.message), ..error };
+            let root = check(&parse(text).map_err(syntax)?, environment)?;
             Ok(Self { cost_estimate: root.cost_estimate(), root, environment: environment.clone() })
         };
         compile().map_err(|error: CompileError| {

@@ -22,6 +22,8 @@ use crate::front::gate::Gate;
 use crate::front::handler::Service;
 use crate::front::product_kinds::{self, Kinds};
 use crate::front::{beside, collector, daemon_errors};
+use crate::kind::definition::Builtin;
+use crate::store::kinds::services;
 #[cfg(feature = "kube")]
 use crate::store::source::Source;
 use crate::store::{accounts, objects};
@@ -63,6 +65,7 @@ const EVENTS_INTERVAL: Duration = Duration::from_secs(60);
 pub struct ApiServer {
     address: Option<String>,
     kinds: Kinds,
+    builtin: Builtin,
     limits: Limits,
     audit: AuditPolicy,
     authenticate: Option<Authenticate>,
@@ -94,6 +97,12 @@ impl ApiServer {
     /// with `microctl servers set apiserver=ADDRESS`.
     pub fn listen(self, address: impl Into<String>) -> ApiServer {
         ApiServer { address: Some(address.into()), ..self }
+    }
+
+    /// Serves Kubernetes' own kinds too: pods, deployments, services, nodes and the others. The server stores their
+    /// objects, with the defaults of Kubernetes, and runs no pod.
+    pub fn kubernetes_kinds(self) -> ApiServer {
+        ApiServer { builtin: Builtin::Kubernetes, ..self }
     }
 
     /// Sets other limits.
@@ -267,7 +276,7 @@ impl From<ApiServer> for Module {
             .endpoint(Endpoint::new("kinds").get(kinds_list));
         let mut paths: Vec<String> = api.resources.iter().flat_map(Resources::paths).collect();
         paths.retain(|path| !path.ends_with('/'));
-        let service = Service::new(api.limits, paths.clone());
+        let service = Service::new(api.limits, api.builtin, paths.clone());
         let refused = api.limits.body_bytes.saturating_mul(REFUSED_FACTOR);
         let module = Module::new(ApiServer::MODULE)
             .schema(objects::SCHEMA)
@@ -276,7 +285,7 @@ impl From<ApiServer> for Module {
             .part(Arc::new(api.kinds))
             .take_parts::<Kinds>(move |kinds| {
                 beside::check_paths(&paths)?;
-                product_kinds::check(kinds)
+                product_kinds::check(kinds, api.builtin)
             })
             .leader_task("apiserver.kinds", release)
             .leader_task("apiserver.collector", collect)
@@ -323,8 +332,11 @@ async fn collect(state: State) -> Result<()> {
     collector::collect(&gate.service.registry, &state).await
 }
 
-/// Gives each namespace a service account.
+/// Gives each namespace a service account, and `default` the service that Kubernetes has there.
 async fn provide_accounts(state: State) -> Result<()> {
+    if state.shared::<Gate>().is_some_and(|gate| gate.service.registry.builtin == Builtin::Kubernetes) {
+        services::provide_kubernetes(&objects::Store::new(state.database()?)).await?;
+    }
     accounts::provide_defaults(&state).await
 }
 

@@ -12,7 +12,7 @@ use microcluster::State;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::kind::definition::Kind;
+use crate::kind::definition::{Builtin, Kind};
 use crate::store::kinds::namespaces;
 use crate::store::objects::{Collectable, Found, NAMESPACES, Store};
 use crate::verb::registry::Registry;
@@ -164,7 +164,9 @@ impl Collector {
     /// `None` if clients cannot use the kind.
     fn target(&self, resource: &str, namespace: &str) -> Option<Target> {
         // Some kinds show the objects of another one.
-        let kind = self.kinds.iter().find(|kind| kind.resource == resource && kind.renamed.is_empty())?;
+        let is_stored = |kind: &&Arc<Kind>| kind.resource == resource && kind.renamed.is_empty();
+        // Another member, or an earlier start, may have served more kinds than this one.
+        let kind = self.kinds.iter().find(is_stored).or_else(|| Builtin::Kubernetes.kinds().iter().find(is_stored))?;
         let served = Served::stored(kind.clone())?;
         Some(Target { store: self.store.clone(), served, namespace: namespace.into() })
     }

@@ -12,10 +12,11 @@ use microcluster::changes::History;
 use microcluster::{Metrics, State};
 use serde_json::{Value, json};
 
-use crate::kind::definition::{Kind, Write};
+use crate::kind::definition::{Builtin, Kind, Write};
 use crate::kind::table;
 use crate::store::accounts::create_token;
-use crate::store::kinds;
+use crate::store::kinds::certificates;
+use crate::store::kinds::pods::PODS;
 use crate::store::objects::{ACCOUNTS, Change, Freshness, NAMESPACES, Store, history};
 use crate::verb::list::{columns, list};
 use crate::verb::registry::Registry;
@@ -53,8 +54,8 @@ pub(crate) struct Service {
 
 impl Service {
     /// `paths` are those of the product's own resources.
-    pub fn new(limits: Limits, paths: Vec<String>) -> Service {
-        let (registry, places) = (Registry::default(), Places::new(&limits));
+    pub fn new(limits: Limits, builtin: Builtin, paths: Vec<String>) -> Service {
+        let (registry, places) = (Registry::new(builtin), Places::new(&limits));
         Service { registry, limits, places, history: history(limits.history), requests: Requests::default(), paths }
     }
 
@@ -71,6 +72,12 @@ impl Service {
             )),
         };
         tokio::time::timeout(time, work).await.map_err(late)
+    }
+
+    /// Whether the path is that of a kind with messages in protobuf.
+    fn has_protobuf(&self, path: &Path) -> bool {
+        let Path::Resource(path) = path else { return false };
+        self.registry.builtin.find(&path.group, &path.plural).is_some_and(|kind| kind.object_type().is_some())
     }
 
     /// The history that the daemon has to run for the watches.
@@ -99,7 +106,7 @@ struct Request<'a> {
 /// Answers one request. The caller may do what it asks for.
 pub(crate) async fn serve(service: &Service, state: &State, path: Path, parts: Parts, body: Body) -> Response {
     let begun = Instant::now();
-    let accept = Accept::parse(&parts.headers, kinds::has_protobuf(&path));
+    let accept = Accept::parse(&parts.headers, service.has_protobuf(&path));
     let encoding = accept.as_ref().map_or(Encoding::Json, |accept| accept.encoding);
     let answer = match (accept, &path) {
         (Ok(accept), _) => answer(service, state, &parts, &path, accept, body).await,
@@ -223,7 +230,7 @@ impl Request<'_> {
         let is_list = name.is_none() && self.parts.method == Method::GET;
         if namespace.is_some() != served.kind.is_namespaced && !(namespace.is_none() && is_list) {
             // Kubernetes knows the path of all its own objects of a kind, but only to read them.
-            let is_known = served.kind.is_builtin && namespace.is_none() && name.is_none();
+            let is_known = served.kind.is_builtin() && namespace.is_none() && name.is_none();
             return if is_known { Err(self.wrong_method()) } else { Ok(nothing(self.parts.uri.path())) };
         }
         let write = match self.parts.method {
@@ -245,16 +252,23 @@ impl Request<'_> {
         // request does not copy the room for them.
         let Some(name) = name else { return Box::pin(self.collection(store, served, namespace, body)).await };
         let target = Target { store, served, namespace: namespace.unwrap_or_default() };
-        let version = target.served.version();
+        let (kind, version) = (&target.served.kind, target.served.version());
         match subresource.as_deref() {
             None => self.object(&target, name, Part::Object, body).await,
-            Some("finalize") if target.served.kind.resource == NAMESPACES => {
-                Box::pin(self.finalize(&target, name, body)).await
+            Some("finalize") if kind.resource == NAMESPACES => Box::pin(self.finalize(&target, name, body)).await,
+            Some("token") if kind.resource == ACCOUNTS => Box::pin(self.token(&target, name, body)).await,
+            Some("approval") if kind.resource == certificates::REQUESTS && kind.is_builtin() => {
+                self.object(&target, name, Part::Approval, body).await
             }
-            Some("token") if target.served.kind.resource == ACCOUNTS => Box::pin(self.token(&target, name, body)).await,
+            Some("ephemeralcontainers") if kind.resource == PODS => {
+                self.object(&target, name, Part::EphemeralContainers, body).await
+            }
+            Some(action @ ("binding" | "eviction")) if kind.resource == PODS => {
+                Box::pin(self.place_pod(&target, name, action, body)).await
+            }
             Some("status") if version.has_status => self.object(&target, name, Part::Status, body).await,
             Some("scale") if version.scale.is_some() => Box::pin(self.scale(&target, name, body)).await,
-            Some(action) if target.served.kind.actions.iter().any(|own| own == action) => {
+            Some(action) if kind.actions.iter().any(|own| own == action) => {
                 Box::pin(self.act(&target, name, action, body)).await
             }
             Some(_) => Ok(nothing(self.parts.uri.path())),
@@ -339,6 +353,19 @@ impl Request<'_> {
         match self.parts.method {
             Method::PUT => write::finalize(target, name, &self.document(body).await?.value).await,
             _ => Err(self.wrong_method()),
+        }
+    }
+
+    /// Assigns a pod to a node, or evicts it.
+    async fn place_pod(&self, target: &Target, name: &str, action: &str, body: Body) -> Result<Answer> {
+        if self.parts.method != Method::POST {
+            return Err(self.wrong_method());
+        }
+        let options = self.parameters.for_write("CreateOptions")?;
+        let request = self.document(body).await?.value;
+        match action {
+            "binding" => write::bind(target, name, options, &request).await,
+            _ => write::evict(target, name, options, &request).await,
         }
     }
 

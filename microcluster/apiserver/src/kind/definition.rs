@@ -4,6 +4,8 @@ mod builtin;
 mod check;
 mod lazy_schema;
 mod names;
+mod row;
+mod type_schema;
 mod version;
 
 use std::cmp::Reverse;
@@ -14,10 +16,13 @@ use crate::FieldError;
 use crate::kind::conversion::Conversions;
 use crate::wire::failure::Subject;
 use crate::wire::object::{is_deleting, text};
+use crate::wire::types::Type;
+use row::Row;
 
-pub(crate) use builtin::{builtin, is_builtin};
+pub(crate) use builtin::Builtin;
 pub(crate) use check::{check, complete};
 pub(crate) use names::{accept, has_names, terminate};
+pub(crate) use row::Trait;
 pub(crate) use version::{Column, ColumnValue, KindVersion, Scale, Selectable};
 
 /// The kind of definitions themselves.
@@ -47,7 +52,10 @@ pub(crate) struct Kind {
     pub is_established: bool,
     /// Whether the definition is being deleted. Then the kind takes no new objects.
     pub is_deleting: bool,
-    pub is_builtin: bool,
+    /// The set of kinds that has this one; `None` for a kind with a definition.
+    pub builtin: Option<Builtin>,
+    /// What the tables of kinds and of types say, if it is a kind of Kubernetes.
+    pub row: Option<(&'static Row, &'static Type)>,
     /// What clients can change of objects that the product answers for; `None` for stored objects.
     pub computed: Option<&'static [Write]>,
     /// Whether objects can have names that are no host names, such as `testNode1`.
@@ -131,7 +139,8 @@ impl Kind {
             storage: storage.into(),
             is_established: names::is_established(definition),
             is_deleting: is_deleting(definition),
-            is_builtin: false,
+            builtin: None,
+            row: None,
             computed: None,
             has_free_names: definition["metadata"]["annotations"][FREE_NAMES] == "true",
             renamed: &[],
@@ -150,14 +159,29 @@ impl Kind {
         self.computed.is_none_or(|possible| possible.contains(&write))
     }
 
+    /// Whether the server has the kind without a definition.
+    pub fn is_builtin(&self) -> bool {
+        self.builtin.is_some()
+    }
+
+    /// Whether it is a kind of Kubernetes with this trait.
+    pub fn has(&self, wanted: Trait) -> bool {
+        self.row.is_some_and(|(row, _)| row.traits.contains(&wanted))
+    }
+
+    /// The type of the objects, if it is a kind of Kubernetes.
+    pub fn object_type(&self) -> Option<&'static Type> {
+        self.row.map(|(_, of)| of)
+    }
+
     /// Whether the objects are definitions.
     pub fn is_definition(&self) -> bool {
         self.resource == DEFINITIONS
     }
 
-    /// Whether the server counts the changes of what an object describes. Kubernetes does so for few of its own kinds.
+    /// Whether the server counts the changes of what an object describes. Kubernetes does so for some of its own kinds.
     pub fn has_generation(&self) -> bool {
-        !self.is_builtin || self.is_definition()
+        !self.is_builtin() || self.has(Trait::Generation)
     }
 
     /// The object in errors, by the plural name of its kind.

@@ -60,9 +60,21 @@ impl Schema {
     ///
     /// Errors name the place inside the value: `properties[spec].type`.
     pub fn parse(schema: &Value) -> Result<Self, Vec<FieldError>> {
-        let mut root = parse::parse(schema)?;
+        let (mut root, errors) = parse::parse(schema);
+        if !errors.is_empty() {
+            return Err(errors);
+        }
         declare::compile_rules(&mut root)?;
         defaults::check(&root)?;
+        Ok(Self { root, problem: None })
+    }
+
+    /// Reads the schema of one of Kubernetes' kinds. These break two rules for definitions: the key of a list may be
+    /// missing, and several elements may have the same key, as variables of a container do.
+    pub(crate) fn of_kubernetes(schema: &Value) -> Result<Self, Vec<FieldError>> {
+        let (mut root, _) = parse::parse(schema);
+        root.has_structure = false;
+        declare::compile_rules(&mut root)?;
         Ok(Self { root, problem: None })
     }
 

@@ -38,6 +38,8 @@ enum Test {
 struct FieldRequirement {
     /// A JSON pointer.
     pointer: String,
+    /// The value of an object without the field.
+    missing: String,
     value: String,
     is_equal: bool,
 }
@@ -103,7 +105,7 @@ impl Requirement {
 impl FieldRequirement {
     fn accepts(&self, object: &Value) -> bool {
         let found = match object.pointer(&self.pointer) {
-            None | Some(Value::Null) => String::new(),
+            None | Some(Value::Null) => self.missing.clone(),
             Some(Value::String(text)) => text.clone(),
             Some(other) => other.to_string(),
         };
@@ -145,7 +147,12 @@ fn parse_field(part: &str, selectable: &[Selectable]) -> Result<FieldRequirement
         let message = format!("objects cannot be selected by the field {field:?}; the definition must declare it");
         return Err(Failure::bad_request(message));
     };
-    Ok(FieldRequirement { pointer: known.pointer, value: unescape(value).ok_or_else(wrong)?, is_equal })
+    Ok(FieldRequirement {
+        pointer: known.pointer,
+        missing: known.missing,
+        value: unescape(value).ok_or_else(wrong)?,
+        is_equal,
+    })
 }
 
 fn parse_labels(text: &str) -> Result<Vec<Requirement>> {

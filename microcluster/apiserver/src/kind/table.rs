@@ -60,6 +60,7 @@ pub(crate) fn metadata_only(object: &Value, meta: &str) -> Value {
 fn cell(object: &Value, column: &Column) -> Value {
     let path = match &column.value {
         ColumnValue::Path(path) => path,
+        ColumnValue::Template(template) => return template.fill(object).into(),
         ColumnValue::Cell(cell) => return cell(object),
         ColumnValue::Age(time) => return time(object).as_str().map_or("<unknown>".into(), since).into(),
     };

@@ -1,63 +1,100 @@
-//! What core kinds need beside their definitions.
+//! What Kubernetes' kinds need beside their rows in the table of kinds.
 
+pub(crate) mod certificates;
 mod data;
+mod defaults;
 pub(crate) mod namespaces;
+pub(crate) mod pods;
+pub(crate) mod services;
 mod strategic;
+mod workloads;
 
 use serde_json::Value;
 
-use crate::FieldError;
-use crate::kind::definition::{Kind, builtin};
-use crate::store::objects::{ACCOUNTS, NAMESPACES};
-use crate::wire::object::api_version;
-use crate::wire::protobuf;
-use crate::wire::request::Path;
+use crate::kind::definition::{Kind, Trait};
+use crate::store::objects::NAMESPACES;
+use crate::wire::types::canonicalize;
+use crate::{Cause, FieldError};
 
 pub(crate) use strategic::merge;
 
+/// Gives an object the one form in which it is stored. A definition stays as it was sent, because members compare
+/// definitions by a digest of their fields.
+pub(crate) fn normalize(kind: &Kind, object: &mut Value) {
+    if let Some(of) = kind.object_type().filter(|_| !kind.is_definition()) {
+        canonicalize(of, object);
+    }
+}
+
 /// Sets what the server decides in a new object, or in a changed one.
 pub(crate) fn complete(kind: &Kind, object: &mut Value, old: Option<&Value>) {
-    match kind.resource.as_str() {
-        NAMESPACES => namespaces::complete(object, old),
-        "secrets" => data::complete_secret(object),
-        "configmaps" => data::complete_config_map(object),
+    let Some(of) = kind.object_type().filter(|_| !kind.is_definition()) else { return };
+    of.visit(object, &defaults::apply);
+    match of.name {
+        "ConfigMap" => data::complete_config_map(object),
+        "Job" if old.is_none() => workloads::select_pods_of_job(object),
+        "Namespace" => namespaces::complete(object, old),
+        "Secret" => data::complete_secret(object),
+        "Service" => services::complete(object, old),
         _ => {}
     }
 }
 
 /// Checks what the schema of a kind cannot say. `old` is the object before a change.
 pub(crate) fn check(kind: &Kind, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
-    match kind.resource.as_str() {
-        NAMESPACES => namespaces::check(object, old),
-        "secrets" => data::check_secret(object, old),
-        "configmaps" => data::check_config_map(object, old),
-        _ => Vec::new(),
+    let Some(of) = kind.object_type() else { return Vec::new() };
+    match of.name {
+        "ConfigMap" => data::check_config_map(object, old),
+        "Namespace" => namespaces::check(object, old),
+        "Secret" => data::check_secret(object, old),
+        "Service" => services::check(object, old),
+        name => workloads::check(name, object),
     }
 }
 
-/// The group of roles and bindings.
-const ROLES: &str = "rbac.authorization.k8s.io";
+/// Checks that a request leaves alone what it cannot change through its subresource, which is empty for the object.
+pub(crate) fn check_change(kind: &Kind, subresource: &str, new: &Value, old: &Value) -> Vec<FieldError> {
+    let mut errors = check_immutable(kind, new, old);
+    errors.extend(match (kind.resource.as_str(), subresource) {
+        (pods::PODS, "") => pods::check_change(new, old),
+        (certificates::REQUESTS, "status") if kind.is_builtin() => certificates::check_status(new, old),
+        _ => None,
+    });
+    errors
+}
+
+fn check_immutable(kind: &Kind, new: &Value, old: &Value) -> Vec<FieldError> {
+    let paths = kind.row.map(|(row, _)| row.immutable.as_slice()).unwrap_or_default();
+    let differs = |old: &Value, path: &str| {
+        let pointer = format!("/{}", path.replace('.', "/"));
+        new.pointer(&pointer) != old.pointer(&pointer)
+    };
+    if !paths.iter().any(|path| differs(old, path)) {
+        return Vec::new();
+    }
+    // An earlier release may have stored the same value in another form.
+    let mut old = old.clone();
+    normalize(kind, &mut old);
+    kind.versions.iter().for_each(|version| version.schema.apply_defaults(&mut old));
+    let changed = paths.iter().filter(|path| differs(&old, path));
+    changed.map(|path| FieldError::new(path, Cause::Invalid, "field is immutable")).collect()
+}
+
+/// Warns the author of an object that the server does not do what the object asks for.
+pub(crate) fn warning(kind: &Kind) -> Option<String> {
+    kind.has(Trait::NotEnforced).then(|| format!("this server stores {}, but does not enforce them", kind.resource))
+}
 
 /// Whether an update need not name the version that it is based on. Programs such as helm rely on it.
 pub(crate) fn take_updates_of_any_version(kind: &Kind) -> bool {
-    let is_core = ["configmaps", "events", NAMESPACES, "secrets", ACCOUNTS].contains(&kind.resource.as_str());
-    kind.is_builtin && (is_core || kind.group == ROLES)
+    kind.row.is_some() && !kind.has(Trait::NeedsVersion)
 }
 
-/// Whether an update of the status can change labels and annotations too.
-pub(crate) fn take_metadata_with_status(kind: &Kind) -> bool {
-    kind.is_builtin && kind.resource == NAMESPACES
-}
-
-/// Whether an update creates a missing object.
-pub(crate) fn are_created_by_updates(kind: &Kind) -> bool {
-    let is_other = ["events", "leases.coordination.k8s.io"].contains(&kind.resource.as_str());
-    kind.is_builtin && (is_other || kind.group == ROLES)
-}
-
-/// Whether the path is that of a kind with messages in protobuf.
-pub(crate) fn has_protobuf(path: &Path) -> bool {
-    let Path::Resource(path) = path else { return false };
-    let kind = builtin().iter().find(|kind| kind.group == path.group && kind.names.plural == path.plural);
-    kind.is_some_and(|kind| protobuf::has_kind(&api_version(&path.group, &path.version), &kind.names.kind))
+/// The fields of the metadata that an update of the status can change too.
+pub(crate) fn metadata_of_status(kind: &Kind) -> &'static [&'static str] {
+    match kind.resource.as_str() {
+        _ if kind.row.is_none() || kind.is_definition() => &[],
+        NAMESPACES | "nodes" | pods::PODS => &["labels", "annotations"],
+        _ => &["annotations"],
+    }
 }

@@ -8,6 +8,7 @@ mod definitions;
 mod followed;
 mod list;
 mod owners;
+mod services;
 mod versions;
 
 use std::sync::Arc;
@@ -116,7 +117,7 @@ pub(crate) enum Freshness {
     Version(u64),
 }
 
-/// A condition of a creation beside the free name.
+/// A condition of a write beside the free name, or the version of the object.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Condition {
     None,
@@ -124,6 +125,26 @@ pub(crate) enum Condition {
     Defined,
     /// No definition is newer than this version, so no other one has taken the names meanwhile.
     DefinitionsAt(u64),
+    /// No other service has the address or a port of this one.
+    AddressesFree,
+}
+
+impl Condition {
+    /// For a statement with the place in `?1` to `?3`, and the body in `?5`.
+    fn to_sql(self) -> String {
+        match self {
+            Condition::None => "true".to_owned(),
+            Condition::Defined => format!(
+                "EXISTS (SELECT 1 FROM apiserver_objects \
+                 WHERE resource = '{DEFINITIONS}' AND namespace = '' AND name = ?1 AND deleting = 0)"
+            ),
+            Condition::DefinitionsAt(version) => format!(
+                "(SELECT coalesce(max(version), 0) FROM apiserver_objects \
+                 WHERE resource = '{DEFINITIONS}') <= {version}"
+            ),
+            Condition::AddressesFree => services::ADDRESSES_FREE.to_owned(),
+        }
+    }
 }
 
 impl Store {
@@ -179,17 +200,7 @@ impl Store {
         if let Some(computed) = self.computed(place.resource) {
             return computed.create(place, &body).await;
         }
-        let condition = match condition {
-            Condition::None => "true".to_owned(),
-            Condition::Defined => format!(
-                "EXISTS (SELECT 1 FROM apiserver_objects \
-                 WHERE resource = '{DEFINITIONS}' AND namespace = '' AND name = ?1 AND deleting = 0)"
-            ),
-            Condition::DefinitionsAt(version) => format!(
-                "(SELECT coalesce(max(version), 0) FROM apiserver_objects \
-                 WHERE resource = '{DEFINITIONS}') <= {version}"
-            ),
-        };
+        let condition = condition.to_sql();
         let sql = format!(
             "INSERT INTO apiserver_objects (resource, namespace, name, uid, version, deleting, body) \
              SELECT ?1, ?2, ?3, ?4, (SELECT max(version) FROM apiserver_changes) + 1, 0, ?5 WHERE {condition} \
@@ -203,14 +214,29 @@ impl Store {
 
     /// Replaces an object that still has the version `from`, and returns its new version. `None` if it has changed.
     pub async fn replace(&self, place: Place<'_>, from: u64, deleting: bool, body: String) -> Result<Option<u64>> {
+        self.replace_if(place, from, deleting, body, Condition::None).await
+    }
+
+    /// The same with a further condition.
+    pub async fn replace_if(
+        &self,
+        place: Place<'_>,
+        from: u64,
+        deleting: bool,
+        body: String,
+        condition: Condition,
+    ) -> Result<Option<u64>> {
         if let Some(computed) = self.computed(place.resource) {
             // The product has no place for objects that wait for something.
             return computed.replace(place, from, Some(&body).filter(|_| !deleting)).await;
         }
-        let sql = "UPDATE apiserver_objects \
-                   SET version = (SELECT max(version) FROM apiserver_changes) + 1, deleting = ?5, body = ?6 \
-                   WHERE resource = ?1 AND namespace = ?2 AND name = ?3 AND version = ?4 RETURNING version";
-        let statement = at(sql, place).bind(from as i64).bind(i64::from(deleting)).bind(body);
+        let sql = format!(
+            "UPDATE apiserver_objects \
+             SET version = (SELECT max(version) FROM apiserver_changes) + 1, body = ?5, deleting = ?6 \
+             WHERE resource = ?1 AND namespace = ?2 AND name = ?3 AND version = ?4 AND {} RETURNING version",
+            condition.to_sql()
+        );
+        let statement = at(&sql, place).bind(from as i64).bind(body).bind(i64::from(deleting));
         Ok(version(self.database.batch(vec![statement]).await?))
     }
 

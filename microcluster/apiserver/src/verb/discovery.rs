@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::kind::definition::{CLUSTER_GROUP, Kind, KindVersion, Write, priority};
+use crate::store::kinds::certificates;
+use crate::store::kinds::pods::PODS;
 use crate::store::objects::{ACCOUNTS, NAMESPACES};
 use crate::who::rights::{REVIEWS, ReviewKind};
 use crate::wire::object::api_version;
@@ -113,7 +115,14 @@ fn parts<'a>(kind: &'a Kind, version: &KindVersion) -> impl Iterator<Item = Part
     let status = PartOf { name: "status", kind: &kind.names.kind, group: None, verbs };
     let scale = PartOf { name: "scale", kind: "Scale", group: Some("autoscaling"), verbs };
     let token = PartOf { name: "token", kind: "TokenRequest", group: Some("authentication.k8s.io"), verbs: CREATE };
+    let binding = PartOf { name: "binding", kind: "Binding", group: None, verbs: CREATE };
+    let eviction = PartOf { name: "eviction", kind: "Eviction", group: Some("policy"), verbs: CREATE };
+    let is_request = kind.resource == certificates::REQUESTS && kind.is_builtin();
     let all = [
+        is_request.then_some(PartOf { name: "approval", ..status }),
+        (kind.resource == PODS).then_some(binding),
+        (kind.resource == PODS).then_some(PartOf { name: "ephemeralcontainers", ..status }),
+        (kind.resource == PODS).then_some(eviction),
         version.has_status.then_some(status),
         version.scale.is_some().then_some(scale),
         (kind.resource == ACCOUNTS).then_some(token),
@@ -205,7 +214,7 @@ pub(crate) fn all_groups(kinds: &[Arc<Kind>]) -> Vec<String> {
     // product can have members of its own.
     let is_own = |name: &str| {
         REVIEWS.iter().any(|review| review.group == name)
-            || kinds.iter().any(|kind| kind.is_builtin && kind.group == name)
+            || kinds.iter().any(|kind| kind.is_builtin() && kind.group == name)
     };
     names.sort_by_key(|name| (name == CLUSTER_GROUP, !is_own(name)));
     names

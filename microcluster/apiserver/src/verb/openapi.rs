@@ -151,7 +151,7 @@ fn operation(kind: &Kind, version: &KindVersion, method: &str, action: &str) -> 
         "post" | "put" => operation["requestBody"] = json!({"required": true, "content": content(reference(""))}),
         "patch" => {
             let types = ["application/json-patch+json", "application/merge-patch+json", "application/apply-patch+yaml"];
-            let own = kind.is_builtin.then_some("application/strategic-merge-patch+json");
+            let own = kind.is_builtin().then_some("application/strategic-merge-patch+json");
             let patch = |name: &str| {
                 let value_type = if name.contains("json-patch") { "array" } else { "object" };
                 let schema = if value_type == "array" {
@@ -186,13 +186,15 @@ fn schema(kind: &Kind, version: &KindVersion) -> Value {
     let mut schema = version.schema.source();
     drop_empty_properties(&mut schema);
     let properties = as_map(as_map(&mut schema).entry("properties").or_insert(Value::Null));
-    let texts =
-        [("apiVersion", "The group of the kind, and the version of this form"), ("kind", "The name of the kind")];
+    let texts = [
+        ("apiVersion", "APIVersion defines the group of the kind, and the version of this form"),
+        ("kind", "The name of the kind"),
+    ];
     for (field, description) in texts {
         properties.insert(field.into(), json!({"type": "string", "description": description}));
     }
     let reference = json!({"$ref": format!("#/components/schemas/{OBJECT_META}")});
-    let description = "The name of the object, its labels, and what the server knows of it";
+    let description = "Standard object's metadata: its name, its labels, and what the server knows of it";
     properties.insert("metadata".into(), json!({"description": description, "allOf": [reference], "default": {}}));
     schema["x-kubernetes-group-version-kind"] = json!([group_version_kind(kind, &version.name)]);
     if !version.selectable.is_empty() {
@@ -231,11 +233,11 @@ fn schema_name(kind: &Kind, version: &str) -> String {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::kind::definition::builtin;
+    use crate::kind::definition::Builtin;
 
     #[test]
     fn a_document_has_the_schemas_that_it_refers_to() {
-        let document = document(builtin(), "apiextensions.k8s.io", "v1").unwrap();
+        let document = document(Builtin::Common.kinds(), "apiextensions.k8s.io", "v1").unwrap();
         let schemas = document["components"]["schemas"].as_object().unwrap();
         let text = document.to_string();
         let references = text.split("#/components/schemas/").skip(1).map(|rest| rest.split('"').next().unwrap());
@@ -248,7 +250,7 @@ mod tests {
     #[test]
     fn every_part_of_a_path_is_declared() {
         for group in ["", "rbac.authorization.k8s.io", "apiextensions.k8s.io"] {
-            let document = document(builtin(), group, "v1").unwrap();
+            let document = document(Builtin::Common.kinds(), group, "v1").unwrap();
             for (path, item) in document["paths"].as_object().unwrap() {
                 let declared = item["parameters"].as_array().into_iter().flatten();
                 let names: Vec<&str> = declared.map(|parameter| parameter["name"].as_str().unwrap()).collect();
@@ -265,7 +267,7 @@ mod tests {
 
     #[test]
     fn a_schema_names_the_fields_of_selectors() {
-        let document = document(builtin(), "", "v1").unwrap();
+        let document = document(Builtin::Common.kinds(), "", "v1").unwrap();
         let fields = &document["components"]["schemas"]["v1.Event"]["x-kubernetes-selectable-fields"];
         assert!(fields.as_array().unwrap().contains(&json!({"fieldPath": "involvedObject.name"})), "{fields}");
         let mut schema = json!({"properties": {"a": {"items": {"type": "object", "properties": {}}}}});
@@ -276,7 +278,7 @@ mod tests {
     #[test]
     fn the_hash_changes_with_the_definitions_of_the_group() {
         let changed = |kinds: &[Arc<Kind>]| index(kinds)["paths"].clone();
-        let (all, without) = (changed(builtin()), changed(&builtin()[1..]));
+        let (all, without) = (changed(Builtin::Common.kinds()), changed(&Builtin::Common.kinds()[4..]));
         assert_ne!(all["apis/rbac.authorization.k8s.io/v1"], without["apis/rbac.authorization.k8s.io/v1"]);
         assert_eq!(all["api/v1"], without["api/v1"]);
     }

@@ -7,13 +7,14 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::kind::conversion::Conversions;
-use crate::kind::definition::{DEFINITIONS, Kind, builtin, is_builtin};
+use crate::kind::definition::{Builtin, DEFINITIONS, Kind};
 use crate::store::objects::{Computed, Freshness, Moment, Place, Store, Stored};
 use crate::wire::failure::Result;
 
 /// The kinds by the names of their definitions.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
+    pub builtin: Builtin,
     kinds: Mutex<HashMap<String, Known>>,
     /// What the product adds to the definitions.
     additions: OnceLock<HashMap<String, Additions>>,
@@ -40,6 +41,10 @@ pub(crate) struct Additions {
 }
 
 impl Registry {
+    pub fn new(builtin: Builtin) -> Registry {
+        Registry { builtin, ..Registry::default() }
+    }
+
     /// Says what the product adds to the definitions, by their names, before the first request.
     pub fn describe(&self, additions: HashMap<String, Additions>) {
         // The first description stays.
@@ -53,8 +58,7 @@ impl Registry {
 
     /// The kind with this plural name, if clients can use it.
     pub async fn find(&self, store: &Store, group: &str, plural: &str) -> Result<Option<Arc<Kind>>> {
-        let built_in = builtin().iter().find(|kind| kind.group == group && kind.names.plural == plural);
-        if let Some(kind) = built_in {
+        if let Some(kind) = self.builtin.find(group, plural) {
             return Ok(Some(kind.clone()));
         }
         let resource = [plural, ".", group].concat();
@@ -86,9 +90,9 @@ impl Registry {
     pub async fn all(&self, store: &Store) -> Result<Vec<Arc<Kind>>> {
         let stored: BTreeMap<String, u64> = store.definition_versions().await?.into_iter().collect();
         self.kinds.lock().retain(|name, _| stored.contains_key(name));
-        let mut kinds = builtin().to_vec();
+        let mut kinds = self.builtin.kinds().to_vec();
         // A kind that is built in now may have had a definition in an earlier version.
-        for (name, version) in stored.iter().filter(|(name, _)| !is_builtin(name)) {
+        for (name, version) in stored.iter().filter(|(name, _)| !self.builtin.has(name)) {
             kinds.extend(match self.known(name, *version, None) {
                 Some(kind) => Some(kind),
                 None => self.read(store, name).await?,
@@ -101,8 +105,7 @@ impl Registry {
 
     /// Whether clients have used the kind.
     pub fn is_known(&self, group: &str, plural: &str) -> bool {
-        builtin().iter().any(|kind| kind.group == group && kind.names.plural == plural)
-            || self.kinds.lock().contains_key(&format!("{plural}.{group}"))
+        self.builtin.find(group, plural).is_some() || self.kinds.lock().contains_key(&format!("{plural}.{group}"))
     }
 
     /// The kind, if its definition still has this version. `at` is the moment from which the caller knows that.

@@ -5,6 +5,7 @@ mod create;
 mod definitions;
 mod delete;
 mod patch;
+mod pods;
 mod scale;
 mod update;
 
@@ -12,6 +13,7 @@ use microcluster::axum::http::StatusCode;
 use serde_json::Value;
 
 use crate::kind::metadata;
+use crate::store::kinds;
 use crate::store::objects::{Freshness, Place, Store, Stored};
 use crate::verb::served::Served;
 use crate::who::admission::Candidate;
@@ -26,6 +28,7 @@ use crate::{Cause, FieldError};
 pub(crate) use create::create;
 pub(crate) use delete::{delete, delete_all, delete_collection, delete_free, finalize, is_free, release};
 pub(crate) use patch::Patch;
+pub(crate) use pods::{bind, evict};
 pub(crate) use scale::{patch_scale, read_scale, replace_scale, scale_row};
 pub(crate) use update::{Part, patch, replace};
 
@@ -120,7 +123,7 @@ impl Target {
 
 /// Clients may leave out the type of an object of a built-in kind, because the path says it.
 fn complete_type(served: &Served, object: &mut Value) {
-    let Some(object) = object.as_object_mut().filter(|_| served.kind.is_builtin) else { return };
+    let Some(object) = object.as_object_mut().filter(|_| served.kind.is_builtin()) else { return };
     for (field, value) in [("apiVersion", served.api_version()), ("kind", served.kind.names.kind.clone())] {
         if object.get(field).is_none_or(|given| given.as_str() == Some("")) {
             object.insert(field.into(), value.into());
@@ -145,6 +148,7 @@ fn check_growth(stored: &Stored, current: &Value, new: &Value) -> Result<()> {
 
 /// Sets the defaults, and refuses an object that they make very large.
 fn apply_defaults(served: &Served, object: &mut Value) -> Result<()> {
+    kinds::normalize(&served.kind, object);
     let message = "the defaults of the schema would make the object too large: it has too many values without them";
     if served.version().schema.complete(object) { Ok(()) } else { Err(Failure::too_large(message)) }
 }
@@ -174,25 +178,28 @@ fn check_type(served: &Served, object: &Value) -> Result<Option<FieldError>> {
     Ok((kind != own).then_some(wrong))
 }
 
-/// Checks the types of the metadata and drops unknown fields. The result says which, or it is an error if the client
-/// wants none.
+/// Drops unknown fields. The result says which, or it is an error if the client wants none.
 fn drop_unknown(
     served: &Served,
     object: &mut Value,
     repeated: &[String],
     validation: FieldValidation,
 ) -> Result<Vec<String>, Unknown> {
-    let mut unknown = metadata::normalize(object)?;
-    unknown.extend(served.version().schema.prune(object));
-    let unknown = unknown.into_iter().map(|field| format!("unknown field \"{field}\""));
-    let messages: Vec<String> =
-        repeated.iter().map(|field| format!("duplicate field \"{field}\"")).chain(unknown).collect();
+    let unknown = prune(served, object)?.into_iter().map(|field| format!("unknown field \"{field}\""));
+    let messages: Vec<String> = unknown.chain(repeated.iter().cloned()).collect();
     match validation {
         FieldValidation::Ignore => Ok(Vec::new()),
         FieldValidation::Warn => Ok(messages),
         FieldValidation::Strict if messages.is_empty() => Ok(messages),
         FieldValidation::Strict => Err(Unknown::Fields(messages.join(", "))),
     }
+}
+
+/// Checks the types of the metadata, drops unknown fields, and returns their paths.
+fn prune(served: &Served, object: &mut Value) -> Result<Vec<String>> {
+    let mut unknown = metadata::normalize(object)?;
+    unknown.extend(served.version().schema.prune(object));
+    Ok(unknown)
 }
 
 /// Why an object cannot be read.

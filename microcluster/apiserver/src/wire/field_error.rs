@@ -39,6 +39,10 @@ pub struct FieldError {
 }
 
 impl FieldError {
+    pub(crate) fn new(field: impl Into<String>, cause: Cause, message: impl Into<String>) -> Self {
+        Self { field: field.into(), cause, message: message.into() }
+    }
+
     /// The same error, for an object that is itself the value of the field `parent`.
     #[must_use]
     pub fn within(mut self, parent: &str) -> Self {

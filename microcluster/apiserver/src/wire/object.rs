@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 
 /// The metadata; an empty map if the object has none.
@@ -37,6 +38,33 @@ fn at<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
 /// The text at a JSON pointer without escapes, or an empty one.
 pub(crate) fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
     at(object, pointer).and_then(Value::as_str).unwrap_or_default()
+}
+
+/// The elements of a list. Another value has none.
+pub(crate) fn items(list: &Value) -> &[Value] {
+    list.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+/// The elements of the list in a field.
+pub(crate) fn items_mut<'a>(object: &'a mut Value, field: &str) -> &'a mut [Value] {
+    object.get_mut(field).and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default()
+}
+
+/// Sets the field at a path if it is missing, and the maps around it. A value of another type in their place stays.
+pub(crate) fn provide(object: &mut Value, path: &[&str], value: impl Into<Value>) {
+    let (value, mut place) = (value.into(), object);
+    if value.is_null() {
+        return;
+    }
+    for field in path {
+        if !place.is_null() && !place.is_object() {
+            return;
+        }
+        place = &mut place[*field];
+    }
+    if place.is_null() {
+        *place = value;
+    }
 }
 
 pub(crate) fn name(object: &Value) -> &str {
@@ -76,6 +104,18 @@ pub(crate) fn timestamp(time: OffsetDateTime) -> String {
     let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]Z");
     // The format has only parts that every date has.
     time.format(&format).unwrap_or_default()
+}
+
+/// A time in microseconds, as leases and events have it.
+pub(crate) fn precise_timestamp(time: OffsetDateTime) -> String {
+    let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]Z");
+    // The format has only parts that every date has.
+    time.format(&format).unwrap_or_default()
+}
+
+/// A time of any zone, in UTC.
+pub(crate) fn parse_time(text: &str) -> Option<OffsetDateTime> {
+    OffsetDateTime::parse(text, &Rfc3339).ok()?.checked_to_offset(time::UtcOffset::UTC).filter(|time| time.year() >= 0)
 }
 
 /// A random UUID of version 4.

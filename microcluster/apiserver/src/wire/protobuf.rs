@@ -1,20 +1,20 @@
-//! Core kinds in protobuf, which clients in Go send and ask for by default.
+//! Kubernetes' kinds in protobuf, which clients in Go send and ask for by default.
 //!
 //! The server works with JSON. Bodies in protobuf are translated when they come, and answers when they go.
 
 mod message;
-mod messages;
 mod openapi;
 mod time;
 mod watch;
 mod wire;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::wire::depth::TOO_DEEP;
-use message::{Message, read, write};
-use messages::{DELETE_OPTIONS, KINDS, LIST_METADATA, TYPE};
-use wire::{WireError, write_bytes};
+use crate::wire::object::text;
+use crate::wire::types::{META, Type};
+use message::{last, read, write};
+use wire::{Data, WireError, write_bytes};
 
 pub(crate) use openapi::encode_openapi;
 pub(crate) use watch::translate;
@@ -47,59 +47,54 @@ pub(crate) enum MessageError {
     Wire(WireError),
 }
 
-/// Whether the objects of a kind can be sent in protobuf.
-pub(crate) fn has_kind(api_version: &str, kind: &str) -> bool {
-    find(api_version, kind).is_some()
-}
-
-fn find(api_version: &str, kind: &str) -> Option<&'static Message> {
-    let (_, kinds) = KINDS.iter().find(|(version, _)| *version == api_version)?;
-    kinds.iter().find(|(name, _)| *name == kind).map(|(_, message)| *message)
+/// The type of a body or an answer.
+fn find(api_version: &str, kind: &str) -> Option<&'static Type> {
+    match (api_version, kind) {
+        // Clients send the options with the apiVersion of any group.
+        (_, "DeleteOptions") | ("v1", "Status") => Type::find(META, kind),
+        _ => Type::find(api_version, kind).filter(|of| of.field("metadata").is_some()),
+    }
 }
 
 /// Reads an object with its type.
 pub(crate) fn decode(body: &[u8]) -> Result<Value, MessageError> {
-    let body = body.strip_prefix(&MAGIC).ok_or(MessageError::Magic)?;
-    let (mut kind, mut raw) = (json!({}), &[][..]);
-    let mut rest = body;
-    while !rest.is_empty() {
-        match wire::next(&mut rest)? {
-            (1, data) => kind = read(&TYPE, data.bytes()?)?,
-            (2, data) => raw = data.bytes()?,
-            _ => {}
-        }
-    }
-    let text = |field: &str| kind[field].as_str().unwrap_or_default().to_owned();
-    let (api_version, kind) = (text("apiVersion"), text("kind"));
-    let message = match kind.as_str() {
-        "DeleteOptions" => Some(&DELETE_OPTIONS[..]),
-        kind => find(&api_version, kind),
+    let body = Data::Bytes(body.strip_prefix(&MAGIC).ok_or(MessageError::Magic)?);
+    let part = |number, message| last(number, message).map(|part| part.unwrap_or(Data::Bytes(&[])));
+    let text = |number, name| {
+        let bytes = part(number, part(1, body)?)?.bytes()?;
+        String::from_utf8(bytes.to_vec()).map_err(|_| MessageError::Text(name))
     };
-    let Some(message) = message else { return Err(MessageError::Kind { api_version, kind }) };
-    let mut object = read(message, raw)?;
+    let (api_version, kind) = (text(1, "apiVersion")?, text(2, "kind")?);
+    let Some(message) = find(&api_version, &kind) else { return Err(MessageError::Kind { api_version, kind }) };
+    let mut object = read(message, part(2, body)?.bytes()?)?;
     (object["apiVersion"], object["kind"]) = (api_version.into(), kind.into());
     Ok(object)
 }
 
 /// Writes an object or a list with its type. `None` if its kind has no message.
 pub(crate) fn encode(object: &Value) -> Option<Vec<u8>> {
-    let text = |field: &str| object[field].as_str().unwrap_or_default();
-    let (api_version, kind) = (text("apiVersion"), text("kind"));
+    let (api_version, kind) = (text(object, "/apiVersion"), text(object, "/kind"));
     let raw = match (find(api_version, kind), &object["items"]) {
-        (Some(message), _) => write(message, object),
+        (Some(message), _) => write(Some(message), object),
         (None, Value::Array(items)) => {
             let message = find(api_version, kind.strip_suffix("List")?)?;
             let mut raw = Vec::new();
-            write_bytes(1, &write(&LIST_METADATA, &object["metadata"]), &mut raw);
-            items.iter().for_each(|item| write_bytes(2, &write(message, item), &mut raw));
+            write_bytes(1, &write(Type::find(META, "ListMeta"), &object["metadata"]), &mut raw);
+            items.iter().for_each(|item| write_bytes(2, &write(Some(message), item), &mut raw));
             raw
         }
         _ => return None,
     };
-    let mut bytes = MAGIC.to_vec();
-    write_bytes(1, &write(&TYPE, object), &mut bytes);
-    write_bytes(2, &raw, &mut bytes);
-    Some(bytes)
+    Some(with_type(api_version, kind, &raw))
+}
+
+fn with_type(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
+    let (mut names, mut bytes) = (Vec::new(), MAGIC.to_vec());
+    write_bytes(1, api_version.as_bytes(), &mut names);
+    write_bytes(2, kind.as_bytes(), &mut names);
+    write_bytes(1, &names, &mut bytes);
+    write_bytes(2, raw, &mut bytes);
+    bytes
 }
 
 #[cfg(test)]
@@ -108,6 +103,7 @@ mod tests {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
     use proptest::prelude::*;
+    use serde_json::json;
 
     use super::*;
     use crate::fuzz::{almost, cases};
@@ -150,7 +146,7 @@ mod tests {
             json!({"apiVersion": "v1", "kind": "ConfigMapList", "metadata": {"resourceVersion": "7"}, "items": [map]});
         // The object is in the field `items`, after the magic bytes and the type.
         let bytes = encode(&list).unwrap();
-        let object = write(find("v1", "ConfigMap").unwrap(), &list["items"][0]);
+        let object = write(find("v1", "ConfigMap"), &list["items"][0]);
         assert!(bytes.windows(object.len()).any(|part| part == object));
         assert_eq!(encode(&json!({"apiVersion": "shop.example/v1", "kind": "Widget"})), None);
     }
@@ -181,6 +177,38 @@ mod tests {
         assert_eq!(decode(&encode(&definition).unwrap()), Ok(definition));
     }
 
+    #[test]
+    fn values_with_messages_of_their_own_come_back() {
+        let probe = json!({"httpGet": {"port": "web"}, "periodSeconds": 3});
+        let container = json!({
+            "name": "a", "resources": {"limits": {"cpu": "500m"}}, "livenessProbe": probe,
+            "readinessProbe": {"tcpSocket": {"port": 80}},
+        });
+        let spec = json!({"containers": [container], "priority": -1, "volumes": [{"name": "v", "emptyDir": {}}]});
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "spec": spec});
+        assert_eq!(decode(&encode(&pod).unwrap()), Ok(pod));
+    }
+
+    /// The module has an object of each kind with all its fields, in both forms.
+    #[test]
+    #[ignore = "needs the folder of the Go module k8s.io/api in KUBERNETES_API"]
+    fn the_objects_of_kubernetes_are_read_and_written() {
+        let folder = std::path::Path::new(&std::env::var("KUBERNETES_API").unwrap()).join("testdata/HEAD");
+        let mut count = 0;
+        for path in folder.read_dir().unwrap().map(|entry| entry.unwrap().path()) {
+            let Ok(mut expected) = serde_json::from_slice::<Value>(&std::fs::read(&path).unwrap()) else { continue };
+            let Some(of) = find(text(&expected, "/apiVersion"), text(&expected, "/kind")) else { continue };
+            let mut object = decode(&std::fs::read(path.with_extension("pb")).unwrap()).unwrap();
+            assert_eq!(decode(&encode(&object).unwrap()).as_ref(), Ok(&object), "{path:?}");
+            for form in [&mut object, &mut expected] {
+                crate::wire::types::canonicalize(of, form);
+            }
+            assert_eq!(object, expected, "{path:?}");
+            count += 1;
+        }
+        assert!(count > 60, "{count}");
+    }
+
     /// Messages within messages, as deep as a body is long.
     #[test]
     fn messages_have_the_depth_of_other_bodies() {
@@ -190,19 +218,14 @@ mod tests {
             write_bytes(28, &schema, &mut outer);
             schema = outer;
         }
-        assert_eq!(read(&messages::SCHEMA, &schema), Err(MessageError::Depth));
+        assert_eq!(read(message::schema().unwrap(), &schema), Err(MessageError::Depth));
     }
 
     #[test]
     fn wrong_bodies_are_refused_with_the_reason() {
-        let of = |kind: &str, raw: &[u8]| {
-            let mut bytes = MAGIC.to_vec();
-            write_bytes(1, &write(&TYPE, &json!({"apiVersion": "v1", "kind": kind})), &mut bytes);
-            write_bytes(2, raw, &mut bytes);
-            decode(&bytes).unwrap_err()
-        };
+        let of = |kind: &str, raw: &[u8]| decode(&with_type("v1", kind, raw)).unwrap_err();
         assert_eq!(decode(b"{}"), Err(MessageError::Magic));
-        assert_eq!(of("Pod", b""), MessageError::Kind { api_version: "v1".into(), kind: "Pod".into() });
+        assert_eq!(of("Box", b""), MessageError::Kind { api_version: "v1".into(), kind: "Box".into() });
         assert_eq!(of("Secret", b"\x0a\x05a"), MessageError::Wire(WireError::End));
         assert_eq!(of("Secret", b"\x1a\x01\xff"), MessageError::Text("type"));
         assert_eq!(of("Secret", b"\x08\x01"), MessageError::Wire(WireError::OtherType));

@@ -20,6 +20,7 @@ mod sign_in;
 mod watches;
 mod words;
 mod worker;
+mod workloads;
 
 use std::collections::HashMap;
 

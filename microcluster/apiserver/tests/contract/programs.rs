@@ -108,6 +108,15 @@ async fn bookmarks_have_the_form_of_the_other_events() {
     }
 }
 
+/// In JSON the items of a list name their kind, so informers in Go would find them different from the events.
+#[tokio::test(flavor = "multi_thread")]
+async fn metadata_is_listed_in_protobuf_if_the_client_prefers_that() {
+    let (_cluster, api) = start(Limits::default()).await;
+    let (protobuf, form) = ("application/vnd.kubernetes.protobuf", "as=PartialObjectMetadataList;g=meta.k8s.io;v=v1");
+    let accept = format!("{protobuf};{form},{JSON};{form},{JSON}");
+    assert_eq!(api.exchange("GET", "/api/v1/namespaces", [JSON, &accept], "").await.1, protobuf);
+}
+
 /// Clients in Java ask for a websocket first.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_can_be_a_websocket() {

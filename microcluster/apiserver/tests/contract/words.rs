@@ -5,6 +5,7 @@ use microcluster::testing::eventually;
 use microcluster_apiserver::Limits;
 use serde_json::{Value, json};
 
+use crate::members::{DEFINITIONS, definition};
 use crate::watches::start;
 
 const JSON: &str = "application/json";
@@ -85,6 +86,12 @@ async fn messages_have_the_words_that_programs_look_for() {
             reader: "operators that add a finalizer at the same time",
         },
         Words {
+            request: ["PATCH", "/api/v1/namespaces/a/secrets/s?fieldValidation=Strict", MERGE],
+            body: json!({"a": "b"}),
+            words: "strict decoding error: unknown field \"a\"",
+            reader: "controller-runtime",
+        },
+        Words {
             request: ["PUT", leases, JSON],
             body: lease,
             words: "must be specified for an update",
@@ -132,5 +139,45 @@ async fn messages_have_the_words_that_programs_look_for() {
         // The error of a watch is an event.
         let message = answer["message"].as_str().or(answer["object"]["message"].as_str()).unwrap_or_default();
         assert!(message.contains(words), "{reader} looks for {words:?}: {status} {answer}");
+    }
+}
+
+/// The tests of operators, and those of Kubernetes, tell by these words why an object or a definition was refused.
+#[tokio::test(flavor = "multi_thread")]
+async fn refusals_by_a_schema_have_the_words_that_tests_look_for() {
+    let (_cluster, api) = start(Limits::default()).await;
+    let with_rule = |rule: &str| {
+        let list = json!({"type": "array", "items": {"type": "string"}});
+        let fields = json!({"size": {"type": "string", "enum": ["small"]}, "count": {"type": "integer"}, "list": list});
+        let spec = json!({
+            "type": "object", "required": ["size"], "properties": fields, "x-kubernetes-validations": [{"rule": rule}],
+        });
+        let mut definition = definition("notes", "Note");
+        definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"] =
+            json!({"type": "object", "properties": {"spec": spec}});
+        definition.to_string()
+    };
+    assert_eq!(api.exchange("POST", DEFINITIONS, [JSON; 2], with_rule("!has(self.count)")).await.0, 201);
+    let note = |spec: &str| format!("apiVersion: notes.example/v1\nkind: Note\nspec:\n{spec}");
+    let path = "/apis/notes.example/v1/namespaces/a/notes/n?fieldManager=m&fieldValidation=Strict";
+    let (define, apply) = (["POST", DEFINITIONS, JSON], ["PATCH", path, APPLY]);
+    for ([method, path, content_type], body, words) in [
+        (define, with_rule("self = 1"), "Syntax error"),
+        (define, with_rule("self.z == 1"), "undefined field 'z'"),
+        (define, with_rule("self.list.all(a, self.list.all(b, a == b))"), "estimated rule cost exceeds budget"),
+        (apply, note("  count: 1"), "spec.size: Required value"),
+        (apply, note("  size: huge"), r#"spec.size: Unsupported value: "huge": supported values: "small""#),
+        (apply, note("  size: small\n  count: 1"), "failed rule: !has(self.count)"),
+        (apply, note("  colour: red"), ".spec.colour: field not declared in schema"),
+        (apply, note("  size: small\n  size: small"), r#"line 5: key "size" already set in map"#),
+        (
+            ["POST", "/api/v1/namespaces/a/configmaps?fieldValidation=Strict", JSON],
+            r#"{"a": 1, "data": {}, "data": {}}"#.into(),
+            r#"strict decoding error: unknown field "a", duplicate field "data""#,
+        ),
+    ] {
+        let (_, _, answer) = api.exchange(method, path, [content_type, JSON], body).await;
+        let answer: Value = serde_json::from_slice(&answer).expect("an answer");
+        assert!(answer["message"].as_str().is_some_and(|message| message.contains(words)), "{words}: {answer}");
     }
 }

@@ -7,6 +7,8 @@ use std::fmt;
 pub(crate) struct Quantity(i128);
 
 const ONE: i128 = 1_000_000_000;
+const THOUSANDS: [&str; 10] = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"];
+const BINARY: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
 
 impl Quantity {
     pub(crate) fn parse(text: &str) -> Option<Self> {
@@ -51,14 +53,37 @@ impl Quantity {
     }
 }
 
+/// The amount with the largest unit of its family that leaves no fraction. `None` for a text that is no amount.
+pub(crate) fn canonical(text: &str) -> Option<String> {
+    let nanos = Quantity::parse(text)?.0;
+    if nanos == 0 {
+        return Some("0".into());
+    }
+    let reduce = |mut number: i128, step: i128, steps_max: usize| {
+        let mut steps = 0;
+        while number % step == 0 && steps < steps_max {
+            (number, steps) = (number / step, steps + 1);
+        }
+        (number, steps)
+    };
+    if text.ends_with('i') && nanos % ONE == 0 && nanos.abs() >= 1024 * ONE {
+        let (number, steps) = reduce(nanos / ONE, 1024, BINARY.len());
+        return Some(format!("{number}{}", steps.checked_sub(1).map_or("", |position| BINARY[position])));
+    }
+    let (number, steps) = reduce(nanos, 1000, THOUSANDS.len() - 1);
+    let has_exponent = text.trim_end_matches('E').contains(['e', 'E']) && !text.ends_with('i');
+    Some(match 3 * (steps as i32 - 3) {
+        exponent if has_exponent && exponent != 0 => format!("{number}e{exponent}"),
+        _ => format!("{number}{}", THOUSANDS[steps]),
+    })
+}
+
 /// The factor that a suffix stands for, as a base and its exponent.
 fn scale(suffix: &str) -> Option<(i128, i32)> {
-    let thousands = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"];
-    if let Some(position) = thousands.iter().position(|known| *known == suffix) {
+    if let Some(position) = THOUSANDS.iter().position(|known| *known == suffix) {
         return Some((10, 3 * (position as i32 - 3)));
     }
-    let binary = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
-    if let Some(position) = binary.iter().position(|known| *known == suffix) {
+    if let Some(position) = BINARY.iter().position(|known| *known == suffix) {
         return Some((2, 10 * (position as i32 + 1)));
     }
     let exponent = suffix.strip_prefix(['e', 'E'])?;
@@ -108,6 +133,13 @@ impl fmt::Display for Quantity {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quantities_have_one_form_in_each_family() {
+        let given = ["0.5", "1000m", "1.5Gi", "1024Mi", "0.5Ki", "1000", "1500", "12e6", "0Gi", "-2000k"];
+        let expected = ["500m", "1", "1536Mi", "1Gi", "512", "1k", "1500", "12e6", "0", "-2M"];
+        assert_eq!(given.map(|text| canonical(text).unwrap()), expected);
+    }
 
     #[test]
     fn reads_quantities() {

@@ -9,7 +9,7 @@ use serde_json::Value;
 #[cfg(feature = "kube")]
 use crate::kind::conversion::Conversion;
 use crate::kind::conversion::Conversions;
-use crate::kind::definition::{self, DEFINITIONS, builtin, has_names};
+use crate::kind::definition::{self, Builtin, DEFINITIONS, has_names};
 use crate::store::source::AnySource;
 #[cfg(feature = "kube")]
 use crate::store::source::Source;
@@ -333,7 +333,9 @@ fn resource_of<K: kube::Resource<DynamicType = ()>>() -> String {
 
 /// The definition as the server stores it, so that the two can be compared.
 fn complete(mut definition: Value) -> Value {
-    if let Some(version) = builtin().iter().find(|kind| kind.is_definition()).and_then(|kind| kind.versions.first()) {
+    if let Some(version) =
+        Builtin::Common.kinds().iter().find(|kind| kind.is_definition()).and_then(|kind| kind.versions.first())
+    {
         version.schema.prune(&mut definition);
         version.schema.apply_defaults(&mut definition);
     }
@@ -346,7 +348,7 @@ fn complete(mut definition: Value) -> Value {
 }
 
 /// Checks the kinds of all modules before the start.
-pub(crate) fn check(all: &[(Arc<str>, Arc<Kinds>)]) -> Result<(), String> {
+pub(crate) fn check(all: &[(Arc<str>, Arc<Kinds>)], builtin: Builtin) -> Result<(), String> {
     let mut accepted: BTreeMap<String, (&str, Value)> = BTreeMap::new();
     for (module, kinds) in all {
         if let Some(error) = kinds.errors.first() {
@@ -366,11 +368,14 @@ pub(crate) fn check(all: &[(Arc<str>, Arc<Kinds>)]) -> Result<(), String> {
                     "the modules {other} and {module} both have the kind {name}; only one can have it"
                 ));
             }
-            let schema =
-                builtin().iter().find(|kind| kind.resource == DEFINITIONS).and_then(|kind| kind.versions.first());
+            let schema = Builtin::Common
+                .kinds()
+                .iter()
+                .find(|kind| kind.resource == DEFINITIONS)
+                .and_then(|kind| kind.versions.first());
             let mut errors = schema.map(|version| version.schema.validate(definition, None)).unwrap_or_default();
             if errors.is_empty() {
-                errors = definition::check(definition, None);
+                errors = definition::check(definition, None, builtin);
             }
             if let Some(error) = errors.first() {
                 return Err(format!("the module {module} has the kind {name:?} with a wrong definition: {error}"));
@@ -413,7 +418,7 @@ mod tests {
         wrong["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["type"] = "list".into();
         let all = |second: Value| {
             let [hosts, other] = [kind("hosts", "Host"), second].map(|kind| Arc::new(Kinds::new().definition(kind)));
-            check(&[("a".into(), hosts), ("b".into(), other)])
+            check(&[("a".into(), hosts), ("b".into(), other)], Builtin::Common)
         };
         assert_eq!(all(kind("disks", "Disk")), Ok(()));
         for (second, named) in [

@@ -1,28 +1,17 @@
-//! The kinds that every server has. They are described like those of clients.
+//! The kinds that need no definition in the database, read from the table of kinds.
 
-mod columns;
+mod cells;
 
 use std::sync::{Arc, LazyLock};
 
 use serde_json::Value;
 
-use super::{CLUSTER_GROUP, Kind, Selectable};
-
-const DEFINITIONS: [&str; 12] = [
-    include_str!("builtin/clusterrolebindings.json"),
-    include_str!("builtin/clusterroles.json"),
-    include_str!("builtin/configmaps.json"),
-    include_str!("builtin/definitions.json"),
-    include_str!("builtin/leases.json"),
-    include_str!("builtin/members.json"),
-    include_str!("builtin/namespaces.json"),
-    include_str!("builtin/rolebindings.json"),
-    include_str!("builtin/roles.json"),
-    include_str!("builtin/secrets.json"),
-    include_str!("builtin/serviceaccounts.json"),
-    EVENTS,
-];
-const EVENTS: &str = include_str!("builtin/events.json");
+use super::lazy_schema::LazySchema;
+use super::row::{Row, Trait};
+use super::{Column, Kind, KindVersion, Names, Scale, Selectable};
+use crate::kind::conversion::Conversions;
+use crate::wire::request::parse_yaml;
+use crate::wire::types::Type;
 
 /// The group that has the same events as the group without a name.
 const EVENTS_GROUP: &str = "events.k8s.io";
@@ -37,88 +26,167 @@ const EVENT_FIELDS: [(&str, &str); 7] = [
     ("count", "deprecatedCount"),
 ];
 
-static KINDS: LazyLock<Vec<Arc<Kind>>> = LazyLock::new(|| {
-    let kinds = DEFINITIONS.into_iter().map(parse).chain([parse_new_events()]);
-    // A test reads them all.
-    kinds.filter_map(Result::ok).map(Arc::new).collect()
-});
+// A test checks that all rows become kinds.
+static COMMON: LazyLock<Vec<Row>> = LazyLock::new(|| rows(include_str!("builtin/common.yaml")).unwrap_or_default());
+static KUBERNETES: LazyLock<Vec<Row>> =
+    LazyLock::new(|| rows(include_str!("builtin/kubernetes.yaml")).unwrap_or_default());
 
-/// The kinds that need no definition in the database.
-pub(crate) fn builtin() -> &'static [Arc<Kind>] {
-    &KINDS
+/// Which kinds a server has without definitions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Builtin {
+    /// Those that controllers need.
+    #[default]
+    Common,
+    /// Also workloads, services, storage and the others that Kubernetes has.
+    Kubernetes,
 }
 
-/// Whether the kind with this plural name and group needs no definition.
-pub(crate) fn is_builtin(resource: &str) -> bool {
-    KINDS.iter().any(|kind| format!("{}.{}", kind.names.plural, kind.group) == resource)
+impl Builtin {
+    pub fn kinds(self) -> &'static [Arc<Kind>] {
+        static OF_COMMON: LazyLock<Vec<Arc<Kind>>> = LazyLock::new(|| Builtin::Common.read(&[]));
+        static OF_KUBERNETES: LazyLock<Vec<Arc<Kind>>> = LazyLock::new(|| Builtin::Kubernetes.read(&KUBERNETES));
+        match self {
+            Builtin::Common => &OF_COMMON,
+            Builtin::Kubernetes => &OF_KUBERNETES,
+        }
+    }
+
+    pub fn find(self, group: &str, plural: &str) -> Option<&'static Arc<Kind>> {
+        self.kinds().iter().find(|kind| kind.names.plural == plural && kind.group == group)
+    }
+
+    /// Whether one of the kinds takes the place of the definition with this name.
+    pub fn has(self, definition: &str) -> bool {
+        definition.split_once('.').is_some_and(|(plural, group)| self.find(group, plural).is_some())
+    }
+
+    fn read(self, further: &'static [Row]) -> Vec<Arc<Kind>> {
+        let kinds = COMMON.iter().chain(further).filter_map(kind).chain(members());
+        kinds.map(|kind| Arc::new(Kind { builtin: Some(self), ..kind })).collect()
+    }
 }
 
-fn parse(text: &str) -> Result<Kind, String> {
-    let definition: Value = serde_json::from_str(text).map_err(|e| e.to_string())?;
-    complete(Kind::parse(&definition).map_err(|errors| format!("{errors:?}"))?)
+fn rows(text: &str) -> Result<Vec<Row>, String> {
+    let document = parse_yaml(text.as_bytes()).map_err(|failure| failure.to_string())?;
+    serde_json::from_value(document.value).map_err(|error| error.to_string())
 }
 
-fn complete(mut kind: Kind) -> Result<Kind, String> {
-    (kind.is_established, kind.is_builtin) = (true, true);
-    kind.computed = (kind.group == CLUSTER_GROUP).then_some(&[]);
-    if kind.resource == "events" && kind.group.is_empty() {
-        // Clients select by the name of the program, which is a part of the source.
-        let source = Selectable { name: "source".into(), pointer: "/source/component".into() };
-        kind.versions.iter_mut().for_each(|version| version.selectable.push(source.clone()));
-    }
-    if let Some(columns) = columns::of(&kind.resource) {
-        kind.versions.iter_mut().for_each(|version| version.columns = columns.clone());
-    }
-    Ok(kind)
+fn kind(row: &'static Row) -> Option<Kind> {
+    let (api_version, name) = row.type_name.rsplit_once('.')?;
+    let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+    let of = Type::find(api_version, name)?;
+    let has = |wanted| row.traits.contains(&wanted);
+    let path = |parent: &str, field: &str| vec![parent.to_owned(), field.to_owned()];
+    let scale = || Scale {
+        replicas: path("spec", "replicas"),
+        status_replicas: path("status", "replicas"),
+        selector: Some(path("spec", "selector")),
+    };
+    let shows_events = group == EVENTS_GROUP;
+    let version = KindVersion {
+        name: version.into(),
+        is_served: true,
+        deprecation: None,
+        schema: LazySchema::of_type(of),
+        columns: row.columns.iter().map(|words| column(words)).collect::<Option<_>>()?,
+        has_status: has(Trait::Status),
+        scale: has(Trait::Scale).then(scale),
+        selectable: if shows_events { selectable_of_events()? } else { selectable(row, of)? },
+    };
+    Some(Kind {
+        resource: if group.is_empty() || shows_events { row.plural.clone() } else { format!("{}.{group}", row.plural) },
+        group: group.into(),
+        names: Names {
+            plural: row.plural.clone(),
+            singular: name.to_lowercase(),
+            kind: name.into(),
+            list: format!("{name}List"),
+            short: row.short.clone(),
+            categories: row.categories.clone(),
+        },
+        is_namespaced: !has(Trait::Cluster),
+        storage: version.name.clone(),
+        versions: vec![version],
+        is_established: true,
+        is_deleting: false,
+        builtin: None,
+        row: Some((row, of)),
+        computed: None,
+        has_free_names: has(Trait::FreeNames),
+        renamed: if shows_events { &EVENT_FIELDS } else { &[] },
+        defined_at: 0,
+        conversions: Conversions::default(),
+        actions: Vec::new(),
+    })
 }
 
-/// Events as the group `events.k8s.io` shows them.
-fn parse_new_events() -> Result<Kind, String> {
-    let mut definition: Value = serde_json::from_str(EVENTS).map_err(|e| e.to_string())?;
-    definition["spec"]["group"] = EVENTS_GROUP.into();
-    // kubectl warns of a name that two groups have.
-    definition["spec"]["names"]["shortNames"] = Value::Null;
-    let version = &mut definition["spec"]["versions"][0];
-    let properties = &mut version["schema"]["openAPIV3Schema"]["properties"];
-    for (old, new) in EVENT_FIELDS {
-        properties[new] = properties[old].take();
-    }
-    if let Value::Object(properties) = properties {
-        properties.retain(|_, schema| !schema.is_null());
-    }
-    version["selectableFields"] = Value::Null;
-    let mut kind = Kind::parse(&definition).map_err(|errors| format!("{errors:?}"))?;
-    kind.renamed = &EVENT_FIELDS;
-    // Selectors read stored events.
-    for (version, stored) in kind.versions.iter_mut().zip(&parse(EVENTS)?.versions) {
-        version.selectable = stored.selectable.iter().map(rename).collect();
-    }
-    complete(kind)
+/// Kubernetes does not have this kind, so it is described like those of a product.
+fn members() -> Option<Kind> {
+    let definition: Value = serde_json::from_str(include_str!("builtin/members.json")).ok()?;
+    Some(Kind { is_established: true, computed: Some(&[]), ..Kind::parse(&definition).ok()? })
 }
 
-fn rename(field: &Selectable) -> Selectable {
-    let renamed = EVENT_FIELDS.iter().find_map(|(old, new)| {
-        let rest = field.name.strip_prefix(old).filter(|rest| rest.is_empty() || rest.starts_with('.'))?;
-        Some(format!("{new}{rest}"))
-    });
-    Selectable { name: renamed.unwrap_or_else(|| field.name.clone()), pointer: field.pointer.clone() }
+fn column(words: &[String]) -> Option<Column> {
+    let [heading, cell, marks @ ..] = words else { return None };
+    let (type_name, value) = cells::find(cell)?;
+    Some(Column {
+        name: heading.clone(),
+        type_name: type_name.into(),
+        format: if cell == "name" { "name".into() } else { String::new() },
+        description: String::new(),
+        priority: i64::from(marks.iter().any(|mark| mark == "wide")),
+        value,
+    })
+}
+
+fn selectable(row: &Row, of: &Type) -> Option<Vec<Selectable>> {
+    let read = |text: &String| {
+        let (name, path) = text.split_once('=').unwrap_or((text, text));
+        let zero = of.field_at(path)?.zero().filter(|zero| !zero.is_string());
+        let missing = zero.map(|zero| zero.to_string()).unwrap_or_default();
+        Some(Selectable { name: name.into(), missing, ..Selectable::new(path) })
+    };
+    row.selectable.iter().map(read).collect()
+}
+
+/// Selectors read stored events, which have the fields of the group without a name.
+fn selectable_of_events() -> Option<Vec<Selectable>> {
+    let rename = |field: Selectable| {
+        let renamed = EVENT_FIELDS.iter().find_map(|(old, new)| {
+            let rest = field.name.strip_prefix(old).filter(|rest| rest.is_empty() || rest.starts_with('.'))?;
+            Some(format!("{new}{rest}"))
+        });
+        Selectable { name: renamed.unwrap_or(field.name), ..field }
+    };
+    let stored = COMMON.iter().find(|row| row.type_name == "v1.Event")?;
+    Some(selectable(stored, Type::find("v1", "Event")?)?.into_iter().map(rename).collect())
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::Schema;
 
     #[test]
-    fn all_definitions_can_be_read() {
-        for text in DEFINITIONS {
-            parse(text).unwrap();
+    fn each_row_is_a_kind() {
+        for text in [include_str!("builtin/common.yaml"), include_str!("builtin/kubernetes.yaml")] {
+            rows(text).unwrap();
         }
-        let events = parse_new_events().unwrap();
-        assert_eq!((events.resource.as_str(), events.group.as_str()), ("events", EVENTS_GROUP));
-        let selectable = &events.versions[0].selectable;
-        let pointer = "/involvedObject/name".to_owned();
-        let expected = Selectable { name: "regarding.name".into(), pointer };
-        assert!(selectable.contains(&expected), "{selectable:?}");
+        for row in COMMON.iter().chain(KUBERNETES.iter()) {
+            let kind = kind(row).unwrap_or_else(|| panic!("{row:?}"));
+            let (_, of) = kind.row.unwrap();
+            assert!(row.immutable.iter().all(|path| of.field_at(path).is_some()), "{row:?}");
+            Schema::of_kubernetes(&kind.versions[0].schema.source()).unwrap();
+        }
+        assert_eq!(Builtin::Kubernetes.kinds().len(), COMMON.len() + KUBERNETES.len() + 1);
+    }
+
+    #[test]
+    fn both_groups_have_the_same_events() {
+        let events = Builtin::Common.find(EVENTS_GROUP, "events").unwrap();
+        assert_eq!(events.resource, "events");
+        let expected = Selectable { name: "regarding.name".into(), ..Selectable::new("involvedObject.name") };
+        assert!(events.versions[0].selectable.contains(&expected), "{events:?}");
     }
 }

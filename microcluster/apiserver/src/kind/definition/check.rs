@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::{Kind, Names, is_builtin};
+use super::{Builtin, Kind, Names};
 use crate::wire::object::{map, text};
 use crate::wire::validation::{is_dns_label, is_dns_name};
 use crate::{Cause, FieldError};
@@ -25,7 +25,7 @@ pub(crate) fn complete(definition: &mut Value) {
 }
 
 /// What is wrong with a complete definition, whose types are right.
-pub(crate) fn check(definition: &Value, old: Option<&Value>) -> Vec<FieldError> {
+pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -> Vec<FieldError> {
     let mut errors = Vec::new();
     let mut refuse = |field: &str, cause: Cause, message: &str| {
         errors.push(FieldError { field: field.into(), cause, message: message.into() });
@@ -35,7 +35,7 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>) -> Vec<FieldError> 
     if text(definition, "/metadata/name") != format!("{}.{group}", names.plural) {
         refuse("metadata.name", Cause::Invalid, "must be spec.names.plural, a dot and spec.group");
     }
-    if old.is_none() && is_builtin(text(definition, "/metadata/name")) {
+    if old.is_none() && builtin.has(text(definition, "/metadata/name")) {
         refuse("metadata.name", Cause::Forbidden, "the server has this kind without a definition");
     }
     if !is_dns_name(group) || !group.contains('.') {

@@ -10,13 +10,21 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use serde_json::Value;
 
+use super::type_schema::type_schema;
 use crate::Schema;
+use crate::wire::types::Type;
 
 #[derive(Debug)]
 pub(crate) struct LazySchema {
-    /// The schema as the definition has it, in compressed JSON: ready for use it takes a hundred times as much memory.
-    source: Box<[u8]>,
+    source: Source,
     schema: OnceLock<Schema>,
+}
+
+#[derive(Debug)]
+enum Source {
+    /// The schema as the definition has it, in compressed JSON: ready for use it takes a hundred times as much memory.
+    Definition(Box<[u8]>),
+    Type(&'static Type),
 }
 
 impl LazySchema {
@@ -28,7 +36,12 @@ impl LazySchema {
             encoder.flush()?;
             encoder.finish()
         });
-        LazySchema { source: compressed.unwrap_or_default().into(), schema: OnceLock::new() }
+        LazySchema { source: Source::Definition(compressed.unwrap_or_default().into()), schema: OnceLock::new() }
+    }
+
+    /// The schema of one of Kubernetes' kinds.
+    pub fn of_type(kind: &'static Type) -> LazySchema {
+        LazySchema { source: Source::Type(kind), schema: OnceLock::new() }
     }
 
     /// The same with the schema that was read from the source.
@@ -43,9 +56,13 @@ impl LazySchema {
 
     /// The schema as the definition has it.
     pub fn source(&self) -> Value {
+        let compressed = match &self.source {
+            Source::Definition(compressed) => compressed,
+            Source::Type(kind) => return type_schema(kind),
+        };
         let mut text = Vec::new();
         // It was compressed above.
-        DeflateDecoder::new(&*self.source).read_to_end(&mut text).unwrap_or_default();
+        DeflateDecoder::new(&**compressed).read_to_end(&mut text).unwrap_or_default();
         serde_json::from_slice(&text).unwrap_or_default()
     }
 }
@@ -55,7 +72,8 @@ impl Deref for LazySchema {
 
     fn deref(&self) -> &Schema {
         self.schema.get_or_init(|| {
-            Schema::parse(&self.source()).unwrap_or_else(|errors| {
+            let parse = if matches!(self.source, Source::Type(_)) { Schema::of_kubernetes } else { Schema::parse };
+            parse(&self.source()).unwrap_or_else(|errors| {
                 tracing::error!(?errors, "the schema of a stored definition cannot be used");
                 Schema::unusable(errors)
             })

@@ -6,6 +6,7 @@ use super::lazy_schema::LazySchema;
 use crate::wire::depth::DEPTH_MAX;
 use crate::wire::json_path::JsonPath;
 use crate::wire::object::text;
+use crate::wire::template::Template;
 use crate::{Cause, FieldError, Schema};
 
 /// One version of a kind.
@@ -38,6 +39,7 @@ pub(crate) struct Column {
 #[derive(Clone, Debug)]
 pub(crate) enum ColumnValue {
     Path(JsonPath),
+    Template(Template),
     /// Makes the cell from an object.
     Cell(fn(&Value) -> Value),
     /// Finds a time, of which the cell is the age.
@@ -50,13 +52,15 @@ pub(crate) struct Selectable {
     pub name: String,
     /// Where stored objects have it.
     pub pointer: String,
+    /// The value of an object without the field.
+    pub missing: String,
 }
 
 impl Selectable {
     /// `metadata.name`, or another path of names.
     pub fn new(name: impl Into<String>) -> Selectable {
         let name = name.into();
-        Selectable { pointer: format!("/{}", name.replace('.', "/")), name }
+        Selectable { pointer: format!("/{}", name.replace('.', "/")), name, missing: String::new() }
     }
 }
 

@@ -190,10 +190,11 @@ impl Declarer {
 
 fn too_expensive(cost: u64, limit: u64) -> String {
     let factor = match cost / limit {
-        factor @ 0..=100 => format!("{} times", factor + 1),
+        factor @ 0..=100 => format!("up to {} times", factor + 1),
         _ => "more than 100 times".into(),
     };
-    format!("may cost up to {factor} what is allowed: declare maxItems, maxProperties and maxLength, or simplify it")
+    let advice = "declare maxItems, maxProperties and maxLength, or simplify it";
+    format!("estimated rule cost exceeds budget, with {factor} what is allowed: {advice}")
 }
 
 fn times(count: Count, most: Option<u64>) -> Count {

@@ -33,14 +33,15 @@ pub(super) enum Level {
 /// What a value takes beside its text.
 const NODE_BYTES: usize = 32;
 
-pub(super) fn parse(schema: &Value) -> Result<Node, Vec<FieldError>> {
+/// The root, and what is wrong with the schema.
+pub(super) fn parse(schema: &Value) -> (Node, Vec<FieldError>) {
     let mut reader = Reader::default();
     let root = Place { level: Level::Root, in_metadata: false, no_defaults: None, has_former: true };
     let node = match reader.schema(schema, &Path::Root) {
         Some(source) => node(&mut reader, source, root),
         None => Node::default(),
     };
-    if reader.errors.is_empty() { Ok(node) } else { Err(reader.errors) }
+    (node, reader.errors)
 }
 
 fn node(reader: &mut Reader, source: Source<'_>, place: Place) -> Node {

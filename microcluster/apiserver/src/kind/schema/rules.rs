@@ -82,7 +82,7 @@ impl Definition {
         }
         let optional_former = source.keywords.get("optionalOldSelf").and_then(Value::as_bool);
         let cause = cause(reader, source);
-        let message = message.unwrap_or_else(|| format!("breaks the rule '{rule}'"));
+        let message = message.unwrap_or_else(|| format!("failed rule: {rule}"));
         Self { rule, message, message_expression, cause, field, optional_former, has_former: place.has_former }
     }
 }

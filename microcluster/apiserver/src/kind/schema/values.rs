@@ -10,6 +10,8 @@ use crate::{Cause, FieldError};
 
 /// The most values that an error lists.
 const CHOICES_SHOWN_MAX: usize = 20;
+/// The most characters of a refused value that an error repeats.
+const SENT_SHOWN_MAX: usize = 100;
 
 /// Adds what is wrong with a value. What is still the same as the former value `old` is not wrong.
 pub(super) fn check(node: &Node, value: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
@@ -69,7 +71,13 @@ fn check_limits(limits: &Limits, value: &Value, path: &Path<'_>, errors: &mut Ve
         if choices.all.len() > CHOICES_SHOWN_MAX {
             shown.push(format!("and {} more", choices.all.len() - CHOICES_SHOWN_MAX));
         }
-        errors.push(path.error(Cause::NotSupported, format!("must be one of {}", shown.join(", "))));
+        let sent: String = value.to_string().chars().take(SENT_SHOWN_MAX).collect();
+        errors.push(
+            path.error(
+                Cause::NotSupported,
+                format!("Unsupported value: {sent}: supported values: {}", shown.join(", ")),
+            ),
+        );
     }
     let found = match value {
         Value::String(text) => text_error(limits, text),
@@ -87,7 +95,7 @@ fn check_limits(limits: &Limits, value: &Value, path: &Path<'_>, errors: &mut Ve
 
 fn check_required(limits: &Limits, fields: &Map<String, Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let missing = limits.required.iter().filter(|name| !fields.contains_key(*name)).take(ERRORS_MAX);
-    errors.extend(missing.map(|name| Path::Field(path, name).error(Cause::Required, "is missing")));
+    errors.extend(missing.map(|name| Path::Field(path, name).error(Cause::Required, "Required value")));
 }
 
 /// The first thing that is wrong with a text.

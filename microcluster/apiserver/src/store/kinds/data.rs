@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::alphabet::STANDARD as ALPHABET;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::wire::object::{as_map, map, text};
 use crate::{Cause, FieldError};
@@ -40,7 +40,7 @@ fn normalize(object: &mut Value, field: &str) {
     }
 }
 
-/// Moves texts to the data, and sets the type.
+/// Moves texts to the data.
 pub(super) fn complete_secret(object: &mut Value) {
     // The schema refuses wrong types.
     let has_data = object["data"].is_object() || object["data"].is_null();
@@ -52,20 +52,14 @@ pub(super) fn complete_secret(object: &mut Value) {
         }
     }
     normalize(object, "data");
-    if object["type"].is_null() || object["type"] == "" {
-        object["type"] = json!("Opaque");
-    }
 }
 
 pub(super) fn check_secret(object: &Value, old: Option<&Value>) -> Vec<FieldError> {
     let mut errors = check(object, old, &["data"], true);
     let own = text(object, "/type");
-    if old.is_some_and(|old| text(old, "/type") != own) {
-        errors.push(error("type", Cause::Invalid, "field is immutable"));
-    }
     let needed = NEEDED.iter().find(|(name, _)| *name == own).map_or(&[][..], |(_, keys)| keys);
     for key in needed.iter().filter(|key| object["data"].get(**key).is_none()) {
-        errors.push(error(&format!("data[{key}]"), Cause::Required, "secrets of this type need this key"));
+        errors.push(FieldError::new(format!("data[{key}]"), Cause::Required, "secrets of this type need this key"));
     }
     errors
 }
@@ -74,7 +68,7 @@ pub(super) fn check_config_map(object: &Value, old: Option<&Value>) -> Vec<Field
     let mut errors = check(object, old, &["data", "binaryData"], false);
     let both = object["data"].as_object().into_iter().flat_map(|data| data.keys());
     for key in both.filter(|key| object["binaryData"].get(key.as_str()).is_some()) {
-        errors.push(error(&format!("data[{key}]"), Cause::Invalid, "binaryData has the same key"));
+        errors.push(FieldError::new(format!("data[{key}]"), Cause::Invalid, "binaryData has the same key"));
     }
     errors
 }
@@ -85,7 +79,7 @@ fn check(object: &Value, old: Option<&Value>, fields: &[&str], is_encoded: bool)
         for (key, value) in object[field].as_object().into_iter().flatten() {
             if !is_key(key) {
                 let message = "a key has letters, digits, -, _ and ., at most 253, and does not begin with two dots";
-                errors.push(error(&format!("{field}[{key}]"), Cause::Invalid, message));
+                errors.push(FieldError::new(format!("{field}[{key}]"), Cause::Invalid, message));
             }
             let text = value.as_str().unwrap_or_default();
             let length = if is_encoded || *field == "binaryData" {
@@ -95,19 +89,21 @@ fn check(object: &Value, old: Option<&Value>, fields: &[&str], is_encoded: bool)
             };
             match length {
                 Ok(length) => bytes += length,
-                Err(_) => errors.push(error(&format!("{field}[{key}]"), Cause::Invalid, "must be base64")),
+                Err(_) => errors.push(FieldError::new(format!("{field}[{key}]"), Cause::Invalid, "must be base64")),
             }
         }
     }
     if bytes > BYTES_MAX {
-        errors.push(error("data", Cause::TooLong, "all values together have at most 1 MiB"));
+        errors.push(FieldError::new("data", Cause::TooLong, "all values together have at most 1 MiB"));
     }
     if let Some(old) = old.filter(|old| old["immutable"] == true) {
         let changed = fields.iter().filter(|field| object[**field] != old[**field]);
-        errors
-            .extend(changed.map(|field| error(field, Cause::Forbidden, "field is immutable when `immutable` is set")));
+        errors.extend(
+            changed
+                .map(|field| FieldError::new(*field, Cause::Forbidden, "field is immutable when `immutable` is set")),
+        );
         if object["immutable"] != true {
-            errors.push(error("immutable", Cause::Forbidden, "field is immutable when `immutable` is set"));
+            errors.push(FieldError::new("immutable", Cause::Forbidden, "field is immutable when `immutable` is set"));
         }
     }
     errors
@@ -118,12 +114,10 @@ fn is_key(key: &str) -> bool {
     (1..=KEY_MAX).contains(&key.len()) && key.bytes().all(is_allowed) && key != "." && !key.starts_with("..")
 }
 
-fn error(field: &str, cause: Cause, message: &str) -> FieldError {
-    FieldError { field: field.into(), cause, message: message.into() }
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn fields(errors: &[FieldError]) -> Vec<&str> {
@@ -134,10 +128,10 @@ mod tests {
     fn texts_of_a_secret_become_data() {
         let mut secret = json!({"data": {"a": "eA==", "b": "eQ=="}, "stringData": {"b": "new"}});
         complete_secret(&mut secret);
-        assert_eq!(secret, json!({"data": {"a": "eA==", "b": "bmV3"}, "type": "Opaque"}));
+        assert_eq!(secret, json!({"data": {"a": "eA==", "b": "bmV3"}}));
         assert_eq!(check_secret(&secret, None), []);
         let tls = json!({"type": "kubernetes.io/tls", "data": {"tls.crt": ""}});
-        assert_eq!(fields(&check_secret(&tls, Some(&secret))), ["type", "data[tls.key]"]);
+        assert_eq!(fields(&check_secret(&tls, Some(&secret))), ["data[tls.key]"]);
     }
 
     #[test]

@@ -5,99 +5,103 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value, json};
 
+use crate::wire::object::{as_map, items};
+use crate::wire::types::{Field, Shape, Type};
+
 /// What to do with the value, instead of merging it.
 const DIRECTIVE: &str = "$patch";
 /// The fields that a map keeps.
 const KEPT: &str = "$retainKeys";
 /// Before the name of a list: elements to remove.
 const REMOVED: &str = "$deleteFromPrimitiveList/";
-/// Before the name of a list: its order. No list here has an order that matters.
+/// Before the name of a list: its order.
 const ORDER: &str = "$setElementOrder/";
 
-/// The lists whose elements are merged, and the field that tells elements apart. Texts have none.
-const LISTS: [(&str, &str); 4] = [
-    ("metadata.finalizers", ""),
-    ("metadata.ownerReferences", "uid"),
-    ("secrets", "name"),
-    ("status.conditions", "type"),
-];
-
-/// Applies a patch to an object.
-pub(crate) fn merge(object: &mut Value, patch: &Value) {
-    merge_at("", object, patch);
-}
-
-fn merge_at(path: &str, target: &mut Value, patch: &Value) {
+/// Applies a patch to a value of this type. Without a type, all lists are replaced.
+pub(crate) fn merge(of: Option<&Type>, target: &mut Value, patch: &Value) {
     let Value::Object(patch) = patch else {
         *target = patch.clone();
         return;
     };
-    if !target.is_object() || patch.get(DIRECTIVE) == Some(&json!("replace")) {
+    if patch.get(DIRECTIVE) == Some(&json!("replace")) {
         *target = json!({});
     }
-    let Value::Object(target) = target else { return };
+    let target = as_map(target);
     if let Some(Value::Array(kept)) = patch.get(KEPT) {
         let kept: HashSet<&str> = kept.iter().filter_map(Value::as_str).collect();
         target.retain(|field, _| kept.contains(field.as_str()));
     }
-    for (field, value) in patch {
-        if let Some(list) = field.strip_prefix(REMOVED) {
+    for (name, value) in patch {
+        if let Some(list) = name.strip_prefix(REMOVED) {
             if let (Some(Value::Array(list)), Value::Array(removed)) = (target.get_mut(list), value) {
                 let removed: HashSet<String> = removed.iter().map(Value::to_string).collect();
                 list.retain(|item| !removed.contains(&item.to_string()));
             }
-        } else if [DIRECTIVE, KEPT].contains(&field.as_str()) || field.starts_with(ORDER) {
-            // Done above.
-        } else {
-            merge_field(path, target, field, value);
-        }
-    }
-}
-
-fn merge_field(path: &str, target: &mut Map<String, Value>, field: &str, value: &Value) {
-    let path = if path.is_empty() { field.to_owned() } else { format!("{path}.{field}") };
-    let key = LISTS.iter().find(|(list, _)| *list == path).map(|(_, key)| *key);
-    match (value, key) {
-        (Value::Null, _) => drop(target.remove(field)),
-        (Value::Object(map), _) if map.get(DIRECTIVE) == Some(&json!("delete")) => drop(target.remove(field)),
-        (Value::Array(items), Some(key)) => match target.entry(field).or_insert_with(|| json!([])) {
-            Value::Array(list) => merge_list(list, items, key),
-            other => *other = value.clone(),
-        },
-        _ => merge_at(&path, target.entry(field).or_insert(Value::Null), value),
-    }
-}
-
-fn merge_list(list: &mut Vec<Value>, items: &[Value], key: &str) {
-    let directive = |item: &Value| item[DIRECTIVE].as_str().map(str::to_owned);
-    let name = |item: &Value| if key.is_empty() { item.to_string() } else { item[key].to_string() };
-    if items.iter().any(|item| directive(item).as_deref() == Some("replace")) {
-        list.clear();
-    }
-    // By their names, because lists can be long. A removed element leaves its place empty until the end.
-    let mut merged: Vec<Option<Value>> = std::mem::take(list).into_iter().map(Some).collect();
-    let mut places = HashMap::new();
-    for (place, item) in merged.iter().flatten().enumerate() {
-        places.entry(name(item)).or_insert(place);
-    }
-    for item in items {
-        match directive(item).as_deref() {
-            Some("replace") => {}
-            Some("delete") => {
-                if let Some(place) = places.remove(&name(item)) {
-                    merged[place] = None;
-                }
+        } else if let Some(list) = name.strip_prefix(ORDER) {
+            // A patch can change the order alone.
+            if !patch.contains_key(list) && target.contains_key(list) {
+                merge_field(of.and_then(|of| of.field(list)), target, list, None, Some(value));
             }
-            _ => match places.get(&name(item)).and_then(|place| merged[*place].as_mut()) {
-                Some(old) => merge_at("", old, item),
-                None => {
-                    places.insert(name(item), merged.len());
-                    merged.push(Some(item.clone()));
-                }
-            },
+        } else if ![DIRECTIVE, KEPT].contains(&name.as_str()) {
+            let order = patch.get(&format!("{ORDER}{name}"));
+            merge_field(of.and_then(|of| of.field(name)), target, name, Some(value), order);
         }
     }
-    list.extend(merged.into_iter().flatten());
+}
+
+fn merge_field(
+    field: Option<&Field>,
+    target: &mut Map<String, Value>,
+    name: &str,
+    patch: Option<&Value>,
+    order: Option<&Value>,
+) {
+    let inner = field.filter(|field| field.shape != Shape::Map).and_then(Field::object);
+    match (patch, field.and_then(|field| field.merge_key)) {
+        (Some(patch), _) if patch.is_null() || patch[DIRECTIVE] == "delete" => drop(target.remove(name)),
+        (None | Some(Value::Array(_)), Some(key)) => {
+            let list = target.entry(name).or_insert(Value::Null);
+            let (present, patches) = (list.as_array_mut().map(std::mem::take), patch.map_or(&[][..], items));
+            *list = merge_list(inner, key, present.unwrap_or_default(), patches, order.map_or(patches, items)).into();
+        }
+        (Some(patch), _) => merge(inner, target.entry(name).or_insert(Value::Null), patch),
+        (None, None) => {}
+    }
+}
+
+/// `key` is the field that tells the elements apart. Texts have none.
+fn merge_list(of: Option<&Type>, key: &str, mut present: Vec<Value>, patches: &[Value], order: &[Value]) -> Vec<Value> {
+    let name = |item: &Value| if key.is_empty() { item.to_string() } else { item[key].to_string() };
+    let with = |directive: &'static str| patches.iter().filter(move |patch| patch[DIRECTIVE] == directive);
+    let deleted: HashSet<String> = with("delete").map(name).collect();
+    let is_replaced = with("replace").next().is_some();
+    present.retain(|item| !is_replaced && !deleted.contains(&name(item)));
+
+    // By their names, because lists can be long.
+    let places_in = |list: &[Value]| -> HashMap<String, usize> {
+        list.iter().enumerate().rev().map(|(place, item)| (name(item), place)).collect()
+    };
+    let (present_count, mut places) = (present.len(), places_in(&present));
+    for patch in patches.iter().filter(|patch| patch[DIRECTIVE].is_null()) {
+        let place = *places.entry(name(patch)).or_insert(present.len());
+        present.resize(present.len().max(place + 1), Value::Null);
+        merge(of, &mut present[place], patch);
+    }
+
+    // The elements that the order names follow it. The others stay before the elements that they were before.
+    let ranks = places_in(order);
+    let (mut ordered, others): (Vec<_>, Vec<_>) =
+        present.into_iter().enumerate().partition(|(_, item)| ranks.contains_key(&name(item)));
+    ordered.sort_by_cached_key(|(_, item)| ranks.get(&name(item)));
+    let (mut merged, mut others) = (Vec::new(), others.into_iter().peekable());
+    for (place, item) in ordered {
+        while let Some((_, other)) = others.next_if(|(other, _)| place < present_count && *other < place) {
+            merged.push(other);
+        }
+        merged.push(item);
+    }
+    merged.extend(others.map(|(_, other)| other));
+    merged
 }
 
 #[cfg(test)]
@@ -112,6 +116,7 @@ mod tests {
             "data": {"x": "1", "y": "2"},
         });
         merge(
+            Type::find("v1", "ServiceAccount"),
             &mut object,
             &json!({
                 "metadata": {
@@ -124,16 +129,32 @@ mod tests {
             }),
         );
         let expected = json!({
-            "metadata": {"finalizers": ["b", "c"], "ownerReferences": [owner("2", "C"), owner("3", "D")]},
+            "metadata": {"finalizers": ["c", "b"], "ownerReferences": [owner("2", "C"), owner("3", "D")]},
             "data": {"y": "2", "z": "3"},
         });
         assert_eq!(object, expected);
     }
 
     #[test]
+    fn lists_within_elements_are_merged_in_the_order_of_the_patch() {
+        let variable = |name: &str| json!({"name": name, "value": "1"});
+        let mut pod = json!({"spec": {"containers": [
+            {"name": "injected"}, {"name": "a", "args": ["x"], "env": [variable("A"), variable("B")]},
+        ]}});
+        let order = json!([{"name": "B"}, {"name": "C"}, {"name": "A"}]);
+        let container = json!({"name": "a", "args": ["y"], "$setElementOrder/env": order, "env": [variable("C")]});
+        merge(Type::find("v1", "Pod"), &mut pod, &json!({"spec": {"containers": [container]}}));
+        let expected = json!([
+            {"name": "injected"}, {"name": "a", "args": ["y"], "env": [variable("B"), variable("C"), variable("A")]},
+        ]);
+        assert_eq!(pod["spec"]["containers"], expected);
+    }
+
+    #[test]
     fn directives_replace_and_delete() {
         let mut object = json!({"data": {"x": "1"}, "source": {"host": "a"}, "secrets": [{"name": "a"}], "other": [1]});
         merge(
+            Type::find("v1", "ServiceAccount"),
             &mut object,
             &json!({
                 "data": {"$patch": "replace", "y": "2"},

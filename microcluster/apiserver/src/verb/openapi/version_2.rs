@@ -23,7 +23,7 @@ pub(crate) fn version_2(kinds: &[Arc<Kind>]) -> Value {
                 paths.insert(path, item);
             }
             for (name, mut schema) in std::mem::take(as_map(&mut document["components"]["schemas"])) {
-                translate(&mut schema);
+                translate_definition(&mut schema);
                 definitions.insert(name, schema);
             }
         }
@@ -64,6 +64,15 @@ fn translate_parameter(parameter: &mut Value) {
     parameter["type"] = schema.map_or(Value::Null, |schema| schema["type"].clone());
 }
 
+/// Of a kind that keeps unknown fields, readers learn only that its objects are objects.
+fn translate_definition(schema: &mut Value) {
+    if schema["x-kubernetes-preserve-unknown-fields"] == true {
+        let kept = ["type", "x-kubernetes-group-version-kind", "x-kubernetes-selectable-fields"];
+        as_map(schema).retain(|keyword, _| kept.contains(&keyword.as_str()));
+    }
+    translate(schema);
+}
+
 fn translate(schema: &mut Value) {
     let Value::Object(schema) = schema else { return };
     let is_nullable = schema.get("nullable") == Some(&Value::Bool(true));
@@ -100,11 +109,11 @@ fn translate(schema: &mut Value) {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::kind::definition::builtin;
+    use crate::kind::definition::Builtin;
 
     #[test]
     fn all_kinds_are_in_one_document() {
-        let document = version_2(builtin());
+        let document = version_2(Builtin::Common.kinds());
         let definitions = document["definitions"].as_object().unwrap();
         let text = document.to_string();
         let references = text.split("\"#/definitions/").skip(1).map(|rest| rest.split('"').next().unwrap());
@@ -138,5 +147,8 @@ mod tests {
             "a": {}, "b": {"x-kubernetes-preserve-unknown-fields": true}, "d": {"x-kubernetes-int-or-string": true},
         });
         assert_eq!(schema, json!({"type": "object", "required": ["b"], "properties": fields}));
+        let mut kind = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true, "properties": {"a": {}}});
+        translate_definition(&mut kind);
+        assert_eq!(kind, json!({"type": "object"}));
     }
 }

@@ -5,7 +5,8 @@ use serde_json::Value;
 
 use super::create::create_applied;
 use super::update::{Change, Lost, check_name, check_versions, settle};
-use super::{ATTEMPTS_MAX, Part, Target, check_growth, check_type, definitions, drop_unknown, set_namespace};
+use super::{ATTEMPTS_MAX, Part, Target, Unknown, check_growth, check_type, definitions, prune, set_namespace};
+use crate::store::kinds;
 use crate::store::objects::{Freshness, Stored};
 use crate::verb::apply::{self, Conflict};
 use crate::wire::answer::{Answer, Written};
@@ -39,11 +40,10 @@ pub(super) async fn apply_config(
     }
     check_name(&config, wanted)?;
     set_namespace(target, &mut config)?;
-    // An unknown field could have no owner.
-    drop_unknown(&target.served, &mut config, &[], FieldValidation::Strict)?;
     let mut warnings: Vec<String> = target.served.deprecation().into_iter().collect();
-    warnings.extend(drop_unknown(&target.served, &mut config, &repeated, options.field_validation)?);
+    warnings.extend(check_fields(target, &mut config, &repeated, options.field_validation)?);
     warnings.extend(definitions::warnings(target, &config));
+    warnings.extend(kinds::warning(&target.served.kind));
     keep_part(&mut config, part, target.served.version().has_status);
 
     for _ in 0..ATTEMPTS_MAX {
@@ -60,6 +60,23 @@ pub(super) async fn apply_config(
         }
     }
     Err(Failure::modified(target.subject(wanted)))
+}
+
+/// Refuses unknown fields, which could have no owner, and returns the warnings for repeated ones.
+fn check_fields(
+    target: &Target,
+    config: &mut Value,
+    repeated: &[String],
+    validation: FieldValidation,
+) -> Result<Vec<String>> {
+    let unknown = prune(&target.served, config)?;
+    let refused = if validation == FieldValidation::Strict { repeated } else { &[] };
+    let undeclared = unknown.iter().map(|field| format!(".{field}: field not declared in schema"));
+    match refused.iter().cloned().chain(undeclared).collect::<Vec<_>>() {
+        wrong if !wrong.is_empty() => Err(Unknown::Fields(wrong.join(", ")).into()),
+        _ if validation == FieldValidation::Warn => Ok(repeated.to_vec()),
+        _ => Ok(Vec::new()),
+    }
 }
 
 /// Merges the configuration into a stored object. `None` if that has changed meanwhile.
@@ -121,7 +138,7 @@ fn conflict_message(count: usize, conflicts: &[Conflict]) -> String {
 fn keep_part(config: &mut Value, part: Part, has_status: bool) {
     let Value::Object(fields) = config else { return };
     match part {
-        Part::Status => {
+        Part::Status | Part::Approval => {
             fields.retain(|field, _| ["apiVersion", "kind", "metadata", "status"].contains(&field.as_str()));
             // The metadata can only say which state of the object the status is for.
             metadata(config).retain(|field, _| ["uid", "resourceVersion"].contains(&field.as_str()));

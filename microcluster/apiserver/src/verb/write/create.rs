@@ -9,8 +9,9 @@ use super::{
     set_namespace,
 };
 use crate::FieldError;
+use crate::kind::definition::Trait;
 use crate::kind::metadata::{self, generate_name};
-use crate::store::kinds::{self, namespaces};
+use crate::store::kinds::{self, certificates, namespaces, services};
 use crate::store::objects::{Condition, Freshness};
 use crate::verb::apply::record;
 use crate::wire::answer::{Answer, Written};
@@ -31,6 +32,7 @@ pub(crate) async fn create(target: &Target, options: WriteParameters, document: 
     warnings.extend(metadata::unite_owners(&mut object));
     warnings.extend(metadata::warnings(&object));
     warnings.extend(definitions::warnings(target, &object));
+    warnings.extend(kinds::warning(&served.kind));
     set_namespace(target, &mut object)?;
     // The defaults belong to the kind of the path.
     complete(target, &mut object, wrong_kind.is_none())?;
@@ -67,17 +69,22 @@ fn refuse_if_deleting(target: &Target) -> Result<()> {
 
 /// Sets the fields that the client has left to the server.
 fn complete(target: &Target, object: &mut Value, has_defaults: bool) -> Result<()> {
-    let version = target.served.version();
-    begin(object, version.has_status, target.served.kind.has_generation());
+    let (kind, version) = (&target.served.kind, target.served.version());
+    begin(object, version.has_status && !kind.has(Trait::CreatedWithStatus), kind.has_generation());
     if has_defaults {
         apply_defaults(&target.served, object)?;
     }
     // The clock of this member may be wrong.
     object::metadata(object).insert("creationTimestamp".into(), timestamp(target.store.now()).into());
-    if target.served.kind.is_definition() {
+    if kind.is_definition() {
         definitions::complete(object);
     }
-    kinds::complete(&target.served.kind, object, None);
+    if let (certificates::REQUESTS, true, Some(admission)) =
+        (&*kind.resource, kind.is_builtin(), &target.store.admission)
+    {
+        certificates::name_requester(object, &admission.user);
+    }
+    kinds::complete(kind, object, None);
     Ok(())
 }
 
@@ -115,7 +122,7 @@ async fn insert(
 }
 
 /// Sets the fields that belong to the server.
-fn begin(object: &mut Value, has_status: bool, has_generation: bool) {
+fn begin(object: &mut Value, drops_status: bool, has_generation: bool) {
     let metadata = object::metadata(object);
     for field in ["resourceVersion", "generation", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         metadata.remove(field);
@@ -125,7 +132,7 @@ fn begin(object: &mut Value, has_status: bool, has_generation: bool) {
         metadata.insert("generation".into(), 1.into());
     }
     metadata.insert("creationTimestamp".into(), now().into());
-    if let (true, Value::Object(object)) = (has_status, object) {
+    if let (true, Value::Object(object)) = (drops_status, object) {
         object.remove("status");
     }
 }
@@ -137,7 +144,7 @@ fn check(target: &Target, object: &Value, wrong_kind: Option<&FieldError>) -> Re
     errors.extend(version.validate(object, None));
     errors.extend(kinds::check(kind, object, None));
     if kind.is_definition() && errors.is_empty() {
-        errors = definitions::check(object, None);
+        errors = definitions::check(target, object, None);
     }
     if errors.is_empty() {
         return Ok(());
@@ -151,9 +158,13 @@ fn check(target: &Target, object: &Value, wrong_kind: Option<&FieldError>) -> Re
 /// name is taken, or a definition has changed meanwhile.
 async fn store(target: &Target, object: &mut Value, is_dry: bool) -> Result<Option<(u64, Option<Vec<u8>>)>> {
     let kind = &target.served.kind;
+    // The next attempt has to choose other addresses.
+    let unallocated = (kind.resource == services::SERVICES).then(|| object.clone());
     let condition = if kind.is_definition() {
         Condition::DefinitionsAt(definitions::accept(&target.store, object).await?)
-    } else if kind.is_builtin {
+    } else if unallocated.is_some() {
+        services::allocate(&target.store, kind, object, None).await?
+    } else if kind.is_builtin() {
         Condition::None
     } else {
         Condition::Defined
@@ -167,5 +178,8 @@ async fn store(target: &Target, object: &mut Value, is_dry: bool) -> Result<Opti
     let body = target.served.to_body(object, None)?;
     let kept = body.clone();
     let version = target.store.create(place, text(object, "/metadata/uid"), body, condition).await?;
+    if let (None, Some(unallocated)) = (version, unallocated) {
+        *object = unallocated;
+    }
     Ok(version.map(|version| (version, target.served.stored_text(&kept, version))))
 }

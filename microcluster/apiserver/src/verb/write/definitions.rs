@@ -3,13 +3,19 @@
 use serde_json::Value;
 
 use super::{ATTEMPTS_MAX, Target, delete};
+use crate::FieldError;
 use crate::kind::definition::{self, needs_webhook};
 use crate::store::objects::{CLEANUP, Freshness, Place, Store};
 use crate::verb::registry::read_kind;
 use crate::wire::failure::Result;
 use crate::wire::object::{finalizers, is_deleting, map, name, text};
 
-pub(super) use crate::kind::definition::{check, complete, terminate};
+pub(super) use crate::kind::definition::{complete, terminate};
+
+/// What is wrong with a complete definition on this server.
+pub(super) fn check(target: &Target, new: &Value, old: Option<&Value>) -> Vec<FieldError> {
+    definition::check(new, old, target.served.kind.builtin.unwrap_or_default())
+}
 
 /// Decides which names the definition gets, and returns the version of the newest definition that the decision knows.
 pub(super) async fn accept(store: &Store, object: &mut Value) -> Result<u64> {

@@ -6,7 +6,7 @@ use microcluster::axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::{ATTEMPTS_MAX, Target, definitions};
-use crate::kind::definition::{Kind, is_builtin};
+use crate::kind::definition::Kind;
 use crate::kind::selector::Selector;
 use crate::store::kinds::namespaces;
 use crate::store::objects::{CLEANUP, Freshness, Key, NAMESPACES, Page, Query, Store, Stored};
@@ -239,7 +239,8 @@ async fn delete_stored(target: &Target, stored: &Stored, options: &DeleteOptions
         kept.retain(|finalizer| !["foregroundDeletion", "orphan"].contains(&finalizer.as_str()));
     }
     // The objects of a built-in kind stay without the definition that an earlier version needed.
-    let own = if kind.is_definition() && !is_builtin(name) { Some(CLEANUP) } else { options.finalizer };
+    let has_objects = kind.is_definition() && !kind.builtin.is_some_and(|builtin| builtin.has(name));
+    let own = if has_objects { Some(CLEANUP) } else { options.finalizer };
     if let Some(own) = own.filter(|own| !is_deleting(&object) && !kept.iter().any(|kept| kept == own)) {
         kept.push(own.into());
     }

@@ -7,6 +7,7 @@ use crate::store::kinds;
 use crate::wire::failure::{Failure, Result};
 use crate::wire::patch::{OPERATIONS_MAX, apply, merge};
 use crate::wire::request::{Document, parse_json, parse_yaml};
+use crate::wire::types::Type;
 
 /// A patch of one of the supported types.
 #[derive(Clone, Debug)]
@@ -21,7 +22,7 @@ pub(crate) enum Patch {
 pub(crate) enum Edit {
     Merge(Document),
     /// A merge patch that knows the keys of lists.
-    Strategic(Document),
+    Strategic(Document, Option<&'static Type>),
     Json(Vec<Value>),
 }
 
@@ -31,8 +32,10 @@ impl Patch {
 
     pub fn parse(kind: &Kind, media_type: &str, body: &[u8]) -> Result<Patch> {
         match media_type {
-            "application/strategic-merge-patch+json" if kind.is_builtin => match parse_json(body)? {
-                document if document.value.is_object() => Ok(Patch::Edit(Edit::Strategic(document))),
+            "application/strategic-merge-patch+json" if kind.is_builtin() => match parse_json(body)? {
+                document if document.value.is_object() => {
+                    Ok(Patch::Edit(Edit::Strategic(document, kind.object_type())))
+                }
                 _ => Err(Failure::bad_request("a merge patch must be an object")),
             },
             "application/merge-patch+json" => match parse_json(body)? {
@@ -61,7 +64,7 @@ impl Edit {
     pub fn apply(&self, object: &mut Value) -> Result<()> {
         match self {
             Edit::Merge(patch) => merge(object, &patch.value),
-            Edit::Strategic(patch) => kinds::merge(object, &patch.value),
+            Edit::Strategic(patch, of) => kinds::merge(*of, object, &patch.value),
             Edit::Json(operations) => {
                 apply(object, operations).map_err(|error| Failure::patch(error.to_string(), Vec::new()))?;
             }
@@ -71,6 +74,6 @@ impl Edit {
 
     /// The fields that the patch has twice.
     pub fn repeated(&self) -> &[String] {
-        if let Edit::Merge(patch) | Edit::Strategic(patch) = self { &patch.repeated } else { &[] }
+        if let Edit::Merge(patch) | Edit::Strategic(patch, _) = self { &patch.repeated } else { &[] }
     }
 }

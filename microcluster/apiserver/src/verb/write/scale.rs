@@ -5,11 +5,12 @@ use serde_json::{Map, Value, json};
 use super::update::{Change, settle};
 use super::{ATTEMPTS_MAX, Part, Patch, Target, apply};
 use crate::kind::definition::{Column, ColumnValue, Scale};
+use crate::kind::label_text::label_text;
 use crate::kind::table;
 use crate::store::objects::{Freshness, Stored};
 use crate::wire::answer::Answer;
 use crate::wire::failure::{Failure, Result};
-use crate::wire::object::{as_map, name, text};
+use crate::wire::object::{as_map, name, provide, text};
 use crate::wire::request::{IncludeObject, WriteParameters};
 use crate::{Cause, FieldError};
 
@@ -95,10 +96,12 @@ async fn apply_scale(target: &Target, name: &str, options: WriteParameters, want
     if wanted["apiVersion"] != "autoscaling/v1" || wanted["kind"] != "Scale" {
         return Err(Failure::bad_request("the configuration must be a Scale of autoscaling/v1"));
     }
+    let mut wanted = wanted.clone();
+    provide(&mut wanted, &["metadata", "name"], name);
     for _ in 0..ATTEMPTS_MAX {
         let stored = target.store.read(Freshness::Newest, target.place(name)).await?;
         let stored = stored.ok_or_else(|| Failure::not_found(target.subject(name)))?;
-        let replicas = check(target, &stored, wanted)?;
+        let replicas = check(target, &stored, &wanted)?;
         let mut config = json!({});
         set(&mut config, &scale.replicas, replicas.into());
         if let Some(written) = apply::change(target, Part::Scale, &options, stored, &config).await? {
@@ -146,8 +149,10 @@ fn show(scale: &Scale, object: &Value) -> Value {
         }
     }
     let mut status = json!({"replicas": replicas(&scale.status_replicas)});
-    if let Some(selector) = scale.selector.as_deref().and_then(find).and_then(Value::as_str) {
-        status["selector"] = selector.into();
+    match scale.selector.as_deref().and_then(find) {
+        Some(Value::String(selector)) => status["selector"] = selector.as_str().into(),
+        Some(selector @ Value::Object(_)) => status["selector"] = label_text(selector).into(),
+        _ => {}
     }
     json!({
         "kind": "Scale",

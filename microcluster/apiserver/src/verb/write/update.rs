@@ -12,9 +12,10 @@ use super::{
     ATTEMPTS_MAX, Target, Unknown, apply_defaults, check_depth, check_growth, check_type, complete_type, definitions,
     drop_unknown, set_namespace,
 };
+use crate::kind::definition::Trait;
 use crate::kind::metadata;
-use crate::store::kinds::{self, namespaces};
-use crate::store::objects::{Freshness, Stored};
+use crate::store::kinds::{self, namespaces, services};
+use crate::store::objects::{Condition, Freshness, Stored};
 use crate::verb::apply::{Writer, is_same, record};
 use crate::wire::answer::{Answer, Written};
 use crate::wire::failure::{Failure, Result};
@@ -30,6 +31,12 @@ pub(crate) enum Part {
     Status,
     /// The number of replicas, as a `Scale`.
     Scale,
+    /// The status of a request for a certificate, with the right to decide on it.
+    Approval,
+    /// The node of a pod.
+    Binding,
+    /// The containers that are added to a running pod.
+    EphemeralContainers,
 }
 
 /// An object before and after a change.
@@ -48,6 +55,9 @@ impl WriteParameters {
             Part::Object => "",
             Part::Status => "status",
             Part::Scale => "scale",
+            Part::Approval => "approval",
+            Part::Binding => "binding",
+            Part::EphemeralContainers => "ephemeralcontainers",
         };
         Writer { manager: &self.manager, subresource }
     }
@@ -76,7 +86,7 @@ pub(crate) async fn replace(
     for _ in 0..ATTEMPTS_MAX {
         let stored = target.store.read(Freshness::Newest, target.place(name)).await?;
         let Some(stored) = stored else {
-            if part != Part::Object || !kinds::are_created_by_updates(kind) {
+            if part != Part::Object || !kind.has(Trait::CreatedByUpdate) {
                 return Err(Failure::not_found(subject()));
             }
             return create(target, options, Document { value: new, repeated, bytes }).await;
@@ -146,8 +156,8 @@ pub(crate) async fn patch(
 fn unknown_of_patch(target: &Target, new: &mut Value, edit: &Edit, validation: FieldValidation) -> Result<Vec<String>> {
     drop_unknown(&target.served, new, edit.repeated(), validation).map_err(|unknown| match unknown {
         Unknown::Fields(message) => {
-            let error = FieldError { field: "patch".into(), cause: Cause::Invalid, message: message.clone() };
-            Failure::patch(format!("the patch has wrong fields: {message}"), vec![error])
+            let error = FieldError::new("patch", Cause::Invalid, format!("strict decoding error: {message}"));
+            Failure::patch(error.to_string(), vec![error])
         }
         Unknown::Failure(failure) => failure,
     })
@@ -206,23 +216,7 @@ pub(super) async fn settle(
     let Change { stored, current, mut new, is_applied } = change;
     let (kind, version) = (&target.served.kind, target.served.version());
     let name = stored.name.as_str();
-    match part {
-        Part::Status => {
-            let status = new;
-            new = current.clone();
-            copy("status", &status, &mut new);
-            let from_metadata: &[&str] = match kinds::take_metadata_with_status(kind) {
-                _ if is_applied => &["managedFields"],
-                true => &["labels", "annotations"],
-                false => &[],
-            };
-            for field in from_metadata {
-                copy(field, &status["metadata"], &mut new["metadata"]);
-            }
-        }
-        Part::Object | Part::Scale if version.has_status => copy("status", &current, &mut new),
-        Part::Object | Part::Scale => {}
-    }
+    new = restrict(target, part, &current, new, is_applied);
     keep_metadata(&current, &mut new);
     match part {
         // The other fields have the defaults of the stored version, which can differ.
@@ -231,7 +225,7 @@ pub(super) async fn settle(
             apply_defaults(&target.served, &mut complete)?;
             copy("status", &complete, &mut new);
         }
-        Part::Object | Part::Scale => apply_defaults(&target.served, &mut new)?,
+        _ => apply_defaults(&target.served, &mut new)?,
     }
     if kind.is_definition() {
         definitions::complete(&mut new);
@@ -242,11 +236,12 @@ pub(super) async fn settle(
     let mut errors: Vec<FieldError> = wrong_kind.into_iter().collect();
     errors.extend(metadata::check(&new, kind.has_free_names));
     errors.extend(kinds::check(kind, &new, Some(&current)));
+    errors.extend(kinds::check_change(kind, options.writer(part).subresource, &new, &current));
     errors.extend(new_finalizers(&current, &new));
     errors.extend(version.validate(&new, Some(&current)));
     // What an earlier release has accepted must not be in the way of other changes.
     if kind.is_definition() && errors.is_empty() && new["spec"] != current["spec"] {
-        errors = definitions::check(&new, Some(&current));
+        errors = definitions::check(target, &new, Some(&current));
     }
     if !errors.is_empty() {
         return Err(Failure::invalid(kind.content(name), errors));
@@ -264,6 +259,10 @@ pub(super) async fn settle(
     if kind.is_definition() && part == Part::Object {
         definitions::accept(&target.store, &mut new).await?;
     }
+    let condition = match kind.resource.as_str() {
+        services::SERVICES => services::allocate(&target.store, kind, &mut new, Some(&current)).await?,
+        _ => Condition::None,
+    };
     check_depth(&new, Some(&current))?;
     // Controllers come to rest because a change of nothing is no change.
     if options.dry_run || new == current {
@@ -274,13 +273,35 @@ pub(super) async fn settle(
     }
     let body = target.served.to_body(&new, Some(&stored))?;
     let kept = body.clone();
-    let replaced = target.store.replace(target.place(name), stored.version, is_deleting(&new), body).await?;
+    let replaced =
+        target.store.replace_if(target.place(name), stored.version, is_deleting(&new), body, condition).await?;
     let Some(replaced) = replaced else { return Ok(None) };
     map(&mut new, "metadata").insert("resourceVersion".into(), replaced.to_string().into());
     if definitions::is_emptying(target, &new) {
         definitions::delete_objects(&target.store, name).await?;
     }
     Ok(Some(Written { text: target.served.stored_text(&kept, replaced), object: new }))
+}
+
+/// The current object with the part of the sent one that the request can change.
+fn restrict(target: &Target, part: Part, current: &Value, mut sent: Value, is_applied: bool) -> Value {
+    match part {
+        Part::Object | Part::Scale if target.served.version().has_status => {
+            copy("status", current, &mut sent);
+            sent
+        }
+        Part::Object | Part::Scale | Part::Binding => sent,
+        Part::Status | Part::Approval | Part::EphemeralContainers => {
+            let mut new = current.clone();
+            match part {
+                Part::EphemeralContainers => copy("ephemeralContainers", &sent["spec"], &mut new["spec"]),
+                _ => copy("status", &sent, &mut new),
+            }
+            let metadata = if is_applied { &["managedFields"] } else { kinds::metadata_of_status(&target.served.kind) };
+            metadata.iter().for_each(|field| copy(field, &sent["metadata"], &mut new["metadata"]));
+            new
+        }
+    }
 }
 
 /// Keeps the fields that belong to the server.

@@ -2,10 +2,9 @@
 
 use serde_json::Value;
 use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
-use time::macros::format_description;
 
 use super::wire::{Data, next, write_number};
+use crate::wire::object::{parse_time, precise_timestamp, timestamp};
 
 const SECONDS: u32 = 1;
 const NANOSECONDS: u32 = 2;
@@ -24,18 +23,14 @@ pub(super) fn read(mut bytes: &[u8], has_fraction: bool) -> Option<Value> {
         }
     }
     let time = OffsetDateTime::from_unix_timestamp(seconds).ok()?.replace_nanosecond(nanoseconds).ok()?;
-    let shown = if has_fraction {
-        time.format(format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]Z"))
-    } else {
-        time.format(format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]Z"))
-    };
-    shown.ok().filter(|_| time.year() >= 0).map(Value::String)
+    let shown = if has_fraction { precise_timestamp(time) } else { timestamp(time) };
+    (time.year() >= 0).then_some(shown.into())
 }
 
 /// An empty message for a text that is no time.
 pub(super) fn write(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
-    if let Ok(time) = OffsetDateTime::parse(text, &Rfc3339) {
+    if let Some(time) = parse_time(text) {
         write_number(SECONDS, time.unix_timestamp() as u64, &mut bytes);
         write_number(NANOSECONDS, u64::from(time.nanosecond()), &mut bytes);
     }

@@ -17,7 +17,7 @@ pub(crate) struct Accept {
 pub(crate) enum Encoding {
     Json,
     Yaml,
-    /// Of core kinds.
+    /// Of Kubernetes' kinds, and of metadata.
     Protobuf {
         /// Whether the client takes JSON too. Long lists are sent in JSON then, because that can begin at once.
         or_json: bool,
@@ -50,9 +50,9 @@ impl Accept {
             return Ok(JSON);
         }
         let mut ranges = header.split(',').filter(|range| has_protobuf || range.trim() != MEDIA_TYPE);
-        let first = ranges.find_map(parse_range).or_else(|| header.split(',').find_map(parse_metadata));
+        let first = ranges.find_map(|range| parse_range(range).or_else(|| parse_metadata(range)));
         let first = first.ok_or_else(|| Failure::not_acceptable(POSSIBLE))?;
-        let or_json = first.form == Form::Object && ranges.filter_map(parse_range).any(|other| other == JSON);
+        let or_json = ranges.filter_map(parse_range).any(|other| other == Accept { form: first.form, ..JSON });
         Ok(match first.encoding {
             Encoding::Protobuf { .. } => Accept { encoding: Encoding::Protobuf { or_json }, ..first },
             _ => first,
@@ -70,12 +70,12 @@ pub(crate) fn check_plain(headers: &HeaderMap) -> Result<()> {
     }
 }
 
-/// Metadata in protobuf, which all kinds have. Clients that take JSON too get that, because it can begin at once.
+/// Metadata in protobuf, which all kinds have.
 fn parse_metadata(range: &str) -> Option<Accept> {
     let parameters = range.trim().strip_prefix(MEDIA_TYPE)?;
     let accept = parse_range(&["application/json", parameters].concat())?;
     let encoding = Encoding::Protobuf { or_json: false };
-    matches!(accept.form, Form::Metadata(_)).then_some(Accept { encoding, ..accept })
+    (accept.form == Form::Metadata("v1")).then_some(Accept { encoding, ..accept })
 }
 
 fn parse_range(range: &str) -> Option<Accept> {
@@ -137,9 +137,9 @@ mod tests {
         assert_eq!(encoding(alone, true), Some(Encoding::Protobuf { or_json: false }));
         assert_eq!(encoding(both, true), Some(Encoding::Protobuf { or_json: true }));
         assert_eq!((encoding(alone, false), encoding(both, false)), (None, Some(Encoding::Json)));
-        let metadata =
-            "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
-        assert_eq!(encoding(metadata, true), Some(Encoding::Json));
+        let metadata = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,\
+             application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
+        assert_eq!(encoding(metadata, false), Some(Encoding::Protobuf { or_json: true }));
         let metadata = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
         assert_eq!(encoding(metadata, false), Some(Encoding::Protobuf { or_json: false }));
         assert_eq!(encoding("application/vnd.kubernetes.protobuf;as=Table;g=meta.k8s.io;v=v1", true), None);

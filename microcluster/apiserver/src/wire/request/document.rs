@@ -20,7 +20,7 @@ const ALIASED_MAX: usize = 100_000;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Document {
     pub value: Value,
-    /// The paths of the fields that appear twice. The last one counts.
+    /// A message for each field that appears twice. The last one counts.
     pub repeated: Vec<String>,
     /// The size of the body.
     pub bytes: usize,
@@ -45,6 +45,22 @@ pub(crate) fn parse_yaml(bytes: &[u8]) -> Result<Document> {
 }
 
 fn read_yaml(bytes: &[u8]) -> Result<Document> {
+    let mut document = match first_document(bytes, DuplicateKeyPolicy::PassThrough) {
+        Ok(Some(document)) => Document { bytes: bytes.len(), ..document },
+        Ok(None) => return Err(Failure::bad_request("the body is empty")),
+        Err(e) => return Err(Failure::bad_request(format!("the body cannot be read as YAML: {e}"))),
+    };
+    // The reader names a line only when it refuses the key.
+    if let [only] = &mut document.repeated[..]
+        && let Some(place) = first_document(bytes, DuplicateKeyPolicy::Error).err().and_then(|error| error.location())
+    {
+        let key = only.trim_end_matches('"').rsplit(['.', '"']).next().unwrap_or_default();
+        *only = format!("{only}: line {}: key \"{key}\" already set in map", place.line());
+    }
+    Ok(document)
+}
+
+fn first_document(bytes: &[u8], repeated: DuplicateKeyPolicy) -> Result<Option<Document>, Box<serde_saphyr::Error>> {
     let budget = serde_saphyr::budget! {
         max_depth: DEPTH_MAX,
         flow_nesting_limit: DEPTH_MAX,
@@ -55,7 +71,7 @@ fn read_yaml(bytes: &[u8]) -> Result<Document> {
     };
     let options = serde_saphyr::options! {
         budget: budget,
-        duplicate_keys: DuplicateKeyPolicy::PassThrough,
+        duplicate_keys: repeated,
         non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
         strict_booleans: true,
         leading_zero_numbers_as_strings: true,
@@ -70,9 +86,8 @@ fn read_yaml(bytes: &[u8]) -> Result<Document> {
     });
     // What comes after the first document does not matter.
     match (first, read) {
-        (Some(document), _) => Ok(Document { bytes: bytes.len(), ..document }),
-        (None, Err(e)) => Err(Failure::bad_request(format!("the body cannot be read as YAML: {e}"))),
-        (None, Ok(())) => Err(Failure::bad_request("the body is empty")),
+        (None, Err(error)) => Err(Box::new(error)),
+        (first, _) => Ok(first),
     }
 }
 
@@ -161,7 +176,7 @@ impl<'de> Visitor<'de> for Node<'_> {
             let path = Path::Field(&self.path, &key);
             let value = fields.next_value_seed(Node { path, levels_left, repeated: self.repeated })?;
             if map.contains_key(&key) && self.repeated.len() < REPEATED_MAX {
-                self.repeated.push(path.shown());
+                self.repeated.push(format!("duplicate field \"{}\"", path.shown()));
             }
             map.insert(key, value);
         }
@@ -180,7 +195,7 @@ mod tests {
     fn the_last_of_two_equal_fields_counts() {
         let document = parse_json(br#"{"a": [{"b": 1, "b": 2.5}], "a.b": null}"#).unwrap();
         assert_eq!(document.value, json!({"a": [{"b": 2.5}], "a.b": null}));
-        assert_eq!(document.repeated, ["a[0].b"]);
+        assert_eq!(document.repeated, [r#"duplicate field "a[0].b""#]);
     }
 
     #[test]
@@ -208,7 +223,8 @@ mod tests {
         let merged = "base: &b {x: 1, y: 1}\nnew: {<<: *b, y: 2}\nsame: {k: 1, k: 2}\n";
         let merged = parse_yaml(merged.as_bytes()).unwrap();
         assert_eq!(merged.value["new"], json!({"x": 1, "y": 2}));
-        assert_eq!((&merged.value["same"], merged.repeated), (&json!({"k": 2}), vec!["same.k".to_owned()]));
+        assert_eq!(merged.value["same"], json!({"k": 2}));
+        assert!(matches!(&merged.repeated[..], [only] if only.starts_with(r#"duplicate field "same.k""#)));
     }
 
     #[test]

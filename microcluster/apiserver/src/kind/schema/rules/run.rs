@@ -102,7 +102,7 @@ impl Run<'_> {
         match self.evaluate(&rule.rule, values) {
             Ok(Value::Bool(true)) => {}
             Err(EvaluationError::BudgetExceeded) => {
-                self.errors.push(path.error(Cause::Invalid, "the rules of this object cost more than they may"));
+                self.errors.push(path.error(Cause::Invalid, "call cost exceeds limit for the rules of this object"));
                 return Err(Exhausted);
             }
             _ if is_unchanged() => {}

@@ -1,0 +1,253 @@
+# What types.txt does not say about the fields of Kubernetes' types: keywords of a schema, by group, type and field.
+# `$` stands for the type itself. Defaults that depend on other fields are in store/kinds/defaults.rs.
+
+admissionregistration.k8s.io/v1:
+  MatchResources: {matchPolicy: {default: Equivalent}, namespaceSelector: {default: {}}, objectSelector: {default: {}}}
+  MutatingAdmissionPolicySpec: {failurePolicy: {default: Fail}}
+  MutatingWebhook:
+    $: {required: [name, admissionReviewVersions, sideEffects]}
+    failurePolicy: {default: Fail, enum: [Fail, Ignore]}
+    matchPolicy: {default: Equivalent}
+    namespaceSelector: {default: {}}
+    objectSelector: {default: {}}
+    reinvocationPolicy: {default: Never}
+    timeoutSeconds: {default: 10, minimum: 1, maximum: 30}
+  Rule: {scope: {default: "*"}}
+  ServiceReference: {port: {default: 443}}
+  ValidatingAdmissionPolicySpec: {failurePolicy: {default: Fail}}
+  ValidatingWebhook:
+    $: {required: [name, admissionReviewVersions, sideEffects]}
+    failurePolicy: {default: Fail, enum: [Fail, Ignore]}
+    matchPolicy: {default: Equivalent}
+    namespaceSelector: {default: {}}
+    objectSelector: {default: {}}
+    timeoutSeconds: {default: 10, minimum: 1, maximum: 30}
+
+apiextensions.k8s.io/v1:
+  CustomResourceConversion: {webhook: {x-kubernetes-preserve-unknown-fields: true}}
+  CustomResourceDefinition: {$: {required: [spec]}}
+  CustomResourceDefinitionSpec:
+    $: {required: [group, scope, names, versions]}
+    names: {required: [plural, kind]}
+    scope: {enum: [Cluster, Namespaced]}
+    versions: {minItems: 1}
+  CustomResourceDefinitionVersion: {$: {required: [name, served, storage]}}
+  CustomResourceValidation: {openAPIV3Schema: {x-kubernetes-preserve-unknown-fields: true}}
+
+apps/v1:
+  DaemonSetSpec: {$: {required: [selector]}, revisionHistoryLimit: {default: 10}}
+  DaemonSetUpdateStrategy: {type: {default: RollingUpdate, enum: [OnDelete, RollingUpdate]}}
+  DeploymentSpec:
+    $: {required: [selector]}
+    progressDeadlineSeconds: {default: 600}
+    replicas: {default: 1}
+    revisionHistoryLimit: {default: 10}
+  DeploymentStrategy: {type: {default: RollingUpdate, enum: [Recreate, RollingUpdate]}}
+  ReplicaSetSpec: {$: {required: [selector]}, replicas: {default: 1}}
+  RollingUpdateStatefulSetStrategy: {maxUnavailable: {default: 1}, partition: {default: 0}}
+  StatefulSetPersistentVolumeClaimRetentionPolicy: {whenDeleted: {default: Retain}, whenScaled: {default: Retain}}
+  StatefulSetSpec:
+    $: {required: [selector]}
+    persistentVolumeClaimRetentionPolicy: {default: {}}
+    podManagementPolicy: {default: OrderedReady, enum: [OrderedReady, Parallel]}
+    replicas: {default: 1}
+    revisionHistoryLimit: {default: 10}
+    updateStrategy: {default: {rollingUpdate: {}}}
+    volumeClaimTemplates:
+      items:
+        properties: {apiVersion: {type: string, default: v1}, kind: {type: string, default: PersistentVolumeClaim}}
+  StatefulSetUpdateStrategy: {type: {default: RollingUpdate, enum: [OnDelete, RollingUpdate]}}
+
+autoscaling/v2:
+  CrossVersionObjectReference: {$: {required: [kind, name]}}
+  HorizontalPodAutoscalerSpec:
+    $: {required: [maxReplicas]}
+    maxReplicas: {minimum: 1}
+    metrics: {default: [{type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: 80}}}]}
+    minReplicas: {default: 1}
+
+batch/v1:
+  CronJobSpec:
+    $: {required: [schedule]}
+    concurrencyPolicy: {default: Allow, enum: [Allow, Forbid, Replace]}
+    failedJobsHistoryLimit: {default: 1}
+    successfulJobsHistoryLimit: {default: 3}
+    suspend: {default: false}
+  JobSpec: {backoffLimit: {minimum: 0}, completions: {minimum: 0}, parallelism: {minimum: 0}}
+  PodFailurePolicyOnPodConditionsPattern: {status: {default: "True"}}
+
+certificates.k8s.io/v1:
+  CertificateSigningRequestSpec: {$: {required: [request, signerName]}}
+
+coordination.k8s.io/v1:
+  Lease: {$: {description: "Which of several programs leads, and until when"}, spec: {description: The lease}}
+  LeaseSpec:
+    acquireTime: {description: When the holder got the lease}
+    holderIdentity: {description: The program that has the lease}
+    leaseDurationSeconds: {description: How long the others wait after renewTime, minimum: 1}
+    leaseTransitions: {description: How often the holder has changed, minimum: 0}
+    preferredHolder: {description: The program that should get the lease next}
+    renewTime: {description: When the holder renewed it last}
+    strategy: {description: "How the holder is chosen, if programs coordinate that"}
+
+discovery.k8s.io/v1:
+  EndpointPort: {name: {default: ""}, protocol: &protocol {default: TCP, enum: [SCTP, TCP, UDP]}}
+  EndpointSlice: {$: {required: [addressType]}, addressType: {enum: [FQDN, IPv4, IPv6]}}
+
+events.k8s.io/v1:
+  Event:
+    $: &event {description: What happened to an object. The server deletes it an hour after its last change}
+    action: &action {description: What was done}
+    eventTime: &first {description: When it happened first}
+    note: &message {description: "What happened, for people"}
+    reason: &reason {description: "Why, as one word for programs"}
+    regarding: &regarding {description: The object that it happened to}
+    related: &related {description: Another object that has to do with it}
+    reportingController: &reporter {description: The program that reports it}
+    reportingInstance: &instance {description: Which of several such programs reports it}
+    series: &series {description: How often the same happened again}
+    type: &severity {description: Normal or Warning}
+
+meta.k8s.io/v1:
+  LabelSelectorRequirement: {$: {required: [key, operator]}, operator: {enum: [DoesNotExist, Exists, In, NotIn]}}
+
+networking.k8s.io/v1:
+  HTTPIngressPath: {$: {required: [pathType]}, pathType: {enum: [Exact, ImplementationSpecific, Prefix]}}
+  IngressClassParametersReference: {scope: {default: Cluster}}
+  NetworkPolicyPort: {protocol: *protocol}
+
+node.k8s.io/v1:
+  RuntimeClass: {$: {required: [handler]}}
+
+rbac.authorization.k8s.io/v1:
+  AggregationRule: {clusterRoleSelectors: {items: {properties: {matchExpressions: {maxItems: 0}}}}}
+  ClusterRoleBinding: {$: {required: [roleRef]}, roleRef: {properties: {kind: {enum: [ClusterRole]}}}}
+  PolicyRule:
+    $:
+      required: [verbs]
+      x-kubernetes-validations:
+        - {rule: has(self.resources) || has(self.nonResourceURLs), message: a rule needs resources or nonResourceURLs}
+        - rule: "!has(self.resources) || has(self.apiGroups)"
+          message: resources need their apiGroups; "" is the group of core kinds
+  RoleBinding: {$: {required: [roleRef]}}
+  RoleRef:
+    $: {required: [kind, name]}
+    apiGroup: {default: rbac.authorization.k8s.io}
+    kind: {enum: [Role, ClusterRole]}
+  Subject: {$: {required: [kind, name]}, kind: {enum: [User, Group, ServiceAccount]}}
+
+scheduling.k8s.io/v1:
+  PriorityClass: {preemptionPolicy: {default: PreemptLowerPriority}}
+
+storage.k8s.io/v1:
+  CSIDriverSpec:
+    attachRequired: {default: true}
+    fsGroupPolicy: {default: ReadWriteOnceWithFSType}
+    podInfoOnMount: {default: false}
+    requiresRepublish: {default: false}
+    seLinuxMount: {default: false}
+    storageCapacity: {default: false}
+    volumeLifecycleModes: {default: [Persistent]}
+  StorageClass:
+    $: {required: [provisioner]}
+    reclaimPolicy: {default: Delete, enum: [Delete, Retain]}
+    volumeBindingMode: {default: Immediate, enum: [Immediate, WaitForFirstConsumer]}
+
+v1:
+  AzureDiskVolumeSource:
+    {cachingMode: {default: ReadWrite}, fsType: {default: ext4}, kind: {default: Shared}, readOnly: {default: false}}
+  ConfigMap:
+    $: {description: "Settings for programs, as texts and bytes"}
+    binaryData: {description: Bytes in base64 by their keys}
+    data: {description: Texts by their keys}
+    immutable: &immutable {description: Whether the content can never change. Then only a new object can have another}
+  ConfigMapVolumeSource: &files {defaultMode: {default: 420}}
+  Container: &container
+    $: {required: [name]}
+    imagePullPolicy: {enum: [Always, IfNotPresent, Never]}
+    terminationMessagePath: {default: /dev/termination-log}
+    terminationMessagePolicy: {default: File}
+  ContainerPort:
+    {$: {required: [containerPort]}, containerPort: &port {minimum: 1, maximum: 65535}, protocol: *protocol}
+  DownwardAPIVolumeSource: *files
+  EndpointPort: {$: {required: [port]}, port: *port, protocol: *protocol}
+  EnvVar: {$: {required: [name]}}
+  EphemeralContainerCommon: *container
+  Event:
+    $: *event
+    action: *action
+    count: {description: "How often it happened, in older events"}
+    eventTime: *first
+    firstTimestamp: {description: "When it happened first, in older events"}
+    involvedObject: *regarding
+    lastTimestamp: {description: "When it happened last, in older events"}
+    message: *message
+    reason: *reason
+    related: *related
+    reportingComponent: *reporter
+    reportingInstance: *instance
+    series: *series
+    source: {description: "The program that reports it, in older events"}
+    type: *severity
+  GRPCAction: {service: {default: ""}}
+  HTTPGetAction: {path: {default: /}, scheme: {default: HTTP}}
+  HostPathVolumeSource: {type: {default: ""}}
+  ISCSIPersistentVolumeSource: &iscsi {iscsiInterface: {default: default}}
+  ISCSIVolumeSource: *iscsi
+  Namespace:
+    $: {description: A space for names. Its deletion deletes all objects in it}
+    spec: {description: What the deletion waits for}
+    status: {description: The state of the namespace}
+  NamespaceSpec:
+    {finalizers: {description: The server removes kubernetes when no objects are left, default: [kubernetes]}}
+  NamespaceStatus: {phase: {description: "Active, or Terminating while it is being deleted", default: Active}}
+  ObjectFieldSelector: {apiVersion: {default: v1}}
+  ObjectReference:
+    apiVersion: {description: The group and the version of the kind}
+    fieldPath: {description: "A part of the object, such as spec.disks[0]"}
+    resourceVersion: {description: The version of the object}
+  PersistentVolumeClaimSpec: {$: {required: [accessModes]}, volumeMode: {default: Filesystem}}
+  PersistentVolumeClaimStatus: {phase: {default: Pending}}
+  PersistentVolumeSpec:
+    $: {required: [accessModes, capacity]}
+    persistentVolumeReclaimPolicy: {default: Retain}
+    volumeMode: {default: Filesystem}
+  PersistentVolumeStatus: {phase: {default: Pending}}
+  Pod: {spec: {properties: {enableServiceLinks: {default: true}}}}
+  PodSpec:
+    $: {required: [containers]}
+    dnsPolicy: {default: ClusterFirst}
+    restartPolicy: {default: Always, enum: [Always, Never, OnFailure]}
+    schedulerName: {default: default-scheduler}
+    securityContext: {default: {}}
+    terminationGracePeriodSeconds: {default: 30}
+  PodStatus: {phase: {default: Pending}}
+  Probe:
+    failureThreshold: {default: 3}
+    periodSeconds: {default: 10}
+    successThreshold: {default: 1}
+    timeoutSeconds: {default: 1}
+  ProjectedVolumeSource: *files
+  RBDPersistentVolumeSource: &rbd {keyring: {default: /etc/ceph/keyring}, pool: {default: rbd}, user: {default: admin}}
+  RBDVolumeSource: *rbd
+  ReplicationControllerSpec: {$: {required: [template]}, replicas: {default: 1}}
+  ResourceFieldSelector: {divisor: {default: "0"}}
+  Secret:
+    $: {description: "Passwords, tokens and keys"}
+    data: {description: Bytes in base64 by their keys}
+    immutable: *immutable
+    stringData: {description: "Texts by their keys. The server adds them to data, and never shows this field"}
+    type: {description: What the secret is for. Some types need certain keys; Opaque needs none, default: Opaque}
+  SecretVolumeSource: *files
+  ServiceAccount:
+    $: {description: A program that uses the API}
+    automountServiceAccountToken: {description: Whether the program gets a token by itself}
+    imagePullSecrets: {description: Secrets for registries of images}
+    secrets: {description: Secrets that the program may use}
+  ServiceAccountTokenProjection: {expirationSeconds: {default: 3600}}
+  ServicePort: {$: {required: [port]}, port: *port, protocol: *protocol}
+  ServiceSpec:
+    sessionAffinity: {default: None, enum: [ClientIP, None]}
+    type: {default: ClusterIP, enum: [ClusterIP, ExternalName, LoadBalancer, NodePort]}
+  Volume: {$: {required: [name]}}
+  VolumeMount: {$: {required: [name, mountPath]}}

@@ -1,0 +1,149 @@
+//! The defaults of Kubernetes' types that depend on other fields. `kind/definition/fields.yaml` has the constant ones.
+//!
+//! Controllers compare what they want with what they read, so these are the values of Kubernetes. The schema has not
+//! checked the objects yet: any field can have any type.
+
+use serde_json::{Value, json};
+
+use crate::wire::object::{items, items_mut, provide, text};
+use crate::wire::types::Type;
+
+/// Sets the defaults of one object, without those of the objects within it.
+pub(super) fn apply(of: &Type, object: &mut Value) {
+    match of.name {
+        "Container" | "EphemeralContainerCommon" => {
+            let policy = pull_policy(text(object, "/image"));
+            provide(object, &["imagePullPolicy"], policy);
+        }
+        "DaemonSetUpdateStrategy" => rolling_update(object, 0.into(), 1.into()),
+        "DeploymentStrategy" => rolling_update(object, "25%".into(), "25%".into()),
+        "ImageVolumeSource" => {
+            let policy = pull_policy(text(object, "/reference"));
+            provide(object, &["pullPolicy"], policy);
+        }
+        "Job" => job(object),
+        "LimitRangeItem" if object["type"] == "Container" => {
+            inherit_entries(object, "max", "default");
+            inherit_entries(object, "default", "defaultRequest");
+            inherit_entries(object, "min", "defaultRequest");
+        }
+        "NetworkPolicySpec" => {
+            let types = if object["egress"].is_null() { json!(["Ingress"]) } else { json!(["Ingress", "Egress"]) };
+            provide(object, &["policyTypes"], types);
+        }
+        "NodeStatus" => inherit(object, "/capacity", &["allocatable"]),
+        "Pod" => pod(object),
+        "PodSpec" => {
+            // The older name of the same field.
+            inherit(object, "/serviceAccount", &["serviceAccountName"]);
+            if let Some(name) = object.get("serviceAccountName").cloned() {
+                object["serviceAccount"] = name;
+            }
+        }
+        "PodStatus" => {
+            inherit(object, "/podIPs/0/ip", &["podIP"]);
+            if object["podIP"] != object["podIPs"][0]["ip"] {
+                object["podIPs"] = json!([{"ip": object["podIP"]}]);
+            }
+        }
+        "ReplicationController" => {
+            inherit(object, "/spec/template/metadata/labels", &["spec", "selector"]);
+            inherit(object, "/spec/template/metadata/labels", &["metadata", "labels"]);
+        }
+        "ServicePort" => inherit(object, "/port", &["targetPort"]),
+        "Subject" if object["kind"] != "ServiceAccount" => provide(object, &["apiGroup"], "rbac.authorization.k8s.io"),
+        "Volume" if object.as_object().is_some_and(|fields| fields.len() == 1) => {
+            provide(object, &["emptyDir"], json!({}));
+        }
+        _ => {}
+    }
+}
+
+/// Gives a missing field the value at a JSON pointer.
+fn inherit(object: &mut Value, from: &str, to: &[&str]) {
+    let value = object.pointer(from).cloned().unwrap_or_default();
+    provide(object, to, value);
+}
+
+/// Adds the entries of one map that another one lacks.
+fn inherit_entries(object: &mut Value, from: &str, to: &str) {
+    for (key, value) in object[from].as_object().cloned().unwrap_or_default() {
+        provide(object, &[to, &key], value);
+    }
+}
+
+/// Nodes fetch an image each time if its name can stand for another content tomorrow.
+fn pull_policy(image: &str) -> &'static str {
+    let (name, digest) = image.split_once('@').unwrap_or((image, ""));
+    let tag = name.rsplit('/').next().and_then(|last| last.split_once(':')).map(|(_, tag)| tag);
+    let is_latest = tag.map_or(digest.is_empty() && !name.is_empty(), |tag| tag == "latest");
+    if is_latest { "Always" } else { "IfNotPresent" }
+}
+
+fn rolling_update(strategy: &mut Value, surge: Value, unavailable: Value) {
+    if strategy["type"] == "RollingUpdate" {
+        provide(strategy, &["rollingUpdate", "maxSurge"], surge);
+        provide(strategy, &["rollingUpdate", "maxUnavailable"], unavailable);
+    }
+}
+
+/// The template in a `CronJob` does not get these.
+fn job(job: &mut Value) {
+    inherit(job, "/spec/template/metadata/labels", &["metadata", "labels"]);
+    let Some(spec) = job.get_mut("spec") else { return };
+    if spec["parallelism"].is_null() {
+        provide(spec, &["completions"], 1);
+    }
+    let retries = if spec["backoffLimitPerIndex"].is_null() { 6 } else { i32::MAX };
+    let replacement = if spec["podFailurePolicy"].is_null() { "TerminatingOrFailed" } else { "Failed" };
+    provide(spec, &["backoffLimit"], retries);
+    provide(spec, &["completionMode"], "NonIndexed");
+    provide(spec, &["manualSelector"], false);
+    provide(spec, &["parallelism"], 1);
+    provide(spec, &["podReplacementPolicy"], replacement);
+    provide(spec, &["suspend"], false);
+}
+
+/// Templates of pods do not get these.
+fn pod(pod: &mut Value) {
+    let Some(spec) = pod.get_mut("spec") else { return };
+    let has_host_network = spec["hostNetwork"] == true;
+    for list in ["containers", "initContainers"] {
+        for container in items_mut(spec, list) {
+            container.get_mut("resources").into_iter().for_each(|wanted| inherit_entries(wanted, "limits", "requests"));
+            if has_host_network {
+                items_mut(container, "ports")
+                    .iter_mut()
+                    .for_each(|port| inherit(port, "/containerPort", &["hostPort"]));
+            }
+        }
+    }
+    let class = quality_of_service(spec);
+    provide(pod, &["status", "qosClass"], class);
+}
+
+fn quality_of_service(spec: &Value) -> &'static str {
+    let containers = items(&spec["containers"]).iter().chain(items(&spec["initContainers"]));
+    let amounts = containers.flat_map(|container| {
+        ["cpu", "memory"]
+            .map(|name| (&container["resources"]["requests"][name], &container["resources"]["limits"][name]))
+    });
+    if amounts.clone().all(|(request, _)| request.is_null()) {
+        "BestEffort"
+    } else if amounts.clone().all(|(request, limit)| !limit.is_null() && request == limit) {
+        "Guaranteed"
+    } else {
+        "Burstable"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn images_without_a_fixed_name_are_always_pulled() {
+        let images = ["a", "a:latest", "host:5000/a", "a:1", "host:5000/a:1", "a@sha256:00", ""];
+        assert_eq!(images.map(|image| pull_policy(image) == "Always"), [true, true, true, false, false, false, false]);
+    }
+}

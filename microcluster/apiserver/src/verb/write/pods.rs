@@ -1,0 +1,57 @@
+//! What schedulers and `kubectl drain` ask of a pod.
+
+use microcluster::axum::http::StatusCode;
+use serde_json::{Value, json};
+
+use super::update::{Change, check_name, settle};
+use super::{ATTEMPTS_MAX, Part, Target, delete};
+use crate::store::kinds::pods;
+use crate::store::objects::Freshness;
+use crate::wire::answer::Answer;
+use crate::wire::failure::{Failure, Result};
+use crate::wire::object::{is_deleting, text};
+use crate::wire::request::{WriteParameters, delete_options};
+use crate::{Cause, FieldError};
+
+/// Assigns a pod to the node that a `Binding` names.
+pub(crate) async fn bind(target: &Target, name: &str, options: WriteParameters, binding: &Value) -> Result<Answer> {
+    let (node, uid) = (text(binding, "/target/name"), text(binding, "/metadata/uid"));
+    if node.is_empty() {
+        let error = FieldError::new("target.name", Cause::Required, "Required value");
+        return Err(Failure::invalid(target.served.kind.content(name), vec![error]));
+    }
+    for _ in 0..ATTEMPTS_MAX {
+        let stored = target.store.read(Freshness::Newest, target.place(name)).await?;
+        let stored = stored.ok_or_else(|| Failure::not_found(target.subject(name)))?;
+        let current = target.served.show(&stored)?;
+        let conflict = |reason: String| Err(Failure::conflict(target.subject(name), &format!("pod {name} {reason}")));
+        match (text(&current, "/metadata/uid"), text(&current, "/spec/nodeName")) {
+            (present, _) if !uid.is_empty() && uid != present => {
+                return Err(Failure::other_uid(target.subject(name), uid, present));
+            }
+            _ if is_deleting(&current) => return conflict("is being deleted, cannot be assigned to a host".into()),
+            (_, "") => {}
+            (_, other) => return conflict(format!("is already assigned to node {other:?}")),
+        }
+        let mut new = current.clone();
+        pods::assign(&mut new, node, target.store.now());
+        let change = Change { stored, current, new, is_applied: false };
+        if settle(target, Part::Binding, &options, change, None).await?.is_some() {
+            return Ok(done());
+        }
+    }
+    Err(Failure::modified(target.subject(name)))
+}
+
+/// Deletes a pod with the options that an `Eviction` has.
+pub(crate) async fn evict(target: &Target, name: &str, options: WriteParameters, eviction: &Value) -> Result<Answer> {
+    check_name(eviction, name)?;
+    let mut deletion = delete_options(&eviction["deleteOptions"])?;
+    deletion.dry_run |= options.dry_run;
+    delete(target, name, &deletion).await.map(|_| done())
+}
+
+fn done() -> Answer {
+    let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
+    Answer { status: StatusCode::CREATED, ..Answer::ok(status) }
+}

@@ -1,0 +1,252 @@
+//! The types of Kubernetes' own kinds: each field with its name in JSON, its number in protobuf, and how patches merge
+//! it. Protobuf, schemas, patches and defaults all read this table.
+//!
+//! `write-types.py` writes `types/types.txt`. A line `[apps/v1]` begins the types of a group in one version, a line
+//! with a name begins a type, and each indented line is a field:
+//!
+//! ```text
+//! 6 ports []ContainerPort keys=containerPort,protocol merge=containerPort
+//! ```
+//!
+//! A field has a number, a name, a type and marks. The name `-` stands for a message whose fields JSON has in the
+//! surrounding object. Before the type, `*` makes it optional, `[]` a list, and `{}` a map.
+
+mod canonical;
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use serde_json::Value;
+
+pub(crate) use canonical::canonicalize;
+
+static TABLE: LazyLock<Table> = LazyLock::new(|| Table::parse(include_str!("types/types.txt")));
+
+/// The group and the version of the types that all kinds share.
+pub(crate) const META: &str = "meta.k8s.io/v1";
+
+/// An object in JSON, and a message in protobuf.
+#[derive(Debug)]
+pub(crate) struct Type {
+    pub api_version: &'static str,
+    pub name: &'static str,
+    /// Whether server-side apply replaces the object as a whole.
+    pub is_atomic: bool,
+    pub fields: Vec<Field>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Field {
+    pub number: u32,
+    pub name: &'static str,
+    pub shape: Shape,
+    pub value: ValueType,
+    /// `always`: JSON has the field also when it is zero.
+    pub is_always: bool,
+    /// `atomic`: server-side apply replaces the map as a whole.
+    pub is_atomic: bool,
+    /// `set`: the list has each value once.
+    pub is_set: bool,
+    /// `keys=`: the fields by which server-side apply tells the elements apart, with commas between them.
+    pub keys: Option<&'static str>,
+    /// `merge=`: the field by which a strategic merge patch does so. Empty for a list of texts.
+    pub merge_key: Option<&'static str>,
+    /// `retain`: a strategic merge patch names the fields that stay.
+    pub retains_keys: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shape {
+    /// Zero stands for a missing value.
+    Plain,
+    /// Zero is a value.
+    Optional,
+    List,
+    /// By texts.
+    Map,
+    /// JSON has the fields of the message in the surrounding object.
+    Inline,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ValueType {
+    Text,
+    Int32,
+    Int64,
+    Real,
+    Flag,
+    /// Base64 in JSON.
+    Bytes,
+    /// In whole seconds.
+    Time,
+    MicroTime,
+    /// An amount with a unit, such as `500m`.
+    Quantity,
+    IntOrText,
+    /// Any value. Protobuf has it as a text in JSON.
+    Json,
+    /// A list of texts in a message of its own.
+    Texts,
+    SchemaOrFlag,
+    /// A schema, or a list of them.
+    SchemaOrList,
+    /// The server refuses such a field, whatever it has.
+    Unread,
+    /// By its place in the table.
+    Object(usize),
+}
+
+impl Type {
+    pub fn find(api_version: &str, name: &str) -> Option<&'static Type> {
+        let place = TABLE.places.get(api_version)?.get(name)?;
+        TABLE.types.get(*place)
+    }
+
+    /// The field with this name in JSON.
+    pub fn field(&self, name: &str) -> Option<&Field> {
+        self.fields.iter().find_map(|field| match field.shape {
+            Shape::Inline => field.object()?.field(name),
+            _ => (field.name == name).then_some(field),
+        })
+    }
+
+    /// The field at a path of names with dots between them.
+    pub fn field_at(&self, path: &str) -> Option<&Field> {
+        match path.split_once('.') {
+            Some((first, rest)) => self.field(first)?.object()?.field_at(rest),
+            None => self.field(path),
+        }
+    }
+
+    /// Calls the function for an object, and then for each object within it, except for metadata.
+    pub fn visit(&self, object: &mut Value, function: &impl Fn(&Type, &mut Value)) {
+        if !object.is_object() {
+            return;
+        }
+        function(self, object);
+        for field in self.fields.iter().filter(|field| field.name != "metadata") {
+            let Some(inner) = field.object() else { continue };
+            match (field.shape, object.get_mut(field.name)) {
+                (Shape::Inline, _) => inner.visit(object, function),
+                (Shape::List, Some(Value::Array(items))) => {
+                    items.iter_mut().for_each(|item| inner.visit(item, function));
+                }
+                (Shape::Plain | Shape::Optional, Some(value)) => inner.visit(value, function),
+                _ => {}
+            }
+        }
+    }
+}
+
+impl Field {
+    /// The type of the value, or of its elements, if these are objects.
+    pub fn object(&self) -> Option<&'static Type> {
+        if let ValueType::Object(place) = self.value { TABLE.types.get(place) } else { None }
+    }
+
+    /// What a missing plain field stands for, if that is a text, a number or a flag.
+    pub fn zero(&self) -> Option<Value> {
+        match self.value {
+            ValueType::Text | ValueType::Bytes => Some("".into()),
+            ValueType::Int32 | ValueType::Int64 | ValueType::IntOrText => Some(0.into()),
+            ValueType::Flag => Some(false.into()),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Default)]
+struct Table {
+    types: Vec<Type>,
+    /// By apiVersion and name.
+    places: HashMap<&'static str, HashMap<&'static str, usize>>,
+}
+
+impl Table {
+    fn parse(text: &'static str) -> Table {
+        let (mut table, mut api_version, mut fields) = (Table::default(), "", Vec::new());
+        for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            if let Some(section) = line.strip_prefix('[') {
+                api_version = section.trim_end_matches(']');
+            } else if line.starts_with(' ') {
+                fields.push((table.types.len() - 1, line));
+            } else {
+                let (name, mark) = line.split_once(' ').unwrap_or((line, ""));
+                table.places.entry(api_version).or_default().insert(name, table.types.len());
+                table.types.push(Type { api_version, name, is_atomic: mark == "atomic", fields: Vec::new() });
+            }
+        }
+        // After all types, because a field can name a later one. A test checks that no line is left out.
+        for (place, line) in fields {
+            let field = table.parse_field(table.types[place].api_version, line);
+            table.types[place].fields.extend(field);
+        }
+        table
+    }
+
+    fn parse_field(&self, api_version: &str, line: &'static str) -> Option<Field> {
+        let words: Vec<&'static str> = line.split_whitespace().collect();
+        let [number, name, value, ref marks @ ..] = words[..] else { return None };
+        let shapes = [("*", Shape::Optional), ("[]", Shape::List), ("{}", Shape::Map), ("", Shape::Plain)];
+        let (value, shape) = shapes.into_iter().find_map(|(sign, shape)| Some((value.strip_prefix(sign)?, shape)))?;
+        let setting = |name: &str| marks.iter().find_map(|mark| mark.strip_prefix(name));
+        Some(Field {
+            number: number.parse().ok()?,
+            name,
+            shape: if name == "-" { Shape::Inline } else { shape },
+            value: self.parse_value(api_version, value)?,
+            is_always: marks.contains(&"always"),
+            is_atomic: marks.contains(&"atomic"),
+            is_set: marks.contains(&"set"),
+            keys: setting("keys="),
+            merge_key: setting("merge="),
+            retains_keys: marks.contains(&"retain"),
+        })
+    }
+
+    fn parse_value(&self, api_version: &str, name: &str) -> Option<ValueType> {
+        Some(match name {
+            "text" => ValueType::Text,
+            "int32" => ValueType::Int32,
+            "int64" => ValueType::Int64,
+            "real" => ValueType::Real,
+            "flag" => ValueType::Flag,
+            "bytes" => ValueType::Bytes,
+            "time" => ValueType::Time,
+            "microtime" => ValueType::MicroTime,
+            "quantity" => ValueType::Quantity,
+            "int-or-text" => ValueType::IntOrText,
+            "json" => ValueType::Json,
+            "texts" => ValueType::Texts,
+            "schema-or-flag" => ValueType::SchemaOrFlag,
+            "schema-or-list" => ValueType::SchemaOrList,
+            "unread" => ValueType::Unread,
+            _ => {
+                let (api_version, name) = name.rsplit_once('.').unwrap_or((api_version, name));
+                ValueType::Object(*self.places.get(api_version)?.get(name)?)
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_line_of_the_table_is_read() {
+        let lines = include_str!("types/types.txt").lines().filter(|line| line.starts_with(' '));
+        assert_eq!(TABLE.types.iter().map(|read| read.fields.len()).sum::<usize>(), lines.count());
+    }
+
+    #[test]
+    fn fields_are_found_by_their_names_in_json() {
+        let deployment = Type::find("apps/v1", "Deployment").unwrap();
+        let ports = deployment.field_at("spec.template.spec.containers.ports").unwrap();
+        assert_eq!((ports.number, ports.shape, ports.merge_key), (6, Shape::List, Some("containerPort")));
+        // Protobuf has the source of a volume in a message of its own.
+        assert!(deployment.field_at("spec.template.spec.volumes.emptyDir").is_some());
+        assert!(deployment.field_at("spec.none").is_none());
+    }
+}

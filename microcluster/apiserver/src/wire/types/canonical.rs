@@ -1,0 +1,99 @@
+//! One form for each object of Kubernetes' types. Clients send the same object in several forms: with or without empty
+//! fields, with `0.5` or `500m`. Stored as they come, each of these would be a change.
+
+use microcluster_rules::formats::canonical_quantity;
+use serde_json::Value;
+
+use super::{Field, Shape, Type, ValueType};
+use crate::wire::object::{parse_time, precise_timestamp, timestamp};
+
+/// Drops the fields that stand for missing ones, and writes amounts and times as Kubernetes does. Values of a wrong
+/// type stay, so that the schema refuses them. The metadata of the object itself has its own rules.
+pub(crate) fn canonicalize(of: &Type, object: &mut Value) {
+    let Value::Object(fields) = object else { return };
+    fields.retain(|name, value| name == "metadata" || rewrite_field(of, name, value));
+}
+
+/// `false` if the object is the same without the field.
+fn rewrite_field(of: &Type, name: &str, value: &mut Value) -> bool {
+    let Some(field) = of.field(name) else { return true };
+    match (field.shape, value) {
+        (_, Value::Null) => false,
+        (Shape::List, Value::Array(items)) => {
+            items.iter_mut().for_each(|item| rewrite(field, item));
+            !items.is_empty()
+        }
+        (Shape::Map, Value::Object(entries)) => {
+            entries.values_mut().for_each(|entry| rewrite(field, entry));
+            !entries.is_empty()
+        }
+        (Shape::List | Shape::Map, _) => true,
+        (shape, value) => {
+            rewrite(field, value);
+            let is_empty = field.object().is_some() && value.as_object().is_some_and(|fields| fields.is_empty());
+            shape == Shape::Optional || !(is_empty || field.zero().as_ref() == Some(&*value))
+        }
+    }
+}
+
+fn rewrite(field: &Field, value: &mut Value) {
+    let rewritten: Option<Value> = match (field.value, &mut *value) {
+        (_, Value::Null) => field.zero(),
+        (ValueType::Object(_), Value::Object(fields)) => {
+            fields.retain(|name, value| field.object().is_none_or(|inner| rewrite_field(inner, name, value)));
+            None
+        }
+        (ValueType::Quantity, Value::String(text)) => canonical_quantity(text.trim()).map(Into::into),
+        (ValueType::Quantity, Value::Number(number)) => canonical_quantity(&number.to_string()).map(Into::into),
+        (ValueType::Time, Value::String(text)) => parse_time(text).map(|time| timestamp(time).into()),
+        (ValueType::MicroTime, Value::String(text)) => parse_time(text).map(|time| precise_timestamp(time).into()),
+        // Clients in Go cannot read `2.0` as a whole number.
+        (ValueType::Int32 | ValueType::Int64 | ValueType::IntOrText, Value::Number(number)) if number.is_f64() => {
+            let whole = number.as_f64().filter(|real| real.fract() == 0.0 && real.abs() < i64::MAX as f64);
+            whole.map(|real| (real as i64).into())
+        }
+        _ => None,
+    };
+    if let Some(rewritten) = rewritten {
+        *value = rewritten;
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_forms_of_one_object_become_one() {
+        let container = json!({
+            "name": "a", "args": [], "tty": false, "workingDir": "", "ports": [{"containerPort": 80.0}],
+            "resources": {"limits": {"cpu": 0.5, "memory": "1024Mi"}, "requests": {}},
+            "securityContext": {"privileged": false},
+        });
+        let mut pod = json!({
+            "spec": {"containers": [container], "priority": 0, "nodeSelector": {"a": null}, "affinity": null},
+            "status": {"startTime": "2026-01-01T02:00:00.5+02:00"},
+        });
+        canonicalize(Type::find("v1", "Pod").unwrap(), &mut pod);
+        let container = json!({
+            "name": "a", "ports": [{"containerPort": 80}], "resources": {"limits": {"cpu": "500m", "memory": "1Gi"}},
+            "securityContext": {"privileged": false},
+        });
+        let expected = json!({
+            "spec": {"containers": [container], "priority": 0, "nodeSelector": {"a": ""}},
+            "status": {"startTime": "2026-01-01T00:00:00Z"},
+        });
+        assert_eq!(pod, expected);
+    }
+
+    #[test]
+    fn values_of_a_wrong_type_stay() {
+        let wrong = json!({"spec": {"containers": {}, "hostname": 0, "overhead": {"cpu": "much"}}, "status": []});
+        let mut pod = wrong.clone();
+        canonicalize(Type::find("v1", "Pod").unwrap(), &mut pod);
+        assert_eq!(pod, wrong);
+    }
+}
