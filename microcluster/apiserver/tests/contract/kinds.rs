@@ -40,7 +40,8 @@ async fn settings_and_secrets() {
     let (maps, secrets) = ("/api/v1/namespaces/a/configmaps", "/api/v1/namespaces/a/secrets");
     let map = object("ConfigMap", "m", json!({"data": {"x": "1", "y": null}, "binaryData": {"z": "AAE="}}));
     assert_eq!(api.call("POST", maps, map).await.1["data"], json!({"x": "1", "y": ""}));
-    assert_eq!(cells(&api, maps).await[0][1], 3);
+    // The namespace gets a config map of the server at any moment.
+    assert_eq!(cells(&api, &format!("{maps}/m")).await[0][1], 3);
 
     let secret = object("Secret", "s", json!({"stringData": {"password": "p"}, "immutable": true}));
     let (status, secret) = api.call("POST", secrets, secret).await;

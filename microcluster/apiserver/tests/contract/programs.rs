@@ -121,7 +121,8 @@ async fn metadata_is_listed_in_protobuf_if_the_client_prefers_that() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_can_be_a_websocket() {
     let (_cluster, api) = start(Limits::default()).await;
-    let mut socket = api.client().websocket(&format!("{MAPS}?watch=true")).await.expect("a websocket");
+    let path = format!("{MAPS}?watch=true&fieldSelector=metadata.name%3Dm");
+    let mut socket = api.client().websocket(&path).await.expect("a websocket");
     assert_eq!(api.call("POST", MAPS, map("m", None, "1")).await.0, 201);
     let event = match socket.next().await {
         Some(Ok(Message::Text(event))) => serde_json::from_str::<Value>(&event).expect("an event"),
