@@ -108,11 +108,21 @@ async fn bookmarks_have_the_form_of_the_other_events() {
     }
 }
 
+/// In JSON the items of a list name their kind, so informers in Go would find them different from the events.
+#[tokio::test(flavor = "multi_thread")]
+async fn metadata_is_listed_in_protobuf_if_the_client_prefers_that() {
+    let (_cluster, api) = start(Limits::default()).await;
+    let (protobuf, form) = ("application/vnd.kubernetes.protobuf", "as=PartialObjectMetadataList;g=meta.k8s.io;v=v1");
+    let accept = format!("{protobuf};{form},{JSON};{form},{JSON}");
+    assert_eq!(api.exchange("GET", "/api/v1/namespaces", [JSON, &accept], "").await.1, protobuf);
+}
+
 /// Clients in Java ask for a websocket first.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_can_be_a_websocket() {
     let (_cluster, api) = start(Limits::default()).await;
-    let mut socket = api.client().websocket(&format!("{MAPS}?watch=true")).await.expect("a websocket");
+    let path = format!("{MAPS}?watch=true&fieldSelector=metadata.name%3Dm");
+    let mut socket = api.client().websocket(&path).await.expect("a websocket");
     assert_eq!(api.call("POST", MAPS, map("m", None, "1")).await.0, 201);
     let event = match socket.next().await {
         Some(Ok(Message::Text(event))) => serde_json::from_str::<Value>(&event).expect("an event"),
