@@ -143,6 +143,6 @@ impl Hooks for Zone {
 }
 
 /// The time of the cluster, so that the wrong clock of one member ends no trial and drops no sample.
-fn now(state: &microcluster::State) -> microcluster::Result<jiff::Timestamp> {
+fn now(state: &State) -> Result<jiff::Timestamp> {
     jiff::Timestamp::try_from(state.database()?.now()).map_err(|e| microcluster::Error::internal(e.to_string()))
 }

@@ -268,9 +268,9 @@ impl<'s> Parser<'s> {
     }
 
     fn take(&mut self, symbol: &'static str) -> bool {
-        let found = *self.peek() == Token::Symbol(symbol);
-        self.next += usize::from(found);
-        found
+        let is_next = *self.peek() == Token::Symbol(symbol);
+        self.next += usize::from(is_next);
+        is_next
     }
 
     fn expect(&mut self, symbol: &'static str) -> Result<(), CompileError> {

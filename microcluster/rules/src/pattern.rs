@@ -31,7 +31,7 @@ impl Pattern {
 
     /// The parts of the text that match, from the left.
     pub(crate) fn find_all<'t>(&self, text: &'t str) -> impl Iterator<Item = &'t str> {
-        self.0.find_iter(text).map(|found| found.as_str())
+        self.0.find_iter(text).map(|matched| matched.as_str())
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
 use microcluster::axum::http::{Method, Uri};
 use microcluster::{Error, Result, State};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

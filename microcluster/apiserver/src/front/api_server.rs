@@ -271,7 +271,7 @@ impl ApiServer {
 
 impl From<ApiServer> for Module {
     fn from(api: ApiServer) -> Module {
-        let own = Resources::at("apiserver/1.0")
+        let status_routes = Resources::at("apiserver/1.0")
             .endpoint(Endpoint::new("address").get(action(address_show).proxy_target()))
             .endpoint(Endpoint::new("kinds").get(kinds_list));
         let mut paths: Vec<String> = api.resources.iter().flat_map(Resources::paths).collect();
@@ -294,11 +294,11 @@ impl From<ApiServer> for Module {
             .leader_task("apiserver.accounts", provide_accounts)
             .job("apiserver.events", EVENTS_INTERVAL, collector::expire_events)
             .measure(measure)
-            .server("apiserver.address", Server::core_api().serve_unix().resources(own));
+            .server("apiserver.address", Server::core_api().serve_unix().resources(status_routes));
         match api.address {
             Some(address) => {
-                let own = api.resources.into_iter().map(beside::beside_objects);
-                let all = [resources(refused)].into_iter().chain(own);
+                let status_routes = api.resources.into_iter().map(beside::beside_objects);
+                let all = [resources(refused)].into_iter().chain(status_routes);
                 let layered = all.map(|resources| api.layers.0.iter().fold(resources, |inner, layer| layer(inner)));
                 module.server(SERVER, layered.fold(Server::listen(address), AdditionalServer::resources))
             }
@@ -353,16 +353,16 @@ async fn measure(state: State, into: Metrics) -> Result<()> {
 /// Adds the definitions of this release to the cluster, as soon as all members have them.
 async fn release(state: State) -> Result<()> {
     let Some(gate) = state.shared::<Gate>() else { return Ok(()) };
-    let mut told = BTreeMap::new();
+    let mut descriptions = BTreeMap::new();
     loop {
         let waiting = gate.kinds(&state).install(&gate.service, &state).await;
         let waiting = waiting.map_err(|failure| Error::unavailable(failure.to_string()))?;
         if waiting.is_empty() {
             return Ok(());
         }
-        if waiting != told {
+        if waiting != descriptions {
             tracing::info!(?waiting, "new definitions wait until all members have them");
-            told = waiting;
+            descriptions = waiting;
         }
         tokio::select! {
             () = state.cancelled() => return Ok(()),

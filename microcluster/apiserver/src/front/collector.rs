@@ -132,8 +132,11 @@ impl Collector {
     /// Takes one finalizer away.
     async fn release(&self, target: &Target, found: &Found, finalizer: &str) -> Result<bool> {
         let remove = |object: &mut Value| {
-            let kept: Vec<Value> =
-                finalizers(object).into_iter().filter(|own| *own != finalizer).map(Into::into).collect();
+            let kept: Vec<Value> = finalizers(object)
+                .into_iter()
+                .filter(|finalizer_name| *finalizer_name != finalizer)
+                .map(Into::into)
+                .collect();
             map(object, "metadata").insert("finalizers".into(), kept.into());
         };
         write::release(target, &found.stored, remove).await

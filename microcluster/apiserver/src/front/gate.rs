@@ -75,7 +75,7 @@ impl Gate {
     /// Answers a request.
     pub async fn serve(&self, state: State, caller: &Caller, request: Request) -> Response {
         let (mut parts, body) = request.into_parts();
-        let is_elsewhere = parts.extensions.get::<OwnAction>().is_some_and(|own| own.is_elsewhere);
+        let is_elsewhere = parts.extensions.get::<OwnAction>().is_some_and(|own_action| own_action.is_elsewhere);
         let socket = Socket::of(&mut parts).await;
         let mut response = worker::spare(self.pass(state, caller, parts, body)).await;
         if let Some(socket) = socket {
@@ -132,7 +132,7 @@ impl Gate {
         mut parts: Parts,
         body: Body,
     ) -> Response {
-        let is_elsewhere = parts.extensions.get::<OwnAction>().is_some_and(|own| own.is_elsewhere);
+        let is_elsewhere = parts.extensions.get::<OwnAction>().is_some_and(|own_action| own_action.is_elsewhere);
         if is_elsewhere && Roles::default().allow(&Requester::new("", []), &action) {
             let message = format!("all users may read {}, so roles cannot protect it", parts.uri.path());
             return refuse(Failure::internal(message), &parts);
@@ -145,9 +145,9 @@ impl Gate {
                 return response;
             }
         };
-        if let Some(own) = parts.extensions.remove::<OwnAction>() {
+        if let Some(own_action) = parts.extensions.remove::<OwnAction>() {
             parts.extensions.insert(user.clone());
-            let response = handler::run(&self.service, &state, own, parts, body).await;
+            let response = handler::run(&self.service, &state, own_action, parts, body).await;
             if user.may_everything() || response.body().size_hint().exact().is_some() {
                 return response;
             }

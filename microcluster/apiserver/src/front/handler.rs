@@ -283,7 +283,8 @@ impl Request<'_> {
         let (kind, options) = (&target.served.kind, self.parameters.for_write("CreateOptions")?);
         let admission = target.store.admission.as_ref();
         let found = admission.and_then(|admission| {
-            let is_meant = |own: &&ObjectAction| own.resource == kind.resource && own.name == action;
+            let is_meant =
+                |registered: &&ObjectAction| registered.resource == kind.resource && registered.name == action;
             Some((admission, admission.actions.iter().find(is_meant)?))
         });
         let Some((admission, found)) = found else { return Ok(nothing(self.parts.uri.path())) };

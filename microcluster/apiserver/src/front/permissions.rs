@@ -66,7 +66,7 @@ impl Permissions {
         let [first, second, third, fourth] = KINDS;
         let sql = "SELECT 1 FROM apiserver_changes WHERE version > ?1 AND resource IN (?2, ?3, ?4, ?5) LIMIT 1";
         let parameters = (version, first, second, third, fourth);
-        let found: Option<i64> = state.database()?.query_row_as(Consistency::Local, sql, parameters).await?;
-        Ok(found.is_some())
+        let revision: Option<i64> = state.database()?.query_row_as(Consistency::Local, sql, parameters).await?;
+        Ok(revision.is_some())
     }
 }

@@ -88,7 +88,7 @@ impl ProductKinds {
 
     /// The definitions of this daemon by name, each with its digest.
     pub fn digests(&self) -> BTreeMap<String, String> {
-        self.definitions.iter().map(|(name, own)| (name.clone(), own.digest.clone())).collect()
+        self.definitions.iter().map(|(name, product_kind)| (name.clone(), product_kind.digest.clone())).collect()
     }
 
     /// Adds the definition before the first request for a kind, because hooks run before the job that adds them all.
@@ -96,17 +96,19 @@ impl ProductKinds {
         if self.definitions.is_empty() {
             return Ok(());
         }
-        let Some(own) = self.definitions.get(&format!("{}.{}", path.plural, path.group)) else { return Ok(()) };
-        if own.is_provided.load(Ordering::Relaxed) {
+        let Some(product_kind) = self.definitions.get(&format!("{}.{}", path.plural, path.group)) else {
+            return Ok(());
+        };
+        if product_kind.is_provided.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let lacking = Box::pin(install::install(service, state, own, false)).await?;
+        let lacking = Box::pin(install::install(service, state, product_kind, false)).await?;
         if lacking.is_empty() {
             return Ok(());
         }
         Err(Failure::unavailable(format!(
             "the kind {} is new in this release, and comes once all members have it; {} not yet",
-            name(&own.definition),
+            name(&product_kind.definition),
             lacking.join(", ")
         )))
     }
@@ -115,8 +117,8 @@ impl ProductKinds {
     /// members.
     pub async fn install(&self, service: &Service, state: &State) -> Result<BTreeMap<&str, Vec<String>>> {
         let mut waiting = BTreeMap::new();
-        for (name, own) in self.definitions.iter() {
-            let lacking = install::install(service, state, own, true).await?;
+        for (name, product_kind) in self.definitions.iter() {
+            let lacking = install::install(service, state, product_kind, true).await?;
             if !lacking.is_empty() {
                 waiting.insert(name.as_str(), lacking);
             }

@@ -118,7 +118,7 @@ impl Kind {
         for version in parsed {
             match version {
                 Ok(version) => versions.push(version),
-                Err(found) => errors.extend(found),
+                Err(faults) => errors.extend(faults),
             }
         }
         if !errors.is_empty() {

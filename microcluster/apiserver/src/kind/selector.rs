@@ -104,12 +104,12 @@ impl Requirement {
 
 impl FieldRequirement {
     fn accepts(&self, object: &Value) -> bool {
-        let found = match object.pointer(&self.pointer) {
+        let actual = match object.pointer(&self.pointer) {
             None | Some(Value::Null) => self.missing.clone(),
             Some(Value::String(text)) => text.clone(),
             Some(other) => other.to_string(),
         };
-        (found == self.value) == self.is_equal
+        (actual == self.value) == self.is_equal
     }
 }
 

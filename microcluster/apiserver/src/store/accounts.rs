@@ -69,8 +69,8 @@ pub(crate) async fn create_token(
     let spec: Option<Spec> = Option::deserialize(&request["spec"])
         .map_err(|error| Failure::bad_request(format!("spec of the {KIND}: {error}")))?;
     let spec = spec.unwrap_or_default();
-    let asked = spec.expiration_seconds.map_or(TIME_DEFAULT, Duration::from_secs);
-    if asked < TIME_MIN {
+    let lifetime = spec.expiration_seconds.map_or(TIME_DEFAULT, Duration::from_secs);
+    if lifetime < TIME_MIN {
         let message = format!("must be at least {}", TIME_MIN.as_secs());
         return Err(invalid(name, "spec.expirationSeconds", Cause::Invalid, message));
     }
@@ -102,7 +102,7 @@ pub(crate) async fn create_token(
     };
     let audiences = spec.audiences.filter(|audiences| !audiences.is_empty());
     let audiences = audiences.unwrap_or_else(|| vec![AUDIENCE.into()]);
-    let (now, time) = (store.now().unix_timestamp(), asked.min(TIME_MAX));
+    let (now, time) = (store.now().unix_timestamp(), lifetime.min(TIME_MAX));
     let expires = now + time.as_secs() as i64;
     let claims = Claims {
         iss: AUDIENCE.into(),
@@ -141,8 +141,8 @@ pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
 /// or if an object is gone that it needs. Without audiences it has to be for this server.
 pub(crate) async fn owner(store: &Store, token: &str, audiences: &[String]) -> Result<Option<Owner>> {
     let Some(claims) = Claims::read_unchecked(token) else { return Ok(None) };
-    let own = [AUDIENCE.to_owned()];
-    let wanted = if audiences.is_empty() { &own } else { audiences };
+    let server_audiences = [AUDIENCE.to_owned()];
+    let wanted = if audiences.is_empty() { &server_audiences } else { audiences };
     let audiences: Vec<String> = claims.aud.iter().filter(|audience| wanted.contains(audience)).cloned().collect();
     // The time of the member that made the token may be ahead.
     let now = store.now().unix_timestamp();

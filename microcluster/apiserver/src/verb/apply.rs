@@ -238,12 +238,12 @@ impl<'a> Change<'a> {
 
     /// The object in a version of the kind, if the product converts between them.
     fn convert(&self, object: &'a Value, version: &str) -> Option<Cow<'a, Value>> {
-        let (own, other) = (&self.served.version().name, version.rsplit('/').next().unwrap_or_default());
-        if self.served.kind.conversions.is_empty() || own == other {
+        let (served_version, other) = (&self.served.version().name, version.rsplit('/').next().unwrap_or_default());
+        if self.served.kind.conversions.is_empty() || served_version == other {
             return Some(Cow::Borrowed(object));
         }
         // An object without its required fields has none in the other version either.
-        self.served.in_version(object, own, other).ok().map(Cow::Owned)
+        self.served.in_version(object, served_version, other).ok().map(Cow::Owned)
     }
 
     /// `None` if the kind does not have the version any more.

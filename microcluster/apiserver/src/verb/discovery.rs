@@ -167,17 +167,17 @@ fn storage_hash(kind: &Kind) -> String {
 
 fn aggregated_resource(kind: &Kind, served: &KindVersion, version: &str) -> Value {
     let names = &kind.names;
-    let own = |name: &str| json!({"group": kind.group, "version": version, "kind": name});
+    let kind_of = |name: &str| json!({"group": kind.group, "version": version, "kind": name});
     let subresources: Vec<Value> = parts(kind, served)
         .map(|part| {
             let other = part.group.map(|group| json!({"group": group, "version": "v1", "kind": part.kind}));
-            let kind = other.unwrap_or_else(|| own(part.kind));
+            let kind = other.unwrap_or_else(|| kind_of(part.kind));
             json!({"subresource": part.name, "responseKind": kind, "verbs": part.verbs})
         })
         .collect();
     let mut entry = json!({
         "resource": names.plural,
-        "responseKind": own(&names.kind),
+        "responseKind": kind_of(&names.kind),
         "scope": if kind.is_namespaced { "Namespaced" } else { "Cluster" },
         "singularResource": names.singular,
         "verbs": verbs(kind),

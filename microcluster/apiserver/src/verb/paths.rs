@@ -9,11 +9,11 @@ use crate::kind::definition::Kind;
 use crate::verb::discovery::{all_groups, all_versions, served};
 
 /// `own` are those of the product.
-pub(crate) async fn all(state: &State, kinds: &[Arc<Kind>], own: &[String]) -> BTreeSet<String> {
+pub(crate) async fn all(state: &State, kinds: &[Arc<Kind>], product_paths: &[String]) -> BTreeSet<String> {
     let fixed =
         ["/api", "/apis", "/healthz", "/livez", "/livez/ping", "/openapi/v2", "/openapi/v3", "/readyz", "/version"];
     let mut paths: BTreeSet<String> = fixed.into_iter().map(Into::into).collect();
-    paths.extend(own.iter().cloned());
+    paths.extend(product_paths.iter().cloned());
     let checks = state.checks().await.into_iter().map(|(name, _)| name).chain(["ping".to_owned()]);
     paths.extend(checks.flat_map(|name| [format!("/healthz/{name}"), format!("/readyz/{name}")]));
     for group in [String::new()].into_iter().chain(all_groups(kinds)) {

@@ -23,13 +23,13 @@ pub(crate) struct Served {
 impl Served {
     /// `None` if the kind does not serve the version.
     pub fn new(kind: Arc<Kind>, version: &str) -> Option<Served> {
-        let index = kind.versions.iter().position(|found| found.name == version && found.is_served)?;
+        let index = kind.versions.iter().position(|candidate| candidate.name == version && candidate.is_served)?;
         Some(Served { kind, index })
     }
 
     /// The kind in the version of its stored objects, also if clients cannot use that one.
     pub fn stored(kind: Arc<Kind>) -> Option<Served> {
-        let index = kind.versions.iter().position(|found| found.name == kind.storage)?;
+        let index = kind.versions.iter().position(|candidate| candidate.name == kind.storage)?;
         Some(Served { kind, index })
     }
 
@@ -152,10 +152,10 @@ impl Served {
 
     /// The object in the version of stored objects. What this version does not show stays as it was.
     fn converted(&self, storage: &Served, object: &Value, replaced: Option<&Stored>) -> Result<Value> {
-        let (own, stored) = (&self.version().name, &storage.version().name);
-        let mut new = self.in_version(object, own, stored)?;
+        let (served_name, stored) = (&self.version().name, &storage.version().name);
+        let mut new = self.in_version(object, served_name, stored)?;
         if let Some(replaced) = replaced {
-            let before = self.in_version(&self.show(replaced)?, own, stored)?;
+            let before = self.in_version(&self.show(replaced)?, served_name, stored)?;
             let mut whole = storage.show(replaced)?;
             transfer(&before, &new, &mut whole);
             new = whole;
@@ -202,9 +202,9 @@ impl Served {
 
     /// The warning for the users of a deprecated version.
     pub fn deprecation(&self) -> Option<String> {
-        let own = self.version().deprecation.as_ref()?;
-        if !own.is_empty() {
-            return Some(own.clone());
+        let deprecation = self.version().deprecation.as_ref()?;
+        if !deprecation.is_empty() {
+            return Some(deprecation.clone());
         }
         let (kind, level) = (&self.kind.names.kind, priority(&self.version().name).0);
         // The newest one comes first.

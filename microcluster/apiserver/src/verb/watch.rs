@@ -215,7 +215,8 @@ impl Watching {
 
     /// The line of a change. An object that the selectors accept from now on is a new one for the client.
     fn change(&mut self, change: &Change) -> Result<Bytes> {
-        let is_other = |wanted: &Option<String>, found: &String| wanted.as_ref().is_some_and(|wanted| wanted != found);
+        let is_other =
+            |wanted: &Option<String>, actual: &String| wanted.as_ref().is_some_and(|wanted| wanted != actual);
         if is_other(&self.namespace, &change.namespace) || is_other(&self.selector.name, &change.name) {
             return Ok(Bytes::new());
         }

@@ -203,7 +203,7 @@ impl Admission {
     }
 
     fn rules_for<'a>(&'a self, resource: &'a str) -> impl Iterator<Item = &'a Rule> {
-        self.rules.iter().filter(move |rule| rule.resource.as_deref().is_none_or(|own| own == resource))
+        self.rules.iter().filter(move |rule| rule.resource.as_deref().is_none_or(|ruled| ruled == resource))
     }
 
     /// Takes over what a rule has changed, except for fields that belong to the server or to another path.

@@ -88,7 +88,7 @@ impl Requester {
     /// Whether the user is in a group.
     #[must_use]
     pub fn is_in(&self, group: &str) -> bool {
-        self.groups.iter().any(|own| own == group)
+        self.groups.iter().any(|joined| joined == group)
     }
 
     /// The groups that a user is in because of the name: service accounts have groups of their own.
@@ -97,9 +97,9 @@ impl Requester {
             return vec![UNAUTHENTICATED.to_owned()];
         }
         let account = self.name.strip_prefix("system:serviceaccount:").and_then(|account| account.split_once(':'));
-        let own = account
+        let account_groups = account
             .map(|(namespace, _)| ["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")]);
-        own.into_iter().flatten().chain([AUTHENTICATED.to_owned()]).collect()
+        account_groups.into_iter().flatten().chain([AUTHENTICATED.to_owned()]).collect()
     }
 
     /// Whether the user may do everything, whatever the roles say.

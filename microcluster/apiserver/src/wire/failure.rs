@@ -106,8 +106,8 @@ impl Failure {
     }
 
     /// The request is for another object of the same name.
-    pub fn other_uid(subject: Subject, wanted: &str, found: &str) -> Failure {
-        let reason = format!("Precondition failed: UID in precondition: {wanted}, UID in object meta: {found}");
+    pub fn other_uid(subject: Subject, wanted: &str, actual: &str) -> Failure {
+        let reason = format!("Precondition failed: UID in precondition: {wanted}, UID in object meta: {actual}");
         Failure::conflict(subject, &reason)
     }
 
@@ -155,8 +155,8 @@ impl Failure {
     }
 
     /// The member has not applied the version in time.
-    pub fn version_too_large(asked: u64, present: u64) -> Failure {
-        let message = format!("Too large resource version: {asked}, current: {present}");
+    pub fn version_too_large(requested: u64, present: u64) -> Failure {
+        let message = format!("Too large resource version: {requested}, current: {present}");
         let failure = Failure::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", message);
         // Clients whose version no member will reach list again because of this name.
         let cause = json!({"reason": "ResourceVersionTooLarge", "message": "Too large resource version"});

@@ -112,15 +112,16 @@ impl Step {
                 list.get(from..to).unwrap_or_default().iter().step_by(*step).collect()
             }
             (Step::Below, value) => {
-                let mut found = Vec::new();
-                add_all(value, &mut found);
-                found
+                let mut matches = Vec::new();
+                add_all(value, &mut matches);
+                matches
             }
             (Step::Several(steps), value) => steps.iter().flat_map(|step| step.take(value)).collect(),
             (Step::All, Value::Array(list)) => list.iter().collect(),
             (Step::All, Value::Object(map)) => map.values().collect(),
             (Step::Filter { path, test }, Value::Array(list)) => {
-                let passes = |found: &Value| test.as_ref().is_none_or(|(name, value)| compare(found, name, value));
+                let passes =
+                    |candidate: &Value| test.as_ref().is_none_or(|(name, value)| compare(candidate, name, value));
                 list.iter().filter(|item| path.first(item).is_some_and(passes)).collect()
             }
             _ => Vec::new(),
@@ -128,17 +129,17 @@ impl Step {
     }
 }
 
-fn add_all<'a>(value: &'a Value, found: &mut Vec<&'a Value>) {
-    found.push(value);
+fn add_all<'a>(value: &'a Value, matches: &mut Vec<&'a Value>) {
+    matches.push(value);
     match value {
-        Value::Array(list) => list.iter().for_each(|item| add_all(item, found)),
-        Value::Object(map) => map.values().for_each(|field| add_all(field, found)),
+        Value::Array(list) => list.iter().for_each(|item| add_all(item, matches)),
+        Value::Object(map) => map.values().for_each(|field| add_all(field, matches)),
         _ => {}
     }
 }
 
-fn compare(found: &Value, name: &str, value: &Value) -> bool {
-    let order = match (found, value) {
+fn compare(candidate: &Value, name: &str, value: &Value) -> bool {
+    let order = match (candidate, value) {
         (Value::Number(one), Value::Number(other)) => {
             one.as_f64().zip(other.as_f64()).and_then(|(one, other)| one.partial_cmp(&other))
         }

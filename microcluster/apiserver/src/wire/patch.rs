@@ -140,7 +140,7 @@ fn remove(target: &mut Value, path: &str, work_left: &mut usize) -> Result<Value
 
 fn test(target: &mut Value, path: &str, expected: &Value) -> Result<(), &'static str> {
     let is_equal = match target.pointer(path) {
-        Some(found) => found == expected,
+        Some(actual) => actual == expected,
         None => expected.is_null() && matches!(parent(target, path), Ok((Value::Object(_), _))),
     };
     if is_equal { Ok(()) } else { Err("the value is another one") }

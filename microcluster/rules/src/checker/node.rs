@@ -118,7 +118,7 @@ impl Node {
     /// The cost of a run with the largest values that the types allow.
     pub(crate) fn cost_estimate(&self) -> u64 {
         let sum = |nodes: Vec<&Node>| nodes.into_iter().map(Node::cost_estimate).fold(0, u64::saturating_add);
-        let own = match &self.kind {
+        let children = match &self.kind {
             NodeKind::Constant(_) | NodeKind::Has { .. } | NodeKind::And(_) | NodeKind::Or(_) => 0,
             NodeKind::Field { operand, optional: false, .. }
                 if matches!(operand.result.kind, Kind::Dyn | Kind::Optional(_)) =>
@@ -143,6 +143,6 @@ impl Node {
             }
             _ => 1,
         };
-        sum(self.children()).saturating_add(own)
+        sum(self.children()).saturating_add(children)
     }
 }

@@ -30,12 +30,12 @@ pub(super) const LISTS: &[Row] = &[
     ("(list<double>).sum() -> double", Elements, |a| sum(a, Value::Double(0.0))),
     ("(list<duration>).sum() -> duration", Elements, |a| sum(a, Value::Duration(crate::value::time::Duration(0)))),
     ("(list<A>).indexOf(A) -> int", Elements, |a| {
-        let found = position(a.list(0)?.iter().enumerate(), a)?;
-        Ok(Value::Int(found))
+        let index = position(a.list(0)?.iter().enumerate(), a)?;
+        Ok(Value::Int(index))
     }),
     ("(list<A>).lastIndexOf(A) -> int", Elements, |a| {
-        let found = position(values(a)?.into_iter().map(Ok).enumerate().rev(), a)?;
-        Ok(Value::Int(found))
+        let index = position(values(a)?.into_iter().map(Ok).enumerate().rev(), a)?;
+        Ok(Value::Int(index))
     }),
     ("(list<A>).first() -> optional<A>", Fixed, |a| at(a.list(0)?, 0)),
     ("(list<A>).last() -> optional<A>", Fixed, |a| at(a.list(0)?, a.list(0)?.len().wrapping_sub(1))),

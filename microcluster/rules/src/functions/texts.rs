@@ -36,7 +36,7 @@ pub(super) const TEXTS: &[Row] = &[
         let end = text.len().min(from.saturating_add(wanted.len()));
         let end = (end..=text.len()).find(|end| text.is_char_boundary(*end)).unwrap_or(text.len());
         position(text, 0, |text| {
-            text[..end].rmatch_indices(wanted).map(|(found, _)| found).find(|found| *found <= from)
+            text[..end].rmatch_indices(wanted).map(|(start, _)| start).find(|start| *start <= from)
         })
     }),
     ("(string).replace(string, string) -> string", Build, |a| replace(a, usize::MAX)),
@@ -93,8 +93,8 @@ fn length<'a>(text: &str) -> Result<Value<'a>, EvaluationError> {
 /// The byte at which a character begins. The position after the last character is valid.
 fn offset(text: &str, position: i64) -> Result<usize, EvaluationError> {
     let characters = text.char_indices().map(|(offset, _)| offset).chain([text.len()]);
-    let found = usize::try_from(position).ok().and_then(|position| characters.into_iter().nth(position));
-    found.ok_or(EvaluationError::OutOfBounds(position))
+    let character = usize::try_from(position).ok().and_then(|position| characters.into_iter().nth(position));
+    character.ok_or(EvaluationError::OutOfBounds(position))
 }
 
 /// The byte at which a search begins, after the third argument. A search from the end finds the empty text alone.
@@ -106,8 +106,8 @@ fn start(a: &Arguments<'_, '_>) -> Result<Option<usize>, EvaluationError> {
 
 /// The character that a search from the byte `from` finds, or -1.
 fn position<'a>(text: &str, from: usize, find: impl Fn(&str) -> Option<usize>) -> Result<Value<'a>, EvaluationError> {
-    let found = find(&text[from..]).map(|found| text[..from + found].chars().count() as i64);
-    Ok(Value::Int(found.unwrap_or(-1)))
+    let index = find(&text[from..]).map(|index| text[..from + index].chars().count() as i64);
+    Ok(Value::Int(index.unwrap_or(-1)))
 }
 
 /// A negative number of results stands for all of them.

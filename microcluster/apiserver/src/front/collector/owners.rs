@@ -153,7 +153,7 @@ impl Collector {
             // The product alone knows the objects that it answers for.
             kind.computed.is_none()
                 && kind.names.kind == text(reference, "/kind")
-                && versions.any(|own| own == text(reference, "/apiVersion"))
+                && versions.any(|api_version| api_version == text(reference, "/apiVersion"))
         };
         match found {
             Some(seen) if !["", namespace].contains(&seen.namespace.as_str()) => {

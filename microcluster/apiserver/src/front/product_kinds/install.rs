@@ -29,46 +29,51 @@ const ATTEMPTS_MAX: usize = 5;
 
 /// Adds a definition, or replaces an earlier one if `replaces` says so. As long as members lack the definition, the
 /// cluster keeps what it has, and the result names them.
-pub(super) async fn install(service: &Service, state: &State, own: &Own, replaces: bool) -> Result<Vec<String>> {
-    let place = format!("{PATH_OF_DEFINITIONS}/{}", name(&own.definition));
+pub(super) async fn install(
+    service: &Service,
+    state: &State,
+    product_kind: &Own,
+    replaces: bool,
+) -> Result<Vec<String>> {
+    let place = format!("{PATH_OF_DEFINITIONS}/{}", name(&product_kind.definition));
     for _ in 0..ATTEMPTS_MAX {
         let (status, stored) = call(service, state, Method::GET, &place, Value::Null).await?;
         let is_there = status == StatusCode::OK;
-        if is_there && (!replaces || stored["spec"] == own.definition["spec"]) {
-            own.is_provided.store(true, Ordering::Relaxed);
+        if is_there && (!replaces || stored["spec"] == product_kind.definition["spec"]) {
+            product_kind.is_provided.store(true, Ordering::Relaxed);
             return check_names(&stored);
         }
-        let lacking = members_without(state, own).await?;
+        let lacking = members_without(state, product_kind).await?;
         if !lacking.is_empty() {
             return Ok(lacking);
         }
         let (status, answer) = if is_there {
             let mut new = stored;
-            new["spec"] = own.definition["spec"].clone();
+            new["spec"] = product_kind.definition["spec"].clone();
             call(service, state, Method::PUT, &place, new).await?
         } else {
             let mut new = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"});
-            new["spec"] = own.definition["spec"].clone();
-            new["metadata"] = own.definition["metadata"].clone();
+            new["spec"] = product_kind.definition["spec"].clone();
+            new["metadata"] = product_kind.definition["metadata"].clone();
             map(&mut new, "metadata").remove("creationTimestamp");
             call(service, state, Method::POST, PATH_OF_DEFINITIONS, new).await?
         };
         match status {
             StatusCode::OK | StatusCode::CREATED => {
-                tracing::info!(kind = name(&own.definition), "the cluster has the definition of this release");
+                tracing::info!(kind = name(&product_kind.definition), "the cluster has the definition of this release");
             }
             // Another member was quicker.
             StatusCode::CONFLICT => {}
             _ => {
                 return Err(Failure::internal(format!(
                     "cannot add {}: {}",
-                    name(&own.definition),
+                    name(&product_kind.definition),
                     text(&answer, "/message")
                 )));
             }
         }
     }
-    Err(Failure::unavailable(format!("the definition {} changes all the time", name(&own.definition))))
+    Err(Failure::unavailable(format!("the definition {} changes all the time", name(&product_kind.definition))))
 }
 
 /// A definition of a client can have taken a name before.
@@ -81,12 +86,13 @@ fn check_names(definition: &Value) -> Result<Vec<String>> {
 }
 
 /// The other members that do not have the same definition, or do not answer.
-async fn members_without(state: &State, own: &Own) -> Result<Vec<String>> {
+async fn members_without(state: &State, product_kind: &Own) -> Result<Vec<String>> {
     let ask = |member: microcluster::MemberClient| async move {
         member.client.query::<BTreeMap<String, String>>(Method::GET, PATH, ()).await
     };
     let answers = state.connect()?.query_all(true, MEMBER_TIMEOUT, ask).await;
-    let has_it = |digests: &BTreeMap<String, String>| digests.get(name(&own.definition)) == Some(&own.digest);
+    let has_it =
+        |digests: &BTreeMap<String, String>| digests.get(name(&product_kind.definition)) == Some(&product_kind.digest);
     let lacking = answers.into_iter().filter(|(_, answer)| !answer.as_ref().is_ok_and(has_it));
     Ok(lacking.map(|(member, _)| member.to_string()).collect())
 }

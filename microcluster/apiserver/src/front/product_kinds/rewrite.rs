@@ -18,10 +18,10 @@ pub(super) async fn rewrite(service: &Service, state: &State, resource: &str) ->
         let old = store.in_other_version(resource, &served.api_version(), &after).await?;
         let Some(last) = old.last() else { break };
         after = last.stored.key();
-        let new = old.into_iter().filter_map(|found| {
+        let new = old.into_iter().filter_map(|stored| {
             // The failure is in the log.
-            let body = served.show(&found.stored).and_then(|object| served.to_body(&object, None)).ok()?;
-            Some((found, body))
+            let body = served.show(&stored.stored).and_then(|object| served.to_body(&object, None)).ok()?;
+            Some((stored, body))
         });
         let new: Vec<_> = new.collect();
         count += new.len();

@@ -83,8 +83,8 @@ impl KindVersion {
         match (schema, read) {
             (Ok(schema), Ok(read)) => Ok(KindVersion { schema: read.schema.with(schema), ..read }),
             (schema, read) => {
-                let found = schema.err().into_iter().flatten().map(|error| error.within("schema.openAPIV3Schema"));
-                Err(read.err().into_iter().flatten().chain(found).collect())
+                let faults = schema.err().into_iter().flatten().map(|error| error.within("schema.openAPIV3Schema"));
+                Err(read.err().into_iter().flatten().chain(faults).collect())
             }
         }
     }

@@ -66,7 +66,7 @@ fn node(reader: &mut Reader, source: Source<'_>, outer: &Node) -> Node {
         }
     }
     let unknown = Node::default();
-    let mut found = Node::default();
+    let mut merged = Node::default();
     let properties = Path::Field(source.path, "properties");
     for (name, schema) in reader.object(source, "properties").into_iter().flatten() {
         let path = Path::Key(&properties, name);
@@ -74,16 +74,18 @@ fn node(reader: &mut Reader, source: Source<'_>, outer: &Node) -> Node {
             reader.errors.push(path.error(Cause::Forbidden, "alternatives cannot restrict metadata"));
         }
         if let Some(source) = reader.schema(schema, &path) {
-            found.properties.insert(name.clone(), node(reader, source, outer.properties.get(name).unwrap_or(&unknown)));
+            merged
+                .properties
+                .insert(name.clone(), node(reader, source, outer.properties.get(name).unwrap_or(&unknown)));
         }
     }
     if let Some(items) = source.keywords.get("items").filter(|value| !value.is_null()) {
         let path = Path::Field(source.path, "items");
         let source = reader.schema(items, &path);
-        found.items = source.map(|source| Box::new(node(reader, source, outer.items.as_deref().unwrap_or(&unknown))));
+        merged.items = source.map(|source| Box::new(node(reader, source, outer.items.as_deref().unwrap_or(&unknown))));
     }
     let mut limits = limits::read(reader, source, outer.kind);
     read(reader, source, outer, &mut limits);
-    found.limits = limits::used(limits);
-    found
+    merged.limits = limits::used(limits);
+    merged
 }

@@ -79,7 +79,7 @@ fn check_limits(limits: &Limits, value: &Value, path: &Path<'_>, errors: &mut Ve
             ),
         );
     }
-    let found = match value {
+    let actual = match value {
         Value::String(text) => text_error(limits, text),
         Value::Number(number) => number_error(limits, number),
         Value::Array(items) => size_error(limits.items, items.len(), Cause::TooMany, "elements"),
@@ -89,7 +89,7 @@ fn check_limits(limits: &Limits, value: &Value, path: &Path<'_>, errors: &mut Ve
         }
         Value::Null | Value::Bool(_) => None,
     };
-    errors.extend(found.map(|(cause, message)| path.error(cause, message)));
+    errors.extend(actual.map(|(cause, message)| path.error(cause, message)));
     check_alternatives(limits, value, path, errors);
 }
 

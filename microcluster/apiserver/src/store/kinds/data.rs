@@ -56,8 +56,8 @@ pub(super) fn complete_secret(object: &mut Value) {
 
 pub(super) fn check_secret(object: &Value, old: Option<&Value>) -> Vec<FieldError> {
     let mut errors = check(object, old, &["data"], true);
-    let own = text(object, "/type");
-    let needed = NEEDED.iter().find(|(name, _)| *name == own).map_or(&[][..], |(_, keys)| keys);
+    let secret_type = text(object, "/type");
+    let needed = NEEDED.iter().find(|(name, _)| *name == secret_type).map_or(&[][..], |(_, keys)| keys);
     for key in needed.iter().filter(|key| object["data"].get(**key).is_none()) {
         errors.push(FieldError::new(format!("data[{key}]"), Cause::Required, "secrets of this type need this key"));
     }

@@ -44,9 +44,9 @@ pub(crate) async fn provide(store: &Store, subject: Subject, namespace: &str, is
 }
 
 pub(super) fn complete(object: &mut Value, old: Option<&Value>) {
-    let own = name(object).to_owned();
+    let namespace = name(object).to_owned();
     let labels = map(object, "metadata").entry("labels").or_insert_with(|| json!({}));
-    labels[NAME_LABEL] = own.into();
+    labels[NAME_LABEL] = namespace.into();
     // Only the deletion and the path `finalize` change them. The schema refuses a wrong spec.
     if let (Some(old), None | Some(Value::Object(_))) = (old, object.get("spec")) {
         map(object, "spec").insert("finalizers".into(), old["spec"]["finalizers"].clone());

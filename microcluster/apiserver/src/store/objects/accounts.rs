@@ -36,8 +36,8 @@ impl Store {
              ({uid} = '{ACCOUNTS}' AND name = ?2), ({uid} = 'secrets' AND name = ?3)"
         );
         let read = |row: &Row<'_>| Ok(AccountState { key: row.get(0)?, account: row.get(1)?, secret: row.get(2)? });
-        let found = self.database.query_row(consistency, &sql, [namespace, account, secret], read).await?;
-        Ok(found.unwrap_or_default())
+        let row = self.database.query_row(consistency, &sql, [namespace, account, secret], read).await?;
+        Ok(row.unwrap_or_default())
     }
 
     /// Stores the key for tokens, unless the cluster has one.

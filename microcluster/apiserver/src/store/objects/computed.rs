@@ -123,9 +123,9 @@ impl Computed {
 
     /// Lists the objects anew. Requests that come while a list runs share the next one.
     async fn refresh(&self, state: &State) -> Result<()> {
-        let asked = Instant::now();
+        let asked_at = Instant::now();
         let mut listed = self.listed.lock().await;
-        if listed.is_some_and(|begun| begun >= asked) {
+        if listed.is_some_and(|begun| begun >= asked_at) {
             return Ok(());
         }
         let begun = Instant::now();

@@ -64,34 +64,34 @@ pub(super) fn named(shape: Shape<'_>, value: &Value) -> Fields {
 
 /// The difference between two states of a value, of which one can be missing.
 pub(super) fn compare(shape: Shape<'_>, old: Option<&Value>, new: Option<&Value>) -> Difference {
-    let mut found = Difference::default();
-    found.set.is_member = new.is_some_and(|new| old.is_none_or(|old| is_replaced(shape, old, new)));
-    found.removed.is_member = new.is_none();
+    let mut difference = Difference::default();
+    difference.set.is_member = new.is_some_and(|new| old.is_none_or(|old| is_replaced(shape, old, new)));
+    difference.removed.is_member = new.is_none();
     let is_single = |value: Option<&Value>| value.is_none_or(|value| shape.parts(value) == Parts::Single);
     if is_single(old) && is_single(new) {
-        return found;
+        return difference;
     }
 
     let (old_fields, new_fields) = (fields(shape, old), fields(shape, new));
     for (name, new) in new_fields.into_iter().flatten() {
         let old = old_fields.and_then(|fields| fields.get(name));
-        found.insert(|| field_name(name), compare(shape.field(name), old, Some(new)));
+        difference.insert(|| field_name(name), compare(shape.field(name), old, Some(new)));
     }
     for (name, old) in old_fields.into_iter().flatten() {
         if !new_fields.is_some_and(|fields| fields.contains_key(name)) {
-            found.insert(|| field_name(name), compare(shape.field(name), Some(old), None));
+            difference.insert(|| field_name(name), compare(shape.field(name), Some(old), None));
         }
     }
 
     let mut old_elements: HashMap<String, &Value> = elements(shape, old).collect();
     for (name, new) in elements(shape, new) {
         let below = compare(shape.element(), old_elements.remove(&name), Some(new));
-        found.insert(|| name, below);
+        difference.insert(|| name, below);
     }
     for (name, old) in old_elements {
-        found.insert(|| name, compare(shape.element(), Some(old), None));
+        difference.insert(|| name, compare(shape.element(), Some(old), None));
     }
-    found
+    difference
 }
 
 /// Whether the value is another one, apart from differences of its parts.

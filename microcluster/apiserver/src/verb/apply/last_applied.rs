@@ -20,11 +20,11 @@ pub(super) fn without_own(served: &Served, current: &Value, mut conflicts: Confl
     let last = annotation(current).and_then(|text| serde_json::from_str::<Value>(text).ok());
     let Some(last) = last.filter(|last| text(last, "/apiVersion") == served.api_version()) else { return conflicts };
     let shape = served.version().schema.shape();
-    let mut own = named(shape, &last);
+    let mut last_fields = named(shape, &last);
     let difference = compare(shape, Some(&last), Some(current));
-    own.subtract(&difference.set);
-    own.subtract(&difference.removed);
-    conflicts.0.iter_mut().for_each(|(_, fields)| fields.subtract(&own));
+    last_fields.subtract(&difference.set);
+    last_fields.subtract(&difference.removed);
+    conflicts.0.iter_mut().for_each(|(_, fields)| fields.subtract(&last_fields));
     conflicts
 }
 

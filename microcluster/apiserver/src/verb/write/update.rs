@@ -200,7 +200,7 @@ pub(super) fn check_versions(target: &Target, stored: &Stored, current: &Value, 
 pub(super) fn check_name(object: &Value, expected: &str) -> Result<()> {
     match name(object) {
         found if found == expected => Ok(()),
-        found => Err(Failure::bad_request(format!("the object has the name {found:?}, and the path {expected:?}"))),
+        actual => Err(Failure::bad_request(format!("the object has the name {actual:?}, and the path {expected:?}"))),
     }
 }
 

@@ -184,10 +184,10 @@ impl AuditPolicy {
     pub(super) fn decide(&self, user: &Requester, action: &Action) -> Decision {
         let rule = self.rules.iter().find(|rule| rule.fits(user, action));
         let level = rule.map_or(Level::None, |rule| rule.level);
-        let own = rule.map_or(&[][..], |rule| &rule.omit_stages);
+        let stages = rule.map_or(&[][..], |rule| &rule.omit_stages);
         Decision {
             level,
-            omitted: [&self.omitted, own].concat(),
+            omitted: [&self.omitted, stages].concat(),
             omits_managed_fields: rule.and_then(|rule| rule.omit_managed_fields).unwrap_or(self.omits_managed_fields),
             refused: if self.has_refusals { level.max(Level::Metadata) } else { level },
         }
@@ -196,7 +196,7 @@ impl AuditPolicy {
 
 impl Rule {
     fn fits(&self, user: &Requester, action: &Action) -> bool {
-        let is_open = |list: &[String], text: &str| list.is_empty() || list.iter().any(|own| own == text);
+        let is_open = |list: &[String], text: &str| list.is_empty() || list.iter().any(|listed| listed == text);
         if !is_open(&self.users, &user.name)
             || !is_open(&self.verbs, &action.verb)
             || !(self.user_groups.is_empty() || self.user_groups.iter().any(|group| user.is_in(group)))
@@ -205,9 +205,9 @@ impl Rule {
         }
         match &action.on {
             On::Path(path) => {
-                let fits = |own: &String| match own.strip_suffix('*') {
+                let fits = |listed: &String| match listed.strip_suffix('*') {
                     Some(start) => path.starts_with(start),
-                    None => own == path,
+                    None => listed == path,
                 };
                 let is_for_objects = !self.resources.is_empty() || !self.namespaces.is_empty();
                 !is_for_objects && (self.paths.is_empty() || self.paths.iter().any(fits))
@@ -217,7 +217,7 @@ impl Rule {
                 !is_for_paths
                     && is_open(&self.namespaces, namespace.as_deref().unwrap_or_default())
                     && (self.resources.is_empty()
-                        || self.resources.iter().any(|own| own.fits(group, resource, name.as_deref())))
+                        || self.resources.iter().any(|listed| listed.fits(group, resource, name.as_deref())))
             }
         }
     }
@@ -236,7 +236,7 @@ impl Resources {
         self.group == group
             && (self.resources.is_empty() || self.resources.iter().any(is_resource))
             && (self.resource_names.is_empty()
-                || name.is_some_and(|name| self.resource_names.iter().any(|own| own == name)))
+                || name.is_some_and(|name| self.resource_names.iter().any(|listed| listed == name)))
     }
 }
 

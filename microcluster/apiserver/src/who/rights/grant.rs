@@ -30,13 +30,13 @@ pub(crate) async fn check_grant(
         return Ok(());
     }
     let roles = rights.roles(&state.database()?).await?;
-    let own = new["metadata"]["name"].as_str();
+    let role_name = new["metadata"]["name"].as_str();
     let (verb, resource, name, rules) = match plural {
         "roles" | "clusterroles" => {
             let rules = Option::<Vec<Rule>>::deserialize(&new["rules"]).unwrap_or_default().unwrap_or_default();
             // A role that selects others gets rules that nobody knows yet.
             let rules = if new["aggregationRule"].is_object() { everything() } else { rules };
-            ("escalate", plural.to_owned(), own.map(str::to_owned), rules)
+            ("escalate", plural.to_owned(), role_name.map(str::to_owned), rules)
         }
         _ => {
             let role = Binding::deserialize(new).unwrap_or_default().role_ref;

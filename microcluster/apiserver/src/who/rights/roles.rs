@@ -214,8 +214,8 @@ impl Roles {
         let namespaces = [Some(""), namespace.filter(|namespace| !namespace.is_empty())];
         namespaces.into_iter().flatten().flat_map(move |namespace| {
             let bindings = self.bindings.get(namespace).into_iter().flatten();
-            let own = bindings.filter(move |binding| binding.binds(user, namespace));
-            own.flat_map(move |binding| self.role(namespace, &binding.role_ref).unwrap_or_default())
+            let bound = bindings.filter(move |binding| binding.binds(user, namespace));
+            bound.flat_map(move |binding| self.role(namespace, &binding.role_ref).unwrap_or_default())
         })
     }
 }

@@ -25,13 +25,13 @@ pub(crate) struct Rule {
 
 impl Rule {
     pub fn on_resources(verbs: &[&str], groups: &[&str], resources: &[&str]) -> Rule {
-        let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-        Rule { verbs: own(verbs), api_groups: own(groups), resources: own(resources), ..Rule::default() }
+        let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
+        Rule { verbs: owned(verbs), api_groups: owned(groups), resources: owned(resources), ..Rule::default() }
     }
 
     pub fn on_paths(verbs: &[&str], paths: &[&str]) -> Rule {
-        let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-        Rule { verbs: own(verbs), paths: own(paths), ..Rule::default() }
+        let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
+        Rule { verbs: owned(verbs), paths: owned(paths), ..Rule::default() }
     }
 
     /// The same rule without these kinds.
@@ -46,7 +46,7 @@ impl Rule {
 
     /// Whether the rule allows an action that leaves out these kinds itself.
     pub fn covers(&self, action: &Action, except: &[&str]) -> bool {
-        let has = |list: &[String], text: &str| list.iter().any(|own| own == "*" || own == text);
+        let has = |list: &[String], text: &str| list.iter().any(|listed| listed == "*" || listed == text);
         if !has(&self.verbs, &action.verb) {
             return false;
         }

@@ -253,7 +253,7 @@ impl Parameters {
 
     /// All values of the parameter.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.values.iter().filter(move |(found, _)| found == name).map(|(_, value)| value.as_str())
+        self.values.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     fn number(&self, name: &str) -> Result<Option<u64>> {

@@ -4,26 +4,26 @@ use crate::kind::schema::node::{Additional, Node};
 
 /// The same path as errors print it, if the schema has the field.
 pub(super) fn find(node: &Node, path: &str) -> Option<String> {
-    let mut found = String::new();
+    let mut field = String::new();
     let mut node = node;
     let mut rest = path;
     while !rest.is_empty() {
         let (name, after) = segment(rest)?;
         if let Some(next) = node.properties.get(&name) {
-            if !found.is_empty() {
-                found.push('.');
+            if !field.is_empty() {
+                field.push('.');
             }
-            found.push_str(&name);
+            field.push_str(&name);
             node = next;
         } else if let Some(Additional::Node(next)) = &node.additional {
-            found.push_str(&format!("[{name}]"));
+            field.push_str(&format!("[{name}]"));
             node = next;
         } else {
             return None;
         }
         rest = after;
     }
-    Some(found)
+    Some(field)
 }
 
 /// The first name of a path, and the rest.

@@ -134,8 +134,8 @@ impl Known {
         if version == self.first {
             return Some(0);
         }
-        let found = self.changes.binary_search_by_key(&version, |entry| entry.change.version);
-        found.ok().map(|index| index + 1)
+        let position = self.changes.binary_search_by_key(&version, |entry| entry.change.version);
+        position.ok().map(|index| index + 1)
     }
 }
 
