@@ -144,6 +144,8 @@ async fn keep_asking(client: Client, requests: Requests, is_writer: bool, member
             Ok(true) => tally.reads += 1,
             Ok(false) => tally.failures.push(format!("{} lacks the acknowledged note {id}", member.name)),
             Err(Error::Unreachable { .. } | Error::Interrupted { .. }) if is_restarting => tally.cut += 1,
+            // The stop has cut the request off.
+            Err(Error::Status { code: 504, .. }) if is_restarting => tally.cut += 1,
             Err(Error::Status { code: 503, .. }) if is_restarting => tally.refused += 1,
             Err(error) => tally.failures.push(format!("{}, note {id}: {error:?}", member.name)),
         }

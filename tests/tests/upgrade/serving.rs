@@ -22,7 +22,8 @@ async fn row_after(member: &Daemon, number: i64) -> String {
 }
 
 async fn newest_change(member: &Daemon) -> i64 {
-    member.sql("SELECT max(number) FROM feed_notes").await[0][0].as_i64().unwrap()
+    let rows = eventually("the member serves", async || member.try_sql("SELECT max(number) FROM feed_notes").await);
+    rows.await[0][0].as_i64().unwrap()
 }
 
 #[tokio::test]
