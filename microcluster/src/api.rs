@@ -18,6 +18,7 @@ mod meter;
 mod openapi;
 mod other_program;
 mod proxy;
+mod revocation;
 mod routes;
 mod server_sent;
 mod sign_in;

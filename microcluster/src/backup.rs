@@ -5,8 +5,8 @@
 
 mod archive;
 mod check;
+mod kept_files;
 mod new_file;
-mod own_files;
 mod product_schema;
 mod restore;
 mod room;

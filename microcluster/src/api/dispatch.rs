@@ -30,10 +30,10 @@ use super::endless::{end_when, is_endless};
 use super::envelope::log_error;
 use super::forward::{self, Outcome};
 use super::meter::Meter;
-use super::proxy;
 use super::routes::{Access, BODY_MAX, Connection, Head, ListenerKind, Phase, Route, WhileStopping};
 use super::sign_in::{self, SignIn};
 use super::table::{health_routes, table};
+use super::{proxy, revocation};
 use crate::cluster::{Credential, Peers, schema};
 use crate::error::Error;
 use crate::metrics::Gauge;
@@ -273,7 +273,7 @@ impl PathRoutes {
         let response = match admitted {
             Ok(slot) => match &context.user {
                 Some(user) => {
-                    Box::pin(sign_in::while_valid(user, route.detached, run(route, context, request, slot))).await
+                    Box::pin(revocation::while_valid(user, route.detached, run(route, context, request, slot))).await
                 }
                 None => run(route, context, request, slot).await,
             },

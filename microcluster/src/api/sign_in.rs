@@ -1,18 +1,11 @@
 //! Finds the user of a request, by a certificate, a bearer token or the cookie of a browser.
 
 use std::fmt;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
-use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::Request;
-use axum::response::Response;
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use http::header::{AUTHORIZATION, COOKIE, HOST, ORIGIN};
 use http::{HeaderMap, StatusCode};
-use hyper::body::{Frame, SizeHint};
 use microcluster_client::{CredentialKind, Fingerprint};
 use tokio::sync::watch;
 
@@ -25,8 +18,6 @@ use crate::state::NotNow;
 
 /// The name of the cookie. The prefix has browsers accept it only from this host, over TLS, and for all paths.
 pub(super) const SESSION_COOKIE: &str = "__Host-microcluster";
-/// An answer up to this size is sent whole, although its credential has ended meanwhile.
-const WHOLE_BYTES_MAX: u64 = 64 << 10;
 
 /// The first user on a connection. Clones share one state.
 #[derive(Clone, Default)]
@@ -179,7 +170,7 @@ pub(super) fn unknown(users: &Users, headers: &HeaderMap, certificate: Option<Fi
     })
 }
 
-fn invalid(message: &str) -> Error {
+pub(super) fn invalid(message: &str) -> Error {
     Error::new(StatusCode::UNAUTHORIZED, message)
 }
 
@@ -205,60 +196,11 @@ fn is_same_origin(request: &Request) -> bool {
     origin.is_some() && origin == host
 }
 
-/// Runs a request while the credential of its user is valid. A request that changes something goes on.
-pub(super) async fn while_valid(
-    credential: &Credential,
-    is_detached: bool,
-    run: impl Future<Output = Response>,
-) -> Response {
-    let response = tokio::select! {
-        biased;
-        () = credential.ended(), if !is_detached => {
-            return axum::response::IntoResponse::into_response(invalid("the credential of the user was revoked or has expired"));
-        }
-        response = run => response,
-    };
-    if response.body().size_hint().exact().is_some_and(|bytes| bytes <= WHOLE_BYTES_MAX) {
-        return response;
-    }
-    let ended = credential.ended().boxed();
-    response.map(|body| Body::new(CutOff { body, ended }))
-}
-
-/// A body that breaks off when the credential of its user ends.
-struct CutOff {
-    body: Body,
-    ended: BoxFuture<'static, ()>,
-}
-
-impl HttpBody for CutOff {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        // Checked first, because the next piece may always be ready.
-        if self.ended.poll_unpin(context).is_ready() {
-            (self.body, self.ended) = (Body::empty(), std::future::pending().boxed());
-            return Poll::Ready(Some(Err(axum::Error::new("the credential of the user has ended"))));
-        }
-        Pin::new(&mut self.body).poll_frame(context)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use axum::body::Body;
+
     use super::*;
 
     fn request(headers: &[(&str, &str)]) -> Request {

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use microcluster_client::{BackupStatus, EventKind, Timestamp};
 use parking_lot::Mutex;
 
+use super::kept_files::{FolderError, KeptFiles};
 use super::new_file::NewFile;
-use super::own_files::{FolderError, OwnFiles};
 use super::room::Bounded;
 use super::take::{TakeError, take};
 use super::turns::{Phase, Turn};
@@ -170,7 +170,7 @@ fn forget_replaced(node: &Node) -> bool {
 /// Makes a backup if one is due, and returns how long to wait.
 async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups: &Backups) -> Duration {
     let dir = schedule.dir.clone().unwrap_or_else(|| state.state_dir().join("backups"));
-    let files = OwnFiles::new(dir, node.name.as_str(), state.state_dir().join(RECORD));
+    let files = KeptFiles::new(dir, node.name.as_str(), state.state_dir().join(RECORD));
     // A folder that cannot be read fails below, with the reason.
     let newest = files.all(node.now()).ok().and_then(|all| Some(all.last()?.0));
     backups.last.lock().newest = newest;
@@ -198,7 +198,7 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
     }
 }
 
-async fn make(state: &State, node: &Node, files: OwnFiles, kept: usize) -> Result<(PathBuf, Timestamp), MakeError> {
+async fn make(state: &State, node: &Node, files: KeptFiles, kept: usize) -> Result<(PathBuf, Timestamp), MakeError> {
     let (database, now) = (state.dir().database().join("state"), node.now());
     let bytes = node.db.state_size().await?.bytes;
     let folder = files.clone();
@@ -232,7 +232,7 @@ async fn make(state: &State, node: &Node, files: OwnFiles, kept: usize) -> Resul
 /// Checks that there is room for a copy of the database and for the compressed file beside it. If not, the oldest
 /// backup goes now instead of afterwards. Returns the folder of the database if the backups are on the same disk.
 fn make_room(
-    files: &OwnFiles,
+    files: &KeptFiles,
     database: &Path,
     copy_bytes: u64,
     kept: usize,
@@ -282,7 +282,7 @@ mod tests {
         let database = dir.path().join("database/state");
         fs::create_dir_all(&database).unwrap();
         let now = "2026-01-04T00:00:00Z".parse().unwrap();
-        let files = OwnFiles::new(dir.path().join("backups"), "c1", dir.path().join("record"));
+        let files = KeptFiles::new(dir.path().join("backups"), "c1", dir.path().join("record"));
         files.prepare().unwrap();
         let count = || files.all(now).unwrap().len();
         let check = |free: u64, kept| {

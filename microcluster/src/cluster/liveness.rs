@@ -2,7 +2,7 @@
 //! wrong.
 
 mod clocks;
-mod disk;
+mod full_disk;
 mod hanging;
 mod heartbeat;
 mod silence;
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub(crate) use self::clocks::{ClockDifference, keep_time};
-pub(crate) use self::disk::{keep_room, keep_small};
+pub(crate) use self::full_disk::keep_room;
 use self::hanging::{Hanging, Progress};
 pub(crate) use self::heartbeat::{HeartbeatError, keep_heartbeat};
 use self::silence::SilentMembers;

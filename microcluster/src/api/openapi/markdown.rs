@@ -6,9 +6,7 @@ use serde_json::{Map, Value};
 
 /// The whole reference.
 pub(super) fn reference(document: &Value) -> String {
-    let mut out = String::from(
-        "# REST API\n\n<!-- Made from the code by a test, like openapi.json, which says the same. -->\n\n",
-    );
+    let mut out = String::from("# REST API\n\n<!-- Made from the code by a test. -->\n\n");
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     line(&mut out, &text(&document["info"]["description"]));
     line(&mut out, "This description, as OpenAPI 3.1, is at `/core/1.0/openapi.json` of every daemon.");

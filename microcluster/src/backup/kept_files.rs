@@ -1,4 +1,4 @@
-//! The folder with the backups that a member makes by itself.
+//! The folder with the backups that a member makes by itself: which of them count, and which are kept.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -10,7 +10,7 @@ use microcluster_client::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::new_file::{part_of, remove_left};
-use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
+use crate::state_dir::{FileError, MODE_PUBLIC, read_file, sync_name, write_file};
 
 const SUFFIX: &str = ".tar.gz";
 /// Clocks are never quite the same. A backup that is more ahead was made by a wrong clock.
@@ -18,7 +18,7 @@ const AHEAD_MAX: Duration = Duration::from_secs(3600);
 
 /// The backups of one member.
 #[derive(Clone, Debug)]
-pub(super) struct OwnFiles {
+pub(super) struct KeptFiles {
     pub dir: PathBuf,
     member: String,
     /// Says where the last backup was written.
@@ -47,9 +47,9 @@ pub(super) enum FolderError {
     File(#[from] FileError),
 }
 
-impl OwnFiles {
-    pub fn new(dir: PathBuf, member: &str, record: PathBuf) -> OwnFiles {
-        OwnFiles { dir, member: member.to_owned(), record }
+impl KeptFiles {
+    pub fn new(dir: PathBuf, member: &str, record: PathBuf) -> KeptFiles {
+        KeptFiles { dir, member: member.to_owned(), record }
     }
 
     /// The file for a backup of this time.
@@ -79,7 +79,10 @@ impl OwnFiles {
         if was_mounted && !is_mounted(&self.dir).map_err(error)? {
             return Err(FolderError::NotMounted { dir: self.dir.clone(), record: self.record.clone() });
         }
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(error)
+        let missing = self.dir.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).count();
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(error)?;
+        // Otherwise a power cut can take a new folder with its backups.
+        self.dir.ancestors().take(missing).try_for_each(sync_name).map_err(error)
     }
 
     /// Notes where the last backup is, removes what killed processes have left, and the oldest backups but `kept`.
@@ -129,11 +132,11 @@ mod tests {
 
     const NOW: &str = "2026-01-04T00:00:00Z";
 
-    fn own(dir: &Path, member: &str) -> OwnFiles {
-        OwnFiles::new(dir.join("backups"), member, dir.join("last_backup.json"))
+    fn own(dir: &Path, member: &str) -> KeptFiles {
+        KeptFiles::new(dir.join("backups"), member, dir.join("last_backup.json"))
     }
 
-    fn times(files: &OwnFiles, now: &str) -> Vec<String> {
+    fn times(files: &KeptFiles, now: &str) -> Vec<String> {
         files.all(now.parse().unwrap()).unwrap().into_iter().map(|(made_at, _)| made_at.to_string()).collect()
     }
 
@@ -185,7 +188,7 @@ mod tests {
         fs::write(&files.record, serde_json::to_string(&place).unwrap()).unwrap();
         let prepared = files.prepare();
         assert_eq!(prepared.is_ok(), is_mounted, "{prepared:?}");
-        let moved = OwnFiles { dir: dir.path().join("elsewhere"), ..files };
+        let moved = KeptFiles { dir: dir.path().join("elsewhere"), ..files };
         moved.prepare().unwrap();
     }
 }

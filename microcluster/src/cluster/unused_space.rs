@@ -1,21 +1,14 @@
-//! The disk of a member: a leader without room hands over, and deleted rows give their space back.
+//! Gives the space of deleted rows back to the disk, one member after the other.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use super::node::Node;
 use crate::aligned_timers::due;
-use crate::cluster::ask;
-use crate::cluster::members::MemberRow;
-use crate::cluster::node::Node;
-use crate::db::{DiskRoom, NodeId, StateSize};
+use crate::db::{NodeId, StateSize};
 use crate::error::Chain;
 use crate::tasks::Tasks;
 
-/// How often a leader without room looks for a voter with room.
-const HAND_OVER_PAUSE: Duration = Duration::from_secs(2);
-/// How long a voter may take to tell whether it has room.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the size of the database is looked at.
 const LOOK_INTERVAL: Duration = Duration::from_secs(60);
 /// How long it is the turn of one member, so that not all copy their databases at the same time.
@@ -23,45 +16,7 @@ const TURN: Duration = Duration::from_secs(600);
 /// The database becomes smaller when so many bytes and a quarter of it are unused.
 const UNUSED_BYTES_MIN: u64 = 64 << 20;
 
-/// Hands over to a voter with room while this member leads without room for writes.
-pub(crate) async fn keep_room(node: Arc<Node>, tasks: Tasks) {
-    let (mut room, mut status) = (node.db.room(), node.db.status_watch());
-    let kept = async {
-        loop {
-            // Both senders live as long as the database.
-            if room.wait_for(|room| *room < DiskRoom::Enough).await.is_err()
-                || status.wait_for(|status| status.is_leader()).await.is_err()
-            {
-                return;
-            }
-            let others = voters_with_room(&node).await;
-            if *room.borrow() < DiskRoom::Enough && !others.is_empty() {
-                match node.db.transfer_leadership_to(&others).await {
-                    Ok(()) => tracing::warn!("the disk is full: this member has handed over the leadership"),
-                    Err(e) => tracing::warn!(error = %Chain(&e), "the disk is full, and no other member can lead"),
-                }
-            }
-            tokio::time::sleep(HAND_OVER_PAUSE).await;
-        }
-    };
-    tokio::select! {
-        () = tasks.stopping() => {}
-        () = kept => {}
-    }
-}
-
-/// The other voters that answer and have room for writes.
-async fn voters_with_room(node: &Node) -> BTreeSet<NodeId> {
-    // The read fails without a quorum, and then no other member can lead.
-    let (rows, voters) = (node.rows().await.unwrap_or_default(), node.db.status().voters);
-    let others = rows.iter().filter(|row| row.id != node.id && voters.contains(&row.id));
-    let has_room = async |row: &MemberRow| {
-        node.db.has_room(row.id, &row.identity.address.to_string(), ASK_TIMEOUT).await.then_some(())
-    };
-    ask::each(others, has_room).await.into_keys().collect()
-}
-
-/// Gives the space of deleted rows back to the disk, one member after the other.
+/// Makes the database smaller when it is this member's turn and much of the file is unused.
 pub(crate) async fn keep_small(node: Arc<Node>, tasks: Tasks) {
     loop {
         tokio::select! {

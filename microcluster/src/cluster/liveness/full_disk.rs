@@ -1,0 +1,55 @@
+//! A leader whose disk is full hands over to a voter with room.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::cluster::ask;
+use crate::cluster::members::MemberRow;
+use crate::cluster::node::Node;
+use crate::db::{DiskRoom, NodeId};
+use crate::error::Chain;
+use crate::tasks::Tasks;
+
+/// How often a leader without room looks for a voter with room.
+const HAND_OVER_PAUSE: Duration = Duration::from_secs(2);
+/// How long a voter may take to tell whether it has room.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Hands over to a voter with room while this member leads without room for writes.
+pub(crate) async fn keep_room(node: Arc<Node>, tasks: Tasks) {
+    let (mut room, mut status) = (node.db.room(), node.db.status_watch());
+    let kept = async {
+        loop {
+            // Both senders live as long as the database.
+            if room.wait_for(|room| *room < DiskRoom::Enough).await.is_err()
+                || status.wait_for(|status| status.is_leader()).await.is_err()
+            {
+                return;
+            }
+            let others = voters_with_room(&node).await;
+            if *room.borrow() < DiskRoom::Enough && !others.is_empty() {
+                match node.db.transfer_leadership_to(&others).await {
+                    Ok(()) => tracing::warn!("the disk is full: this member has handed over the leadership"),
+                    Err(e) => tracing::warn!(error = %Chain(&e), "the disk is full, and no other member can lead"),
+                }
+            }
+            tokio::time::sleep(HAND_OVER_PAUSE).await;
+        }
+    };
+    tokio::select! {
+        () = tasks.stopping() => {}
+        () = kept => {}
+    }
+}
+
+/// The other voters that answer and have room for writes.
+async fn voters_with_room(node: &Node) -> BTreeSet<NodeId> {
+    // The read fails without a quorum, and then no other member can lead.
+    let (rows, voters) = (node.rows().await.unwrap_or_default(), node.db.status().voters);
+    let others = rows.iter().filter(|row| row.id != node.id && voters.contains(&row.id));
+    let has_room = async |row: &MemberRow| {
+        node.db.has_room(row.id, &row.identity.address.to_string(), ASK_TIMEOUT).await.then_some(())
+    };
+    ask::each(others, has_room).await.into_keys().collect()
+}
