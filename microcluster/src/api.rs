@@ -3,6 +3,7 @@
 mod audited;
 mod body;
 mod caller;
+mod checks;
 mod closing;
 mod context;
 mod dispatch;

@@ -89,8 +89,8 @@ pub(crate) fn sync_directory(path: &Path) -> Result<(), FileError> {
     File::open(path).and_then(|directory| directory.sync_all()).map_err(failed("sync", path))
 }
 
-/// Creates a directory with its parents, and removes permissions beyond [`MODE_DIRECTORY`]. Makes the new names durable,
-/// because a power cut would otherwise take the directory with all that was synced in it.
+/// Creates a directory with its parents, and removes permissions beyond [`MODE_DIRECTORY`]. Makes the new names
+/// durable, because a power cut would otherwise take the directory with all that was synced in it.
 pub(super) fn create_directory(path: &Path) -> io::Result<()> {
     let is_missing = |directory: &&Path| !directory.as_os_str().is_empty() && !directory.exists();
     let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();

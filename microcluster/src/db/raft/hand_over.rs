@@ -35,8 +35,8 @@ impl Drop for Silent<'_> {
 }
 
 impl Consensus {
-    /// Hands the lead to another voter, and returns when that voter leads. The successor is one of the `preferred` voters
-    /// if it has as much of the log as the others.
+    /// Hands the lead to another voter, and returns when that voter leads. The successor is one of the `preferred`
+    /// voters if it has as much of the log as the others.
     ///
     /// # Errors
     /// [`Error::NotLeader`] unless this member leads; [`Error::NoQuorum`] if no other voter took over.

@@ -94,8 +94,8 @@ impl Tree {
         stable.into_iter().rev().for_each(|change| self.stabilise(change));
     }
 
-    /// Forgets what was not synced, except for the parts for which `survives` says otherwise. All nodes but the root get
-    /// new numbers, so that the kernel uses nothing from its caches.
+    /// Forgets what was not synced, except for the parts for which `survives` says otherwise. All nodes but the root
+    /// get new numbers, so that the kernel uses nothing from its caches.
     pub fn lose_power(&mut self, survives: &mut impl FnMut() -> bool) {
         let mut behind = HashSet::new();
         for change in std::mem::take(&mut self.pending) {

@@ -1,0 +1,143 @@
+//! What a request must pass before its body is read: the rights of its caller, the phase of the daemon, the version of
+//! the cluster, and the size that it announces.
+
+use std::panic::AssertUnwindSafe;
+
+use futures_util::FutureExt;
+use http::header::CONTENT_LENGTH;
+use http::{HeaderMap, HeaderValue, StatusCode};
+
+use super::body::too_large;
+use super::caller::{Caller, PASSED_ON};
+use super::context::RequestContext;
+use super::routes::{Access, Head, ListenerKind, Phase, Route, WhileStopping};
+use super::sign_in;
+use crate::cluster::{Peers, schema};
+use crate::error::Error;
+use crate::state::NotNow;
+use crate::tasks::panic_message;
+use crate::trust::TrustedAs;
+
+/// The caller, for routes that need it and for forwarded requests. A member may name the caller for whom it forwards
+/// the request; from other clients that header is removed.
+pub(super) async fn find_caller(route: &Route, context: &RequestContext, headers: &mut HeaderMap) -> Option<Caller> {
+    let forwarded_for = headers.get(PASSED_ON).map(Caller::from_header);
+    if forwarded_for.is_none() && route.check.is_none() && !route.leader && !route.target {
+        return None;
+    }
+    let (state, connection) = (&context.state, &*context.connection);
+    if context.user.is_none()
+        && let Caller::Certificate(certificate) = Caller::of(state, connection)
+        && let Ok(node) = state.joined_node()
+        && (route.check.is_some()
+            || forwarded_for.is_some()
+            || node.trust.trusted_as(&certificate) == Some(TrustedAs::Joiner))
+    {
+        // Updates the trust store, because the member may be new. After an error the certificate stays unknown.
+        Box::pin(node.trusted_as(&certificate)).await.ok();
+    }
+    Some(match (context.connected(), forwarded_for) {
+        (Caller::Member(_), Some(caller)) => caller,
+        (connected, _) => {
+            headers.remove(PASSED_ON);
+            connected
+        }
+    })
+}
+
+/// Checks what can be checked before the body is read.
+pub(super) async fn check(route: &Route, context: &RequestContext, head: Head<'_>) -> Result<(), Error> {
+    let headers = head.headers;
+    check_access(route, context, headers).await?;
+    check_recovery(context, headers.get(Peers::RECOVERY))?;
+    let node = match route.phase {
+        Phase::Always => None,
+        Phase::Joining => Some(context.state.joined_node()),
+        Phase::Member | Phase::Repair | Phase::Current => Some(context.state.node()),
+    };
+    match node {
+        Some(Err(NotNow::ShuttingDown)) if route.stop == WhileStopping::Allowed => {}
+        Some(Ok(node)) if route.phase == Phase::Current => node.is_current()?,
+        Some(Ok(node)) if route.phase == Phase::Repair => match node.is_current() {
+            Err(waits) if waits.error.is_none() => return Err(waits.into()),
+            _ => {}
+        },
+        Some(node) => drop(node?),
+        None => {}
+    }
+    if let Some(version) = route.since
+        && !context.state.node()?.db.has_version(version)
+    {
+        return Err(Error::unavailable(schema::UPGRADING));
+    }
+    if let Some(check) = &route.check {
+        let caller = context.caller.clone().unwrap_or(Caller::Anonymous);
+        let checked = AssertUnwindSafe(check(context.state.clone(), caller, head)).catch_unwind();
+        checked.await.unwrap_or_else(|panic| {
+            tracing::error!(path = &*route.path, panic = panic_message(&*panic), "an access check panicked");
+            Err(Error::internal("the request failed inside the daemon; its log says why"))
+        })?;
+    }
+    let length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
+    if length.is_some_and(|length| length > route.body_max) {
+        return Err(too_large(route.body_max));
+    }
+    Ok(())
+}
+
+async fn check_access(route: &Route, context: &RequestContext, headers: &HeaderMap) -> Result<(), Error> {
+    if is_on_socket(context) {
+        return Ok(());
+    }
+    match route.access {
+        Access::Open | Access::Token => Ok(()),
+        // The table serves such routes on the socket alone. This check holds even if the table is wrong.
+        Access::Socket => Err(Error::forbidden("only users of the control socket may do this")),
+        Access::Member | Access::Joiner => {
+            if let Some(user) = &context.user {
+                return sign_in::check(&route.users, user);
+            }
+            let Some(certificate) = context.connection.certificate else {
+                return Err(sign_in::unknown(&route.users, headers, None));
+            };
+            let node = context.state.joined_node()?;
+            let may = |trusted| trusted == TrustedAs::Member || route.access == Access::Joiner;
+            if node.trust.trusted_as(&certificate).is_some_and(may) {
+                return Ok(());
+            }
+            // The member may be new, so the member table decides.
+            match Box::pin(node.trusted_as(&certificate)).await? {
+                Some(trusted) if may(trusted) => Ok(()),
+                Some(_) => {
+                    Err(Error::forbidden("only members of the cluster may do this: your join is not confirmed yet"))
+                }
+                None => {
+                    node.stranger_seen();
+                    Err(sign_in::unknown(&route.users, headers, Some(certificate)))
+                }
+            }
+        }
+    }
+}
+
+/// Refuses a member whose database stems from another recovery than this member's, because the two may belong to
+/// different clusters by now. Clients and members of earlier versions send no such header.
+fn check_recovery(context: &RequestContext, header: Option<&HeaderValue>) -> Result<(), Error> {
+    let (Some(header), Ok(node)) = (header, context.state.joined_node()) else { return Ok(()) };
+    let recovery = header.to_str().ok().and_then(|text| text.parse().ok());
+    let recovery = recovery.ok_or_else(|| Error::bad_request(format!("the header {} is invalid", Peers::RECOVERY)))?;
+    let is_member = context.connection.certificate.is_some_and(|certificate| node.trust.is_trusted(&certificate));
+    if node.db.stems_from(recovery, is_member) {
+        return Ok(());
+    }
+    let message = format!(
+        "{} refuses requests of a member whose database stems from another recovery of the cluster; the logs of \
+         both say what to do",
+        node.name
+    );
+    Err(Error::new(StatusCode::PRECONDITION_FAILED, message))
+}
+
+pub(super) fn is_on_socket(context: &RequestContext) -> bool {
+    context.connection.listener == ListenerKind::Unix
+}
