@@ -40,8 +40,7 @@ const SECONDS: [f64; 15] =
 /// async fn host_reserve(state: State) -> Result<()> {
 ///     let begun = Instant::now();
 ///     // …
-///     state.metrics().counter("inventory_reservations_total", "Reservations by their outcome").with("outcome",
-/// "new").inc();
+///     state.metrics().counter("inventory_reservations_total", "Reservations by their outcome").with("outcome", "new").inc();
 ///     state.metrics().histogram("inventory_reservation_seconds", "Time for a reservation").observe_since(begun);
 ///     Ok(())
 /// }
@@ -53,8 +52,7 @@ const SECONDS: [f64; 15] =
 /// - **Values that are read**, such as the number of rows, belong into [`Builder::measure`](crate::Builder::measure).
 /// - **Bounds.** A metric has up to 1,000 combinations of labels. All further ones share a series whose labels have the
 ///   value `other`.
-/// - **Mistakes**, such as an invalid name, or a counter with the name of a gauge, are errors in the log. Then the
-/// metric
+/// - **Mistakes**, such as an invalid name, or a counter with the name of a gauge, are errors in the log. Then the metric
 ///   works, but is not shown.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics(Arc<Mutex<BTreeMap<String, Entry>>>);
