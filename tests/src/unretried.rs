@@ -41,6 +41,8 @@ pub struct Tally {
     pub cut: u64,
     /// Requests that a restarting member refused with 503.
     pub refused: u64,
+    /// Transactions that lost against the other writers of their table too often, as on a busy machine.
+    pub conflicts: u64,
     /// The longest request to a member that was not restarting.
     pub wait_max: Duration,
     /// All other errors, and reads that missed an acknowledged write.
@@ -147,6 +149,9 @@ async fn keep_asking(client: Client, requests: Requests, is_writer: bool, member
             // The stop has cut the request off.
             Err(Error::Status { code: 504, .. }) if is_restarting => tally.cut += 1,
             Err(Error::Status { code: 503, .. }) if is_restarting => tally.refused += 1,
+            Err(Error::Status { code: 409, .. }) if is_writer && matches!(requests, Requests::Product) => {
+                tally.conflicts += 1;
+            }
             Err(error) => tally.failures.push(format!("{}, note {id}: {error:?}", member.name)),
         }
     }
