@@ -1,4 +1,4 @@
-//! The member that the console asks: the one that it was started for, or else another one that answers.
+//! The member that the console asks: the member that it was started for, or else any member that answers.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Requests for certificates. The server signs none, but a signer has to trust who has asked and who has approved.
+//! Requests for certificates. The server signs none, but a signer has to trust their requester and approver.
 
 use serde_json::Value;
 

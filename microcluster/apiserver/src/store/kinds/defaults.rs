@@ -65,7 +65,7 @@ fn inherit(object: &mut Value, from: &str, to: &[&str]) {
     provide(object, to, value);
 }
 
-/// Adds the entries of one map that another one lacks.
+/// Adds the entries of one map that the other map lacks.
 fn inherit_entries(object: &mut Value, from: &str, to: &str) {
     for (key, value) in object[from].as_object().cloned().unwrap_or_default() {
         provide(object, &[to, &key], value);
