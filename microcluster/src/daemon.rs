@@ -266,8 +266,9 @@ impl Core {
             shared.close_pre_init(),
             shared.servers.stop()
         );
-        shared.state.set_lifecycle(Lifecycle::ShuttingDown);
         shared.stop_member(deadline.saturating_duration_since(Instant::now())).await;
+        // Only now, because the cluster address answers its last requests while the member stops.
+        shared.state.set_lifecycle(Lifecycle::ShuttingDown);
         // Last, because until now it tells load balancers that the daemon stops.
         if let Some(health) = self.health {
             health.close(Duration::ZERO).await;

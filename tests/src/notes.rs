@@ -20,6 +20,7 @@ pub fn describe(builder: Builder, release: usize) -> Builder {
         .serves_schema_since(1)
         .feed("notes", ["notes"]);
     let mut resources = Resources::at("1.0")
+        .allowed_during_shutdown()
         .endpoint(Endpoint::new("notes/{id}").get(note_count).put(note_add))
         .endpoint(Endpoint::new("changes/notes").get(feed("notes")));
     if release >= 2 {

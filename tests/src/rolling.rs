@@ -17,8 +17,9 @@ pub struct RollingUpgrade<'a> {
     pub new: &'a dyn Fn(&mut Daemon),
     /// How the clients read and write.
     pub requests: Requests,
-    /// Whether the old version waits in a cluster that was upgraded without it. Otherwise it ends.
-    pub old_version_waits: bool,
+    /// Whether the old version is 8040838, which answers 503 while it stops and starts, and ends in a cluster that was
+    /// upgraded without it.
+    pub is_from_8040838: bool,
 }
 
 impl RollingUpgrade<'_> {
@@ -53,7 +54,7 @@ impl RollingUpgrade<'_> {
                     install(member);
                     member.start_again().await;
                 };
-                clients.during_restart(&name, restart).await;
+                clients.during_restart(&name, self.is_from_8040838, restart).await;
                 if is_new {
                     microctl(member, &["cluster", "upgrade", "--wait", "50s"]).await.done();
                 }
@@ -65,12 +66,12 @@ impl RollingUpgrade<'_> {
         clients.advance().await;
 
         dead.spawn();
-        if self.old_version_waits {
-            dead.wait_left_behind().await;
-            assert!(dead.stop().await.success());
-        } else {
+        if self.is_from_8040838 {
             assert_eq!(dead.ended().await.code(), Some(1));
             assert!(dead.log().contains("too old for its cluster"));
+        } else {
+            dead.wait_left_behind().await;
+            assert!(dead.stop().await.success());
         }
         (self.new)(&mut dead);
         dead.start_again().await;

@@ -39,7 +39,7 @@ pub struct Tally {
     pub reads: u64,
     /// Requests to a restarting member that found no connection, or lost it.
     pub cut: u64,
-    /// Requests that a restarting member refused with 503.
+    /// Requests that a released version refused while it stopped or started.
     pub refused: u64,
     /// Transactions that lost against the other writers of their table too often, as on a busy machine.
     pub conflicts: u64,
@@ -58,11 +58,13 @@ struct Shared {
     tally: Mutex<Tally>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Member {
     name: String,
     /// Counts the beginnings and ends of restarts, so it is odd during one.
     restarts: AtomicU64,
+    /// Whether the last restart was from or to a version that answers 503 meanwhile.
+    may_refuse: AtomicBool,
     writes: AtomicU64,
 }
 
@@ -71,7 +73,7 @@ impl Unretried {
     pub fn start<'a>(daemons: impl IntoIterator<Item = &'a Daemon>, requests: Requests) -> Self {
         let (shared, mut members, mut tasks) = (Arc::new(Shared::default()), Vec::new(), JoinSet::new());
         for daemon in daemons {
-            let member = Arc::new(Member { name: daemon.name().to_string(), restarts: 0.into(), writes: 0.into() });
+            let member = Arc::new(Member { name: daemon.name().to_string(), ..Member::default() });
             for is_writer in [true, false] {
                 tasks.spawn(keep_asking(daemon.client(), requests, is_writer, member.clone(), shared.clone()));
             }
@@ -80,9 +82,10 @@ impl Unretried {
         Unretried { shared, members, tasks }
     }
 
-    /// Runs the restart of a member. Meanwhile its own clients may find no connection, or get 503.
-    pub async fn during_restart(&self, name: &str, restart: impl Future<Output = ()>) {
+    /// Runs the restart of a member. Meanwhile its own clients may find no connection.
+    pub async fn during_restart(&self, name: &str, may_refuse: bool, restart: impl Future<Output = ()>) {
         let member = self.members.iter().find(|member| member.name == name).expect("a member with clients");
+        member.may_refuse.store(may_refuse, Ordering::SeqCst);
         member.restarts.fetch_add(1, Ordering::SeqCst);
         restart.await;
         member.restarts.fetch_add(1, Ordering::SeqCst);
@@ -146,9 +149,9 @@ async fn keep_asking(client: Client, requests: Requests, is_writer: bool, member
             Ok(true) => tally.reads += 1,
             Ok(false) => tally.failures.push(format!("{} lacks the acknowledged note {id}", member.name)),
             Err(Error::Unreachable { .. } | Error::Interrupted { .. }) if is_restarting => tally.cut += 1,
-            // The stop has cut the request off.
-            Err(Error::Status { code: 504, .. }) if is_restarting => tally.cut += 1,
-            Err(Error::Status { code: 503, .. }) if is_restarting => tally.refused += 1,
+            Err(Error::Status { code: 503 | 504, .. }) if is_restarting && member.may_refuse.load(Ordering::SeqCst) => {
+                tally.refused += 1;
+            }
             Err(Error::Status { code: 409, .. }) if is_writer && matches!(requests, Requests::Product) => {
                 tally.conflicts += 1;
             }

@@ -2,6 +2,7 @@
 //! the cluster, and the size that it announces.
 
 use std::panic::AssertUnwindSafe;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use http::header::CONTENT_LENGTH;
@@ -14,9 +15,12 @@ use super::routes::{Access, Head, ListenerKind, Phase, Route, WhileStopping};
 use super::sign_in;
 use crate::cluster::{Peers, schema};
 use crate::error::Error;
-use crate::state::NotNow;
+use crate::state::{Lifecycle, NotNow, State};
 use crate::tasks::panic_message;
 use crate::trust::TrustedAs;
+
+/// How long a request waits for a daemon that starts, so that a restart refuses no request.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The caller, for routes that need it and for forwarded requests. A member may name the caller for whom it forwards
 /// the request; from other clients that header is removed.
@@ -48,6 +52,10 @@ pub(super) async fn find_caller(route: &Route, context: &RequestContext, headers
 /// Checks what can be checked before the body is read.
 pub(super) async fn check(route: &Route, context: &RequestContext, head: Head<'_>) -> Result<(), Error> {
     let headers = head.headers;
+    if route.phase != Phase::Always && context.state.is_starting() {
+        // Boxed, because few requests need it, and it would make the future of every request larger.
+        Box::pin(wait_for_start(&context.state)).await;
+    }
     check_access(route, context, headers).await?;
     check_recovery(context, headers.get(Peers::RECOVERY))?;
     let node = match route.phase {
@@ -83,6 +91,12 @@ pub(super) async fn check(route: &Route, context: &RequestContext, head: Head<'_
         return Err(too_large(route.body_max));
     }
     Ok(())
+}
+
+async fn wait_for_start(state: &State) {
+    let started = state.until(|lifecycle| !matches!(lifecycle, Lifecycle::Starting));
+    // After the timeout, the check of the phase refuses the request.
+    tokio::time::timeout(START_TIMEOUT, started).await.ok();
 }
 
 async fn check_access(route: &Route, context: &RequestContext, headers: &HeaderMap) -> Result<(), Error> {

@@ -428,6 +428,7 @@ mod tests {
     use super::*;
     use crate::api::Peer;
     use crate::api::routes::Phase;
+    use crate::state::Lifecycle;
     use crate::tls::{Generate, KeyPair};
 
     const DEADLINE: Duration = Duration::from_secs(30);
@@ -461,6 +462,19 @@ mod tests {
         let route = Route::new(Method::POST, "/token", handler);
         let route = route.access(Access::Token).phase(Phase::Always).body_max(100);
         (dir, Api::of([route], &state, &Tasks::new("test")))
+    }
+
+    #[tokio::test]
+    async fn a_request_waits_for_a_daemon_that_starts() {
+        let (_dir, open) = token_api(&Arc::new(Semaphore::new(0)), &Arc::default());
+        let route = Route::new(Method::POST, "/member", async || StatusCode::OK).access(Access::Open);
+        let api = Api::of([route], &open.state, &open.tasks);
+        api.state.set_lifecycle(Lifecycle::Starting);
+        let mut answer = std::pin::pin!(api.router.clone().call(request(&api, "/member", Body::empty())));
+        assert!(answer.as_mut().now_or_never().is_none());
+        api.state.set_lifecycle(Lifecycle::Uninitialised);
+        let error = answer.await.unwrap().extensions_mut().remove::<Arc<Error>>().unwrap();
+        assert_eq!(error.to_string(), microcluster_client::NOT_INITIALIZED);
     }
 
     #[tokio::test]

@@ -45,6 +45,7 @@ pub struct Resources {
     mounts: Vec<Mount>,
     /// For the actions that have none of their own; `None` for members.
     access: Option<Access>,
+    during_shutdown: bool,
     layers: Layers,
 }
 
@@ -209,6 +210,13 @@ impl Resources {
         self
     }
 
+    /// All actions of these resources are [`allowed_during_shutdown`](Action::allowed_during_shutdown), so that a
+    /// restart refuses no request.
+    pub fn allowed_during_shutdown(mut self) -> Resources {
+        self.during_shutdown = true;
+        self
+    }
+
     /// Puts a layer of `tower` around all actions of these resources, as `layer` of an [`axum::Router`] does. Of
     /// several layers, the last one gets a request first.
     ///
@@ -333,7 +341,8 @@ impl Resources {
     }
 
     fn route(&self, action: &Action, method: Option<Method>, path: String, listeners: &[ListenerKind]) -> Route {
-        action.route(self.access_of(action).clone(), method, path, listeners)
+        let route = action.route(self.access_of(action).clone(), method, path, listeners);
+        if self.during_shutdown { Route { stop: WhileStopping::Allowed, ..route } } else { route }
     }
 }
 

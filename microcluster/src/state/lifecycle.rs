@@ -53,6 +53,10 @@ impl State {
         self.0.lifecycle.borrow().clone()
     }
 
+    pub(crate) fn is_starting(&self) -> bool {
+        matches!(*self.0.lifecycle.borrow(), Lifecycle::Starting)
+    }
+
     pub(crate) fn set_lifecycle(&self, lifecycle: Lifecycle) {
         self.0.lifecycle.send_replace(lifecycle);
     }

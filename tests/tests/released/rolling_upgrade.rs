@@ -50,7 +50,7 @@ async fn clients_notice_no_upgrade_from_the_last_release() {
     let released = build(LAST).join("microclusterd");
     let old = |daemon: &mut Daemon| daemon.run_program(&released);
     let new = |daemon: &mut Daemon| daemon.run_program(binary("microclusterd"));
-    RollingUpgrade { old: &old, new: &new, requests: Requests::Sql, old_version_waits: false }.run_many().await;
+    RollingUpgrade { old: &old, new: &new, requests: Requests::Sql, is_from_8040838: true }.run_many().await;
 }
 
 /// Builds the programs of a commit unless they exist, and returns their folder.

@@ -8,7 +8,7 @@ const UPGRADE: RollingUpgrade<'_> = RollingUpgrade {
     old: &|daemon| install(daemon, 1),
     new: &|daemon| install(daemon, 2),
     requests: Requests::Product,
-    old_version_waits: true,
+    is_from_8040838: false,
 };
 
 #[tokio::test(flavor = "multi_thread")]
