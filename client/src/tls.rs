@@ -1,5 +1,6 @@
 //! TLS 1.3 to a server that the client identifies by its certificate.
 
+use std::fmt;
 use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
@@ -7,7 +8,9 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, PeerMisbehaved, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, OtherError, PeerMisbehaved, RootCertStore, SignatureScheme,
+};
 
 use crate::{Fingerprint, FingerprintError, Secret};
 
@@ -149,18 +152,34 @@ pub fn client_config_with_verifier(
     builder.with_client_auth_cert(chain, key).map_err(TlsError::Rustls)
 }
 
-/// Accepts the server whose certificate has the pinned fingerprint, and checks that it holds the key.
-#[derive(Debug)]
+/// Accepts a server by the fingerprint of its certificate, and checks that it holds the key.
 pub struct PinnedVerifier {
-    pinned: Fingerprint,
-    provider: Arc<CryptoProvider>,
+    check: Box<dyn Fn(Fingerprint) -> Result<(), OtherError> + Send + Sync>,
+    provider: CryptoProvider,
 }
 
 impl PinnedVerifier {
     /// Pins this certificate; signatures are checked with ring.
     #[must_use]
     pub fn new(pinned: Fingerprint) -> Self {
-        PinnedVerifier { pinned, provider: Arc::new(ring::default_provider()) }
+        PinnedVerifier::with_check(move |presented| {
+            if presented == pinned { Ok(()) } else { Err(TlsError::WrongCertificate { presented, pinned }) }
+        })
+    }
+
+    /// Asks `check` at each handshake, for a set of certificates that changes.
+    pub fn with_check<E>(check: impl Fn(Fingerprint) -> Result<(), E> + Send + Sync + 'static) -> Self
+    where
+        E: std::error::Error + Send + Sync + 'static,
+    {
+        let check = Box::new(move |presented| check(presented).map_err(|e| OtherError(Arc::new(e))));
+        PinnedVerifier { check, provider: ring::default_provider() }
+    }
+}
+
+impl fmt::Debug for PinnedVerifier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PinnedVerifier").finish_non_exhaustive()
     }
 }
 
@@ -173,13 +192,8 @@ impl ServerCertVerifier for PinnedVerifier {
         _ocsp_response: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let presented = Fingerprint::of_der(end_entity);
-        if presented == self.pinned {
-            return Ok(ServerCertVerified::assertion());
-        }
-        let mismatch = TlsError::WrongCertificate { presented, pinned: self.pinned };
-        let other = rustls::OtherError(Arc::new(mismatch));
-        Err(rustls::Error::InvalidCertificate(CertificateError::Other(other)))
+        (self.check)(Fingerprint::of_der(end_entity)).map_err(CertificateError::Other)?;
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

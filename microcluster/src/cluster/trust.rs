@@ -1,7 +1,6 @@
 //! Which certificates this member trusts, and what it asks the others about it.
 
 mod keeper;
-mod member_verifier;
 mod own_removal;
 mod peers;
 

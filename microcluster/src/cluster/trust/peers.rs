@@ -13,7 +13,8 @@ use http_body_util::Empty;
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
 use microcluster_client::{
-    Address, Client, Error, Fingerprint, Identity, Name, ServerTrust, TlsError, client_config_with_verifier,
+    Address, Client, Error, Fingerprint, Identity, Name, PinnedVerifier, ServerTrust, TlsError,
+    client_config_with_verifier,
 };
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
@@ -21,7 +22,6 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::cluster::trust::member_verifier::MemberVerifier;
 use crate::db::recovery::RecoveryMark;
 use crate::db::{NotTrusted, PROTOCOL, PeerConnector, PeerStream, RecoveryGeneration};
 use crate::tls::MEMBER_SERVER_NAME;
@@ -39,7 +39,7 @@ pub(crate) struct Peers(Arc<Mutex<Shared>>);
 #[derive(Debug)]
 struct Shared {
     identity: Identity,
-    verifier: Arc<MemberVerifier>,
+    verifier: Arc<PinnedVerifier>,
     /// The server name for which members show their own certificates.
     name: ServerName<'static>,
     config: rustls::ClientConfig,
@@ -50,6 +50,11 @@ struct Shared {
     moved: HashMap<Address, (Name, Address)>,
 }
 
+/// The server at the address of a member does not have the certificate of a trusted member.
+#[derive(Debug, thiserror::Error)]
+#[error("the server has the certificate {0}, which belongs to no member")]
+struct NoMember(Fingerprint);
+
 impl Peers {
     /// The header with the recovery that the sender's database stems from. Members of earlier versions neither send nor
     /// read it.
@@ -57,7 +62,9 @@ impl Peers {
 
     /// Connects with the certificate in `identity`, and accepts servers with the certificate of a trusted member.
     pub fn new(identity: &Identity, trust: Trust) -> Result<Peers, TlsError> {
-        let verifier = Arc::new(MemberVerifier::new(trust));
+        let verifier = Arc::new(PinnedVerifier::with_check(move |presented| {
+            if trust.is_trusted(&presented) { Ok(()) } else { Err(NoMember(presented)) }
+        }));
         let config = client_config_with_verifier(Some(identity), verifier.clone())?;
         let name =
             ServerName::try_from(MEMBER_SERVER_NAME).map_err(|_| TlsError::Name { name: MEMBER_SERVER_NAME.into() })?;
