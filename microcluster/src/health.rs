@@ -92,8 +92,8 @@ impl Health {
             Some((at, outcomes)) if at.elapsed() < AGE_MAX => outcomes.clone(),
             _ => {
                 let checks = join_all(self.checks.iter().map(|check| check.outcome(state)));
-                let (own, checks) = tokio::join!(own(state), checks);
-                let outcomes: Vec<Outcome> = own.into_iter().chain(checks).collect();
+                let (built_in, checks) = tokio::join!(own(state), checks);
+                let outcomes: Vec<Outcome> = built_in.into_iter().chain(checks).collect();
                 *last = Some((Instant::now(), outcomes.clone()));
                 outcomes
             }

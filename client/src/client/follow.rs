@@ -185,23 +185,23 @@ impl Received {
         let rest = self.bytes.split_off(length);
         let event = std::mem::replace(&mut self.bytes, rest);
         self.searched = 0;
-        let mut found = Event::default();
+        let mut parsed = Event::default();
         for line in String::from_utf8_lossy(&event).lines() {
             let (field, value) = line.split_once(':').unwrap_or((line, ""));
             let value = value.strip_prefix(' ').unwrap_or(value);
             match field {
-                "id" => found.number = value.parse().ok(),
+                "id" => parsed.number = value.parse().ok(),
                 "data" => {
-                    if !found.data.is_empty() {
-                        found.data.push('\n');
+                    if !parsed.data.is_empty() {
+                        parsed.data.push('\n');
                     }
-                    found.data.push_str(value);
+                    parsed.data.push_str(value);
                 }
                 // Comments have no name.
                 _ => {}
             }
         }
-        Some(found)
+        Some(parsed)
     }
 }
 

@@ -142,12 +142,12 @@ impl Splitter {
     pub fn read(&mut self, bytes: &[u8]) -> Option<Span> {
         let base = self.position;
         let mut at = 0;
-        let mut found = None;
-        while found.is_none() && at < bytes.len() {
+        let mut span = None;
+        while span.is_none() && at < bytes.len() {
             let byte = bytes[at];
             match self.token {
                 Token::None => {
-                    found = self.begin(bytes, base, at);
+                    span = self.begin(bytes, base, at);
                     at += 1;
                 }
                 Token::Word => {
@@ -219,7 +219,7 @@ impl Splitter {
         }
         self.count_lines(bytes, base, base + at);
         self.position = base + at;
-        found
+        span
     }
 
     /// Ends the text. Returns the last statement if its semicolon is missing.

@@ -43,15 +43,15 @@ async fn extended_post(
     Notification(is_notification): Notification,
     Json(message): Json<Extended>,
 ) -> Result<Json<String>> {
-    let own = state.address().ok_or_else(|| Error::unavailable("this daemon is not a member of a cluster"))?;
+    let own_address = state.address().ok_or_else(|| Error::unavailable("this daemon is not a member of a cluster"))?;
     let Extended { sender, message } = message;
     if is_notification {
         return Ok(Json(format!(
-            "cluster member at address \"{own}\" received message {message:?} from cluster member at address \"{sender}\""
+            "cluster member at address \"{own_address}\" received message {message:?} from cluster member at address \"{sender}\""
         )));
     }
     // To the other members, this member is the sender.
-    let message = Extended { sender: own, message };
+    let message = Extended { sender: own_address, message };
     let connect = state.connect()?;
     let answers = connect.query_all(true, TIMEOUT, |member| {
         let message = message.clone();

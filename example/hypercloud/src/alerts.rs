@@ -148,8 +148,8 @@ fn read(mut body: Value) -> Result<Vec<NewAlert>> {
 impl NewAlert {
     fn of_webhook(Fired { labels, mut annotations, .. }: Fired) -> Result<NewAlert> {
         let label = |name: &str| {
-            let found = labels.get(name).cloned();
-            found.ok_or_else(|| Refusal::bad_request(format!("an alert of Alertmanager has no label {name:?}")))
+            let value = labels.get(name).cloned();
+            value.ok_or_else(|| Refusal::bad_request(format!("an alert of Alertmanager has no label {name:?}")))
         };
         let (alert, namespace) = (label("alertname")?, label("namespace")?);
         let name = label("pod").or(label("instance")).unwrap_or_else(|_| alert.clone());

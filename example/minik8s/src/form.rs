@@ -93,9 +93,9 @@ fn merge(schema: &Value, current: &mut Value, given: &Value) {
                 *current = json!({});
             }
             for (name, value) in given.iter().filter(|(_, value)| !value.is_null() && *value != "") {
-                let own = properties.iter().find(|(own, _)| own.eq_ignore_ascii_case(name));
-                if let Some((own, schema)) = own {
-                    merge(schema, &mut current[own], value);
+                let property = properties.iter().find(|(property, _)| property.eq_ignore_ascii_case(name));
+                if let Some((property, schema)) = property {
+                    merge(schema, &mut current[property], value);
                 }
             }
         }

@@ -79,8 +79,8 @@ pub(crate) fn selects(selector: &BTreeMap<String, String>, object: &impl Resourc
 
 /// Whether an object has all these labels.
 pub(crate) fn has_all(object: &impl Resource, labels: &BTreeMap<String, String>) -> bool {
-    let own = object.meta().labels.as_ref();
-    labels.iter().all(|(key, value)| own.and_then(|own| own.get(key)) == Some(value))
+    let object_labels = object.meta().labels.as_ref();
+    labels.iter().all(|(key, value)| object_labels.and_then(|object_labels| object_labels.get(key)) == Some(value))
 }
 
 /// The kinds and their rules, for the API server.

@@ -134,7 +134,7 @@ async fn to_accepted_leader(
     }
     let is_for_survivor = is_for_survivor(node, &request);
     let (head, body, timeout) = buffered(request).await?;
-    let own = is_for_survivor.then(|| http::Request::from_parts(head.clone(), Body::empty()));
+    let local_request = is_for_survivor.then(|| http::Request::from_parts(head.clone(), Body::empty()));
     let is_repeatable = head.method.is_safe() || head.uri.path().starts_with("/core/");
     let retries = if is_repeatable { UNKNOWN_MAX } else { 0 };
     let forwarded = Forwarded { node, accepted, head, body, timeout, begun: Instant::now(), retries };
@@ -144,7 +144,7 @@ async fn to_accepted_leader(
         Err(NoAnswer::Late { error, .. }) => Err(error.unwrap_or_else(no_leader)),
         Err(NoAnswer::ShutDown { .. }) => Err(no_leader()),
     };
-    match (outcome, own) {
+    match (outcome, local_request) {
         (Err(_), Some(request)) => Ok(Outcome::Here(request)),
         (outcome, _) => outcome,
     }

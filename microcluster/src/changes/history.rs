@@ -338,7 +338,7 @@ impl<T: Send + Sync + 'static> Inner<T> {
 
     /// Reads the next changes into memory.
     async fn read_page(self: &Arc<Self>, database: &Database, after: Option<i64>) -> Result<Reading, Error> {
-        let asked = match after {
+        let position = match after {
             Some(after) => after,
             None => {
                 // Followers that come back after a restart of this member find the newest changes in memory.
@@ -349,10 +349,15 @@ impl<T: Send + Sync + 'static> Inner<T> {
                 begin
             }
         };
-        let page = self.page(database, asked, PAGE).await?;
-        if page.after != asked {
+        let page = self.page(database, position, PAGE).await?;
+        if page.after != position {
             if after.is_some() {
-                tracing::info!(table = self.table, from = asked, to = page.after, "the numbers of the changes jumped");
+                tracing::info!(
+                    table = self.table,
+                    from = position,
+                    to = page.after,
+                    "the numbers of the changes jumped"
+                );
             }
             self.ring.restart(page.after);
         }

@@ -85,7 +85,7 @@ pub(crate) struct HookRefusal {
 
 /// Whether a member has run a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Told {
+pub(super) enum HookCall {
     Ran,
     /// The member is down, or has stopped answering.
     Skipped,
@@ -112,16 +112,16 @@ impl Node {
     }
 
     /// Runs `pre_remove` on a member. With `force` a failure is only logged.
-    pub(super) async fn tell_pre_remove(self: &Arc<Self>, row: &MemberRow, force: bool) -> Result<Told, HookError> {
+    pub(super) async fn tell_pre_remove(self: &Arc<Self>, row: &MemberRow, force: bool) -> Result<HookCall, HookError> {
         if !row.role.is_full() {
             // A joiner was never a member.
-            return Ok(Told::Ran);
+            return Ok(HookCall::Ran);
         }
         let outcome = self.run_hook_on(row, &Hook::PreRemove(RemovalHook { force })).await;
         match outcome {
             Err(e) if force => {
                 tracing::warn!(member = %row.identity.name, error = %e, "a member is removed although its hook failed");
-                Ok(Told::Ran)
+                Ok(HookCall::Ran)
             }
             outcome => outcome,
         }
@@ -136,9 +136,9 @@ impl Node {
     }
 
     /// Runs a hook on a member, unless the member is down.
-    async fn run_hook_on(self: &Arc<Self>, row: &MemberRow, hook: &Hook) -> Result<Told, HookError> {
+    async fn run_hook_on(self: &Arc<Self>, row: &MemberRow, hook: &Hook) -> Result<HookCall, HookError> {
         if row.id == self.id {
-            return self.run_hook(hook.clone()).await.map(|()| Told::Ran);
+            return self.run_hook(hook.clone()).await.map(|()| HookCall::Ran);
         }
         if !self.is_alive(row).await {
             return Ok(skipped(row, hook));
@@ -146,17 +146,17 @@ impl Node {
         self.while_there(row, SILENT, self.call_hook(row, hook)).await.unwrap_or_else(|| {
             let (member, hook) = (&row.identity.name, hook.name());
             tracing::warn!(%member, hook, "a member stopped answering while it ran a hook; the outcome is unknown");
-            Ok(Told::Skipped)
+            Ok(HookCall::Skipped)
         })
     }
 
-    async fn call_hook(&self, row: &MemberRow, hook: &Hook) -> Result<Told, HookError> {
+    async fn call_hook(&self, row: &MemberRow, hook: &Hook) -> Result<HookCall, HookError> {
         let client =
             self.peers.client(row.identity.address).timeout(self.hooks.timeout() + ANSWER_TIMEOUT).notification();
         let (begun, mut was_up) = (Instant::now(), false);
         loop {
             match client.run_hook(hook, Some(&row.identity.name)).await {
-                Ok(()) => return Ok(Told::Ran),
+                Ok(()) => return Ok(HookCall::Ran),
                 // The member has died, which is not a failure of the hook.
                 Err(e) if e.code().is_none() && !self.is_alive(row).await => {
                     return Ok(skipped(row, hook));
@@ -181,9 +181,9 @@ impl Node {
     }
 }
 
-fn skipped(row: &MemberRow, hook: &Hook) -> Told {
+fn skipped(row: &MemberRow, hook: &Hook) -> HookCall {
     tracing::warn!(member = %row.identity.name, hook = hook.name(), "a member is down and runs no hook");
-    Told::Skipped
+    HookCall::Skipped
 }
 
 /// Whether a member has started and works.
@@ -192,7 +192,7 @@ async fn is_up(client: &Client) -> bool {
 }
 
 /// Logs all failures, and returns the first.
-fn first_failure(ended: Vec<Result<Told, HookError>>) -> Result<(), HookError> {
+fn first_failure(ended: Vec<Result<HookCall, HookError>>) -> Result<(), HookError> {
     let mut first = Ok(());
     for failed in ended.into_iter().filter_map(Result::err) {
         tracing::warn!(error = %failed, "a hook failed");

@@ -198,7 +198,7 @@ impl Joiner {
 pub(crate) struct Situation<'a> {
     pub tokens: &'a [TokenRow],
     pub members: &'a [MemberRow],
-    pub own: &'a Versions,
+    pub leader: &'a Versions,
     /// The versions that the replicated database has.
     pub cluster: Level,
     pub now: Timestamp,
@@ -304,7 +304,7 @@ mod tests {
     struct Fixture {
         tokens: Vec<TokenRow>,
         members: Vec<MemberRow>,
-        own: Versions,
+        leader: Versions,
         cluster: Level,
         joiner: Joiner,
     }
@@ -316,33 +316,33 @@ mod tests {
     /// The member `c1`, and `c2` with a token.
     fn fixture() -> Fixture {
         let tokens = vec![token(1, "c2"), token(2, "c3")];
-        let own = Versions { extensions: vec!["a".into()], ..versions() };
+        let leader = Versions { extensions: vec!["a".into()], ..versions() };
         let member = |id| {
-            let mut row = MemberRow { versions: own.clone(), ..row(id, RowRole::Voter) };
+            let mut row = MemberRow { versions: leader.clone(), ..row(id, RowRole::Voter) };
             let name = row.identity.name.as_str();
             row.identity.certificate = KeyPair::generate(&Generate { name, addresses: &[] }).unwrap().certificate.pem;
             row
         };
         let identity = member(2).identity;
         Fixture {
-            cluster: own.level(),
+            cluster: leader.level(),
             members: vec![member(1)],
             joiner: Joiner {
                 fingerprint: Fingerprint::of_pem(&identity.certificate).unwrap(),
                 identity,
-                versions: own.clone(),
+                versions: leader.clone(),
                 serves_since: None,
                 secret: tokens[0].secret.clone(),
             },
             tokens,
-            own,
+            leader,
         }
     }
 
     impl Fixture {
         fn admit(&self) -> Result<Admission, Refusal> {
-            let Fixture { tokens, members, own, cluster, joiner } = self;
-            admit(&Situation { tokens, members, own, cluster: cluster.clone(), now: Timestamp::now() }, joiner)
+            let Fixture { tokens, members, leader, cluster, joiner } = self;
+            admit(&Situation { tokens, members, leader, cluster: cluster.clone(), now: Timestamp::now() }, joiner)
         }
     }
 

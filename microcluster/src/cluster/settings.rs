@@ -180,13 +180,13 @@ impl Node {
         }
         let counts = stored.or(flags);
         if remarks.compared.replace(counts) != Some(counts) {
-            for (flag, own, of_cluster) in
+            for (flag, of_daemon, of_cluster) in
                 [("--voters", flags.voters, counts.voters), ("--stand-bys", flags.stand_bys, counts.stand_bys)]
             {
-                if let Some(own) = own.filter(|own| *own != of_cluster) {
+                if let Some(of_daemon) = of_daemon.filter(|of_daemon| *of_daemon != of_cluster) {
                     tracing::warn!(
-                        "{flag} {own} of this daemon has no effect: the setting of the cluster is {of_cluster}; \
-                         `microctl cluster settings {flag} {own}` changes it for all members"
+                        "{flag} {of_daemon} of this daemon has no effect: the setting of the cluster is {of_cluster}; \
+                         `microctl cluster settings {flag} {of_daemon}` changes it for all members"
                     );
                 }
             }

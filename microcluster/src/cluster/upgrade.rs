@@ -105,12 +105,12 @@ pub(crate) enum Standing {
 /// A member with older versions than its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this daemon is too old for its cluster: it has {own}, the cluster has {cluster}; install the version that the \
+    "this daemon is too old for its cluster: it has {daemon}, the cluster has {cluster}; install the version that the \
      other members have{}",
-    lacking(.own, .cluster)
+    lacking(.daemon, .cluster)
 )]
 pub(crate) struct TooOld {
-    pub own: Level,
+    pub daemon: Level,
     pub cluster: Level,
     /// The cluster was upgraded without this member. Otherwise the member had the new versions, and went back.
     pub is_left_behind: bool,
@@ -265,14 +265,14 @@ impl Node {
     }
 }
 
-fn log(standing: &Standing, own: &Level, cluster: &Level) {
+fn log(standing: &Standing, daemon: &Level, cluster: &Level) {
     match standing {
         Standing::Current => tracing::debug!(%cluster, "this member has the versions of its cluster"),
         Standing::Ahead(WaitsForUpgrade { members, .. }) if !members.is_empty() => {
-            tracing::info!(%own, %cluster, ?members, "this member serves with the older versions of its cluster");
+            tracing::info!(own = %daemon, %cluster, ?members, "this member serves with the older versions of its cluster");
         }
         Standing::Waits(WaitsForUpgrade { members, .. }) if !members.is_empty() => {
-            tracing::warn!(%own, %cluster, ?members, "this member waits for an upgrade");
+            tracing::warn!(own = %daemon, %cluster, ?members, "this member waits for an upgrade");
         }
         // The leader or a bootstrap is about to apply the updates, or the daemon logs that it is too old.
         Standing::Ahead(_) | Standing::Waits(_) | Standing::TooOld(_) => {}

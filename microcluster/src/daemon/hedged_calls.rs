@@ -13,26 +13,30 @@ pub(super) const NEXT_CALL_AFTER: Duration = Duration::from_millis(250);
 /// Members that are asked now or later.
 pub(super) struct HedgedCalls<T, F> {
     waiting: VecDeque<T>,
-    asked: FuturesUnordered<F>,
+    running: FuturesUnordered<F>,
     next_at: Instant,
 }
 
 impl<T, F: Future> HedgedCalls<T, F> {
     pub fn new(waiting: impl IntoIterator<Item = T>) -> Self {
-        HedgedCalls { waiting: waiting.into_iter().collect(), asked: FuturesUnordered::new(), next_at: Instant::now() }
+        HedgedCalls {
+            waiting: waiting.into_iter().collect(),
+            running: FuturesUnordered::new(),
+            next_at: Instant::now(),
+        }
     }
 
     /// The next answer, or `None` when all members have answered. Several members may act on the call, so it must be
     /// idempotent.
     pub async fn next(&mut self, ask: impl Fn(T) -> F) -> Option<F::Output> {
         loop {
-            if self.asked.is_empty() || Instant::now() >= self.next_at {
-                self.asked.extend(self.waiting.pop_front().map(&ask));
+            if self.running.is_empty() || Instant::now() >= self.next_at {
+                self.running.extend(self.waiting.pop_front().map(&ask));
                 self.next_at = Instant::now() + NEXT_CALL_AFTER;
             }
             tokio::select! {
                 biased;
-                Some(answer) = self.asked.next() => return Some(answer),
+                Some(answer) = self.running.next() => return Some(answer),
                 () = tokio::time::sleep_until(self.next_at), if !self.waiting.is_empty() => {}
                 else => return None,
             }
@@ -55,14 +59,14 @@ mod tests {
     #[tokio::test]
     async fn a_silent_member_does_not_hold_up_the_next_one() {
         let begun = Instant::now();
-        let mut asked = HedgedCalls::new([1, 2, 3]);
-        assert_eq!(asked.next(answer).await, Some(2));
+        let mut calls = HedgedCalls::new([1, 2, 3]);
+        assert_eq!(calls.next(answer).await, Some(2));
         assert!(begun.elapsed() >= NEXT_CALL_AFTER);
-        assert_eq!(asked.next(answer).await, Some(3));
-        assert!(tokio::time::timeout(NEXT_CALL_AFTER, asked.next(answer)).await.is_err(), "member 1 may still answer");
-        let mut asked = HedgedCalls::new([2, 3]);
-        assert_eq!(asked.next(answer).await, Some(2));
-        assert_eq!((asked.asked.len(), asked.waiting.len()), (0, 1), "a member that answers is asked alone");
-        assert_eq!((asked.next(answer).await, asked.next(answer).await), (Some(3), None));
+        assert_eq!(calls.next(answer).await, Some(3));
+        assert!(tokio::time::timeout(NEXT_CALL_AFTER, calls.next(answer)).await.is_err(), "member 1 may still answer");
+        let mut calls = HedgedCalls::new([2, 3]);
+        assert_eq!(calls.next(answer).await, Some(2));
+        assert_eq!((calls.running.len(), calls.waiting.len()), (0, 1), "a member that answers is asked alone");
+        assert_eq!((calls.next(answer).await, calls.next(answer).await), (Some(3), None));
     }
 }

@@ -124,9 +124,9 @@ impl CoreShared {
 
     /// Serves the cluster address, and starts the background tasks.
     pub(super) async fn serve(&self, node: &Arc<Node>, tcp: TcpListener) -> Result<(), InitError> {
-        let own = self.state.server_certificate().clone();
+        let member = self.state.server_certificate().clone();
         let (cluster, tickets) = (node.certificates.cluster.clone(), node.fleet.ticket_key.clone());
-        let resolver = ClusterResolver { tickets, cluster, own };
+        let resolver = ClusterResolver { tickets, cluster, member };
         let config = tls::server_config(resolver).map_err(|e| InitError::Tls(e.into()))?;
         let api = Api::core(ListenerKind::Tls, &self.product.routes, &self.state, &self.requests);
         let listener = Listener::tls(tcp, config, ListenerKind::Tls, api);

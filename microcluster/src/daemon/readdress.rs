@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tracing::{Instrument, Span};
 
 use super::rebuild::Damaged;
-use super::start::FoundMember;
+use super::start::StoredMember;
 use super::{Core, CoreShared, StartError, hand_over};
 use crate::cluster::{Node, was_removed};
 use crate::config::MemberConfig;
@@ -137,7 +137,7 @@ impl CoreShared {
         self.stop_member(self.state.settings().drain_timeout).await;
         let (dir, stored) = (self.state.dir().clone(), config.clone());
         blocking("daemon.yaml", move || dir.write_daemon_config(&stored)).await??;
-        self.be_member(FoundMember { config, cluster, trusted }, tcp).await?;
+        self.be_member(StoredMember { config, cluster, trusted }, tcp).await?;
         self.state.node().map_err(|_| StartError::Stopped)
     }
 }

@@ -39,14 +39,14 @@ use crate::tls::{self, CertificateCell, KeyPair};
 use crate::trust::{Trust, TrustSet};
 
 /// What this daemon is, by its state directory.
-enum Found {
+enum Stored {
     Nothing,
     Joiner(Box<JoinRecord>),
-    Member(Box<FoundMember>),
+    Member(Box<StoredMember>),
 }
 
 /// What the state directory of a member holds.
-pub(super) struct FoundMember {
+pub(super) struct StoredMember {
     pub config: MemberConfig,
     pub cluster: KeyPair,
     pub trusted: TrustSet,
@@ -93,7 +93,7 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
     let settings = complete_settings(settings, &described, listen.as_deref())?;
     let health = health_listen.as_deref().map(|text| parse_listen(text, "for health checks")).transpose()?;
     let path = settings.state_dir.clone();
-    let (dir, server, standing) = blocking("state directory", move || load(&path)).await??;
+    let (dir, server, stored) = blocking("state directory", move || load(&path)).await??;
     let group = socket_group_id(&settings)?;
     let (commands_in, commands) = mpsc::channel(COMMANDS_MAX);
     let (control, internal) = mpsc::channel(COMMANDS_MAX);
@@ -134,7 +134,7 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
     });
     let (done, wait) = oneshot::channel();
     let core = Core { shared: shared.clone(), commands, internal, control_socket, health };
-    if let Err(e) = shared.begin(standing).await {
+    if let Err(e) = shared.begin(stored).await {
         core.stop().await;
         return Err(e);
     }
@@ -196,37 +196,37 @@ fn socket_group_id(settings: &Settings) -> Result<Option<u32>, StartError> {
 
 impl CoreShared {
     /// Becomes what the state directory says.
-    async fn begin(self: &Arc<Self>, standing: Found) -> Result<(), StartError> {
-        match standing {
-            Found::Nothing => {
+    async fn begin(self: &Arc<Self>, stored: Stored) -> Result<(), StartError> {
+        match stored {
+            Stored::Nothing => {
                 register::check(&self.state).await?;
                 self.open_pre_init().await?;
                 self.servers.open_each_pre_init().await;
                 self.state.set_lifecycle(Lifecycle::Uninitialised);
                 tracing::info!("waiting to be initialised");
             }
-            Found::Joiner(record) => {
+            Stored::Joiner(record) => {
                 self.state.set_lifecycle(Lifecycle::Initialising(None));
                 let shared = self.clone();
                 self.changes.spawn("join", async move { shared.resume_join(*record).await });
             }
-            Found::Member(standing) => self.be_member(*standing, None).await?,
+            Stored::Member(stored) => self.be_member(*stored, None).await?,
         }
         Ok(())
     }
 
-    /// Starts the member that was found. `tcp` listens on its address, if it does already.
+    /// Starts the member that the state directory holds. `tcp` listens on its address, if it does already.
     pub(super) async fn be_member(
         self: &Arc<Self>,
-        found: FoundMember,
+        stored: StoredMember,
         tcp: Option<TcpListener>,
     ) -> Result<(), StartError> {
-        let FoundMember { config, cluster, trusted } = found;
+        let StoredMember { config, cluster, trusted } = stored;
         let MemberConfig { id, name, address, servers: config_servers, .. } = config.clone();
         let others = trusted.iter().filter(|member| member.name != name).map(|member| member.address).collect();
-        let own = self.state.server_certificate().current().identity();
+        let certificate = self.state.server_certificate().current().identity();
         let trust = Trust::new(trusted);
-        let peers = Peers::new(&own, trust.clone()).map_err(|e| StartError::Tls { reason: e.to_string() })?;
+        let peers = Peers::new(&certificate, trust.clone()).map_err(|e| StartError::Tls { reason: e.to_string() })?;
         let cluster_fingerprint = cluster.fingerprint();
         // For the case that the member cannot listen, or its database is damaged.
         let damaged =
@@ -291,7 +291,7 @@ impl CoreShared {
 }
 
 /// Reads the state directory, and finishes or removes what a crash has left half done.
-fn load(path: &Path) -> Result<(StateDir, KeyPair, Found), StartError> {
+fn load(path: &Path) -> Result<(StateDir, KeyPair, Stored), StartError> {
     let dir = StateDir::open(path)?;
     if dir.is_resetting() {
         tracing::info!("finishing a reset that was interrupted");
@@ -309,26 +309,26 @@ fn load(path: &Path) -> Result<(StateDir, KeyPair, Found), StartError> {
         other => StartError::Content { path: archive, reason: other.to_string() },
     })?;
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let standing = find(&dir)?;
-    let server = match standing {
+    let stored = find(&dir)?;
+    let server = match stored {
         // Not generated again, because the other members know this one by its certificate.
-        Found::Member(_) | Found::Joiner(_) => {
+        Stored::Member(_) | Stored::Joiner(_) => {
             let path = dir.key_pair("server").certificate;
             let missing = || StartError::Content { path, reason: "it and its key are missing".into() };
             tls::load(&dir, "server")?.ok_or_else(missing)?
         }
-        Found::Nothing => load_or_make_server(&dir, &machine)?,
+        Stored::Nothing => load_or_make_server(&dir, &machine)?,
     };
-    match standing {
-        Found::Nothing => remove_interrupted_bootstrap(&dir)?,
-        Found::Joiner(_) => {}
-        Found::Member(_) => {
+    match stored {
+        Stored::Nothing => remove_interrupted_bootstrap(&dir)?,
+        Stored::Joiner(_) => {}
+        Stored::Member(_) => {
             if let Err(e) = dir.copy_daemon_config() {
                 tracing::warn!(error = %Chain(&e), "daemon.yaml is not copied into the folder of the database");
             }
         }
     }
-    Ok((dir, server, standing))
+    Ok((dir, server, stored))
 }
 
 /// Removes the files of a bootstrap that a crash interrupted. Its caller was not told that it succeeded.
@@ -348,7 +348,7 @@ fn remove_interrupted_bootstrap(dir: &StateDir) -> Result<(), FileError> {
 }
 
 /// Reads from the directory whether this is a member, a joiner, or neither.
-fn find(dir: &StateDir) -> Result<Found, StartError> {
+fn find(dir: &StateDir) -> Result<Stored, StartError> {
     let record_path = dir.join_record();
     let record = read_file(&record_path)?.map(|text| serde_json::from_str::<JoinRecord>(&text)).transpose();
     let record = record.map_err(|e| StartError::Content { path: record_path, reason: e.to_string() })?;
@@ -358,7 +358,7 @@ fn find(dir: &StateDir) -> Result<Found, StartError> {
             .map_err(|e| StartError::Content { path, reason: e.to_string() })?;
         match record {
             // This member is being rebuilt.
-            Some(record) if record.id != config.id => return Ok(Found::Joiner(Box::new(record))),
+            Some(record) if record.id != config.id => return Ok(Stored::Joiner(Box::new(record))),
             // The join was complete, and only its record was left.
             _ => {}
         }
@@ -366,9 +366,9 @@ fn find(dir: &StateDir) -> Result<Found, StartError> {
         let missing = || StartError::Content { path: cert_path, reason: "it and its key are missing".into() };
         let cluster = tls::load(dir, "cluster")?.ok_or_else(missing)?;
         let trusted = TrustSet::load(&dir.truststore())?;
-        return Ok(Found::Member(Box::new(FoundMember { config, cluster, trusted })));
+        return Ok(Stored::Member(Box::new(StoredMember { config, cluster, trusted })));
     }
-    Ok(record.map_or(Found::Nothing, |record| Found::Joiner(Box::new(record))))
+    Ok(record.map_or(Stored::Nothing, |record| Stored::Joiner(Box::new(record))))
 }
 
 #[cfg(test)]
@@ -400,34 +400,34 @@ mod tests {
     #[test]
     fn the_directory_says_what_the_daemon_is() {
         let parent = tempfile::tempdir().unwrap();
-        let found = |expected: &str| {
-            let (dir, _, found) = load(parent.path()).unwrap();
-            let name = match found {
-                Found::Nothing => "nothing",
-                Found::Joiner(_) => "joiner",
-                Found::Member(_) => "member",
+        let load_as = |expected: &str| {
+            let (dir, _, stored) = load(parent.path()).unwrap();
+            let name = match stored {
+                Stored::Nothing => "nothing",
+                Stored::Joiner(_) => "joiner",
+                Stored::Member(_) => "member",
             };
             assert_eq!(name, expected);
             dir
         };
-        let dir = found("nothing");
+        let dir = load_as("nothing");
         let pair = KeyPair::generate(&Generate { name: "x", addresses: &[] }).unwrap();
         tls::install(&dir, "cluster", &SharedPair::own(pair.clone()), true).unwrap();
         std::fs::create_dir(dir.database()).unwrap();
         drop(dir);
-        let dir = found("nothing");
+        let dir = load_as("nothing");
         assert!(!dir.database().exists(), "the rest of a bootstrap is removed");
         write_file(&dir.join_record(), &serde_json::to_vec(&record()).unwrap(), MODE_PUBLIC).unwrap();
         std::fs::create_dir(dir.database()).unwrap();
         drop(dir);
-        let dir = found("joiner");
+        let dir = load_as("joiner");
         assert!(dir.database().exists(), "a joiner goes on with its log");
         tls::install(&dir, "cluster", &SharedPair::own(pair.clone()), true).unwrap();
         let config = MemberConfig::new(2, "c2".parse().unwrap(), "127.0.0.1:9002".parse().unwrap());
         let text = serde_norway::to_string(&config).unwrap();
         write_file(&dir.daemon_config(), text.as_bytes(), MODE_PUBLIC).unwrap();
         drop(dir);
-        let dir = found("member");
+        let dir = load_as("member");
         write_file(&dir.daemon_config(), b"id: x", MODE_PUBLIC).unwrap();
         drop(dir);
         let refused = load(parent.path()).map(|_| ()).unwrap_err();
@@ -441,8 +441,8 @@ mod tests {
         write_file(&dir.path().join("resetting"), b"", MODE_PUBLIC).unwrap();
         write_file(&dir.daemon_config(), b"id: 1", MODE_PUBLIC).unwrap();
         drop(dir);
-        let (dir, second, found) = load(parent.path()).unwrap();
-        assert!(matches!(found, Found::Nothing));
+        let (dir, second, stored) = load(parent.path()).unwrap();
+        assert!(matches!(stored, Stored::Nothing));
         assert!(!dir.daemon_config().exists());
         assert_eq!(first.fingerprint(), second.fingerprint(), "the identity stays");
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tracing::{Instrument, Span};
 
-use super::start::FoundMember;
+use super::start::StoredMember;
 use super::{Core, CoreShared};
 use crate::cluster::Node;
 use crate::db::NodeId;
@@ -48,7 +48,7 @@ impl CoreShared {
             return Err(InitError::StillJoining);
         }
         // After an error that has changed nothing, the member goes on as before.
-        if let Err(e) = self.be_member(FoundMember { config, cluster, trusted }, None).await {
+        if let Err(e) = self.be_member(StoredMember { config, cluster, trusted }, None).await {
             self.give_up(Fatal::new("this member cannot go on after the recovery").caused_by(e)).await;
         }
         recovered.map_err(|e| {

@@ -27,7 +27,7 @@ use super::entry::{Body, Error, NodeId, Parameters, QueryResult, RecoveryMark, S
 use super::log::LogStore;
 use super::peer_calls::{self, Service};
 use super::raft::{
-    Call, CallError, Consensus, Found, PeerStream, Pong, RecoveryGeneration, Reply, SilenceTimeout, Status, Timings,
+    AtAddress, Call, CallError, Consensus, PeerStream, Pong, RecoveryGeneration, Reply, SilenceTimeout, Status, Timings,
 };
 use super::sql::prepare_one;
 use super::state::{Digest, DiskRoom, Level, Shared, Watch, Writer, level, query};
@@ -383,9 +383,9 @@ impl Database {
         };
         let detail = error.to_string();
         Err(match error {
-            CallError::Unreachable { found: Found::Untrusted, .. } => PingError::NotTrusted { detail },
-            CallError::Unreachable { found: Found::OtherNode, .. } => PingError::OtherNode { detail },
-            CallError::Unreachable { found: Found::OtherRecovery, .. } => PingError::OtherRecovery { detail },
+            CallError::Unreachable { found: AtAddress::Untrusted, .. } => PingError::NotTrusted { detail },
+            CallError::Unreachable { found: AtAddress::OtherNode, .. } => PingError::OtherNode { detail },
+            CallError::Unreachable { found: AtAddress::OtherRecovery, .. } => PingError::OtherRecovery { detail },
             _ => PingError::Silent { detail },
         })
     }

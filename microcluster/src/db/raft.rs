@@ -25,7 +25,7 @@ pub(crate) use network::BACKLOG_ENTRIES_MAX;
 #[cfg(feature = "bench")]
 pub(crate) use network::put_call;
 pub(crate) use network::{
-    Call, CallError, CallSlot, Follower, Found, NotTrusted, PROTOCOL, PeerConnector, PeerStream, Peers, Pong,
+    AtAddress, Call, CallError, CallSlot, Follower, NotTrusted, PROTOCOL, PeerConnector, PeerStream, Peers, Pong,
     RecoveryGeneration, Reply, Route, SilenceTimeout,
 };
 pub(crate) use options::{Options, Timings};

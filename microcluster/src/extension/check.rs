@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use microcluster_client::{Address, AddressError, Name, NameError};
 
-use super::server::{OwnPlace, Place, Server};
+use super::server::{OwnListener, Place, Server};
 use crate::api::Route;
 
 /// Names that the daemon uses itself.
@@ -186,7 +186,7 @@ fn check_beside_core(name: &Name, path: &str) -> Result<(), DescriptionError> {
     Ok(())
 }
 
-fn check_address(name: &Name, place: &OwnPlace) -> Result<Option<Address>, DescriptionError> {
+fn check_address(name: &Name, place: &OwnListener) -> Result<Option<Address>, DescriptionError> {
     if place.address.is_empty() {
         return Ok(None);
     }

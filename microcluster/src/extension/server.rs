@@ -34,12 +34,12 @@ pub(crate) enum Place {
     CoreApi {
         unix: bool,
     },
-    Own(OwnPlace),
+    Own(OwnListener),
 }
 
 /// A listener for this server alone.
 #[derive(Clone, Debug)]
-pub(crate) struct OwnPlace {
+pub(crate) struct OwnListener {
     /// Parsed when the daemon starts.
     pub address: String,
     pub dedicated: bool,
@@ -84,7 +84,7 @@ pub struct CoreApiServer {
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct AdditionalServer {
-    own: OwnPlace,
+    listener: OwnListener,
     pre_init: bool,
     resources: Vec<Resources>,
 }
@@ -111,8 +111,9 @@ impl Server {
     /// Server::listen("127.0.0.1:9443").serve_unix();
     /// ```
     pub fn listen(address: impl Into<String>) -> AdditionalServer {
-        let own = OwnPlace { address: address.into(), dedicated: false, without_tls: false, drain_timeout: None };
-        AdditionalServer { own, pre_init: false, resources: Vec::new() }
+        let listener =
+            OwnListener { address: address.into(), dedicated: false, without_tls: false, drain_timeout: None };
+        AdditionalServer { listener, pre_init: false, resources: Vec::new() }
     }
 
     /// The order does not matter, because the router chooses the most specific path.
@@ -154,7 +155,7 @@ impl CoreApiServer {
 impl AdditionalServer {
     /// Makes a self-signed certificate for this server in `certificates/` at the first start.
     pub fn dedicated_certificate(mut self) -> AdditionalServer {
-        self.own.dedicated = true;
+        self.listener.dedicated = true;
         self
     }
 
@@ -176,14 +177,14 @@ impl AdditionalServer {
     /// # let _ = microcluster::Daemon::builder("/var/lib/product").server("health", server);
     /// ```
     pub fn without_tls(mut self) -> AdditionalServer {
-        self.own.without_tls = true;
+        self.listener.without_tls = true;
         self
     }
 
     /// How long requests may continue when the server is closed or gets another address. The default is the drain
     /// timeout of the daemon. Websockets end at once.
     pub fn drain_timeout(mut self, timeout: Duration) -> AdditionalServer {
-        self.own.drain_timeout = Some(timeout);
+        self.listener.drain_timeout = Some(timeout);
         self
     }
 
@@ -211,7 +212,7 @@ impl From<CoreApiServer> for Server {
 
 impl From<AdditionalServer> for Server {
     fn from(server: AdditionalServer) -> Server {
-        let AdditionalServer { own, pre_init, resources } = server;
-        Server { place: Place::Own(own), pre_init, resources }
+        let AdditionalServer { listener, pre_init, resources } = server;
+        Server { place: Place::Own(listener), pre_init, resources }
     }
 }

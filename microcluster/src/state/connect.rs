@@ -60,9 +60,9 @@ impl Connect {
         let trusted = self.node.trust.current();
         let address = name_or_address.parse::<Address>().ok();
         let mut members = trusted.iter();
-        let found = members.find(|member| member.name.as_str() == name_or_address || Some(member.address) == address);
+        let named = members.find(|member| member.name.as_str() == name_or_address || Some(member.address) == address);
         let unknown = || Error::not_found(format!("there is no member {name_or_address:?} in the cluster"));
-        found.map(|member| self.client(member.name.clone(), member.address)).ok_or_else(unknown)
+        named.map(|member| self.client(member.name.clone(), member.address)).ok_or_else(unknown)
     }
 
     /// All other members, by name.

@@ -69,13 +69,13 @@ impl TicketKey {
 pub(crate) struct ClusterResolver {
     pub tickets: TicketKey,
     pub cluster: CertificateCell,
-    pub own: CertificateCell,
+    pub member: CertificateCell,
 }
 
 impl ResolvesServerCert for ClusterResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let pair = match hello.server_name() {
-            Some(MEMBER_SERVER_NAME) => self.own.current(),
+            Some(MEMBER_SERVER_NAME) => self.member.current(),
             Some(TICKET_SERVER_NAME) => self.tickets.current().unwrap_or_else(|| self.cluster.current()),
             _ => self.cluster.current(),
         };

@@ -68,8 +68,8 @@ impl Api {
         for _ in &self.servers {
             let current = self.current.load(Ordering::Relaxed);
             let server = self.servers[current % self.servers.len()];
-            let asked = tokio::time::timeout(TIMEOUT, self.ask(server, &method, path, &body)).await;
-            let reason = match asked {
+            let outcome = tokio::time::timeout(TIMEOUT, self.ask(server, &method, path, &body)).await;
+            let reason = match outcome {
                 // Without a leader, another member may know one.
                 Ok(Ok((503, answer))) => answer["error"].to_string(),
                 Ok(Ok((200..=299, answer))) => return Ok(answer),

@@ -22,7 +22,7 @@ pub(in crate::api) use key::IdempotencyKey;
 
 /// What POST `/core/internal/sql` takes: an [`SqlRequest`], or a [`SqlBatch`](microcluster_client::SqlBatch).
 #[derive(Deserialize)]
-pub(in crate::api) struct Asked {
+pub(in crate::api) struct SqlCall {
     query: Option<String>,
     parameters: Option<Vec<Json>>,
     consistency: Option<Consistency>,
@@ -35,9 +35,9 @@ pub(in crate::api) struct Asked {
 pub(in crate::api) async fn statements_run(
     state: State,
     key: Option<IdempotencyKey>,
-    Body(asked): Body<Asked>,
+    Body(asked): Body<SqlCall>,
 ) -> Result<Response, Error> {
-    let Asked { query, parameters, consistency, statements, piece } = asked;
+    let SqlCall { query, parameters, consistency, statements, piece } = asked;
     let (answered, written) = match (query, statements) {
         (Some(query), None) if !piece => {
             let request = SqlRequest::new(query)

@@ -110,7 +110,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// One text, or several statements with their own parameters.
-impl JsonSchema for sql::Asked {
+impl JsonSchema for sql::SqlCall {
     fn inline_schema() -> bool {
         true
     }

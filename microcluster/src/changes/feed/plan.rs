@@ -41,7 +41,7 @@ pub(super) fn plan(
 ) -> Result<Option<String>, FeedError> {
     let refused = |table: &str, source| FeedError { feed: feed.to_owned(), table: table.to_owned(), source };
     let names = Names::new(feed);
-    let found = existing(connection, &names).map_err(|e| refused(&names.changes, e.into()))?;
+    let objects = existing(connection, &names).map_err(|e| refused(&names.changes, e.into()))?;
     let wanted = Stamp { schema, form: FORM };
     let (mut steps, mut known) = (Vec::new(), Vec::new());
     let mut expected = Vec::new();
@@ -50,9 +50,9 @@ pub(super) fn plan(
         let table = Table::read(connection, name).map_err(|source| refused(name, source))?;
         keys = keys.max(table.key.len());
         let triggers = names.triggers(&table, &wanted.to_string());
-        is_new_to_feed |= !triggers.iter().any(|trigger| found.contains_key(&trigger.name));
+        is_new_to_feed |= !triggers.iter().any(|trigger| objects.contains_key(&trigger.name));
         for trigger in triggers {
-            let text = found.get(&trigger.name);
+            let text = objects.get(&trigger.name);
             if text.is_none_or(|text| *text != trigger.sql && Stamp::of(text) <= wanted) {
                 steps.push(format!("DROP TRIGGER IF EXISTS {}", quoted(&trigger.name)));
                 steps.push(trigger.sql);
@@ -62,13 +62,13 @@ pub(super) fn plan(
         known.push(table.name);
     }
     let is_left = |(name, text): &(&String, &String)| !expected.contains(name) && Stamp::of(text) < wanted;
-    let triggers = found.iter().filter(|(name, _)| **name != names.changes && **name != names.notes);
+    let triggers = objects.iter().filter(|(name, _)| **name != names.changes && **name != names.notes);
     steps.extend(triggers.filter(is_left).map(|(name, _)| format!("DROP TRIGGER {}", quoted(name))));
 
     let columns: String = (1..=keys).map(|number| format!(", k{number}")).collect();
     let notes = format!("CREATE TABLE {} (table_name TEXT NOT NULL, key TEXT{columns})", quoted(&names.notes));
-    let notes_found = found.get(&names.notes);
-    if steps.is_empty() && found.contains_key(&names.changes) && notes_found.is_some() {
+    let notes_found = objects.get(&names.notes);
+    if steps.is_empty() && objects.contains_key(&names.changes) && notes_found.is_some() {
         return Ok(None);
     }
     let mut text = vec![changes_table(feed)];
@@ -112,9 +112,9 @@ fn existing(connection: &Connection, names: &Names) -> rusqlite::Result<BTreeMap
     let sql = "SELECT name, sql FROM sqlite_schema
                WHERE (type = 'table' AND name IN (?1, ?2)) OR (type = 'trigger' AND substr(name, 1, length(?3)) = ?3)";
     let mut statement = connection.prepare(sql)?;
-    let found =
+    let objects =
         statement.query_map([&names.changes, &names.notes, &names.prefix], |row| Ok((row.get(0)?, row.get(1)?)))?;
-    found.collect()
+    objects.collect()
 }
 
 /// A statement that fails, and with it the text, if the schema is another one than the triggers were written for.

@@ -65,9 +65,9 @@ impl Table {
     pub fn read(connection: &Connection, name: &str) -> Result<Table, TableError> {
         let sql =
             "SELECT name, type, wr, strict FROM pragma_table_list WHERE schema = 'main' AND lower(name) = lower(?1)";
-        let found = connection.query_row(sql, [name], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?)));
-        let found: Option<(String, String, bool, bool)> = found.optional()?;
-        let (name, kind, without_rowid, is_strict) = found.ok_or(TableError::Missing)?;
+        let listed = connection.query_row(sql, [name], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?)));
+        let listed: Option<(String, String, bool, bool)> = listed.optional()?;
+        let (name, kind, without_rowid, is_strict) = listed.ok_or(TableError::Missing)?;
         if kind != "table" {
             let kind = if kind == "view" { "view".to_owned() } else { format!("{kind} table") };
             return Err(TableError::NoTable { kind });

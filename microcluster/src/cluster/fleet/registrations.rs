@@ -158,13 +158,17 @@ impl Situation {
     }
 
     /// Refuses a machine, or returns the record that the table is to have.
-    fn decide(&self, own: Fingerprint, request: &RegistrationRequest) -> Result<RegistrationRecord, RegisterError> {
+    fn decide(
+        &self,
+        cluster_fingerprint: Fingerprint,
+        request: &RegistrationRequest,
+    ) -> Result<RegistrationRecord, RegisterError> {
         if let Some(member) = &self.member {
             return Err(RegisterError::IsMember { member: member.clone() });
         }
         match &self.machine {
             Some(machine) if machine.state == RegistrationState::Refused => {
-                return Err(RegisterError::Refused { machine: own });
+                return Err(RegisterError::Refused { machine: cluster_fingerprint });
             }
             Some(machine) if machine.state == RegistrationState::Approved => return Ok(machine.clone()),
             _ => {}
@@ -180,8 +184,12 @@ impl Situation {
                 return Err(RegisterError::TooMany);
             }
         }
-        let mut record =
-            RegistrationRecord::new(own, request.name.clone(), request.address, ticket.record.name.clone());
+        let mut record = RegistrationRecord::new(
+            cluster_fingerprint,
+            request.name.clone(),
+            request.address,
+            ticket.record.name.clone(),
+        );
         // Enough for any version, and a machine cannot fill the table with it.
         record.version = request.version.chars().filter(|c| !c.is_control()).take(64).collect();
         record.since = before.map_or(self.now, |before| before.since);

@@ -134,7 +134,7 @@ impl Node {
         let (local, now) = (self.versions.clone(), self.now());
         let admitted = self.db.transaction(move |tx| {
             let (tokens, members, cluster) = (tokens::all_in(tx)?, members::all_in(tx)?, db::level_in(tx)?);
-            let situation = Situation { tokens: &tokens, members: &members, own: &local, cluster, now };
+            let situation = Situation { tokens: &tokens, members: &members, leader: &local, cluster, now };
             let Admission { token_id, earlier } =
                 join::admit(&situation, &joiner).map_err(|refusal| db::Error::other(AdmitError::from(refusal)))?;
             let name = || joiner.identity.name.clone();
@@ -181,8 +181,8 @@ impl Node {
             self.db.read(db::Consistency::Linearizable, |db| Ok((tokens::all(db)?, members::all(db)?, db::level(db)?)));
         let read = read.await.map_err(|source| AdmitError::Database { name: joiner.identity.name.clone(), source });
         let (tokens, members, cluster) = read?;
-        let (own, now) = (&self.versions, self.now());
-        join::admit(&Situation { tokens: &tokens, members: &members, own, cluster, now }, joiner)?;
+        let (leader, now) = (&self.versions, self.now());
+        join::admit(&Situation { tokens: &tokens, members: &members, leader, cluster, now }, joiner)?;
         Ok(())
     }
 

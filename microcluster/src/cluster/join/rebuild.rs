@@ -70,8 +70,8 @@ pub(crate) async fn keep_verified(node: Arc<Node>, interval: Duration, tasks: Ta
             Ok(found) if found.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same) => {
                 tracing::info!(index = found.index, "all members hold the same data");
             }
-            Ok(found) => {
-                tracing::warn!(index = found.index, members = ?found.members, "members differ or could not be compared")
+            Ok(verification) => {
+                tracing::warn!(index = verification.index, members = ?verification.members, "members differ or could not be compared")
             }
             Err(e) => tracing::warn!(error = %e, "cannot compare the members"),
         }
@@ -144,7 +144,7 @@ fn replaceable<'a>(
     rows: &'a [MemberRow],
     name: &Name,
     claimed: NodeId,
-    own: NodeId,
+    leader_id: NodeId,
     in_raft: &BTreeSet<NodeId>,
 ) -> Result<&'a MemberRow, ReadmitError> {
     let name = name.clone();
@@ -153,7 +153,7 @@ fn replaceable<'a>(
     };
     match row.role {
         RowRole::Leaving => Err(ReadmitError::Leaving { name }),
-        _ if row.id == own => Err(ReadmitError::Leads { name }),
+        _ if row.id == leader_id => Err(ReadmitError::Leads { name }),
         _ if row.id == claimed => Ok(row),
         // A late retry: the member has used the first answer and is joining.
         RowRole::Rebuilding if in_raft.contains(&row.id) => Err(ReadmitError::InProgress { name, id: row.id }),

@@ -7,8 +7,8 @@ use crate::db::{Level, ModuleVersions};
 /// Refuses a joiner that is older than the cluster, newer than all members, or cannot serve before the upgrade ends:
 /// its hook `post_join` needs the database.
 pub(super) fn check(situation: &Situation<'_>, joiner: &Joiner) -> Result<(), Refusal> {
-    let Situation { members, own, cluster, .. } = situation;
-    let (level, newest) = (joiner.versions.level(), highest(members).highest(&own.level()).highest(cluster));
+    let Situation { members, leader, cluster, .. } = situation;
+    let (level, newest) = (joiner.versions.level(), highest(members).highest(&leader.level()).highest(cluster));
     let is_outside = |part: fn(&Level) -> u64| !(part(cluster)..=part(&newest)).contains(&part(&level));
     let differs = |what, joiner, cluster| Err(Refusal::VersionDiffers { what, joiner, cluster });
     let number_differs = |what, part: fn(&Level) -> u64| match is_outside(part) {
@@ -18,9 +18,11 @@ pub(super) fn check(situation: &Situation<'_>, joiner: &Joiner) -> Result<(), Re
     number_differs("the internal schema version", |level| level.internal)?;
     number_differs("the schema version", |level| level.external)?;
     let extensions = &joiner.versions.extensions;
-    if is_outside(|level| level.extensions) || extensions.iter().zip(&own.extensions).any(|(one, other)| one != other) {
+    if is_outside(|level| level.extensions)
+        || extensions.iter().zip(&leader.extensions).any(|(one, other)| one != other)
+    {
         let list = |names: &[String]| format!("[{}]", names.join(", "));
-        return differs("the list of API extensions", list(extensions), list(&own.extensions));
+        return differs("the list of API extensions", list(extensions), list(&leader.extensions));
     }
     number_differs("the number of the SQLite version", |level| level.sqlite)?;
     if !level.modules.lacks(&cluster.modules).is_empty() || has_unknown_updates(&level.modules, &newest.modules) {

@@ -148,7 +148,7 @@ impl Node {
         let others = trusted.members().filter(|member| member.name != member_name);
         let request = Move { member_id: self.id, address: self.address };
         // All at the same time: each of them needs the address, and one of them leads.
-        let mut asked: FuturesUnordered<_> = others
+        let mut calls: FuturesUnordered<_> = others
             .map(|member| {
                 let client = self.peers.client(member.address).timeout(TELL_TIMEOUT);
                 let path = path.as_str();
@@ -156,7 +156,7 @@ impl Node {
             })
             .collect();
         let mut answers = Vec::new();
-        while let Some((name, answer)) = asked.next().await {
+        while let Some((name, answer)) = calls.next().await {
             if let Ok(Moved { is_done: true }) = answer {
                 return Ok(());
             }

@@ -11,7 +11,7 @@ use http::Method;
 use microcluster_client::{Address, Empty, MemberLocal, Name};
 
 use crate::cluster::fleet::registrations;
-use crate::cluster::hook_calls::{HookError, Told};
+use crate::cluster::hook_calls::{HookCall, HookError};
 use crate::cluster::join::tokens;
 use crate::cluster::liveness::NEWS;
 use crate::cluster::members::{self, MemberRow, RowRole};
@@ -92,8 +92,8 @@ impl Node {
         }
         // No lock is held while hooks run, because they may use the cluster.
         let hook_run = self.tell_pre_remove(row, force).await;
-        let told = hook_run.map_err(|hook| RemoveError::PreRemove { name: name.clone(), hook })?;
-        if told == Told::Skipped && !force {
+        let hook_call = hook_run.map_err(|hook| RemoveError::PreRemove { name: name.clone(), hook })?;
+        if hook_call == HookCall::Skipped && !force {
             return Err(RemoveError::Unreachable { name: name.clone() });
         }
         self.remove_row(removal, row.id).await?;

@@ -101,9 +101,9 @@ async fn find_removal(node: &Node) -> bool {
         }
         let (known, cluster) = (node.trust.current(), node.certificates.cluster.current().fingerprint());
         let others = known.iter().filter(|member| member.name != node.name);
-        let asked =
+        let calls =
             others.map(|member| async { (member.name.clone(), ask(&node.peers, cluster, member.address).await) });
-        let answers = join_all(asked).await;
+        let answers = join_all(calls).await;
         if is_removed(&answers.iter().map(|(_, answer)| answer.finding).collect::<Vec<_>>()) {
             return true;
         }

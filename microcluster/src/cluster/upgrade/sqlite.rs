@@ -69,9 +69,9 @@ impl Node {
 
 /// Whether a member with the cluster's SQLite has used another one. Its row says so before and after the member records
 /// its version.
-pub(super) fn has_unchecked_rows(view: &View, id: NodeId, own: &Level) -> bool {
-    let had_other = view.rows.len() > 1 && view.row(id).is_some_and(|row| row.versions.sqlite != own.sqlite);
-    own.sqlite == view.cluster.sqlite && (had_other || is_left_out(&view.rows, id))
+pub(super) fn has_unchecked_rows(view: &View, id: NodeId, level: &Level) -> bool {
+    let had_other = view.rows.len() > 1 && view.row(id).is_some_and(|row| row.versions.sqlite != level.sqlite);
+    level.sqlite == view.cluster.sqlite && (had_other || is_left_out(&view.rows, id))
 }
 
 /// Whether a member has applied entries with another SQLite than the cluster's, and its rows were not compared since.

@@ -40,17 +40,17 @@ impl View {
         self.rows.iter().filter(move |row| self.absent.get(&row.id) == Some(&absence))
     }
 
-    /// The standing of the member `id`, which has the level `own` and serves in clusters from `serves_since` on.
-    pub fn standing(&self, id: NodeId, own: &Level, serves_since: &Level) -> Standing {
+    /// The standing of the member `id`, which has the level `daemon` and serves in clusters from `serves_since` on.
+    pub fn standing(&self, id: NodeId, level: &Level, serves_since: &Level) -> Standing {
         let cluster = &self.cluster;
-        if own.is_behind(cluster) {
+        if level.is_behind(cluster) {
             let is_left_behind = self.row(id).is_some_and(|row| row.level().is_behind(cluster));
-            return Standing::TooOld(TooOld { own: own.clone(), cluster: cluster.clone(), is_left_behind });
+            return Standing::TooOld(TooOld { daemon: level.clone(), cluster: cluster.clone(), is_left_behind });
         }
-        if own.is_same(cluster) {
+        if level.is_same(cluster) {
             return Standing::Current;
         }
-        let behind = self.counted().filter(|row| row.level().is_behind(own));
+        let behind = self.counted().filter(|row| row.level().is_behind(level));
         let waits = WaitsForUpgrade { members: behind.map(|row| row.identity.name.clone()).collect(), error: None };
         // Without rows, a bootstrap or a join has yet to bring the tables.
         if self.rows.is_empty() || cluster.is_behind(serves_since) {
@@ -61,28 +61,28 @@ impl View {
     }
 
     /// The level that the cluster can be upgraded to: the one that all members have, if it is above the cluster's.
-    pub fn due(&self, own: &Level) -> Option<Level> {
-        self.due_among(own, self.counted())
+    pub fn due(&self, level: &Level) -> Option<Level> {
+        self.due_among(level, self.counted())
     }
 
-    fn due_among<'a>(&self, own: &Level, rows: impl Iterator<Item = &'a MemberRow>) -> Option<Level> {
+    fn due_among<'a>(&self, level: &Level, rows: impl Iterator<Item = &'a MemberRow>) -> Option<Level> {
         // There are no rows during a bootstrap.
-        let common = rows.map(MemberRow::level).reduce(|one, other| one.lowest(&other))?.lowest(own);
+        let common = rows.map(MemberRow::level).reduce(|one, other| one.lowest(&other))?.lowest(level);
         (self.cluster.is_behind(&common) && !common.is_behind(&self.cluster)).then_some(common)
     }
 
     /// The other voters with exactly this level.
-    pub fn voters_at(&self, level: &Level, own: NodeId) -> BTreeSet<NodeId> {
+    pub fn voters_at(&self, level: &Level, self_id: NodeId) -> BTreeSet<NodeId> {
         let has_level = |row: &&MemberRow| row.role.is_full() && row.level().is_same(level);
-        let votes = |row: &&MemberRow| row.id != own && self.voters.contains(&row.id);
+        let votes = |row: &&MemberRow| row.id != self_id && self.voters.contains(&row.id);
         self.rows.iter().filter(has_level).filter(votes).map(|row| row.id).collect()
     }
 
     /// The joiners with old versions, if only joiners delay the upgrade.
-    pub fn delaying_joiners(&self, own: &Level) -> Vec<&MemberRow> {
+    pub fn delaying_joiners(&self, level: &Level) -> Vec<&MemberRow> {
         let is_joiner = |row: &MemberRow| row.role == RowRole::Pending && !self.voters.contains(&row.id);
-        let without = self.due_among(own, self.counted().filter(|row| !is_joiner(row)));
-        if without == self.due(own) {
+        let without = self.due_among(level, self.counted().filter(|row| !is_joiner(row)));
+        if without == self.due(level) {
             return Vec::new();
         }
         let is_behind = |row: &&MemberRow| without.as_ref().is_some_and(|to| row.level().is_behind(to));
@@ -133,7 +133,7 @@ pub(super) mod tests {
 
     #[test]
     fn the_cluster_is_upgraded_to_what_all_members_have() {
-        let due = |own, cluster, members: &[_]| view(cluster, members, &[]).due(&level_of(own));
+        let due = |daemon, cluster, members: &[_]| view(cluster, members, &[]).due(&level_of(daemon));
         assert_eq!(due(2, 1, &[(1, Voter, 2), (2, Voter, 1)]), None);
         assert_eq!(due(2, 1, &[(1, Voter, 2), (2, Spare, 1)]), None, "spares count too");
         assert_eq!(due(2, 1, &[(1, Voter, 2), (2, Pending, 1)]), None);
@@ -161,12 +161,12 @@ pub(super) mod tests {
     fn a_member_compares_its_versions_with_the_cluster() {
         let members = [(1, Voter, 3), (2, Voter, 1), (3, Leaving, 1)];
         let standing =
-            |id, own, since, cluster| view(cluster, &members, &[]).standing(id, &level_of(own), &level_of(since));
+            |id, daemon, since, cluster| view(cluster, &members, &[]).standing(id, &level_of(daemon), &level_of(since));
         assert_eq!(standing(2, 1, 1, 1), Standing::Current);
         let waits = WaitsForUpgrade { members: vec!["c2".parse().unwrap()], error: None };
         assert_eq!(standing(1, 3, 2, 1), Standing::Waits(waits.clone()));
         assert_eq!(standing(1, 3, 1, 1), Standing::Ahead(waits));
-        let too_old = TooOld { own: level_of(1), cluster: level_of(2), is_left_behind: false };
+        let too_old = TooOld { daemon: level_of(1), cluster: level_of(2), is_left_behind: false };
         assert_eq!(standing(1, 1, 1, 2), Standing::TooOld(too_old.clone()));
         assert_eq!(standing(2, 1, 1, 2), Standing::TooOld(TooOld { is_left_behind: true, ..too_old.clone() }));
         let message = too_old.to_string();

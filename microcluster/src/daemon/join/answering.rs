@@ -22,13 +22,13 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after a failed accept: the process is out of files, so an immediate retry would fail, too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Does some work, and meanwhile presents the certificate `own` to every client that connects. Serves nothing else.
+/// Does some work, and meanwhile presents the certificate `server_pair` to every client that connects. Serves nothing else.
 pub(super) async fn answering<T>(
     tcp: &TcpListener,
-    own: &KeyPair,
+    server_pair: &KeyPair,
     work: impl Future<Output = T>,
 ) -> Result<T, rustls::Error> {
-    let acceptor = TlsAcceptor::from(Arc::new(server_config(CertificateCell::new(own.clone()))?));
+    let acceptor = TlsAcceptor::from(Arc::new(server_config(CertificateCell::new(server_pair.clone()))?));
     let mut answers = FuturesUnordered::new();
     let mut work = pin!(work);
     loop {

@@ -20,7 +20,7 @@ pub(super) struct ServerCertificate {
     state: State,
     /// The server always has its own certificate.
     dedicated: bool,
-    own: RwLock<Option<KeyPair>>,
+    dedicated_pair: RwLock<Option<KeyPair>>,
     /// The problem with the files that was logged last.
     logged: RwLock<String>,
 }
@@ -29,7 +29,7 @@ impl ServerCertificate {
     /// Loads the certificate of a server. Generates it if the server needs its own and has none.
     pub async fn open(state: &State, server: &Additional, address: Address) -> Result<Self, OpenServerError> {
         let (dir, name, dedicated) = (state.dir().clone(), server.name.clone(), server.dedicated);
-        let own = blocking("server certificate", move || -> Result<Option<KeyPair>, OpenServerError> {
+        let dedicated_pair = blocking("server certificate", move || -> Result<Option<KeyPair>, OpenServerError> {
             let loaded = tls::load(&dir, name.as_str());
             let loaded = loaded.map_err(|source| OpenServerError::Load { name: name.clone(), source })?;
             if loaded.is_some() || !dedicated {
@@ -43,7 +43,13 @@ impl ServerCertificate {
         })
         .await??;
         let (name, state) = (server.name.clone(), state.clone());
-        Ok(ServerCertificate { name, state, dedicated, own: RwLock::new(own), logged: RwLock::default() })
+        Ok(ServerCertificate {
+            name,
+            state,
+            dedicated,
+            dedicated_pair: RwLock::new(dedicated_pair),
+            logged: RwLock::default(),
+        })
     }
 
     /// Reads the certificate again. If it cannot be used, this is logged and the one in use is kept.
@@ -61,7 +67,7 @@ impl ServerCertificate {
             let path = self.state.dir().key_pair(self.name.as_str()).certificate;
             return self.log_problem(format!("{} and its key are gone", path.display()));
         }
-        let mut current = self.own.write();
+        let mut current = self.dedicated_pair.write();
         let fingerprint = |pair: &Option<KeyPair>| pair.as_ref().map(KeyPair::fingerprint);
         if fingerprint(&current) != fingerprint(&pair) {
             tracing::info!(server = %self.name, current = pair.is_some(), "a server presents another certificate");
@@ -81,7 +87,7 @@ impl ServerCertificate {
     }
 
     fn current(&self) -> KeyPair {
-        let current = self.own.read().clone();
+        let current = self.dedicated_pair.read().clone();
         current.unwrap_or_else(|| match self.state.joined_node() {
             Ok(node) => node.certificates.cluster.current(),
             Err(_) => self.state.server_certificate().current(),

@@ -164,7 +164,7 @@ fn open_files(dir: PathBuf, node_id: NodeId, is_member: bool) -> Result<(LogStor
     })?;
     if is_member {
         let snapshot = state_file::snapshot_index(&state_dir).map_err(folder)?;
-        let (vote, (purged, last), applied) = (log.vote(), log.ends(), state_machine.found());
+        let (vote, (purged, last), applied) = (log.vote(), log.ends(), state_machine.applied_at_start());
         Standing { vote, purged, last, applied, snapshot }.check().map_err(damaged)?;
     }
     // The damage is in the state alone. The vote in the log may be needed until the other members remove this one.

@@ -113,9 +113,9 @@ impl Database {
         };
         let members = digests
             .iter()
-            .map(|(id, peer, found)| {
-                let verdict = match found {
-                    Ok(Digest::Done(found)) if Some(found) == digest.as_ref() => Verdict::Same,
+            .map(|(id, peer, reported)| {
+                let verdict = match reported {
+                    Ok(Digest::Done(reported)) if Some(reported) == digest.as_ref() => Verdict::Same,
                     // All states that could be read are the same.
                     Ok(Digest::Done(_)) if counts.len() == 1 => Verdict::Same,
                     Ok(Digest::Done(_)) => Verdict::Different,

@@ -17,17 +17,17 @@ const READ_BYTES: u64 = 1 << 20;
 
 /// The entries that were found: first those in segments, then those in memory.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct Located {
     stored: Vec<Stretch>,
     cached: Vec<Entry>,
 }
 
-impl Found {
+impl Located {
     pub(super) fn needs_io(&self) -> bool {
         !self.stored.is_empty()
     }
 
-    /// Reads all entries. Blocks if [`Found::needs_io`].
+    /// Reads all entries. Blocks if [`Located::needs_io`].
     pub(super) fn read(self) -> Result<Vec<Entry>, LogError> {
         let mut entries = Vec::new();
         for stretch in self.stored {

@@ -12,7 +12,7 @@ use super::error::LogError;
 use super::files::Storage;
 use super::format::{self, Record};
 use super::index::{Discontinuity, Index, Purge, Segment};
-use super::read::Found;
+use super::read::Located;
 use crate::db::entry::{Entry, LogId, Vote};
 use crate::metrics::{self, RawHistogram};
 
@@ -215,8 +215,8 @@ impl State {
     }
 
     /// Finds the entries in `range`, up to `bytes_max` in total, but at least one.
-    pub(super) fn find(&self, storage: &dyn Storage, range: Range<u64>, bytes_max: u64) -> Found {
-        let mut located = Found::default();
+    pub(super) fn find(&self, storage: &dyn Storage, range: Range<u64>, bytes_max: u64) -> Located {
+        let mut located = Located::default();
         let Some(last) = self.last else { return located };
         let start = self.purged.map_or(range.start, |purged| range.start.max(purged.index + 1));
         let end = range.end.min(last.index + 1);

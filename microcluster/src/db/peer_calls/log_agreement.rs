@@ -25,10 +25,10 @@ const HOLD: Duration = Duration::from_millis(50);
     "this member has applied log entry {} of term {}, and the leader's log has entry {} of term {}: one of them was \
      restored from an older copy, such as a snapshot of its machine; what only this member has is left in \
      database.damaged",
-    .own.index, .own.leader_id.term, .leaders.index, .leaders.leader_id.term
+    .local.index, .local.leader_id.term, .leaders.index, .leaders.leader_id.term
 )]
 pub(crate) struct Differs {
-    own: LogId,
+    local: LogId,
     leaders: LogId,
 }
 
@@ -96,16 +96,16 @@ fn telling(request: &AppendRequest, committed: u64) -> Option<LogId> {
     previous.filter(|id| id.index >= committed).or(ids.take_while(|id| id.index <= committed).last()).or(previous)
 }
 
-/// `own` is this member's log id at the index of `leaders`; `None` if its log does not have that entry.
-fn compare(committed: LogId, leaders: LogId, own: Option<LogId>) -> Compared {
+/// `local` is this member's log id at the index of `leaders`; `None` if its log does not have that entry.
+fn compare(committed: LogId, leaders: LogId, local: Option<LogId>) -> Compared {
     let is_committed = leaders.index <= committed.index;
-    match own {
-        Some(own) if own == leaders && leaders.index >= committed.index => Compared::Same,
+    match local {
+        Some(local) if local == leaders && leaders.index >= committed.index => Compared::Same,
         // Both logs agree up to here, but the later committed entries are still to be compared.
-        Some(own) if own == leaders => Compared::Unknown,
-        Some(own) if is_committed => Compared::Different(Differs { own, leaders }),
+        Some(local) if local == leaders => Compared::Unknown,
+        Some(local) if is_committed => Compared::Different(Differs { local, leaders }),
         // Log ids grow within a log, so the leader's cannot come before the last committed one here.
-        None if is_committed && leaders > committed => Compared::Different(Differs { own: committed, leaders }),
+        None if is_committed && leaders > committed => Compared::Different(Differs { local: committed, leaders }),
         // Raft replaces uncommitted entries, and asks for missing ones.
         _ => Compared::Unknown,
     }
@@ -130,8 +130,8 @@ mod tests {
         let request = AppendRequest { vote, prev_log_id: previous.map(id), entries, leader_commit: None };
         let Some(leaders) = telling(&request, 20) else { return Compared::Unknown };
         let term = if leaders.index < 10 { 1 } else { 2 };
-        let own = (5..=30).contains(&leaders.index).then(|| id((term, leaders.index)));
-        compare(id((2, 20)), leaders, own)
+        let local = (5..=30).contains(&leaders.index).then(|| id((term, leaders.index)));
+        compare(id((2, 20)), leaders, local)
     }
 
     #[test]
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_different_committed_entry_is_a_difference() {
-        for (previous, sent, own, leaders) in [
+        for (previous, sent, local, leaders) in [
             (Some((3, 20)), &[][..], (2, 20), (3, 20)),
             (Some((3, 15)), &[], (2, 15), (3, 15)),
             (Some((1, 9)), &[(1, 10), (3, 11)], (2, 11), (3, 11)),
@@ -172,7 +172,7 @@ mod tests {
             // The log no longer has this entry.
             (Some((3, 2)), &[], (2, 20), (3, 2)),
         ] {
-            let differs = Differs { own: id(own), leaders: id(leaders) };
+            let differs = Differs { local: id(local), leaders: id(leaders) };
             assert_eq!(compared(previous, sent), Compared::Different(differs), "{previous:?}, {sent:?}");
         }
     }

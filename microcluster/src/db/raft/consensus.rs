@@ -65,7 +65,7 @@ impl Consensus {
         let Start { node_id, log, state_machine, connector, timings } = start;
         let shared = Arc::clone(state_machine.shared());
         log.follow(shared.applied.subscribe());
-        let has_begun = state_machine.found().is_some() || log.ends().1.is_some();
+        let has_begun = state_machine.applied_at_start().is_some() || log.ends().1.is_some();
         let generation = Arc::new(RecoveryGeneration::new(Arc::clone(&shared), has_begun));
         let peers = Arc::new(Peers::new(connector, Arc::clone(&generation)));
         fetch_from_others(&state_machine, node_id, Arc::clone(&peers), cancelled.clone());

@@ -24,7 +24,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub(super) use backlog::Backlog;
 #[cfg(test)]
 pub(crate) use backlog::ENTRIES_MAX as BACKLOG_ENTRIES_MAX;
-pub(crate) use client::{CallError, CallSlot, Found, Peers, Route};
+pub(crate) use client::{AtAddress, CallError, CallSlot, Peers, Route};
 pub(super) use direct_replication::{DirectReplication, OpenCall};
 pub use message::Pong;
 #[cfg(feature = "bench")]

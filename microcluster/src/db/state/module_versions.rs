@@ -34,7 +34,7 @@ impl ModuleVersions {
     /// The modules of which `other` has updates that this one lacks.
     pub fn lacks(&self, other: &ModuleVersions) -> Vec<String> {
         let lacks = |(module, version): &(&str, u64)| match self.0.get(*module) {
-            Some(own) => own.is_some_and(|own| own < *version),
+            Some(local) => local.is_some_and(|local| local < *version),
             None => *version > 0,
         };
         other.versions().filter(lacks).map(|(module, _)| module.to_owned()).collect()

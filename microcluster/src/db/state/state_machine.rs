@@ -32,7 +32,7 @@ pub(crate) struct StateMachine {
     writer: Arc<Writer>,
     shared: Arc<Shared>,
     dir: PathBuf,
-    found: Option<LogId>,
+    applied_at_start: Option<LogId>,
     fetch: Arc<OnceLock<Box<FetchState>>>,
 }
 
@@ -40,8 +40,14 @@ impl StateMachine {
     /// Opens the state in `dir` and starts its writer thread. Blocks.
     pub fn open(dir: &Path) -> Result<StateMachine, WriterError> {
         let (writer, shared, position) = Writer::start(dir)?;
-        let found = position.last_applied;
-        Ok(StateMachine { writer: Arc::new(writer), shared, dir: dir.to_owned(), found, fetch: Arc::default() })
+        let applied_at_start = position.last_applied;
+        Ok(StateMachine {
+            writer: Arc::new(writer),
+            shared,
+            dir: dir.to_owned(),
+            applied_at_start,
+            fetch: Arc::default(),
+        })
     }
 
     /// The data that the writer thread shares.
@@ -50,8 +56,8 @@ impl StateMachine {
     }
 
     /// The last log id that was applied when the state was opened.
-    pub fn found(&self) -> Option<LogId> {
-        self.found
+    pub fn applied_at_start(&self) -> Option<LogId> {
+        self.applied_at_start
     }
 
     /// Sets how this member gets the state of another one, if it lacks the file of a restore.

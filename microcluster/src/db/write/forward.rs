@@ -19,7 +19,7 @@ use crate::db::entry::{
     Body, Error, NodeId, Outcome, Peer, QueryResult, Request, RequestId, Scope, Seen, Submission, SubmitError,
 };
 use crate::db::raft::{
-    Attempt, Call, CallError, CallSlot, Found, LeaderCall, NoAnswer, Peers, ReadIndex, Reply, Route, Status,
+    AtAddress, Attempt, Call, CallError, CallSlot, LeaderCall, NoAnswer, Peers, ReadIndex, Reply, Route, Status,
     call_leader,
 };
 use crate::db::state::{DiskRoom, NumberedWrite};
@@ -243,7 +243,7 @@ impl Forwarder {
         self.peers.slot(leader, &peer.address, route).await.map_err(|error| CallError::Unreachable {
             address: peer.address.clone(),
             reason: error.to_string().into(),
-            found: Found::NoMember,
+            found: AtAddress::NoMember,
         })
     }
 

@@ -83,8 +83,8 @@ pub(super) async fn object_show(
 ) -> Answer<String> {
     let is_secret = resource == SECRETS;
     let parameters = vec![resource.into(), namespace.into(), name.clone().into()];
-    let found = rows(&console.client(), SqlRequest::new(ONE).with_parameters(parameters)).await?;
-    let row = found.into_iter().next().with_context(|| format!("{name} was deleted"))?;
+    let objects = rows(&console.client(), SqlRequest::new(ONE).with_parameters(parameters)).await?;
+    let row = objects.into_iter().next().with_context(|| format!("{name} was deleted"))?;
     let body = row.first().and_then(Value::as_str).unwrap_or_default();
     let mut object: Value = serde_json::from_str(body).context("the object cannot be read")?;
     if let (Some(metadata), Some(version)) = (object["metadata"].as_object_mut(), row.get(1)) {

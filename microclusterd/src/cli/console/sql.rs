@@ -58,7 +58,7 @@ pub(super) async fn tables_list(State(console): State<Arc<Console>>) -> Answer<T
 }
 
 #[derive(Deserialize)]
-pub(super) struct Asked {
+pub(super) struct Query {
     text: String,
     /// The user has agreed that the text may write.
     #[serde(default)]
@@ -92,13 +92,13 @@ pub(super) struct Table {
 }
 
 /// POST `/query`
-pub(super) async fn query_run(State(console): State<Arc<Console>>, Json(asked): Json<Asked>) -> Answer<Outcome> {
-    let writes = statements(&asked.text).filter(|statement| may_write(statement.text)).count();
-    if writes > 0 && !asked.may_write {
+pub(super) async fn query_run(State(console): State<Arc<Console>>, Json(query): Json<Query>) -> Answer<Outcome> {
+    let writes = statements(&query.text).filter(|statement| may_write(statement.text)).count();
+    if writes > 0 && !query.may_write {
         return Ok(Json(Outcome::Asks { statements: writes }));
     }
     let begun = Instant::now();
-    let results = console.client().sql(&SqlRequest::new(asked.text)).await?.results.unwrap_or_default();
+    let results = console.client().sql(&SqlRequest::new(query.text)).await?.results.unwrap_or_default();
     let milliseconds = begun.elapsed().as_secs_f64() * 1e3;
     Ok(Json(Outcome::Done { results: results.into_iter().map(table).collect(), milliseconds }))
 }

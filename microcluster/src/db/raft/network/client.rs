@@ -32,7 +32,7 @@ const PROMPT_BYTES_MAX: usize = 256 << 10;
 pub(crate) enum CallError {
     /// The call was not sent, because the peer cannot be reached.
     #[error("cannot reach the member at {address}: {reason}")]
-    Unreachable { address: String, reason: Arc<str>, found: Found },
+    Unreachable { address: String, reason: Arc<str>, found: AtAddress },
     /// The connection broke after the call was sent. The peer may have run the call.
     #[error("the connection to the member at {address} broke: {reason}")]
     Broken { address: String, reason: Arc<str> },
@@ -46,7 +46,7 @@ pub(crate) enum CallError {
 
 /// What answers at a peer's address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum AtAddress {
     /// No member that this one can talk to.
     NoMember,
     /// A server that does not trust this member, or that this member does not trust.
@@ -70,14 +70,14 @@ pub(super) struct OtherNode {
 #[error("{0}")]
 pub(super) struct OtherRecovery(pub String);
 
-impl Found {
+impl AtAddress {
     /// Reads the answer from the error of the connection.
-    pub(super) fn of(error: &io::Error) -> Found {
+    pub(super) fn of(error: &io::Error) -> AtAddress {
         match error.get_ref() {
-            Some(inner) if inner.is::<NotTrusted>() => Found::Untrusted,
-            Some(inner) if inner.is::<OtherNode>() => Found::OtherNode,
-            Some(inner) if inner.is::<OtherRecovery>() => Found::OtherRecovery,
-            _ => Found::NoMember,
+            Some(inner) if inner.is::<NotTrusted>() => AtAddress::Untrusted,
+            Some(inner) if inner.is::<OtherNode>() => AtAddress::OtherNode,
+            Some(inner) if inner.is::<OtherRecovery>() => AtAddress::OtherRecovery,
+            _ => AtAddress::NoMember,
         }
     }
 }
@@ -175,7 +175,7 @@ impl Peers {
             match self.ask(id, address, Call::Ping, timeout).await {
                 Err(CallError::Silent { .. }) => return,
                 // The member is alive, and only refuses connections for Raft.
-                Err(CallError::Unreachable { found: Found::OtherRecovery, .. }) => {
+                Err(CallError::Unreachable { found: AtAddress::OtherRecovery, .. }) => {
                     tokio::time::sleep(PING_INTERVAL).await
                 }
                 // The member may be about to start.

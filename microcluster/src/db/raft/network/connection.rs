@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::codec::FramedRead;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::client::{CallError, Found, OtherNode, OtherRecovery};
+use super::client::{AtAddress, CallError, OtherNode, OtherRecovery};
 use super::message::{self, BATCH_DELAY, Call, Frame, Hello, MessageError, Reply, VERSION, Welcome, kind};
 use super::peer_silence::PeerSilence;
 use super::recovery_generation::RecoveryGeneration;
@@ -97,7 +97,7 @@ impl Connection {
                         tracing::warn!(peer = id, %address, %error, "this member cannot be reached");
                     }
                     // The calls that were queued meanwhile fail too, instead of waiting for a second attempt.
-                    let (reason, found) = (error.to_string().into(), Found::of(&error));
+                    let (reason, found) = (error.to_string().into(), AtAddress::of(&error));
                     let failure = CallError::Unreachable { address: address.clone(), reason, found };
                     let _ = first.reply.send(Err(failure.clone()));
                     while let Ok(pending) = calls.try_recv() {

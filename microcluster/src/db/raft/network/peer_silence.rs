@@ -25,7 +25,7 @@ pub(super) struct PeerSilence(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// The first call since the member's last message.
-    asked: Option<Instant>,
+    called_at: Option<Instant>,
     /// The last timeout since then.
     timed_out: Option<Instant>,
 }
@@ -33,7 +33,7 @@ struct State {
 impl PeerSilence {
     /// Notes a call to the member.
     pub fn note_call(&self, now: Instant) {
-        self.0.lock().asked.get_or_insert(now);
+        self.0.lock().called_at.get_or_insert(now);
     }
 
     /// Notes a message of the member.
@@ -44,12 +44,12 @@ impl PeerSilence {
     /// Notes that a caller's wait for the member timed out.
     pub fn note_timeout(&self, now: Instant) {
         let mut state = self.0.lock();
-        state.timed_out = state.asked.map(|_| now);
+        state.timed_out = state.called_at.map(|_| now);
     }
 
     /// Whether the member has had an unanswered call for `limit`.
     pub fn is_silent(&self, limit: Duration, now: Instant) -> bool {
-        self.0.lock().asked.is_some_and(|sent_at| now.saturating_duration_since(sent_at) >= limit)
+        self.0.lock().called_at.is_some_and(|sent_at| now.saturating_duration_since(sent_at) >= limit)
     }
 
     /// When a wait since `begun` times out, if the member sends nothing until then.
@@ -57,7 +57,7 @@ impl PeerSilence {
         let state = self.0.lock();
         let is_recent = |timed_out: Instant| begun.saturating_duration_since(timed_out) < SKIP_WAIT;
         let least = if state.timed_out.is_some_and(is_recent) { Duration::ZERO } else { timeout.least };
-        (state.asked.unwrap_or(now) + timeout.silence).max(begun + least)
+        (state.called_at.unwrap_or(now) + timeout.silence).max(begun + least)
     }
 }
 

@@ -152,13 +152,13 @@ fn appended(reply: Reply) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
 /// A partial answer while the entries are on their way: after `pause`, the member follows and has `previous`. It shows
 /// openraft that the leader has a quorum.
 async fn partial_answer(
-    told: Option<&mut ReplyReceiver>,
+    commit_reply: Option<&mut ReplyReceiver>,
     previous: Option<LogId>,
     pause: Duration,
 ) -> AppendEntriesResponse<NodeId> {
     let paused = tokio::time::sleep(pause);
-    let Some(told) = told else { return std::future::pending().await };
-    match told.await {
+    let Some(commit_reply) = commit_reply else { return std::future::pending().await };
+    match commit_reply.await {
         Ok(Ok(Reply::Append(AppendEntriesResponse::Success))) => {
             paused.await;
             AppendEntriesResponse::PartialSuccess(previous)
@@ -193,11 +193,11 @@ impl RaftNetwork<TypeConfig> for Network {
         let (last, is_all) = (joined.last, joined.is_all);
         // openraft does not accept a partial success without any entry.
         let heard = joined.commit_reply.as_mut().filter(|_| previous.is_some());
-        let told = partial_answer(heard, previous, self.heartbeat * 3 / 4);
+        let partial = partial_answer(heard, previous, self.heartbeat * 3 / 4);
         let result = tokio::select! {
             biased;
             result = &mut joined.reply => result,
-            told = told => return Ok(told),
+            partial = partial => return Ok(partial),
         };
         if let Some(Joined { commit_reply: Some(reply), .. }) = waiting.joined.take() {
             self.lane.keep_reply(reply);
@@ -307,9 +307,9 @@ mod tests {
             let heard = self.0.clone();
             let stream = testing::member(move |frame| {
                 let call = Frame::parse(frame.clone()).unwrap().call();
-                let Ok(Call::Append(told) | Call::CommitIndex(told)) = call else { return None };
-                if told.entries.is_empty() {
-                    heard.send(told.leader_commit).unwrap();
+                let Ok(Call::Append(commit_reply) | Call::CommitIndex(commit_reply)) = call else { return None };
+                if commit_reply.entries.is_empty() {
+                    heard.send(commit_reply.leader_commit).unwrap();
                 }
                 Some(Reply::Append(AppendEntriesResponse::Success))
             });
@@ -344,7 +344,7 @@ mod tests {
     impl PeerConnector for Busy {
         fn connect(&self, _: String) -> Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send>> {
             let stream = testing::member(|frame| match Frame::parse(frame.clone()).unwrap().call() {
-                Ok(Call::Append(told) | Call::CommitIndex(told)) if told.entries.is_empty() => {
+                Ok(Call::Append(commit_reply) | Call::CommitIndex(commit_reply)) if commit_reply.entries.is_empty() => {
                     Some(Reply::Append(AppendEntriesResponse::Success))
                 }
                 _ => None,
