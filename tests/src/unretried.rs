@@ -149,7 +149,9 @@ async fn keep_asking(client: Client, requests: Requests, is_writer: bool, member
             Ok(true) => tally.reads += 1,
             Ok(false) => tally.failures.push(format!("{} lacks the acknowledged note {id}", member.name)),
             Err(Error::Unreachable { .. } | Error::Interrupted { .. }) if is_restarting => tally.cut += 1,
-            Err(Error::Status { code: 503 | 504, .. }) if is_restarting && member.may_refuse.load(Ordering::SeqCst) => {
+            // The stop has cut the request off after the drain timeout.
+            Err(Error::Status { code: 504, .. }) if is_restarting => tally.cut += 1,
+            Err(Error::Status { code: 503, .. }) if is_restarting && member.may_refuse.load(Ordering::SeqCst) => {
                 tally.refused += 1;
             }
             Err(Error::Status { code: 409, .. }) if is_writer && matches!(requests, Requests::Product) => {
