@@ -161,8 +161,13 @@ impl List {
             format!("?{}", parameters.len())
         };
         for (name, values) in &self.filters {
-            let values: Vec<String> = values.iter().map(|value| bind(value)).collect();
-            conditions.push(format!("{} IN ({})", columns[name], values.join(", ")));
+            let texts: Vec<String> = values.iter().map(|value| bind(value)).collect();
+            let mut condition = format!("{} IN ({})", columns[name], texts.join(", "));
+            // SQLite stores a `bool` as 0 or 1.
+            for number in values.iter().filter_map(|value| value.parse::<bool>().ok()).map(u8::from) {
+                condition += &format!(" OR typeof({0}) = 'integer' AND {0} = {number}", quoted(name));
+            }
+            conditions.push(format!("({condition})"));
         }
         if let Some(after) = &self.after {
             conditions.push(format!("{} > {}", quoted(key), bind(after)));
@@ -300,6 +305,10 @@ mod tests {
         assert_eq!(ids("/?id=9&id=2&target=n1").await, [2, 9]);
         assert_eq!(ids("/?letters=4&after=9").await, [10]);
         assert_eq!(ids("/?letters=5").await, [0; 0]);
+        db.execute("INSERT INTO hosts VALUES (1, '1', 'n'), (3, 'true', 'west')", ()).unwrap();
+        assert_eq!(ids("/?letters=true").await, [1]);
+        assert_eq!(ids("/?letters=false&id=1").await, [0; 0]);
+        assert_eq!(ids("/?name=true").await, [3]);
     }
 
     #[tokio::test]
