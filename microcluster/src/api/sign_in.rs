@@ -135,7 +135,10 @@ fn shown(certificate: Option<Fingerprint>, request: &Request) -> Shown {
 pub(super) fn check(users: &Users, credential: &Credential) -> Result<(), Error> {
     let user = &credential.user;
     match users {
-        Users::None => Err(Error::forbidden("only members of the cluster may do this, not users")),
+        Users::None => Err(Error::forbidden(
+            "only members of the cluster may do this, not users: use the control socket of a member; a product lets \
+             users in with `Access::User` or `Access::group`",
+        )),
         Users::All => Ok(()),
         Users::In(groups) if groups.iter().any(|group| user.is_in(group)) => Ok(()),
         Users::In(groups) => {
