@@ -298,6 +298,12 @@ fn a_tip_names_what_people_mean_and_nothing_that_destroys() {
         ("statsu", "'status'"),
         ("cluster lst", "'list'"),
         ("stop", "stops this daemon"),
+        ("cluster status", "there is 'status'"),
+        ("upgrade", "'cluster upgrade'"),
+        ("tokens create c4", "'tokens add'"),
+        ("cluster rename shop", "--name"),
+        ("sql SELECT 1", "in quotes"),
+        ("cluster reset", ""),
         ("rest", ""),
         ("cluster remov", ""),
         ("demo-d", "'demo'"),
@@ -306,7 +312,7 @@ fn a_tip_names_what_people_mean_and_nothing_that_destroys() {
         let text = stderr(&output);
         assert!(output.status.code() == Some(2) && text.contains(tip), "{words}: {text}");
         for command in ["'reset'", "'restore'", "'remove'", "'tokens'", "'servers'", "'demo-daemon'"] {
-            assert!(!text.contains(command), "{words}: {text}");
+            assert!(!text.lines().skip(1).any(|tip| tip.contains(command)), "{words}: {text}");
         }
     }
 }

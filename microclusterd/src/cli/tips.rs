@@ -1,5 +1,7 @@
 //! Tips for a command that does not exist. A similar spelling is no reason to name a command that destroys something.
 
+use std::ffi::OsString;
+
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Parser};
@@ -9,16 +11,21 @@ const DESTRUCTIVE: [&str; 10] =
     ["delete", "edit", "readdress", "refuse", "remove", "renew", "reset", "restore", "revoke", "shutdown"];
 
 /// Words that people know from other programs, the command that they mean here, and the tip.
-const MEANINGS: [(&[&str], &str, &str); 8] = [
+const MEANINGS: [(&[&str], &str, &str); 10] = [
     (&["member", "members", "node", "nodes", "peers"], "cluster", "'cluster list' shows the members"),
     (&["ui", "gui", "web", "dashboard"], "console", "'console' shows the cluster in the browser"),
     (&["join", "bootstrap"], "init", "'init' begins a cluster with --bootstrap, and joins one with --token"),
     (&["health", "info"], "status", "'status' says whether the cluster is fine"),
     (&["query", "shell", "db"], "sql", "'sql' runs statements, or opens a prompt"),
+    (&["rename"], "cluster", "'cluster settings --name' gives the cluster another name"),
+    (&["version"], "status", "'--version' shows the version of this program, and 'status --details' the daemon's"),
     (&["stop"], "shutdown", "'shutdown' stops this daemon, which keeps its data"),
     (&["start"], "waitready", "the daemon is a program of its own: start it, for example with systemctl"),
     (&["restart"], "shutdown", "restart the daemon in the way in which it was started, for example with systemctl"),
 ];
+
+/// Other words for commands that stand below several others.
+const SYNONYMS: [(&str, &str); 4] = [("create", "add"), ("new", "add"), ("ls", "list"), ("get", "show")];
 
 /// Like [`Parser::parse`], with better tips for a command that does not exist: the command that people mean by
 /// `members` or `ui`, and never one such as `reset` only because its spelling is similar.
@@ -27,19 +34,31 @@ pub fn parse<P: Parser>() -> P {
     parse_from(std::env::args_os().collect())
 }
 
-pub(super) fn parse_from<P: Parser>(arguments: Vec<std::ffi::OsString>) -> P {
-    P::try_parse_from(arguments).unwrap_or_else(|error| with_tips(error, &P::command()).exit())
+pub(super) fn parse_from<P: Parser>(arguments: Vec<OsString>) -> P {
+    P::try_parse_from(&arguments).unwrap_or_else(|error| with_tips(error, &P::command(), &arguments).exit())
 }
 
-fn with_tips(mut error: clap::Error, program: &Command) -> clap::Error {
-    let (ErrorKind::InvalidSubcommand, Some(ContextValue::String(word))) =
-        (error.kind(), error.get(ContextKind::InvalidSubcommand))
-    else {
-        return error;
-    };
+fn with_tips(error: clap::Error, program: &Command, arguments: &[OsString]) -> clap::Error {
+    let text = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    match error.kind() {
+        ErrorKind::InvalidSubcommand => {
+            let word = text(ContextKind::InvalidSubcommand);
+            with_command_tips(error, program, &word)
+        }
+        ErrorKind::UnknownArgument
+            if arguments.iter().any(|argument| argument == "sql")
+                && !text(ContextKind::InvalidArg).starts_with('-') =>
+        {
+            with_tip(error, "put the query in quotes: sql \"SELECT 1\"")
+        }
+        _ => error,
+    }
+}
+
+fn with_command_tips(mut error: clap::Error, program: &Command, word: &str) -> clap::Error {
     // A word that is a command of the program was given below another command.
     let has_command = |name: &str| program.find_subcommand(name).is_some();
-    let meaning = MEANINGS.iter().find(|(words, command, _)| words.contains(&word.as_str()) && has_command(command));
+    let meaning = MEANINGS.iter().find(|(words, command, _)| words.contains(&word) && has_command(command));
     let meaning = meaning.filter(|_| !has_command(word));
     let mut similar = match error.remove(ContextKind::SuggestedSubcommand) {
         Some(ContextValue::Strings(names)) => names,
@@ -47,11 +66,32 @@ fn with_tips(mut error: clap::Error, program: &Command) -> clap::Error {
         _ => Vec::new(),
     };
     similar.retain(|name| !DESTRUCTIVE.contains(&name.as_str()) && is_shown(program, name));
+    let places = places_of(program, word);
     if let Some((_, _, tip)) = meaning {
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![StyledStr::from(*tip)]));
+        return with_tip(error, tip);
+    } else if !places.is_empty() {
+        return with_tip(error, &format!("there is {}", places.join(", ")));
     } else if !similar.is_empty() {
         error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(similar));
+    } else {
+        // An empty list of tips is printed as an empty line.
+        error.remove(ContextKind::Suggested);
     }
+    error
+}
+
+/// The commands with this last word, for a word that was given in the wrong place.
+fn places_of(program: &Command, word: &str) -> Vec<String> {
+    let word = SYNONYMS.iter().find(|(other, _)| *other == word).map_or(word, |(_, command)| *command);
+    // `cluster reset` must not lead to the command that resets this daemon.
+    let top = program.find_subcommand(word).filter(|command| !command.is_hide_set() && !DESTRUCTIVE.contains(&word));
+    let groups = program.get_subcommands().filter(|group| group.find_subcommand(word).is_some());
+    let below = groups.map(|group| format!("'{} {word}'", group.get_name()));
+    top.map(|_| format!("'{word}'")).into_iter().chain(below).collect()
+}
+
+fn with_tip(mut error: clap::Error, tip: &str) -> clap::Error {
+    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![StyledStr::from(tip.to_owned())]));
     error
 }
 
