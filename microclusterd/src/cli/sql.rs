@@ -20,7 +20,7 @@ use microcluster_client::{Client, SqlRequest, SqlResult, SqlResultType, SqlResul
 use serde_json::Value;
 
 use super::failure::Usage;
-use super::output::{Field, Format, Listing, Look, Output, print, print_bytes};
+use super::output::{Field, Format, Listing, Look, Output, note, print, print_bytes};
 
 /// The product's tables and views.
 const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*' \
@@ -98,7 +98,12 @@ impl Arguments {
         }
         match query {
             Some("-") => load::load(client, form, in_pieces, from_line).await,
-            Some(query) => run(client, query, form).await,
+            Some(command) if command.starts_with('.') => run(client, command, form).await,
+            Some(query) => match run_unless_interrupted(client, query, form).await {
+                Some(outcome) => outcome,
+                // The signal ends the process, because only that stops a loop of the shell.
+                None => Ok(signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGINT)?),
+            },
             None if io::stdin().is_terminal() && io::stdout().is_terminal() => prompt::run_prompt(client, form).await,
             None => Err(Usage::new("no query: give one, or `-` to read it from standard input").into()),
         }
@@ -111,6 +116,18 @@ struct Form {
     format: Format,
     /// Comma-separated values begin with the names of the columns.
     has_header: bool,
+}
+
+/// Like [`run`]; `None` after Ctrl-C.
+async fn run_unless_interrupted(client: &Client, query: &str, form: Form) -> Option<anyhow::Result<()>> {
+    tokio::select! {
+        biased;
+        Ok(()) = tokio::signal::ctrl_c() => {
+            note("\nInterrupted. The cluster goes on with the statements, so a write may still be done.");
+            None
+        }
+        outcome = run(client, query, form) => Some(outcome),
+    }
 }
 
 /// Runs a dot command or statements, and prints the result.

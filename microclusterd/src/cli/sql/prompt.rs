@@ -11,7 +11,7 @@ use microcluster_client::{Client, ClusterName};
 use rustyline::error::ReadlineError;
 use rustyline::{Config, DefaultEditor};
 
-use super::{Form, run};
+use super::{Form, run_unless_interrupted};
 use crate::cli::failure::one_line;
 use crate::cli::output::{ClosedPipe, note, tell};
 
@@ -43,7 +43,7 @@ pub(super) async fn run_prompt(client: &Client, form: Form) -> anyhow::Result<()
         if matches!(statement.as_str(), ".exit" | ".quit") {
             break;
         }
-        if let Err(error) = run(client, &statement, form).await {
+        if let Some(Err(error)) = run_unless_interrupted(client, &statement, form).await {
             if error.is::<ClosedPipe>() {
                 return Err(error);
             }
@@ -94,6 +94,9 @@ struct Typed {
 impl Typed {
     /// Adds a line. Returns the whole text if a statement or a dot command ends there.
     fn add(&mut self, line: &str) -> Option<String> {
+        if self.text.is_empty() && matches!(line.trim().trim_end_matches(';'), "exit" | "quit" | "\\q") {
+            return Some(".exit".to_owned());
+        }
         if self.text.is_empty() && line.trim_start().starts_with('.') {
             return Some(line.trim().to_owned());
         }
@@ -139,6 +142,7 @@ mod tests {
                 "CREATE TRIGGER t AFTER INSERT ON a BEGIN DELETE FROM b;\nEND;",
             ),
             (&[" .schema "], ".schema"),
+            (&["quit;"], ".exit"),
         ] {
             let mut typed = Typed::default();
             let found: Vec<_> = lines.iter().map(|line| typed.add(line)).collect();
