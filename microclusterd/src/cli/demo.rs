@@ -6,6 +6,7 @@ mod tour;
 use std::env;
 use std::io::{self, IsTerminal};
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
@@ -16,6 +17,11 @@ use super::context::Context;
 use super::interruption::Interruption;
 use super::output::{ClosedPipe, print};
 use cluster::Cluster;
+
+/// How often the demo looks for killed members.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a killed member stays down, so that the user can look at the cluster without it.
+const RESTART_DELAY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -61,7 +67,26 @@ async fn show(cluster: &mut Cluster) -> anyhow::Result<()> {
     let context = Context { state_dir: Some(cluster.members()[0].dir.clone()) };
     let console = Server::listen(&context, (Ipv4Addr::LOCALHOST, 0).into()).await?;
     print(&farewell(cluster, &console.link()).await)?;
-    console.serve().await
+    tokio::select! {
+        ended = console.serve() => ended,
+        failed = restart_killed(cluster) => failed,
+    }
+}
+
+/// Starts members again that the user has killed, as a service manager would.
+async fn restart_killed(cluster: &mut Cluster) -> anyhow::Result<()> {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let Some(first) = cluster.killed().first().copied() else { continue };
+        let name = &cluster.members()[first].name;
+        print(&format!("{name} has died. It starts again in {} s, and catches up.\n", RESTART_DELAY.as_secs()))?;
+        tokio::time::sleep(RESTART_DELAY).await;
+        for index in cluster.killed() {
+            cluster.spawn(index)?;
+            let member = &cluster.members()[index];
+            print(&format!("{} runs again, as process {}.\n", member.name, member.process_id().unwrap_or_default()))?;
+        }
+    }
 }
 
 async fn farewell(cluster: &Cluster, link: &str) -> String {

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -68,6 +68,21 @@ impl Cluster {
 
     /// Starts a member and waits until its control socket answers.
     pub async fn start(&mut self, index: usize) -> anyhow::Result<()> {
+        self.spawn(index)?;
+        let member = &self.members[index];
+        let starting = || format!("member {} does not start", member.name);
+        member.client().wait_ready(START_TIMEOUT).await.with_context(starting)
+    }
+
+    /// The members that a signal has ended.
+    pub fn killed(&mut self) -> Vec<usize> {
+        let statuses = self.members.iter_mut().map(|member| member.process.as_mut()?.try_wait().ok()?);
+        let is_killed = |status: Option<ExitStatus>| status.is_some_and(|status| status.code().is_none());
+        statuses.enumerate().filter_map(|(index, status)| is_killed(status).then_some(index)).collect()
+    }
+
+    /// Starts the process of a member.
+    pub fn spawn(&mut self, index: usize) -> anyhow::Result<()> {
         let member = &mut self.members[index];
         fs::create_dir_all(&member.dir)?;
         let log = File::options().create(true).append(true).open(member.log())?;
@@ -85,8 +100,7 @@ impl Cluster {
             .spawn()
             .context("cannot start a member")?;
         member.process = Some(process);
-        let starting = || format!("member {} does not start", member.name);
-        member.client().wait_ready(START_TIMEOUT).await.with_context(starting)
+        Ok(())
     }
 
     /// Kills a member as `kill -9` does and returns the id that its process had.
