@@ -92,7 +92,11 @@ impl fmt::Display for ClusterEvent {
             EventKind::MemberHangs => write!(f, "{member} answers, but its disk stores nothing"),
             EventKind::Leader => write!(f, "{member} leads, {detail}"),
             EventKind::Certificate => write!(f, "the certificate {detail} was replaced"),
-            EventKind::Schema => write!(f, "the cluster was upgraded: {detail}"),
+            EventKind::Schema => match detail.split_once(' ') {
+                Some(("external", version)) => write!(f, "the cluster was upgraded: schema {version}"),
+                Some(("internal", version)) => write!(f, "the cluster was upgraded: internal schema {version}"),
+                _ => write!(f, "the cluster was upgraded: {detail}"),
+            },
             EventKind::Backup => write!(f, "{member} made a backup"),
             EventKind::Restore => write!(f, "{member} restored the data of the product"),
             EventKind::Other => write!(f, "something that this version does not know: {member} {detail}"),

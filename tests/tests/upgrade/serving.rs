@@ -42,7 +42,9 @@ async fn what_is_new_comes_when_all_members_have_it() {
     let has_tags = async |member: &Daemon| member.client().status().await.unwrap().extensions.contains(&"tags".into());
     assert!(!has_tags(upgraded).await);
     assert_eq!(count(upgraded, "/1.0/labels/version").await.unwrap(), 0);
-    assert_has(&microctl(upgraded, &["status"]).await.done(), &["An upgrade waits for c1, c3", "3 online"]);
+    for member in [upgraded, &cluster.members[0]] {
+        assert_has(&microctl(member, &["status"]).await.done(), &["An upgrade waits for c1, c3", "3 online"]);
+    }
 
     restart(&mut cluster.members[0], 2).await;
     assert_has(&restart(&mut cluster.members[2], 2).await, &["No upgrade is under way", "schema 2"]);

@@ -206,9 +206,10 @@ pub(in crate::cli) fn of(
     // Otherwise it is about to be applied.
     let waits = report.upgrade.as_ref().or(report.coming_upgrade.as_ref());
     let waits = waits.filter(|waits| waits.error.is_some() || !waits.members.is_empty());
+    let waits = waits.map(upgrade).or_else(|| upgrade_in(members));
     // Without a quorum this member cannot know which of the others are upgraded.
     let waits = waits.filter(|_| has_quorum);
-    problems.extend(waits.map(|waits| Problem::Upgrade { waits: upgrade(waits) }));
+    problems.extend(waits.map(|waits| Problem::Upgrade { waits }));
     if has_quorum && !status.ready && report.upgrade.is_none() {
         problems.push(Problem::NotStarted);
     }
@@ -257,6 +258,13 @@ pub(in crate::cli) fn of(
     let clocks = members.iter().filter(|member| member.clock_ahead_ms.is_some());
     problems.extend(clocks.map(|member| Problem::Clock { member: member.member.name.to_string() }));
     problems
+}
+
+/// What an upgrade waits for. A member with the old version knows that only from the list of members.
+fn upgrade_in(members: &[MemberReport]) -> Option<String> {
+    let old = members.iter().map(|report| &report.member).filter(|member| member.status == MemberStatus::NeedsUpgrade);
+    let names: Vec<_> = old.map(|member| member.name.as_str()).collect();
+    (!names.is_empty()).then(|| format!("waits for {}", names.join(", ")))
 }
 
 /// Whether a member answers, also during an upgrade.

@@ -7,6 +7,8 @@ const [WIDTH, HEIGHT, TOP, BOTTOM] = [600, 150, 8, 4];
 const COLOURS = 8;
 /** The lengths of the time axis, in minutes. It grows with what there is to show. */
 const SPANS = [2, 5, 10];
+/** Milliseconds without a value, after which a line breaks. */
+const IDLE_MAX = 20_000;
 
 /** Where the pointer is, as a share of the width; the same in all charts. */
 let pointer = null;
@@ -101,12 +103,13 @@ export function chart({ title, unit, moments, series, value, least = 1, election
     el("ul", { class: "legend" }, legend));
 }
 
-/** The line has a gap where the member did not answer, and none where there was nothing to measure. */
+/** The line has a gap where the member did not answer, and where there was nothing to measure for long. */
 function path(points, x, y) {
-  let isOpen = false;
+  let [isOpen, lastAt] = [false, 0];
   return points.map(({ at, isThere, value }) => {
-    isOpen &&= isThere;
+    isOpen &&= isThere && (value !== null || at - lastAt < IDLE_MAX);
     if (value === null) return "";
+    lastAt = at;
     const place = `${x(at).toFixed(1)} ${y(value).toFixed(1)}`;
     const command = isOpen ? `L${place}` : `M${place}h0`;
     isOpen = true;
