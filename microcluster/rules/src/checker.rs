@@ -13,7 +13,7 @@ use crate::cost::size_of;
 use crate::syntax::{Expression, ExpressionKind};
 use crate::types::{Kind, Type};
 use crate::value::{Text, Value};
-use crate::{CompileError, Environment};
+use crate::{CompileError, Environment, escape};
 
 /// The names of types, which `type(x)` is compared with.
 const TYPE_NAMES: [(&str, &str); 13] = [
@@ -83,6 +83,7 @@ impl Checker<'_> {
             ExpressionKind::Conditional(parts) => self.conditional(expression, parts),
             ExpressionKind::List(elements) => self.list(elements),
             ExpressionKind::Map(entries) => self.map(entries),
+            ExpressionKind::Object(name, fields) => self.object(expression, name, fields),
         }
     }
 
@@ -91,7 +92,7 @@ impl Checker<'_> {
             return Ok(Node::new(NodeKind::Local(position), self.locals[position].value.clone()));
         }
         if let Some(position) = self.environment.position(name) {
-            let declared = self.environment.name(position).map_or(Type::any(), |(_, declared)| declared.clone());
+            let declared = self.environment.name(position).map_or(Type::any(), |name| name.declared.clone());
             return Ok(Node::new(NodeKind::Variable(position), declared));
         }
         type_named(name).ok_or_else(|| expression.error(format!("there is no '{name}'")))
@@ -120,11 +121,16 @@ impl Checker<'_> {
         field: &str,
         optional: bool,
     ) -> Result<Node, CompileError> {
-        if let Some(node) = self.dotted(expression).and_then(|name| type_named(&name)) {
+        let dotted = self.dotted(expression);
+        if let Some(node) = dotted.as_deref().and_then(type_named) {
             return Ok(node);
+        }
+        if let Some(name) = dotted.filter(|name| self.environment.has_prefix_of(name)) {
+            return self.name(expression, &name);
         }
         let operand = self.check(operand)?;
         let inner = operand.result.unwrapped();
+        let field = &declared_name(inner, field);
         let value = self.part(&operand, field_type(expression, inner, field)?);
         let result = operand.result.wrapping(value, optional);
         Ok(Node::new(NodeKind::Field { operand: Box::new(operand), name: field.into(), optional }, result))
@@ -228,6 +234,24 @@ impl Checker<'_> {
         Ok(Node::new(NodeKind::Map(nodes), Type::map_of(key, value).at_most(entries.len() as u64)))
     }
 
+    /// The fields of an object can have any types, because the schema of the kind checks the result of the rule.
+    fn object(
+        &mut self,
+        expression: &Expression,
+        name: &str,
+        fields: &[(Expression, Expression, bool)],
+    ) -> Result<Node, CompileError> {
+        let is_known = name == "JSONPatch" || name.split('.').next() == Some("Object");
+        if !is_known || !self.environment.is_for_admission {
+            return Err(expression.error(format!("there is no type '{name}'")));
+        }
+        let mut nodes = Vec::with_capacity(fields.len());
+        for (field, value, optional) in fields {
+            nodes.push((self.check(field)?, self.element(value, *optional)?, *optional));
+        }
+        Ok(Node::new(NodeKind::Map(nodes), Type::any()))
+    }
+
     /// An element of a list or map. One that is written with `?` must be an optional.
     fn element(&mut self, expression: &Expression, optional: bool) -> Result<Node, CompileError> {
         let node = self.check(expression)?;
@@ -250,6 +274,12 @@ impl Checker<'_> {
 fn type_named(name: &str) -> Option<Node> {
     let (_, value) = TYPE_NAMES.into_iter().find(|(known, _)| *known == name)?;
     Some(Node::new(NodeKind::Constant(Value::Type(value)), Type::of(Kind::Type)))
+}
+
+/// The name under which a type has a field. After a dot, a reserved word such as `namespace` needs no escape.
+fn declared_name(operand: &Type, field: &str) -> String {
+    let escaped = escape(field).filter(|escaped| *escaped == format!("__{field}__"));
+    escaped.filter(|_| matches!(operand.kind, Kind::Object(_))).unwrap_or_else(|| field.to_owned())
 }
 
 /// The type of a field. Maps have every field, as far as types tell.

@@ -10,9 +10,14 @@ use serde_json::Value as Json;
 use crate::checker::{Node, NodeKind};
 use crate::cost::Size;
 use crate::functions::Arguments;
+use crate::rule::Name;
+use crate::syntax::HEIGHT_MAX;
 use crate::types::Kind;
 use crate::value::{Key, Map, Value};
 use crate::{Budget, Environment, EvaluationError};
+
+/// A named rule starts at most at this depth, so that a chain of such rules cannot overflow the stack.
+const DEPTH_MAX: usize = 2 * HEIGHT_MAX;
 
 pub(crate) type Evaluated<'a> = Result<Value<'a>, EvaluationError>;
 
@@ -23,11 +28,21 @@ pub(crate) struct Machine<'a, 'b> {
     /// The variables of the macros that are running, the innermost last.
     locals: Vec<Value<'a>>,
     budget: &'b mut Budget,
+    authorize: &'b dyn Fn(&Json) -> bool,
+    /// The results of the named rules that have run, by their positions.
+    results: BTreeMap<usize, Evaluated<'a>>,
+    /// How many nodes are being evaluated within each other.
+    depth: usize,
 }
 
 impl<'a, 'b> Machine<'a, 'b> {
-    pub(crate) fn new(environment: &'a Environment, values: &'b [(&'b str, &'a Json)], budget: &'b mut Budget) -> Self {
-        Self { environment, values, locals: Vec::new(), budget }
+    pub(crate) fn new(
+        environment: &'a Environment,
+        values: &'b [(&'b str, &'a Json)],
+        budget: &'b mut Budget,
+        authorize: &'b dyn Fn(&Json) -> bool,
+    ) -> Self {
+        Self { environment, values, locals: Vec::new(), budget, authorize, results: BTreeMap::new(), depth: 0 }
     }
 
     /// The value of a node. Recurses as deep as the rule nests, so that each kind of node has a function of its own.
@@ -41,7 +56,8 @@ impl<'a, 'b> Machine<'a, 'b> {
                 | NodeKind::Conditional(_)
         );
         self.budget.spend(u64::from(!is_free))?;
-        match &node.kind {
+        self.depth += 1;
+        let value = match &node.kind {
             NodeKind::Constant(value) => Ok(value.clone()),
             NodeKind::Variable(position) => self.variable(*position),
             NodeKind::Local(position) => self.local(*position),
@@ -56,12 +72,17 @@ impl<'a, 'b> Machine<'a, 'b> {
             NodeKind::Map(entries) => self.map(entries),
             NodeKind::Loop(each) => self.each(each),
             NodeKind::WithValue { optional, result, flat } => self.with_value(optional, result, *flat),
-        }
+        };
+        self.depth -= 1;
+        value
     }
 
-    fn variable(&self, position: usize) -> Evaluated<'a> {
+    fn variable(&mut self, position: usize) -> Evaluated<'a> {
         // The checker took the position from the same environment.
-        let Some((name, declared)) = self.environment.name(position) else { return Ok(Value::Null) };
+        let Some(Name { name, declared, rule }) = self.environment.name(position) else { return Ok(Value::Null) };
+        if let Some(rule) = rule {
+            return self.named_rule(position, rule);
+        }
         let given = self.values.iter().find(|(given, _)| given == name).map(|(_, json)| *json);
         match (&declared.kind, given) {
             (Kind::Optional(_), None) => Ok(Value::Optional(None)),
@@ -69,6 +90,22 @@ impl<'a, 'b> Machine<'a, 'b> {
             (_, Some(json)) => Value::from_json(json, declared),
             (_, None) => Err(EvaluationError::NoValue(name.clone())),
         }
+    }
+
+    /// Runs a named rule when it is used first.
+    #[inline(never)]
+    fn named_rule(&mut self, position: usize, rule: &'a Node) -> Evaluated<'a> {
+        if let Some(result) = self.results.get(&position) {
+            return result.clone();
+        }
+        if self.depth > DEPTH_MAX {
+            return Err(EvaluationError::invalid("the variables nest too deeply"));
+        }
+        let locals = std::mem::take(&mut self.locals);
+        let result = self.evaluate(rule);
+        self.locals = locals;
+        self.results.insert(position, result.clone());
+        result
     }
 
     fn local(&self, position: usize) -> Evaluated<'a> {
@@ -139,7 +176,8 @@ impl<'a, 'b> Machine<'a, 'b> {
         let size = |index: usize| Size { whole: values.get(index).map_or(0, Value::size), element: 0 };
         self.budget.spend(function.cost.spent(size(0), size(1)))?;
         let name = function.signature.name;
-        let mut arguments = Arguments { name, values: &values, pattern: call.pattern.as_ref(), budget: self.budget };
+        let (pattern, authorize) = (call.pattern.as_ref(), self.authorize);
+        let mut arguments = Arguments { name, values: &values, pattern, budget: self.budget, authorize };
         (function.call)(&mut arguments)
     }
 

@@ -18,6 +18,15 @@ pub fn canonical_quantity(text: &str) -> Option<String> {
     quantity::canonical(text)
 }
 
+/// An amount in billionths. `None` for a text that is no amount.
+///
+/// ```
+/// assert_eq!(microcluster_rules::formats::quantity_nanos("500m"), Some(500_000_000));
+/// ```
+pub fn quantity_nanos(text: &str) -> Option<i128> {
+    quantity::Quantity::parse(text).map(quantity::Quantity::nanos)
+}
+
 /// The check for a `format` of a schema. `None` for formats that are not checked.
 ///
 /// ```

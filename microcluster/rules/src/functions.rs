@@ -2,6 +2,7 @@
 //!
 //! Each file has a table: the signature of a function, how its cost grows, and what the function does.
 
+mod admission;
 mod arguments;
 mod conversion;
 mod formatting;
@@ -19,6 +20,7 @@ mod versions;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
+pub(crate) use admission::is_for_admission;
 pub(crate) use arguments::Arguments;
 pub(crate) use named_formats::NamedFormat;
 
@@ -38,7 +40,8 @@ pub(crate) struct Function {
     pub(crate) call: Call,
 }
 
-const TABLES: [&[Row]; 16] = [
+const TABLES: [&[Row]; 17] = [
+    admission::ADMISSION,
     conversion::CONVERSIONS,
     formatting::FORMATTING,
     lists::LISTS,

@@ -52,6 +52,16 @@ pub fn escape(name: &str) -> Option<String> {
     Some(escaped)
 }
 
+/// The name in JSON for the name that a rule uses: the reverse of [`escape`].
+pub(crate) fn unescape(name: &str) -> String {
+    let word = name.strip_prefix("__").and_then(|rest| rest.strip_suffix("__"));
+    if let Some(word) = word.filter(|word| escape(word).as_deref() == Some(name)) {
+        return word.into();
+    }
+    let escapes = [("__dot__", "."), ("__dash__", "-"), ("__slash__", "/"), ("__underscores__", "__")];
+    escapes.into_iter().fold(name.to_owned(), |name, (escaped, plain)| name.replace(escaped, plain))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

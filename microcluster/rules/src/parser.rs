@@ -3,7 +3,7 @@
 //! The parser recurses for what brackets, arguments and `? :` enclose, and no deeper than [`HEIGHT_MAX`].
 
 use crate::CompileError;
-use crate::names::RESERVED;
+use crate::names::{RESERVED, unescape};
 use crate::syntax::{Expression, ExpressionKind, HEIGHT_MAX};
 use crate::token::{Token, tokens};
 
@@ -149,6 +149,9 @@ impl<'s> Parser<'s> {
                 let index = Box::new(self.expression()?);
                 self.expect("]")?;
                 ExpressionKind::Index { operand: Box::new(operand), index, optional }
+            } else if let Some(name) = (*self.peek() == Token::Symbol("{")).then(|| operand.dotted()).flatten() {
+                self.next += 1;
+                ExpressionKind::Object(name, self.entries(Self::field_name)?)
             } else {
                 return Ok(operand);
             };
@@ -166,7 +169,7 @@ impl<'s> Parser<'s> {
         let kind = if self.take("[") {
             self.list()?
         } else if self.take("{") {
-            self.map()?
+            ExpressionKind::Map(self.entries(Self::expression)?)
         } else {
             self.take(".");
             let token = self.peek().clone();
@@ -222,11 +225,15 @@ impl<'s> Parser<'s> {
         Ok(ExpressionKind::List(elements))
     }
 
-    fn map(&mut self) -> Result<ExpressionKind, CompileError> {
+    /// The entries of a map or the fields of an object, up to the closing brace.
+    fn entries(
+        &mut self,
+        key: fn(&mut Self) -> Result<Expression, CompileError>,
+    ) -> Result<Vec<(Expression, Expression, bool)>, CompileError> {
         let mut entries = Vec::new();
         while !self.take("}") {
             let optional = self.take("?");
-            let key = self.expression()?;
+            let key = key(self)?;
             self.expect(":")?;
             entries.push((key, self.expression()?, optional));
             if !self.take(",") {
@@ -234,7 +241,12 @@ impl<'s> Parser<'s> {
                 break;
             }
         }
-        Ok(ExpressionKind::Map(entries))
+        Ok(entries)
+    }
+
+    fn field_name(&mut self) -> Result<Expression, CompileError> {
+        let offset = self.offset();
+        Expression::new(ExpressionKind::Text(unescape(self.word()?)), offset)
     }
 
     fn int(&self, digits: &str) -> Result<i64, CompileError> {

@@ -1,5 +1,7 @@
 //! A compiled rule, and the names that it may use.
 
+use std::sync::Arc;
+
 use serde_json::Value as Json;
 
 use crate::checker::{Node, check};
@@ -10,7 +12,16 @@ use crate::{Budget, CompileError, EvaluationError, Type};
 /// The names that a rule may use, with their types.
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
-    names: Vec<(String, Type)>,
+    names: Vec<Arc<Name>>,
+    pub(crate) is_for_admission: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Name {
+    pub(crate) name: String,
+    pub(crate) declared: Type,
+    /// The rule that gives the value; `None` if the caller gives it.
+    pub(crate) rule: Option<Node>,
 }
 
 impl Environment {
@@ -22,16 +33,40 @@ impl Environment {
     /// Adds a name.
     #[must_use]
     pub fn with(mut self, name: impl Into<String>, value: Type) -> Self {
-        self.names.push((name.into(), value));
+        self.names.push(Arc::new(Name { name: name.into(), declared: value, rule: None }));
         self
     }
 
-    pub(crate) fn position(&self, name: &str) -> Option<usize> {
-        self.names.iter().rposition(|(known, _)| known == name)
+    /// Adds a name, such as `variables.size`, for the result of a rule over the names so far. That rule runs when it is
+    /// used first, so its errors count only then.
+    ///
+    /// # Errors
+    /// If the rule cannot be compiled. The environment is then as before.
+    pub fn define(&mut self, name: impl Into<String>, text: &str) -> Result<(), CompileError> {
+        let Rule { root, .. } = Rule::compile(text, self)?;
+        self.names.push(Arc::new(Name { name: name.into(), declared: root.result.clone(), rule: Some(root) }));
+        Ok(())
     }
 
-    pub(crate) fn name(&self, position: usize) -> Option<&(String, Type)> {
-        self.names.get(position)
+    /// Allows what Kubernetes has in admission policies alone: `Object{…}`, `JSONPatch{…}`, `jsonpatch.escapeKey`, and
+    /// the methods of an authorizer, which [`Rule::evaluate_authorized`] answers.
+    #[must_use]
+    pub fn for_admission(self) -> Self {
+        Self { is_for_admission: true, ..self }
+    }
+
+    /// Whether a name has one dot, and the part before the dot is that of a name in the environment.
+    pub(crate) fn has_prefix_of(&self, dotted: &str) -> bool {
+        let prefix = dotted.rsplit_once('.').map(|(prefix, _)| prefix);
+        self.names.iter().any(|known| known.name.rsplit_once('.').map(|(prefix, _)| prefix) == prefix)
+    }
+
+    pub(crate) fn position(&self, name: &str) -> Option<usize> {
+        self.names.iter().rposition(|known| known.name == name)
+    }
+
+    pub(crate) fn name(&self, position: usize) -> Option<&Name> {
+        self.names.get(position).map(Arc::as_ref)
     }
 }
 
@@ -74,13 +109,32 @@ impl Rule {
         self.cost_estimate
     }
 
-    /// Does the rule use this name of its environment?
+    /// Can the result have this type? It can also if its type is known only when the rule runs.
+    pub fn may_give(&self, result: &Type) -> bool {
+        self.root.result.join(result).is_some()
+    }
+
+    /// Does the rule use this name of its environment? The rules of [`Environment::define`] count too.
     pub fn uses(&self, name: &str) -> bool {
-        self.environment.position(name).is_some_and(|position| self.root.uses(position))
+        let Some(wanted) = self.environment.position(name) else { return false };
+        let mut named_rules = self.environment.names.iter().filter_map(|name| name.rule.as_ref());
+        self.root.uses(wanted) || named_rules.any(|rule| rule.uses(wanted))
     }
 
     /// Runs the rule. A name whose type is optional may be left out of `values`.
     pub fn evaluate(&self, values: &[(&str, &Json)], budget: &mut Budget) -> Result<Json, EvaluationError> {
-        Machine::new(&self.environment, values, budget).evaluate(&self.root).map(|value| value.to_json())
+        self.evaluate_authorized(values, budget, &|_| false)
+    }
+
+    /// The same for a rule that asks an authorizer, which is a map among the `values`. `authorize` gets that map with
+    /// an entry for each method that the rule has called: `authorizer.group('apps').check('get')` adds `group` and
+    /// `verb`, and `serviceAccount` adds `accountNamespace` and `accountName`.
+    pub fn evaluate_authorized(
+        &self,
+        values: &[(&str, &Json)],
+        budget: &mut Budget,
+        authorize: &dyn Fn(&Json) -> bool,
+    ) -> Result<Json, EvaluationError> {
+        Machine::new(&self.environment, values, budget, authorize).evaluate(&self.root).map(|value| value.to_json())
     }
 }

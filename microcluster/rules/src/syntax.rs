@@ -50,6 +50,8 @@ pub(crate) enum ExpressionKind {
     /// Elements; an optional one is left out where it has no value.
     List(Vec<(Expression, Optional)>),
     Map(Vec<(Expression, Expression, Optional)>),
+    /// `Name{field: value}`: the name of the type, and the fields with their names as texts.
+    Object(String, Vec<(Expression, Expression, Optional)>),
 }
 
 /// Whether an element is written with `?`.
@@ -62,6 +64,17 @@ impl Expression {
             return Err(CompileError { message: "the rule nests too deeply".into(), position: offset });
         }
         Ok(Self { kind, offset, height })
+    }
+
+    /// The text of an expression that is only names with dots between them.
+    pub(crate) fn dotted(&self) -> Option<String> {
+        match &self.kind {
+            ExpressionKind::Name(name) => Some(name.clone()),
+            ExpressionKind::Select { operand, field, optional: false } => {
+                Some(format!("{}.{field}", operand.dotted()?))
+            }
+            _ => None,
+        }
     }
 
     pub(crate) fn error(&self, message: impl Into<String>) -> CompileError {
@@ -81,7 +94,9 @@ impl ExpressionKind {
             Self::And(operands) | Self::Or(operands) => highest(operands),
             Self::Conditional(parts) => highest(parts.as_slice()),
             Self::List(elements) => elements.iter().map(|(element, _)| element.height).max().unwrap_or(0),
-            Self::Map(entries) => entries.iter().map(|(key, value, _)| key.height.max(value.height)).max().unwrap_or(0),
+            Self::Map(entries) | Self::Object(_, entries) => {
+                entries.iter().map(|(key, value, _)| key.height.max(value.height)).max().unwrap_or(0)
+            }
             _ => 0,
         }
     }

@@ -129,3 +129,42 @@ fn stops_when_the_budget_is_empty() {
     let error = rule.evaluate(&[("self", &numbers)], &mut budget).unwrap_err();
     assert_eq!((error, budget.left()), (microcluster_rules::EvaluationError::BudgetExceeded, 0));
 }
+
+#[test]
+fn rules_of_admission_make_objects_and_ask_an_authorizer() {
+    let plain = Environment::new().with("authorizer", Type::any());
+    let mut environment = plain.clone().for_admission();
+    for (name, text) in [("size", "quantity('1Ki')"), ("broken", "1 / [0][0]"), ("sum", "[1, 2].map(x, x + 1).sum()")] {
+        environment.define(format!("variables.{name}"), text).expect("a variable");
+    }
+    let run = |text: &str, environment: &Environment| {
+        let rule = Rule::compile(text, environment).map_err(|error| error.message)?;
+        let authorize = |question: &serde_json::Value| *question == json!({"group": "apps", "verb": "get"});
+        let result = rule.evaluate_authorized(&[("authorizer", &json!({}))], &mut Budget::new(1_000_000), &authorize);
+        result.map_err(|error| error.to_string())
+    };
+    let object = "Object{a__dash__b: Object.a{n: variables.size.asInteger(), ?none: optional.none(), t: 'x'}}";
+    assert_eq!(run(object, &environment), Ok(json!({"a-b": {"n": 1024, "t": "x"}})));
+    assert_eq!(run("[7].map(y, variables.sum + y)", &environment), Ok(json!([12])));
+    assert_eq!(run("variables.broken", &environment), Err("division by zero".into()));
+    assert_eq!(run("variables.other", &environment), Err("there is no 'variables.other'".into()));
+    let questions = "['get', 'list'].map(verb, authorizer.group('apps').check(verb).allowed())";
+    assert_eq!(run(questions, &environment), Ok(json!([true, false])));
+    for text in [questions, "Object{}", "jsonpatch.escapeKey('/')"] {
+        assert!(run(text, &plain).is_err(), "{text}");
+    }
+
+    let mut last = "sum".to_owned();
+    for link in 0..2000 {
+        environment.define(format!("variables.v{link}"), &format!("variables.{last} + 1")).expect("a variable");
+        last = format!("v{link}");
+    }
+    assert_eq!(run("variables.v1999", &environment), Err("the variables nest too deeply".into()));
+}
+
+#[test]
+fn a_reserved_word_after_a_dot_is_a_field() {
+    let environment = Environment::new().with("self", Type::object([("namespace", Type::string())]));
+    let rule = Rule::compile("has(self.namespace) && self.namespace == self.__namespace__", &environment).unwrap();
+    assert_eq!(rule.evaluate(&[("self", &json!({"namespace": "a"}))], &mut Budget::new(100)), Ok(json!(true)));
+}

@@ -42,12 +42,21 @@ impl Checker<'_> {
         let arguments = arguments.iter().map(|argument| self.check(argument)).collect::<Result<Vec<_>, _>>();
         self.mixed_lists = mixed_before;
         nodes.extend(arguments?);
-        resolve(expression, name, receiver.is_some(), nodes)
+        let is_for_admission = self.environment.is_for_admission;
+        if functions::is_for_admission(name) && !is_for_admission {
+            return Err(expression.error(format!("'{name}' is only for the rules of admission")));
+        }
+        resolve(expression, (name, receiver.is_some()), nodes, if is_for_admission { no_overload } else { refusal })
     }
 }
 
 /// Chooses the functions that take these arguments.
-fn resolve(expression: &Expression, name: &str, method: bool, arguments: Vec<Node>) -> Result<Node, CompileError> {
+fn resolve(
+    expression: &Expression,
+    (name, method): (&str, bool),
+    arguments: Vec<Node>,
+    refusal: fn(&str, bool, &[Type]) -> String,
+) -> Result<Node, CompileError> {
     let types: Vec<_> = arguments.iter().map(|argument| argument.result.clone()).collect();
     let fitting = functions::named(name, method)
         .filter_map(|function| Some((function, function.signature.result(&types)?)))
@@ -86,6 +95,17 @@ fn refusal(name: &str, method: bool, types: &[Type]) -> String {
     }
 }
 
+/// The same in the words of Kubernetes, which programs look for in the status of a policy.
+fn no_overload(name: &str, method: bool, types: &[Type]) -> String {
+    if functions::named(name, method).next().is_none() {
+        return refusal(name, method, types);
+    }
+    let is_operator = types.len() == 2 && !name.starts_with(char::is_alphabetic);
+    let name = if is_operator { format!("_{name}_") } else { name.to_owned() };
+    let types: Vec<_> = types.iter().map(ToString::to_string).collect();
+    format!("found no matching overload for '{name}' applied to '({})'", types.join(", "))
+}
+
 /// Compiles the pattern of `matches`, `find` and `findAll` once, if it does not change.
 fn prepared_pattern(
     expression: &Expression,
@@ -114,7 +134,7 @@ fn is_constant(node: &Node) -> bool {
 fn run_early(expression: &Expression, name: &str, node: Node) -> Result<Node, CompileError> {
     let environment = Environment::new();
     let mut budget = Budget::new(EARLY_BUDGET);
-    let value = Machine::new(&environment, &[], &mut budget).evaluate(&node);
+    let value = Machine::new(&environment, &[], &mut budget, &|_| false).evaluate(&node);
     let value = value.map_err(|error| expression.error(error.to_string()))?;
     match value.owned() {
         Some(value) if name != "format" => Ok(Node::new(NodeKind::Constant(value), node.result)),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::calls::selected;
-use super::{Checker, Local, Loop, LoopKind, Node, NodeKind, field_type};
+use super::{Checker, Local, Loop, LoopKind, Node, NodeKind, declared_name, field_type};
 use crate::CompileError;
 use crate::signature::has_order;
 use crate::syntax::{Expression, ExpressionKind};
@@ -59,6 +59,7 @@ impl Checker<'_> {
             return Err(argument.error("'has' takes a field, such as 'self.name'"));
         };
         let operand = self.check(operand)?;
+        let field = &declared_name(operand.result.unwrapped(), field);
         field_type(argument, operand.result.unwrapped(), field)?;
         Ok(Node::new(NodeKind::Has { operand: Box::new(operand), name: field.into() }, Type::bool()))
     }

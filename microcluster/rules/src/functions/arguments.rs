@@ -18,6 +18,7 @@ pub(crate) struct Arguments<'a, 'b> {
     /// The second argument, if it is a pattern that does not change.
     pub(crate) pattern: Option<&'b Pattern>,
     pub(crate) budget: &'b mut Budget,
+    pub(crate) authorize: &'b dyn Fn(&serde_json::Value) -> bool,
 }
 
 /// Writes a method that returns an argument as one type.

@@ -31,6 +31,10 @@ impl Quantity {
         Self(i128::from(value) * ONE)
     }
 
+    pub(crate) fn nanos(self) -> i128 {
+        self.0
+    }
+
     pub(crate) fn sign(self) -> i64 {
         self.0.signum() as i64
     }
