@@ -17,7 +17,8 @@
 //! assert_eq!(schema.prune(&mut object), ["spec.hihg"]);
 //! schema.apply_defaults(&mut object);
 //! let errors = schema.validate(&object, None);
-//! assert_eq!((errors[0].cause, errors[0].to_string().as_str()), (Cause::Invalid, "spec: low is more than high"));
+//! assert_eq!(errors[0].cause, Cause::Invalid);
+//! assert_eq!(errors[0].to_string(), "spec: Invalid value: low is more than high");
 //! # Ok::<(), Vec<microcluster_apiserver::FieldError>>(())
 //! ```
 

@@ -148,7 +148,10 @@ async fn refusals_by_a_schema_have_the_words_that_tests_look_for() {
     let (_cluster, api) = start(Limits::default()).await;
     let with_rule = |rule: &str| {
         let list = json!({"type": "array", "items": {"type": "string"}});
-        let fields = json!({"size": {"type": "string", "enum": ["small"]}, "count": {"type": "integer"}, "list": list});
+        let fields = json!({
+            "size": {"type": "string", "enum": ["small"]}, "count": {"type": "integer", "maximum": 9}, "list": list,
+            "set": {"type": "array", "maxItems": 2, "x-kubernetes-list-type": "set", "items": {"type": "integer"}},
+        });
         let spec = json!({
             "type": "object", "required": ["size"], "properties": fields, "x-kubernetes-validations": [{"rule": rule}],
         });
@@ -167,7 +170,10 @@ async fn refusals_by_a_schema_have_the_words_that_tests_look_for() {
         (define, with_rule("self.list.all(a, self.list.all(b, a == b))"), "estimated rule cost exceeds budget"),
         (apply, note("  count: 1"), "spec.size: Required value"),
         (apply, note("  size: huge"), r#"spec.size: Unsupported value: "huge": supported values: "small""#),
-        (apply, note("  size: small\n  count: 1"), "failed rule: !has(self.count)"),
+        (apply, note("  size: small\n  count: 1"), "spec: Invalid value: failed rule: !has(self.count)"),
+        (apply, note("  count: 10"), "Invalid value: 10: spec.count in body should be less than or equal to 9"),
+        (apply, note("  set: [1, 2, 3]"), "spec.set: Too many: 3: must have at most 2 items"),
+        (apply, note("  set: [1, 1]"), "spec.set[1]: Duplicate value: 1"),
         (apply, note("  colour: red"), ".spec.colour: field not declared in schema"),
         (apply, note("  size: small\n  size: small"), r#"line 5: key "size" already set in map"#),
         (

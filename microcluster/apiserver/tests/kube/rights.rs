@@ -150,7 +150,7 @@ async fn nobody_gives_away_more_rights_than_they_have() {
         ("ada", &roles, role("Role", "all-hosts", hosts), 403),
         ("ada", &bindings, edit, 201),
         ("ada", &bindings, everything.clone(), 403),
-        ("ada", &bindings, missing, 403),
+        ("ada", &bindings, missing, 404),
         ("ann admins", &bindings, everything, 201),
     ] {
         let (status, answer) = users.create(user, path, object).await;

@@ -41,8 +41,8 @@ pub(super) fn check(node: &Node, value: &Value, path: &Path<'_>, errors: &mut Ve
         Value::Array(items) => {
             match &node.list {
                 List::Atomic => {}
-                List::Set => check_duplicates(items, |item| Some(item.to_string()), path, errors),
-                List::Map(keys) => check_duplicates(items, |item| key(item, keys), path, errors),
+                List::Set => check_duplicates(items, None, path, errors),
+                List::Map(keys) => check_duplicates(items, Some(keys), path, errors),
             }
             if let Some(node) = &node.items {
                 for (index, item) in items.iter().enumerate() {
@@ -61,22 +61,20 @@ pub(super) fn key(item: &Value, keys: &[String]) -> Option<String> {
     Some(values.collect::<Vec<_>>().join(","))
 }
 
-/// Reports the second of several equal elements.
-fn check_duplicates(
-    items: &[Value],
-    key: impl Fn(&Value) -> Option<String>,
-    path: &Path<'_>,
-    errors: &mut Vec<FieldError>,
-) {
+/// Reports the second of several equal elements. `keys` are the fields that count, or `None` for the whole element.
+fn check_duplicates(items: &[Value], keys: Option<&[String]>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if items.len() < 2 {
         return;
     }
     let mut known = BTreeMap::new();
     for (index, item) in items.iter().enumerate() {
-        let Some(key) = key(item) else { continue };
+        let Some(key) = keys.map_or_else(|| Some(item.to_string()), |keys| key(item, keys)) else { continue };
         let count = known.entry(key).and_modify(|count| *count += 1).or_insert(1);
         if *count == 2 {
-            errors.push(Path::Index(path, index).error(Cause::Duplicate, "stands in the list already"));
+            let of_keys = |keys: &[String]| keys.iter().map(|key| (key.clone(), item[key].clone())).collect();
+            let shown: Value = keys.map_or_else(|| item.clone(), of_keys);
+            let message = format!("Duplicate value: {:.200}", shown.to_string());
+            errors.push(Path::Index(path, index).error(Cause::Duplicate, message));
         }
     }
 }

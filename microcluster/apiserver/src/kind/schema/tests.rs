@@ -248,7 +248,7 @@ fn runs_rules_with_the_former_values() {
 
     let errors = schema.validate(&object(json!(8), 4, json!([])), Some(&old));
     assert_eq!(places(&errors), [(Cause::Invalid, "spec.low"), (Cause::Invalid, "spec.high")]);
-    assert_eq!(errors[0].message, "low is 8");
+    assert_eq!(errors[0].message, "Invalid value: low is 8");
 
     // A whole number that is written as a fraction has the right type, but rules cannot use it.
     assert_eq!(places(&schema.validate(&object(json!(2.0), 5, json!([])), None)), [(Cause::Invalid, "spec")]);

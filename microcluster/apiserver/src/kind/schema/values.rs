@@ -71,7 +71,7 @@ fn check_limits(limits: &Limits, value: &Value, path: &Path<'_>, errors: &mut Ve
         if choices.all.len() > CHOICES_SHOWN_MAX {
             shown.push(format!("and {} more", choices.all.len() - CHOICES_SHOWN_MAX));
         }
-        let sent: String = value.to_string().chars().take(SENT_SHOWN_MAX).collect();
+        let sent = shown_value(value);
         errors.push(
             path.error(
                 Cause::NotSupported,
@@ -82,15 +82,29 @@ fn check_limits(limits: &Limits, value: &Value, path: &Path<'_>, errors: &mut Ve
     let actual = match value {
         Value::String(text) => text_error(limits, text),
         Value::Number(number) => number_error(limits, number),
-        Value::Array(items) => size_error(limits.items, items.len(), Cause::TooMany, "elements"),
+        Value::Array(items) => count_error(limits.items, items.len(), "items"),
         Value::Object(fields) => {
             check_required(limits, fields, path, errors);
-            size_error(limits.properties, fields.len(), Cause::TooMany, "fields")
+            count_error(limits.properties, fields.len(), "properties")
         }
         Value::Null | Value::Bool(_) => None,
     };
-    errors.extend(actual.map(|(cause, message)| path.error(cause, message)));
+    // The tests of operators compare these texts with those of Kubernetes.
+    errors.extend(actual.map(|(cause, message)| match cause {
+        Cause::TooLong | Cause::TooMany => path.error(cause, message),
+        _ => path.error(cause, format!("Invalid value: {}: {path} in body {message}", shown_value(value))),
+    }));
     check_alternatives(limits, value, path, errors);
+}
+
+/// The beginning of a value for a message, and the size in place of a list or a map.
+pub(super) fn shown_value(value: &Value) -> String {
+    match value {
+        Value::String(text) => Value::from(text.chars().take(SENT_SHOWN_MAX).collect::<String>()).to_string(),
+        Value::Array(items) => items.len().to_string(),
+        Value::Object(fields) => fields.len().to_string(),
+        _ => value.to_string(),
+    }
 }
 
 fn check_required(limits: &Limits, fields: &Map<String, Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
@@ -102,19 +116,22 @@ fn check_required(limits: &Limits, fields: &Map<String, Value>, path: &Path<'_>,
 fn text_error(limits: &Limits, text: &str) -> Option<(Cause, String)> {
     let length = limits.length;
     if length.least.is_some() || length.most.is_some() {
-        let characters = text.chars().count();
-        if let Some(error) = size_error(length, characters, Cause::TooLong, "characters") {
-            return Some(error);
+        let characters = i64::try_from(text.chars().count()).unwrap_or(i64::MAX);
+        if let Some(most) = length.most.filter(|most| characters > *most) {
+            return Some((Cause::TooLong, format!("Too long: may not be more than {most} bytes")));
+        }
+        if let Some(least) = length.least.filter(|least| characters < *least) {
+            return Some((Cause::Invalid, format!("should be at least {least} chars long")));
         }
     }
     if let Some((pattern, compiled)) = &limits.pattern
         && !compiled.is_match(text)
     {
-        return Some((Cause::Invalid, format!("must match '{pattern}'")));
+        return Some((Cause::Invalid, format!("should match '{pattern}'")));
     }
     let format = limits.format.as_ref()?;
     let invalid = format.is_valid.is_some_and(|is_valid| !is_valid(text));
-    invalid.then(|| (Cause::TypeInvalid, format!("must have the format '{}'", format.name)))
+    invalid.then(|| (Cause::TypeInvalid, format!("must be of type {}", format.name)))
 }
 
 /// The first thing that is wrong with a number.
@@ -126,26 +143,27 @@ fn number_error(limits: &Limits, number: &Number) -> Option<(Cause, String)> {
     }
     let beyond = |bound: Bound, beyond: bool| beyond || bound.exclusive && value == bound.value;
     if let Some(bound) = limits.maximum.filter(|bound| beyond(*bound, value > bound.value)) {
-        let (text, limit) = (if bound.exclusive { "less than" } else { "at most" }, bound.value);
-        return Some((Cause::Invalid, format!("must be {text} {limit}")));
+        let (text, limit) = (if bound.exclusive { "less than" } else { "less than or equal to" }, bound.value);
+        return Some((Cause::Invalid, format!("should be {text} {limit}")));
     }
     if let Some(bound) = limits.minimum.filter(|bound| beyond(*bound, value < bound.value)) {
-        let (text, limit) = (if bound.exclusive { "more than" } else { "at least" }, bound.value);
-        return Some((Cause::Invalid, format!("must be {text} {limit}")));
+        let (text, limit) = (if bound.exclusive { "greater than" } else { "greater than or equal to" }, bound.value);
+        return Some((Cause::Invalid, format!("should be {text} {limit}")));
     }
     let factor = limits.multiple_of?;
     let quotient = value / factor;
     let is_multiple = (quotient - quotient.round()).abs() < 1e-9;
-    (!is_multiple).then(|| (Cause::Invalid, format!("must be a multiple of {factor}")))
+    (!is_multiple).then(|| (Cause::Invalid, format!("should be a multiple of {factor}")))
 }
 
-fn size_error(sizes: Sizes, size: usize, too_large: Cause, unit: &str) -> Option<(Cause, String)> {
+fn count_error(sizes: Sizes, size: usize, unit: &str) -> Option<(Cause, String)> {
     let size = i64::try_from(size).unwrap_or(i64::MAX);
     if let Some(most) = sizes.most.filter(|most| size > *most) {
-        return Some((too_large, format!("must have at most {most} {unit}")));
+        let plural = if most == 1 { "" } else { "s" };
+        return Some((Cause::TooMany, format!("Too many: {size}: must have at most {most} item{plural}")));
     }
     let least = sizes.least.filter(|least| size < *least)?;
-    Some((Cause::Invalid, format!("must have at least {least} {unit}")))
+    Some((Cause::Invalid, format!("should have at least {least} {unit}")))
 }
 
 fn check_alternatives(limits: &Limits, value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {

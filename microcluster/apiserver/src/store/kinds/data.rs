@@ -98,12 +98,15 @@ fn check(object: &Value, old: Option<&Value>, fields: &[&str], is_encoded: bool)
     }
     if let Some(old) = old.filter(|old| old["immutable"] == true) {
         let changed = fields.iter().filter(|field| object[**field] != old[**field]);
-        errors.extend(
-            changed
-                .map(|field| FieldError::new(*field, Cause::Forbidden, "field is immutable when `immutable` is set")),
-        );
+        errors.extend(changed.map(|field| {
+            FieldError::new(*field, Cause::Forbidden, "Forbidden: field is immutable when `immutable` is set")
+        }));
         if object["immutable"] != true {
-            errors.push(FieldError::new("immutable", Cause::Forbidden, "field is immutable when `immutable` is set"));
+            errors.push(FieldError::new(
+                "immutable",
+                Cause::Forbidden,
+                "Forbidden: field is immutable when `immutable` is set",
+            ));
         }
     }
     errors

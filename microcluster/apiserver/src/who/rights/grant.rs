@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::roles::{Binding, GROUP};
 use super::{Action, Rights, Rule};
 use crate::who::caller::Requester;
-use crate::wire::failure::{Failure, Result};
+use crate::wire::failure::{Failure, Result, Subject};
 
 /// Checks a new or changed role or binding: the user needs all its rights, or the verb `escalate` on the role, or
 /// `bind` for a binding. `kind` is the plural name with the group, and `old` the object before the change.
@@ -31,6 +31,7 @@ pub(crate) async fn check_grant(
     }
     let roles = rights.roles(&state.database()?).await?;
     let role_name = new["metadata"]["name"].as_str();
+    let mut is_role_missing = false;
     let (verb, resource, name, rules) = match plural {
         "roles" | "clusterroles" => {
             let rules = Option::<Vec<Rule>>::deserialize(&new["rules"]).unwrap_or_default().unwrap_or_default();
@@ -42,6 +43,7 @@ pub(crate) async fn check_grant(
             let role = Binding::deserialize(new).unwrap_or_default().role_ref;
             let resource = if role.kind == "ClusterRole" { "clusterroles" } else { "roles" };
             let rules = roles.role(namespace, &role).map(<[Rule]>::to_vec);
+            is_role_missing = rules.is_none();
             let rules = rules.unwrap_or_else(everything);
             ("bind", resource.to_owned(), Some(role.name), rules)
         }
@@ -53,6 +55,10 @@ pub(crate) async fn check_grant(
     }
     match roles.missing(user, &rules, namespace) {
         None => Ok(()),
+        // Flux finds out by this answer that it has to apply the role first.
+        Some(_) if is_role_missing => {
+            Err(Failure::not_found(Subject { group: GROUP.into(), kind: resource, name: name.unwrap_or_default() }))
+        }
         Some(missing) => Err(Failure::forbidden(format!(
             "{:?} cannot give away rights that the user does not have: {missing}. The verb {verb:?} on {resource} \
              allows it",

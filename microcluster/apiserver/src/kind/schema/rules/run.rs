@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::FieldRule;
 use crate::kind::schema::former::FormerItems;
 use crate::kind::schema::node::Node;
+use crate::kind::schema::values::shown_value;
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::field_path::Path;
 use crate::{Cause, FieldError};
@@ -112,6 +113,10 @@ impl Run<'_> {
                 if !rule.field.is_empty() {
                     error.field = FieldError { field: rule.field.clone(), ..error.clone() }.within(&error.field).field;
                 }
+                // Products show the message of a rule for the whole object to their users.
+                if !error.field.is_empty() {
+                    error.message = format!("{}: {}", heading(rule.cause, new), error.message);
+                }
                 self.errors.push(error);
             }
             Err(error) => {
@@ -140,4 +145,15 @@ impl Run<'_> {
         let usable = |message: &&str| !message.is_empty() && message.len() <= MESSAGE_MAX && !message.contains('\n');
         made.filter(usable).unwrap_or(&rule.message).to_owned()
     }
+}
+
+/// What Kubernetes writes before the message of a rule. The tests of operators compare the whole text.
+fn heading(cause: Cause, value: &Value) -> String {
+    let heading = match cause {
+        Cause::Forbidden => return "Forbidden".into(),
+        Cause::Required => return "Required value".into(),
+        Cause::Duplicate => "Duplicate value",
+        _ => "Invalid value",
+    };
+    if value.is_object() || value.is_array() { heading.into() } else { format!("{heading}: {}", shown_value(value)) }
 }
