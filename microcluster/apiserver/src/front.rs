@@ -11,4 +11,7 @@ pub(crate) mod health;
 pub(crate) mod kube_client;
 pub(crate) mod permissions;
 pub(crate) mod product_kinds;
+pub(crate) mod statuses;
+#[cfg(feature = "test-server")]
+pub(crate) mod test_server;
 pub(crate) mod websocket;

@@ -4,7 +4,7 @@
 //! `CustomResourceDefinition`, and work with the objects of all.
 //!
 //! With the feature `kube`, controllers and handlers of the product use the same objects through `kube::Client`,
-//! without a network.
+//! without a network. With the feature `test-server`, `TestServer` starts a server for the tests of an operator.
 
 // Each room uses only rooms below it in this list: `microcluster/tests/layers.rs` checks that.
 mod front;
@@ -31,6 +31,8 @@ pub use front::beside::by_roles;
 pub use front::kube_client::Kube;
 pub use front::permissions::Permissions;
 pub use front::product_kinds::Kinds;
+#[cfg(feature = "test-server")]
+pub use front::test_server::{TestServer, TestServerBuilder, TestServerError};
 pub use kind::definition::Write;
 pub use kind::label_selector::LabelSelector;
 pub use kind::schema::Schema;

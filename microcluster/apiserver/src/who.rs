@@ -8,3 +8,4 @@ pub(crate) mod invocation;
 pub(crate) mod own_action;
 pub(crate) mod rights;
 pub(crate) mod sign_in;
+mod subject;

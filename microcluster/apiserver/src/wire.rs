@@ -18,4 +18,5 @@ pub(crate) mod request;
 pub(crate) mod template;
 pub(crate) mod types;
 pub(crate) mod validation;
+pub(crate) mod webhook;
 pub(crate) mod worker;

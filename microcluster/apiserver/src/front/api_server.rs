@@ -21,7 +21,7 @@ use tower::{Layer, Service as TowerService};
 use crate::front::gate::Gate;
 use crate::front::handler::Service;
 use crate::front::product_kinds::{self, Kinds};
-use crate::front::{beside, collector, daemon_errors};
+use crate::front::{beside, collector, daemon_errors, statuses};
 use crate::kind::definition::Builtin;
 use crate::store::kinds::services;
 #[cfg(feature = "kube")]
@@ -66,6 +66,7 @@ pub struct ApiServer {
     address: Option<String>,
     kinds: Kinds,
     builtin: Builtin,
+    is_bare: bool,
     limits: Limits,
     audit: AuditPolicy,
     authenticate: Option<Authenticate>,
@@ -100,9 +101,15 @@ impl ApiServer {
     }
 
     /// Serves Kubernetes' own kinds too: pods, deployments, services, nodes and the others. The server stores their
-    /// objects, with the defaults of Kubernetes, and runs no pod.
+    /// objects, with the defaults of Kubernetes, and runs no pod. Webhooks, admission policies and quotas are in force.
     pub fn kubernetes_kinds(self) -> ApiServer {
         ApiServer { builtin: Builtin::Kubernetes, ..self }
+    }
+
+    /// Does only what `kube-apiserver` does without other programs.
+    #[cfg(feature = "test-server")]
+    pub(crate) fn bare(self, is_bare: bool) -> ApiServer {
+        ApiServer { is_bare, ..self }
     }
 
     /// Sets other limits.
@@ -276,11 +283,11 @@ impl From<ApiServer> for Module {
             .endpoint(Endpoint::new("kinds").get(kinds_list));
         let mut paths: Vec<String> = api.resources.iter().flat_map(Resources::paths).collect();
         paths.retain(|path| !path.ends_with('/'));
-        let service = Service::new(api.limits, api.builtin, paths.clone());
+        let service = Service::new(api.limits, api.builtin, paths.clone(), api.is_bare);
         let refused = api.limits.body_bytes.saturating_mul(REFUSED_FACTOR);
         let module = Module::new(ApiServer::MODULE)
             .schema(objects::SCHEMA)
-            // The tables of the last release: the later updates add rows and triggers alone.
+            // The tables of the last release: the later updates add rows and triggers, and the tables of admission.
             .serves_schema_since(4)
             .history(service.history())
             .shared(Arc::new(Gate::new(service, api.audit, api.authenticate, api.authorize)))
@@ -292,6 +299,7 @@ impl From<ApiServer> for Module {
             .leader_task("apiserver.kinds", release)
             .leader_task("apiserver.collector", collect)
             .leader_task("apiserver.accounts", provide_accounts)
+            .leader_task("apiserver.statuses", write_statuses)
             .job("apiserver.events", EVENTS_INTERVAL, collector::expire_events)
             .measure(measure)
             .server("apiserver.address", Server::core_api().serve_unix().resources(status_routes));
@@ -329,17 +337,30 @@ async fn serve(
 
 /// Deletes what has lost its owners or its namespace.
 async fn collect(state: State) -> Result<()> {
-    let Some(gate) = state.shared::<Gate>() else { return Ok(()) };
+    let Some(gate) = state.shared::<Gate>().filter(|gate| !gate.service.is_bare) else { return Ok(()) };
     gate.kinds(&state);
     collector::collect(&gate.service.registry, &state).await
 }
 
+/// Writes the status of quotas, policies and requests for certificates.
+async fn write_statuses(state: State) -> Result<()> {
+    let has_kinds = |service: &Service| service.registry.builtin == Builtin::Kubernetes && !service.is_bare;
+    let Some(gate) = state.shared::<Gate>().filter(|gate| has_kinds(&gate.service)) else { return Ok(()) };
+    gate.kinds(&state);
+    let writing = statuses::write(&gate.service, &state);
+    tokio::select! {
+        () = state.cancelled() => Ok(()),
+        ended = writing => ended.map_err(|failure| Error::unavailable(failure.to_string())),
+    }
+}
+
 /// Gives each namespace a service account, and `default` the service that Kubernetes has there.
 async fn provide_accounts(state: State) -> Result<()> {
-    if state.shared::<Gate>().is_some_and(|gate| gate.service.registry.builtin == Builtin::Kubernetes) {
+    let Some(gate) = state.shared::<Gate>() else { return Ok(()) };
+    if gate.service.registry.builtin == Builtin::Kubernetes {
         services::provide_kubernetes(&objects::Store::new(state.database()?)).await?;
     }
-    accounts::provide_defaults(&state).await
+    if gate.service.is_bare { Ok(()) } else { accounts::provide_defaults(&state).await }
 }
 
 /// Adds what the metrics show of this moment.

@@ -171,7 +171,7 @@ impl Collector {
         // Another member, or an earlier start, may have served more kinds than this one.
         let kind = self.kinds.iter().find(is_stored).or_else(|| Builtin::Kubernetes.kinds().iter().find(is_stored))?;
         let served = Served::stored(kind.clone())?;
-        Some(Target { store: self.store.clone(), served, namespace: namespace.into() })
+        Some(Target::new(self.store.clone(), served, namespace))
     }
 }
 

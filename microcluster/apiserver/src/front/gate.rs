@@ -27,7 +27,7 @@ use crate::who::caller::Requester;
 use crate::who::own_action::{OwnAction, break_off};
 use crate::who::rights::{Action, KINDS, RECENT, Review, Rights, Roles, answer_review};
 use crate::who::sign_in::{Authenticate, Authorize, SignIn};
-use crate::wire::answer::{Answer, respond};
+use crate::wire::answer::{Answer, add_warnings, respond};
 use crate::wire::failure::{Failure, Result};
 use crate::wire::object::text;
 use crate::wire::request::{
@@ -48,7 +48,7 @@ const ONE_LIMIT: HeaderValue = HeaderValue::from_static("00000000-0000-4000-8000
 
 /// In the extensions of a request from this process: its user, who has signed in before.
 #[derive(Clone, Debug)]
-#[cfg_attr(not(feature = "kube"), allow(dead_code))]
+#[cfg_attr(not(any(feature = "kube", feature = "test-server")), allow(dead_code))]
 pub(crate) struct SignedIn(pub Arc<Requester>);
 
 /// What all requests of a daemon share.
@@ -172,10 +172,16 @@ impl Gate {
             rules: kinds.rules.clone(),
             actions: kinds.actions.clone(),
             rights: self.rights.clone(),
+            remarks: Arc::default(),
         });
         parts.extensions.insert(admission.clone());
-        let response = handler::serve(&self.service, &state, path, parts, body).await;
-        let Admission { user, action, .. } = &*admission;
+        let mut response = handler::serve(&self.service, &state, path, parts, body).await;
+        let Admission { user, action, remarks, .. } = &*admission;
+        let remarks = std::mem::take(&mut *remarks.lock());
+        add_warnings(response.headers_mut(), &remarks.warnings);
+        if !remarks.annotations.is_empty() {
+            response.extensions_mut().insert(remarks);
+        }
         if action.verb != "watch" || response.status() != StatusCode::OK || user.may_everything() {
             return response;
         }
@@ -199,7 +205,13 @@ impl Gate {
                              makes one for a user, and `kubectl create token` one for a service account";
                 owner.map(|owner| owner.user).ok_or_else(|| Failure::unauthorized(wrong))
             }
-            _ => Requester::of(caller),
+            _ => match caller {
+                Caller::Certificate(certificate) if self.service.has_admission(state) => {
+                    let user = Store::new(state.database()?).user_of_certificate(*certificate).await?;
+                    user.map_or_else(|| Requester::of(caller), Ok)
+                }
+                _ => Requester::of(caller),
+            },
         }
     }
 

@@ -12,16 +12,18 @@ use microcluster::changes::History;
 use microcluster::{Metrics, State};
 use serde_json::{Value, json};
 
+use crate::ApiServer;
 use crate::kind::definition::{Builtin, Kind, Write};
 use crate::kind::table;
 use crate::store::accounts::create_token;
 use crate::store::kinds::certificates;
 use crate::store::kinds::pods::PODS;
-use crate::store::objects::{ACCOUNTS, Change, Freshness, NAMESPACES, Store, history};
+use crate::store::objects::{ACCOUNTS, ADMISSION_SINCE, Change, Freshness, NAMESPACES, Store, history};
 use crate::verb::list::{columns, list};
 use crate::verb::registry::Registry;
 use crate::verb::served::Served;
 use crate::verb::watch::watch;
+use crate::verb::write::admit::{Admitter, Configurations};
 use crate::verb::write::{self, Part, Patch, Target};
 use crate::verb::{discovery, openapi, paths};
 use crate::who::admission::Admission;
@@ -44,7 +46,10 @@ const MINOR: &str = "37";
 /// What the requests of a daemon share.
 #[derive(Debug)]
 pub(crate) struct Service {
-    pub registry: Registry,
+    pub registry: Arc<Registry>,
+    /// Whether the server does only what `kube-apiserver` does alone: no controllers, and no implicit namespaces.
+    pub is_bare: bool,
+    configurations: Configurations,
     pub limits: Limits,
     places: Places,
     history: History<Change>,
@@ -54,14 +59,14 @@ pub(crate) struct Service {
 
 impl Service {
     /// `paths` are those of the product's own resources.
-    pub fn new(limits: Limits, builtin: Builtin, paths: Vec<String>) -> Service {
-        let (registry, places) = (Registry::new(builtin), Places::new(&limits));
-        Service { registry, limits, places, history: history(limits.history), requests: Requests::default(), paths }
+    pub fn new(limits: Limits, builtin: Builtin, paths: Vec<String>, is_bare: bool) -> Service {
+        let (registry, places) = (Arc::new(Registry::new(builtin)), Places::new(&limits));
+        let (configurations, requests) = (Configurations::default(), Requests::default());
+        Service { registry, is_bare, configurations, limits, places, history: history(limits.history), requests, paths }
     }
 
     /// Does the work of a request that is no watch, if there is a place for it.
     async fn limit<T>(&self, method: &Method, work: impl Future<Output = T>) -> Result<T> {
-        let _place = self.places.take(method)?;
         let time = self.limits.request_time;
         // Clients repeat a request after 504, also one that writes.
         let late = |_| match method.is_safe() {
@@ -71,7 +76,13 @@ impl Service {
                 time.as_secs_f64()
             )),
         };
-        tokio::time::timeout(time, work).await.map_err(late)
+        self.places.hold(method, tokio::time::timeout(time, work)).await?.map_err(late)
+    }
+
+    /// Whether webhooks, policies, quotas and signed certificates are in force.
+    pub fn has_admission(&self, state: &State) -> bool {
+        self.registry.builtin == Builtin::Kubernetes
+            && state.module_schema_version(ApiServer::MODULE) >= ADMISSION_SINCE
     }
 
     /// Whether the path is that of a kind with messages in protobuf.
@@ -225,7 +236,7 @@ impl Request<'_> {
         let served = kind.and_then(|kind| Served::new(kind, &path.version));
         let ResourcePath { namespace, name, subresource, .. } = path;
         let namespace = namespace.clone();
-        let Some(served) = served else { return Ok(nothing(self.parts.uri.path())) };
+        let Some(served) = served else { return Ok(self.no_kind(path)) };
         // Lists can have the objects of all namespaces.
         let is_list = name.is_none() && self.parts.method == Method::GET;
         if namespace.is_some() != served.kind.is_namespaced && !(namespace.is_none() && is_list) {
@@ -250,8 +261,9 @@ impl Request<'_> {
             objects.into_iter().fold(self.store.clone(), |store, objects| store.with_computed(objects, self.state));
         // Reading an object is what clients do most, and its future is small. Larger ones are on the heap, so that each
         // request does not copy the room for them.
-        let Some(name) = name else { return Box::pin(self.collection(store, served, namespace, body)).await };
-        let target = Target { store, served, namespace: namespace.unwrap_or_default() };
+        let admitter = if write.is_some() { self.admitter().await? } else { None };
+        let target = Target { store, served, namespace: namespace.clone().unwrap_or_default(), admitter };
+        let Some(name) = name else { return Box::pin(self.collection(&target, namespace, body)).await };
         let (kind, version) = (&target.served.kind, target.served.version());
         match subresource.as_deref() {
             None => self.object(&target, name, Part::Object, body).await,
@@ -275,6 +287,27 @@ impl Request<'_> {
         }
     }
 
+    /// Says how the server can get a kind that it lacks.
+    fn no_kind(&self, path: &ResourcePath) -> Answer {
+        let is_switched_off = self.service.registry.builtin.find(&path.group, &path.plural).is_none()
+            && Builtin::Kubernetes.find(&path.group, &path.plural).is_some();
+        let advice = match is_switched_off {
+            true => "start all members with `--kinds kubernetes`",
+            false => "`kubectl api-resources` lists the kinds, and a CustomResourceDefinition adds one",
+        };
+        nothing(&format!("{}: {advice}", self.parts.uri.path()))
+    }
+
+    /// The webhooks and policies for a write of a client.
+    async fn admitter(&self) -> Result<Option<Arc<Admitter>>> {
+        let Service { registry, configurations, is_bare, .. } = self.service;
+        let admission = self.store.admission.clone().filter(|_| self.service.has_admission(self.state));
+        let Some(admission) = admission else { return Ok(None) };
+        let configuration = configurations.current(&self.store).await?;
+        let (registry, options) = (registry.clone(), self.parameters.for_admission());
+        Ok(Some(Arc::new(Admitter { configuration, registry, admission, options, needs_namespace: *is_bare })))
+    }
+
     /// Runs an action of the product on an object.
     async fn act(&self, target: &Target, name: &str, action: &str, body: Body) -> Result<Answer> {
         if self.parts.method != Method::POST {
@@ -291,35 +324,29 @@ impl Request<'_> {
         let body = read_body(&self.parts.headers, body, self.service.limits.body_bytes).await?;
         let body =
             if body.is_empty() { Value::Null } else { parse_object(media_type(&self.parts.headers), &body)?.value };
-        let stored = target.store.read(Freshness::Newest, target.place(name)).await?;
-        let stored = stored.ok_or_else(|| Failure::not_found(target.subject(name)))?;
         // The product has one type for the objects.
-        let object = Served::stored(kind.clone()).unwrap_or_else(|| target.served.clone()).show(&stored)?;
+        let served = Served::stored(kind.clone()).unwrap_or_else(|| target.served.clone());
+        let storage = Target { served, ..target.clone() };
+        let object = storage.served.show(&storage.read(Freshness::Newest, name).await?)?;
         let (user, state) = (admission.user.clone(), admission.state.clone());
         let done = found.run(Invocation { object, body, user, is_dry_run: options.dry_run, state }).await;
         let answer = done.map_err(|refused| refused.into_failure(kind.content(name)))?;
         Ok(Answer { status: StatusCode::CREATED, ..Answer::ok(answer) })
     }
 
-    async fn collection(&self, store: Store, served: Served, namespace: Option<String>, body: Body) -> Result<Answer> {
-        let headers = &self.parts.headers;
+    async fn collection(&self, target: &Target, namespace: Option<String>, body: Body) -> Result<Answer> {
+        let (Target { store, served, .. }, headers) = (target, &self.parts.headers);
         let namespace = if served.kind.is_namespaced { namespace } else { Some(String::new()) };
         match self.parts.method {
             Method::GET if self.is_watch => {
                 let (history, time) = (&self.service.history, self.service.limits.watch_time);
-                watch(&store, history, &served, namespace, &self.parameters, self.accept, time).await
+                watch(store, history, served, namespace, &self.parameters, self.accept, time).await
             }
-            Method::GET | Method::HEAD => {
-                list(&store, &served, namespace, &self.parameters, self.accept, headers).await
-            }
-            Method::POST => {
-                let target = Target { store, served, namespace: namespace.unwrap_or_default() };
-                self.create(&target, body).await
-            }
+            Method::GET | Method::HEAD => list(store, served, namespace, &self.parameters, self.accept, headers).await,
+            Method::POST => self.create(target, body).await,
             Method::DELETE => {
                 let options = self.delete_options(body).await?;
-                let target = Target { store, served, namespace: namespace.unwrap_or_default() };
-                write::delete_collection(&target, &self.parameters.for_list()?, &options).await
+                write::delete_collection(target, &self.parameters.for_list()?, &options).await
             }
             _ => Err(Failure::bad_request("the path needs the name of an object")),
         }
@@ -377,6 +404,8 @@ impl Request<'_> {
         }
         let options = self.parameters.for_write("CreateOptions")?;
         let request = self.document(body).await?.value;
+        let of = ("authentication.k8s.io/v1", "TokenRequest");
+        let request = target.admit_part(of, name, None, &request, options.dry_run).await?;
         let answer = create_token(&self.store, (target.namespace.as_str(), name), request, options.dry_run).await?;
         Ok(Answer { status: StatusCode::CREATED, ..Answer::ok(answer) })
     }
@@ -388,8 +417,7 @@ impl Request<'_> {
     }
 
     async fn read(&self, target: &Target, name: &str) -> Result<Answer> {
-        let stored = target.store.read(self.freshness()?, target.place(name)).await?;
-        let stored = stored.ok_or_else(|| Failure::not_found(target.subject(name)))?;
+        let stored = target.read(self.freshness()?, name).await?;
         let warnings = target.served.deprecation().into_iter().collect();
         // Only other forms need the object itself.
         let content = match self.accept {

@@ -1,13 +1,13 @@
 //! Watches over a websocket: some clients ask for them in this way first. Each event is a message.
 
 use futures_util::StreamExt as _;
-use microcluster::WebSocketUpgrade;
 use microcluster::axum::extract::FromRequestParts as _;
-use microcluster::axum::extract::ws::Message;
+use microcluster::axum::extract::ws::{self, Message};
 use microcluster::axum::http::header::{ACCEPT, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use microcluster::axum::http::request::Parts;
 use microcluster::axum::http::{HeaderValue, StatusCode};
 use microcluster::axum::response::{IntoResponse as _, Response};
+use microcluster::{ClientAddress, WebSocket, WebSocketUpgrade};
 
 use crate::who::own_action::OwnAction;
 use crate::who::rights::Action;
@@ -15,9 +15,15 @@ use crate::wire::request::Path;
 
 /// A watch that is to become a websocket.
 pub(crate) struct Socket {
-    upgrade: WebSocketUpgrade,
+    upgrade: Upgrade,
     /// The protocol that the client offers. It expects the same in the answer.
     protocol: Option<HeaderValue>,
+}
+
+enum Upgrade {
+    OfDaemon(WebSocketUpgrade),
+    /// The connection belongs to a test server, which has a listener of its own.
+    Plain(ws::WebSocketUpgrade),
 }
 
 impl Socket {
@@ -31,7 +37,10 @@ impl Socket {
         if Action::of(parts, &Path::parse(parts.uri.path())).verb != "watch" {
             return None;
         }
-        let upgrade = WebSocketUpgrade::from_request_parts(parts, &()).await.ok()?;
+        let upgrade = match parts.extensions.get::<ClientAddress>() {
+            None => Upgrade::Plain(ws::WebSocketUpgrade::from_request_parts(parts, &()).await.ok()?),
+            Some(_) => Upgrade::OfDaemon(WebSocketUpgrade::from_request_parts(parts, &()).await.ok()?),
+        };
         let accepted = parts.headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok()).unwrap_or_default();
         if accepted.contains("protobuf") {
             parts.headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
@@ -44,7 +53,7 @@ impl Socket {
         if watch.status() != StatusCode::OK {
             return watch;
         }
-        let response = self.upgrade.on_upgrade(|mut socket| async move {
+        let relay = |mut socket: WebSocket| async move {
             let (mut pieces, mut line) = (watch.into_body().into_data_stream(), Vec::new());
             loop {
                 let piece = tokio::select! {
@@ -66,8 +75,11 @@ impl Socket {
                     }
                 }
             }
-        });
-        let mut response = response.into_response();
+        };
+        let mut response = match self.upgrade {
+            Upgrade::OfDaemon(upgrade) => upgrade.on_upgrade(relay).into_response(),
+            Upgrade::Plain(upgrade) => upgrade.on_upgrade(relay),
+        };
         if let Some(protocol) = self.protocol {
             response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, protocol);
         }

@@ -1,4 +1,6 @@
-//! Converts objects between the versions of a kind with functions of the product.
+//! Converts objects between the versions of a kind with functions of the product, or with a webhook.
+
+mod webhook;
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,6 +10,8 @@ use serde_json::Value;
 use crate::wire::difference::without_nulls;
 use crate::wire::failure::{Failure, Result};
 use crate::wire::object::{copy, map};
+
+pub(crate) use webhook::ConversionWebhook;
 
 /// The metadata that a conversion can change. All other fields belong to the server or to the clients.
 const CHANGEABLE: [&str; 2] = ["labels", "annotations"];

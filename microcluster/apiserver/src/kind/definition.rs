@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use serde_json::Value;
 
 use crate::FieldError;
-use crate::kind::conversion::Conversions;
+use crate::kind::conversion::{ConversionWebhook, Conversions};
 use crate::wire::failure::Subject;
 use crate::wire::object::{is_deleting, text};
 use crate::wire::types::Type;
@@ -66,6 +66,8 @@ pub(crate) struct Kind {
     pub defined_at: u64,
     /// How the product converts the objects between versions. Without functions, all versions have the same fields.
     pub conversions: Conversions,
+    /// The webhook that converts the objects, if the product has no functions for that.
+    pub webhook: Option<ConversionWebhook>,
     /// The names of the product's actions on the objects, which are paths below them.
     pub actions: Vec<String>,
 }
@@ -126,10 +128,6 @@ impl Kind {
         }
         versions.sort_by_key(|version| Reverse(priority(&version.name)));
         let storage = stored.map(|version| text(version, "/name")).unwrap_or_default();
-        // The server calls no webhooks, so it has the objects in one version alone.
-        if needs_webhook(definition) {
-            versions.iter_mut().filter(|version| version.name != storage).for_each(|version| version.is_served = false);
-        }
         Ok(Kind {
             resource: text(definition, "/metadata/name").into(),
             group: text(spec, "/group").into(),
@@ -146,12 +144,18 @@ impl Kind {
             renamed: &[],
             defined_at: 0,
             conversions: Conversions::default(),
+            webhook: ConversionWebhook::of(definition),
             actions: Vec::new(),
         })
     }
 
     pub fn version(&self, name: &str) -> Option<&KindVersion> {
         self.versions.iter().find(|version| version.name == name)
+    }
+
+    /// Whether the versions differ by more than the fields that they know.
+    pub fn is_converted(&self) -> bool {
+        !self.conversions.is_empty() || self.webhook.is_some()
     }
 
     /// Whether clients can change the objects in this way.
@@ -211,11 +215,6 @@ impl Names {
             categories: list("categories"),
         }
     }
-}
-
-/// Whether only a webhook can convert the objects between their versions.
-pub(crate) fn needs_webhook(definition: &Value) -> bool {
-    text(definition, "/spec/conversion/strategy") == "Webhook"
 }
 
 /// The order of versions: stable ones before beta and alpha, higher numbers first, and other names last, by the

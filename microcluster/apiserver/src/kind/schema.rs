@@ -46,6 +46,7 @@ use crate::wire::field_path::Path;
 use crate::{Cause, FieldError};
 use node::Node;
 
+pub(crate) use declare::object_type;
 pub(crate) use parts::{Parts, Shape};
 
 /// The schema of one version of a kind.

@@ -5,6 +5,7 @@ mod data;
 mod defaults;
 pub(crate) mod namespaces;
 pub(crate) mod pods;
+pub(crate) mod quotas;
 pub(crate) mod services;
 mod strategic;
 mod workloads;
@@ -26,10 +27,17 @@ pub(crate) fn normalize(kind: &Kind, object: &mut Value) {
     }
 }
 
+/// Sets the defaults that depend on other fields.
+pub(crate) fn apply_defaults(kind: &Kind, object: &mut Value) {
+    if let Some(of) = kind.object_type().filter(|_| !kind.is_definition()) {
+        of.visit(object, &defaults::apply);
+    }
+}
+
 /// Sets what the server decides in a new object, or in a changed one.
 pub(crate) fn complete(kind: &Kind, object: &mut Value, old: Option<&Value>) {
     let Some(of) = kind.object_type().filter(|_| !kind.is_definition()) else { return };
-    of.visit(object, &defaults::apply);
+    apply_defaults(kind, object);
     match of.name {
         "ConfigMap" => data::complete_config_map(object),
         "Job" if old.is_none() => workloads::select_pods_of_job(object),
@@ -46,6 +54,7 @@ pub(crate) fn check(kind: &Kind, object: &Value, old: Option<&Value>) -> Vec<Fie
     match of.name {
         "ConfigMap" => data::check_config_map(object, old),
         "Namespace" => namespaces::check(object, old),
+        "ResourceQuota" if old.is_none_or(|old| old["spec"] != object["spec"]) => quotas::check(object),
         "Secret" => data::check_secret(object, old),
         "Service" => services::check(object, old),
         name => workloads::check(name, object),

@@ -2,12 +2,15 @@
 //! conflict with the writes of all other kinds.
 
 mod accounts;
+mod admission;
+mod certificates;
 mod changes;
 mod computed;
 mod definitions;
 mod followed;
 mod list;
 mod owners;
+mod quotas;
 mod services;
 mod versions;
 
@@ -32,15 +35,19 @@ pub(crate) use computed::{Computed, Writer};
 pub(crate) use followed::Changes;
 pub(crate) use list::{Key, Page, Query};
 pub(crate) use owners::{Collectable, Dependent, Found, Left};
+pub(crate) use quotas::{Charge, QUOTAS, Snapshot};
 
 /// The schema updates of the tables, oldest first. Append only.
-pub(crate) const SCHEMA: [&str; 5] = [
+pub(crate) const SCHEMA: [&str; 6] = [
     include_str!("objects/schema.sql"),
     include_str!("objects/owners.sql"),
     include_str!("objects/accounts.sql"),
     include_str!("objects/conditions.sql"),
     include_str!("objects/provided.sql"),
+    include_str!("objects/admission.sql"),
 ];
+/// The schema version from which on webhooks, policies and quotas are in force. All members enforce them then.
+pub(crate) const ADMISSION_SINCE: u64 = 6;
 
 /// How long a read waits until this member has the version that the client knows.
 const VERSION_WAIT: Duration = Duration::from_secs(3);
@@ -197,10 +204,22 @@ impl Store {
     /// Adds an object, and returns its version. `None` if the name is taken, the condition does not hold, or the
     /// namespace is missing or being deleted.
     pub async fn create(&self, place: Place<'_>, uid: &str, body: String, condition: Condition) -> Result<Option<u64>> {
+        self.create_charged(place, uid, body, condition, None).await
+    }
+
+    /// The same within the quotas of the namespace.
+    pub async fn create_charged(
+        &self,
+        place: Place<'_>,
+        uid: &str,
+        body: String,
+        condition: Condition,
+        charge: Option<Charge>,
+    ) -> Result<Option<u64>> {
         if let Some(computed) = self.computed(place.resource) {
             return computed.create(place, &body).await;
         }
-        let condition = condition.to_sql();
+        let condition = condition.to_sql() + &quotas::condition(charge.as_ref(), 6);
         let sql = format!(
             "INSERT INTO apiserver_objects (resource, namespace, name, uid, version, deleting, body) \
              SELECT ?1, ?2, ?3, ?4, (SELECT max(version) FROM apiserver_changes) + 1, 0, ?5 WHERE {condition} \
@@ -209,15 +228,15 @@ impl Store {
              ON CONFLICT DO NOTHING RETURNING version"
         );
         let statement = at(&sql, place).bind(uid).bind(body);
-        Ok(version(self.database.batch(vec![statement]).await?))
+        Ok(version(self.database.batch(quotas::charged(statement, place, charge)).await?))
     }
 
     /// Replaces an object that still has the version `from`, and returns its new version. `None` if it has changed.
     pub async fn replace(&self, place: Place<'_>, from: u64, deleting: bool, body: String) -> Result<Option<u64>> {
-        self.replace_if(place, from, deleting, body, Condition::None).await
+        self.replace_if(place, from, deleting, body, Condition::None, None).await
     }
 
-    /// The same with a further condition.
+    /// The same with a further condition, and within the quotas of the namespace.
     pub async fn replace_if(
         &self,
         place: Place<'_>,
@@ -225,6 +244,7 @@ impl Store {
         deleting: bool,
         body: String,
         condition: Condition,
+        charge: Option<Charge>,
     ) -> Result<Option<u64>> {
         if let Some(computed) = self.computed(place.resource) {
             // The product has no place for objects that wait for something.
@@ -234,10 +254,10 @@ impl Store {
             "UPDATE apiserver_objects \
              SET version = (SELECT max(version) FROM apiserver_changes) + 1, body = ?5, deleting = ?6 \
              WHERE resource = ?1 AND namespace = ?2 AND name = ?3 AND version = ?4 AND {} RETURNING version",
-            condition.to_sql()
+            condition.to_sql() + &quotas::condition(charge.as_ref(), 7)
         );
         let statement = at(&sql, place).bind(from as i64).bind(body).bind(i64::from(deleting));
-        Ok(version(self.database.batch(vec![statement]).await?))
+        Ok(version(self.database.batch(quotas::charged(statement, place, charge)).await?))
     }
 
     /// Deletes an object that still has the version `from`. `false` if it has changed. With the last object of a kind

@@ -23,6 +23,7 @@ use crate::wire::object::{self, now};
 use compare::{Difference, compare, named};
 use fields::Fields;
 use managers::{Manager, ManagerId, Operation};
+pub(crate) use merge::merge as merge_fields;
 
 /// The owner of the fields that an object had before it was applied for the first time.
 const BEFORE_APPLY: &str = "before-first-apply";

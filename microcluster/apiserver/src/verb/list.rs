@@ -162,7 +162,9 @@ impl Listing {
             limit: self.limit,
             accepts: move |body: &str| selector.accepts(body),
         };
-        self.store.list(freshness, query).await
+        let mut page = self.store.list(freshness, query).await?;
+        self.served.convert_stored(&mut page.objects).await?;
+        Ok(page)
     }
 
     /// Whether the answer ends with the page.

@@ -122,7 +122,8 @@ impl Registry {
             (kind.conversions, kind.actions) = (added.conversions.clone(), added.actions.clone());
             kind.computed = added.objects.as_ref().map(|objects| objects.writes());
         }
-        if !kind.conversions.is_empty() {
+        kind.webhook.take_if(|_| !kind.conversions.is_empty());
+        if kind.is_converted() {
             // Selectors read stored objects.
             let others = kind.versions.iter_mut().filter(|version| version.name != kind.storage);
             others.for_each(|version| version.selectable.clear());

@@ -1,5 +1,7 @@
 //! A kind in the version that a request names: shows stored objects in it, and turns objects into stored ones.
 
+mod webhook;
+
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -31,6 +33,12 @@ impl Served {
     pub fn stored(kind: Arc<Kind>) -> Option<Served> {
         let index = kind.versions.iter().position(|candidate| candidate.name == kind.storage)?;
         Some(Served { kind, index })
+    }
+
+    /// The same kind in another version, served or not.
+    pub fn sibling(&self, version: &str) -> Option<Served> {
+        let index = self.kind.versions.iter().position(|candidate| candidate.name == version)?;
+        Some(Served { kind: self.kind.clone(), index })
     }
 
     pub fn version(&self) -> &KindVersion {
@@ -65,7 +73,8 @@ impl Served {
         Some(text)
     }
 
-    /// A stored object in this version.
+    /// A stored object in this version. If a webhook converts the kind, the object keeps the version that it has:
+    /// [`Served::convert_stored`] comes first, unless only the metadata counts.
     pub fn show(&self, stored: &Stored) -> Result<Value> {
         let mut object: Value = serde_json::from_str(&stored.body).unwrap_or_else(|error| {
             let Stored { namespace, name, .. } = stored;
@@ -76,6 +85,11 @@ impl Served {
         });
         if !self.kind.conversions.is_empty() {
             return self.show_converted(object, stored.version);
+        }
+        if let Some(own) = self.of_unconverted(&object) {
+            map(&mut object, "metadata").insert("resourceVersion".into(), stored.version.to_string().into());
+            own.fit(&mut object);
+            return Ok(object);
         }
         object["apiVersion"] = self.api_version().into();
         for (stored, shown) in self.kind.renamed {
@@ -97,7 +111,7 @@ impl Served {
     /// The fields of a stored object that this version does not know. A write through it removes them.
     pub fn unknown_fields(&self, stored: &Stored) -> Vec<String> {
         let storage = self.kind.version(&self.kind.storage).filter(|_| !self.is_stored());
-        let Some(storage) = storage.filter(|_| self.kind.conversions.is_empty()) else { return Vec::new() };
+        let Some(storage) = storage.filter(|_| !self.kind.is_converted()) else { return Vec::new() };
         let mut object: Value = serde_json::from_str(&stored.body).unwrap_or_default();
         storage.schema.prune(&mut object);
         let mut written = object.clone();
@@ -112,9 +126,14 @@ impl Served {
         let from = text(&stored, "/apiVersion").rsplit('/').next().unwrap_or_default().to_owned();
         let mut object = self.in_version(&stored, &from, &self.version().name)?;
         map(&mut object, "metadata").insert("resourceVersion".into(), version.to_string().into());
-        self.version().schema.prune(&mut object);
-        self.version().schema.apply_defaults(&mut object);
+        self.fit(&mut object);
         Ok(object)
+    }
+
+    /// Drops the fields that this version does not know, and sets its defaults.
+    fn fit(&self, object: &mut Value) {
+        self.version().schema.prune(object);
+        self.version().schema.apply_defaults(object);
     }
 
     /// The object in another version, as far as the product converts it.
@@ -133,8 +152,8 @@ impl Served {
     /// Drops the fields that stored objects do not have, if the request names another version.
     pub fn drop_unstored(&self, object: &mut Value) {
         let stored = self.kind.version(&self.kind.storage).filter(|stored| stored.name != self.version().name);
-        // The product decides what becomes of the fields that it converts.
-        if let Some(stored) = stored.filter(|_| self.kind.conversions.is_empty()) {
+        // The conversion decides what becomes of the fields.
+        if let Some(stored) = stored.filter(|_| !self.kind.is_converted()) {
             stored.schema.prune(object);
         }
     }
@@ -146,7 +165,7 @@ impl Served {
             Some(storage) if !self.kind.conversions.is_empty() && !self.is_stored() => {
                 Ok(storage.body(&self.converted(&storage, object, replaced)?))
             }
-            _ => Ok(self.body(object)),
+            _ => Ok(self.of_unconverted(object).as_ref().unwrap_or(self).body(object)),
         }
     }
 
@@ -160,8 +179,7 @@ impl Served {
             transfer(&before, &new, &mut whole);
             new = whole;
         }
-        storage.version().schema.prune(&mut new);
-        storage.version().schema.apply_defaults(&mut new);
+        storage.fit(&mut new);
         Ok(new)
     }
 
@@ -188,13 +206,14 @@ impl Served {
     }
 
     /// Whether this is the version of the stored objects.
-    fn is_stored(&self) -> bool {
+    pub fn is_stored(&self) -> bool {
         self.version().name == self.kind.storage
     }
 
     /// How the text of a stored object begins, up to the number of the resourceVersion.
     fn beginning(&self) -> String {
-        let Kind { group, storage, names, .. } = &*self.kind;
+        let Kind { group, storage, names, webhook, .. } = &*self.kind;
+        let storage = if webhook.is_some() { &self.version().name } else { storage };
         let slash = if group.is_empty() { "" } else { "/" };
         let end = r#"","metadata":{"resourceVersion":""#;
         [r#"{"apiVersion":""#, group, slash, storage, r#"","kind":""#, &names.kind, end].concat()

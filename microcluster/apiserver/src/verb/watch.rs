@@ -159,7 +159,8 @@ impl Watching {
             limit: None,
             accepts: move |body: &str| selector.accepts(body),
         };
-        let page = self.store.list(freshness, query).await?;
+        let mut page = self.store.list(freshness, query).await?;
+        self.served.convert_stored(&mut page.objects).await?;
         let mut text = Vec::new();
         for object in &page.objects {
             text.extend(self.event("ADDED", object)?);
@@ -193,7 +194,7 @@ impl Watching {
             Ok(Some(change)) => {
                 let change = change?;
                 worker::announce(change.bytes() as usize).await;
-                self.change(&change)?
+                self.change(&change).await?
             }
             Ok(None) => return Ok(Bytes::new()),
             Err(_) => Bytes::new(),
@@ -201,7 +202,7 @@ impl Watching {
         while text.len() < PIECE_BYTES {
             match changes.next().now_or_never() {
                 Some(Some(Ok(change))) => {
-                    let next = self.change(&change)?;
+                    let next = self.change(&change).await?;
                     text = if text.is_empty() { next } else { [text, next].concat().into() };
                 }
                 Some(None) => return Ok(text),
@@ -214,7 +215,7 @@ impl Watching {
     }
 
     /// The line of a change. An object that the selectors accept from now on is a new one for the client.
-    fn change(&mut self, change: &Change) -> Result<Bytes> {
+    async fn change(&mut self, change: &Change) -> Result<Bytes> {
         let is_other =
             |wanted: &Option<String>, actual: &String| wanted.as_ref().is_some_and(|wanted| wanted != actual);
         if is_other(&self.namespace, &change.namespace) || is_other(&self.selector.name, &change.name) {
@@ -233,6 +234,11 @@ impl Watching {
             name: change.name.clone(),
             body: body.clone().unwrap_or_default(),
         };
+        if body.as_ref().is_some_and(|body| self.served.needs_webhook(body)) {
+            let mut converted = [stored()];
+            self.served.convert_stored(&mut converted).await?;
+            return self.event(event, &converted[0]);
+        }
         match self.form {
             Form::Object | Form::Groups(_) => {
                 change.text(self.served.text_key(event), || Ok(line(event, &self.served.text(&stored())?)))

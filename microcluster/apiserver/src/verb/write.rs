@@ -1,5 +1,6 @@
 //! Changes objects: create, update, patch, delete. What all of them check is here.
 
+pub(crate) mod admit;
 mod apply;
 mod create;
 mod definitions;
@@ -9,12 +10,15 @@ mod pods;
 mod scale;
 mod update;
 
+use std::sync::Arc;
+
 use microcluster::axum::http::StatusCode;
 use serde_json::Value;
 
 use crate::kind::metadata;
-use crate::store::kinds;
-use crate::store::objects::{Freshness, Place, Store, Stored};
+use crate::store::kinds::certificates::{REQUESTS, check_signer};
+use crate::store::kinds::{self, quotas};
+use crate::store::objects::{Charge, Freshness, Place, Store, Stored};
 use crate::verb::served::Served;
 use crate::who::admission::Candidate;
 use crate::wire::answer::{Answer, Content, Written};
@@ -25,6 +29,7 @@ use crate::wire::request::FieldValidation;
 use crate::wire::worker;
 use crate::{Cause, FieldError};
 
+use admit::Admitter;
 pub(crate) use create::create;
 pub(crate) use delete::{delete, delete_all, delete_collection, delete_free, finalize, is_free, release};
 pub(crate) use patch::Patch;
@@ -48,9 +53,63 @@ pub(crate) struct Target {
     pub served: Served,
     /// Empty for kinds without namespaces.
     pub namespace: String,
+    /// The webhooks, policies and quotas; `None` without Kubernetes' kinds, and for changes of the server itself.
+    pub admitter: Option<Arc<Admitter>>,
 }
 
 impl Target {
+    /// For changes that the server makes itself.
+    pub fn new(store: Store, served: Served, namespace: impl Into<String>) -> Target {
+        Target { store, served, namespace: namespace.into(), admitter: None }
+    }
+
+    /// Reads an object for a request in this version.
+    pub async fn find(&self, freshness: Freshness, name: &str) -> Result<Option<Stored>> {
+        let mut stored = self.store.read(freshness, self.place(name)).await?;
+        self.convert_stored(stored.as_mut_slice()).await?;
+        Ok(stored)
+    }
+
+    /// The same for an object that has to exist.
+    pub async fn read(&self, freshness: Freshness, name: &str) -> Result<Stored> {
+        self.find(freshness, name).await?.ok_or_else(|| Failure::not_found(self.subject(name)))
+    }
+
+    /// Changes of the server itself need only the metadata, and thus no conversion webhook.
+    async fn convert_stored(&self, objects: &mut [Stored]) -> Result<()> {
+        if self.store.admission.is_some() { self.served.convert_stored(objects).await } else { Ok(()) }
+    }
+
+    /// The text to store for an object. `replaced` is the stored object that it takes the place of.
+    async fn to_body(&self, object: &Value, replaced: Option<&Stored>) -> Result<String> {
+        let is_converted = self.served.kind.webhook.is_some() && self.store.admission.is_some();
+        match self.served.sibling(&self.served.kind.storage).filter(|_| is_converted) {
+            Some(storage) => storage.to_body(&storage.convert(object).await?, None),
+            None => self.served.to_body(object, replaced),
+        }
+    }
+
+    /// The answer for an object that was stored as `body`. It shows what a conversion webhook has made of the object.
+    async fn written(&self, mut object: Value, body: String, version: u64) -> Written {
+        crate::wire::object::metadata(&mut object).insert("resourceVersion".into(), version.to_string().into());
+        if !self.served.needs_webhook(&body) {
+            return Written { text: self.served.stored_text(&body, version), object };
+        }
+        let mut stored = [Stored { version, namespace: self.namespace.clone(), name: name(&object).into(), body }];
+        let converted = self.served.convert_stored(&mut stored).await.and_then(|()| self.served.show(&stored[0]));
+        // The write is done, so a failure of the webhook does not fail the request.
+        converted.unwrap_or(object).into()
+    }
+
+    /// Checks the quotas of the namespace. The write has to carry the result, which repeats the check.
+    async fn charge(&self, old: Option<&Value>, new: &Value) -> Result<Option<Charge>> {
+        let kind = &self.served.kind;
+        if self.admitter.is_none() || !kind.is_namespaced || kind.computed.is_some() {
+            return Ok(None);
+        }
+        Box::pin(quotas::charge(&self.store, self.place(name(new)), self.subject(name(new)), old, new)).await
+    }
+
     pub fn place<'a>(&'a self, name: &'a str) -> Place<'a> {
         Place { resource: &self.served.kind.resource, namespace: &self.namespace, name }
     }
@@ -95,6 +154,9 @@ impl Target {
         let Some(admission) = &self.store.admission else { return Ok(()) };
         if old.is_none() {
             admission.check_creation().await?;
+        }
+        if let (true, Some(old), Some(new)) = (kind.is_builtin() && kind.resource == REQUESTS, old, new.as_deref()) {
+            check_signer(admission, old, new).await?;
         }
         if !admission.concerns(&kind.resource) {
             return Ok(());

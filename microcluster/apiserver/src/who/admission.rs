@@ -1,11 +1,13 @@
 //! The rules of a product for objects: defaults and checks in Rust, before anything is stored.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use microcluster::State;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::who::caller::Requester;
@@ -143,6 +145,16 @@ pub(crate) struct Admission {
     pub rules: Arc<[Rule]>,
     pub actions: Arc<[ObjectAction]>,
     pub rights: Arc<Rights>,
+    pub remarks: Arc<Mutex<Remarks>>,
+}
+
+/// What webhooks and policies say about a request, whether it succeeds or not. Also in the extensions of the answer.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Remarks {
+    /// For the client.
+    pub warnings: Vec<String>,
+    /// For the audit log.
+    pub annotations: BTreeMap<String, String>,
 }
 
 /// The object that a request is about to change.

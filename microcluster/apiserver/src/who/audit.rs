@@ -14,6 +14,7 @@ use microcluster::axum::response::Response;
 use microcluster::{ClientAddress, OwnAuditLine, State};
 use serde_json::{Value, json};
 
+use crate::who::admission::Remarks;
 use crate::who::caller::Requester;
 use crate::who::rights::{Action, user_info};
 use crate::wire::object::{metadata, text, uid};
@@ -114,7 +115,8 @@ impl Audited {
             return Response::from_parts(parts, body);
         }
         let decision = if parts.extensions.get::<NotAllowed>().is_some() { "forbid" } else { "allow" };
-        self.event.annotations.insert("authorization.k8s.io/decision", decision);
+        self.event.annotations.insert("authorization.k8s.io/decision".into(), decision.into());
+        self.event.annotations.extend(parts.extensions.remove::<Remarks>().unwrap_or_default().annotations);
         self.event.response_status = Some(json!({"metadata": {}, "code": parts.status.as_u16()}));
         let is_small = body.size_hint().exact().is_some_and(|bytes| bytes <= ANSWER_MAX as u64);
         if is_small && self.needs_answer(parts.status) {

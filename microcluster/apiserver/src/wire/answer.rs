@@ -161,7 +161,7 @@ fn with_headers(status: StatusCode, content_type: &'static str, body: Body, warn
     response
 }
 
-fn add_warnings(headers: &mut HeaderMap, warnings: &[String]) {
+pub(crate) fn add_warnings(headers: &mut HeaderMap, warnings: &[String]) {
     for warning in warnings.iter().take(WARNINGS_MAX) {
         if let Ok(value) = HeaderValue::from_str(&quoted(warning)) {
             headers.append(WARNING, value);

@@ -9,6 +9,27 @@ use serde_json::{Map, Value, json};
 use crate::FieldError;
 use crate::wire::field_error::ERRORS_MAX;
 
+/// The reasons that clients know.
+const REASONS: [&str; 17] = [
+    "AlreadyExists",
+    "BadRequest",
+    "Conflict",
+    "Expired",
+    "Forbidden",
+    "Gone",
+    "InternalError",
+    "Invalid",
+    "MethodNotAllowed",
+    "NotAcceptable",
+    "NotFound",
+    "RequestEntityTooLarge",
+    "ServerTimeout",
+    "ServiceUnavailable",
+    "Timeout",
+    "TooManyRequests",
+    "Unauthorized",
+];
+
 /// Why a request failed. Programs read the reason and the details, people the message.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
@@ -19,8 +40,8 @@ pub(crate) struct Failure {
     message: Box<str>,
     subject: Option<Box<Subject>>,
     causes: Box<[FieldError]>,
-    /// A cause that is no field. Clients know it by a name of its own.
-    named_cause: Option<Box<Value>>,
+    /// Further details, such as a cause that is no field.
+    details: Option<Box<Value>>,
     /// Seconds after which a retry may succeed.
     pub retry_after: Option<u32>,
     /// A token that continues an expired list with the newest objects.
@@ -48,7 +69,7 @@ impl Failure {
             message: message.into().into(),
             subject: None,
             causes: Box::default(),
-            named_cause: None,
+            details: None,
             retry_after: None,
             continuation: None,
             warnings: Box::default(),
@@ -81,7 +102,7 @@ impl Failure {
             "message": format!("namespace {namespace} is being terminated"),
             "field": "metadata.namespace",
         });
-        Failure { named_cause: Some(Box::new(cause)), ..Failure::forbidden_for(subject, &reason) }
+        Failure { details: Some(Box::new(json!({"causes": [cause]}))), ..Failure::forbidden_for(subject, &reason) }
     }
 
     pub fn not_found(subject: Subject) -> Failure {
@@ -160,7 +181,7 @@ impl Failure {
         let failure = Failure::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", message);
         // Clients whose version no member will reach list again because of this name.
         let cause = json!({"reason": "ResourceVersionTooLarge", "message": "Too large resource version"});
-        Failure { retry_after: Some(1), named_cause: Some(Box::new(cause)), ..failure }
+        Failure { retry_after: Some(1), details: Some(Box::new(json!({"causes": [cause]}))), ..failure }
     }
 
     pub fn too_many(message: impl Into<String>) -> Failure {
@@ -180,6 +201,26 @@ impl Failure {
 
     pub fn internal(message: impl Into<String>) -> Failure {
         Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", message)
+    }
+
+    /// The refusal of a webhook, with the code, the reason and the details of its `Status`.
+    pub fn of_webhook(status: &Value, message: String) -> Failure {
+        let code = status["code"].as_u64().and_then(|code| u16::try_from(code).ok()).filter(|code| *code >= 400);
+        let code = code.and_then(|code| StatusCode::from_u16(code).ok()).unwrap_or(StatusCode::BAD_REQUEST);
+        let reason = REASONS.into_iter().find(|reason| status["reason"] == *reason).unwrap_or_default();
+        Failure { details: status.get("details").cloned().map(Box::new), ..Failure::new(code, reason, message) }
+    }
+
+    /// The refusal of an admission policy, with the reason that the policy names.
+    pub fn of_policy(subject: Subject, reason: &str, message: &str) -> Failure {
+        let (code, reason) = match reason {
+            "Forbidden" => (StatusCode::FORBIDDEN, "Forbidden"),
+            "RequestEntityTooLarge" => (StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge"),
+            "Unauthorized" => (StatusCode::UNAUTHORIZED, "Unauthorized"),
+            _ => (StatusCode::UNPROCESSABLE_ENTITY, "Invalid"),
+        };
+        let details = Some(Box::new(json!({"causes": [{"message": message}]})));
+        Failure { code, reason, details, ..Failure::forbidden_for(subject, message) }
     }
 
     fn about(self, subject: Subject) -> Failure {
@@ -205,9 +246,7 @@ impl Failure {
         if !self.causes.is_empty() {
             details.insert("causes".into(), self.causes.iter().map(cause).collect());
         }
-        if let Some(cause) = &self.named_cause {
-            details.insert("causes".into(), json!([cause]));
-        }
+        details.extend(self.details.as_deref().and_then(Value::as_object).cloned().unwrap_or_default());
         if let Some(seconds) = self.retry_after {
             details.insert("retryAfterSeconds".into(), json!(seconds));
         }

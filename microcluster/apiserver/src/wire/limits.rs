@@ -1,10 +1,12 @@
 //! The limits of an API server, and how many requests it answers at the same time.
 
+use std::cell::Cell;
+use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster::axum::http::Method;
 use microcluster::changes::Kept;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::wire::failure::{Failure, Result};
 
@@ -49,15 +51,20 @@ impl Default for Limits {
 #[derive(Debug)]
 pub(crate) struct Places {
     limits: Limits,
-    reads: Semaphore,
-    writes: Semaphore,
+    reads: Arc<Semaphore>,
+    writes: Arc<Semaphore>,
+}
+
+tokio::task_local! {
+    /// The place of the request that this task answers.
+    static PLACE: Cell<Option<OwnedSemaphorePermit>>;
 }
 
 impl Places {
     pub fn new(limits: &Limits) -> Places {
         let most = |count: usize| count.min(Semaphore::MAX_PERMITS);
         let limits = Limits { reads: most(limits.reads), writes: most(limits.writes), ..*limits };
-        Places { limits, reads: Semaphore::new(limits.reads), writes: Semaphore::new(limits.writes) }
+        Places { limits, reads: Semaphore::new(limits.reads).into(), writes: Semaphore::new(limits.writes).into() }
     }
 
     /// How many requests read, and how many write.
@@ -66,11 +73,22 @@ impl Places {
         (limits.reads - reads.available_permits(), limits.writes - writes.available_permits())
     }
 
-    /// Takes a place for as long as the request is being answered.
-    pub fn take(&self, method: &Method) -> Result<SemaphorePermit<'_>> {
+    /// Takes a place for as long as the work on a request takes.
+    pub async fn hold<T>(&self, method: &Method, work: impl Future<Output = T>) -> Result<T> {
         let (places, what) = if method.is_safe() { (&self.reads, "read") } else { (&self.writes, "write") };
-        places
-            .try_acquire()
-            .map_err(|_| Failure::too_many(format!("too many requests {what} at the moment; try again")))
+        let full = |_| Failure::too_many(format!("too many requests {what} at the moment; try again"));
+        let place = places.clone().try_acquire_owned().map_err(full)?;
+        Ok(PLACE.scope(Cell::new(Some(place)), work).await)
     }
+}
+
+/// Frees the place of the request while it waits for another program, so that a slow webhook blocks no other requests.
+pub(crate) async fn without_place<T>(wait: impl Future<Output = T>) -> T {
+    let places = PLACE.try_with(Cell::take).ok().flatten().map(|place| place.semaphore().clone());
+    let result = wait.await;
+    if let Some(places) = places {
+        let place = places.acquire_owned().await.ok();
+        PLACE.with(|slot| slot.set(place));
+    }
+    result
 }

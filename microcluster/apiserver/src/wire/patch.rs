@@ -28,6 +28,13 @@ pub(crate) struct PatchError {
     reason: &'static str,
 }
 
+impl PatchError {
+    /// Whether an operation `test` has stopped the patch.
+    pub fn is_of_test(&self) -> bool {
+        self.name == "test"
+    }
+}
+
 /// Sets the fields of the patch, and removes those that are `null` in it.
 pub(crate) fn merge(target: &mut Value, patch: &Value) {
     let Value::Object(patch) = patch else {

@@ -148,26 +148,6 @@ async fn definitions_take_the_patches_of_kubectl() {
     assert_eq!(api.exchange("PATCH", boxes, [strategic, JSON], patch).await.0, 415);
 }
 
-/// The whole of Cluster API and Tekton has such definitions, and nearly always uses one version.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_kind_with_a_conversion_webhook_has_its_stored_version() {
-    let (_cluster, api) = start(Limits::default()).await;
-    let mut definition = box_definition(json!({"type": "string"}));
-    let mut old = definition["spec"]["versions"][0].clone();
-    (old["name"], old["storage"]) = (json!("v1alpha1"), json!(false));
-    definition["spec"]["versions"].as_array_mut().expect("versions").push(old);
-    definition["spec"]["conversion"] = json!({"strategy": "Webhook"});
-    assert_eq!(api.call("POST", DEFINITIONS, definition.clone()).await.0, 422);
-    let service = json!({"service": {"namespace": "a", "name": "b", "path": "/convert"}});
-    definition["spec"]["conversion"]["webhook"] = json!({"clientConfig": service, "conversionReviewVersions": ["v1"]});
-    let warnings = api.warnings("POST", DEFINITIONS, JSON, definition.to_string()).await;
-    assert!(warnings.len() == 1 && warnings[0].contains("webhooks"), "{warnings:?}");
-    assert_eq!(api.call("GET", "/apis/shop.example/v1/boxes", Value::Null).await.0, 200);
-    assert_eq!(api.call("GET", "/apis/shop.example/v1alpha1/boxes", Value::Null).await.0, 404);
-    let (_, group) = api.call("GET", "/apis/shop.example", Value::Null).await;
-    assert_eq!(group["versions"].as_array().map(Vec::len), Some(1));
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn dependents_stay_if_an_old_option_says_so() {
     let (_cluster, api) = start(Limits::default()).await;

@@ -33,6 +33,27 @@ impl Api {
         Api(Client::tls(address, None, &trust).expect("a client").bearer(token))
     }
 
+    /// A client with a certificate and its key.
+    pub fn with_identity(member: &Member, address: Address, identity: &Identity) -> Api {
+        let trust = std::fs::read_to_string(member.dir().join("cluster.crt")).expect("a file of the member");
+        let trust = ServerTrust::pinned_pem(&trust).expect("a certificate");
+        Api(Client::tls(address, Some(identity), &trust).expect("a client"))
+    }
+
+    /// Creates an object, and returns it as it is stored.
+    pub async fn create(&self, path: &str, object: Value) -> Value {
+        let (status, created) = self.call("POST", path, object).await;
+        assert_eq!(status, 201, "{path}: {created}");
+        created
+    }
+
+    /// Sends a request that fails, and checks its status and a part of its message.
+    pub async fn expect_failure(&self, method: &str, path: &str, body: Value, (status, words): (u16, &str)) {
+        let (actual, answer) = self.call(method, path, body).await;
+        let has_words = answer["message"].as_str().is_some_and(|message| message.contains(words));
+        assert!(actual == status && has_words, "{method} {path}: not {status} with {words:?}: {actual} {answer}");
+    }
+
     /// The client behind it.
     pub fn client(&self) -> &Client {
         &self.0

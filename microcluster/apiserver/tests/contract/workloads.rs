@@ -16,7 +16,7 @@ const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/a/deployments";
 const PODS: &str = "/api/v1/namespaces/a/pods";
 const SERVICES: &str = "/api/v1/namespaces/a/services";
 
-async fn start() -> (Cluster, Api) {
+pub async fn start() -> (Cluster, Api) {
     let address = address_free();
     let server = move || ApiServer::new().kubernetes_kinds().listen(address.to_string());
     let cluster = Cluster::start(1, move |builder| builder.module(server())).await;
@@ -24,7 +24,7 @@ async fn start() -> (Cluster, Api) {
     (cluster, api)
 }
 
-async fn patch(api: &Api, path: &str, content_type: &str, patch: Value) -> (u16, Value) {
+pub async fn patch(api: &Api, path: &str, content_type: &str, patch: Value) -> (u16, Value) {
     let (status, _, answer) = api.exchange("PATCH", path, [content_type, JSON], patch.to_string()).await;
     (status, serde_json::from_slice(&answer).expect("an answer"))
 }
@@ -37,13 +37,13 @@ fn pod_spec() -> Value {
     json!({"containers": [{"name": "web", "image": "web:1"}]})
 }
 
-fn deployment() -> Value {
+pub fn deployment() -> Value {
     let template = json!({"metadata": {"labels": {"app": "web"}}, "spec": pod_spec()});
     named("web", json!({"selector": {"matchLabels": {"app": "web"}}, "template": template}))
 }
 
 /// The status of an answer, and the first field that it refuses.
-fn refusal((status, answer): (u16, Value)) -> (u16, String) {
+pub fn refusal((status, answer): (u16, Value)) -> (u16, String) {
     (status, answer["details"]["causes"][0]["field"].as_str().unwrap_or_default().into())
 }
 
@@ -166,10 +166,11 @@ async fn a_pod_is_bound_once_and_evicted() {
     assert_eq!(selected("spec.nodeName=,status.phase=Pending,spec.hostNetwork=false").await, Some(1));
     assert_eq!(refusal(patch(&api, &path, MERGE, json!({"spec": {"nodeName": "n1"}})).await), (422, "spec".into()));
     for (node, status) in [("n1", 201), ("n2", 409)] {
-        let binding = json!({"metadata": {"name": "p"}, "target": {"name": node}});
+        let binding = json!({"metadata": {"name": "p", "annotations": {"node": node}}, "target": {"name": node}});
         assert_eq!(api.call("POST", &format!("{path}/binding"), binding).await.0, status);
     }
     assert_eq!((selected("spec.nodeName=").await, selected("spec.nodeName=n1").await), (Some(0), Some(1)));
+    assert_eq!(api.call("GET", &path, Value::Null).await.1["metadata"]["annotations"]["node"], "n1");
 
     let image = json!({"spec": {"containers": [{"name": "web", "image": "web:2"}]}});
     assert_eq!(patch(&api, &path, STRATEGIC, image).await.0, 200);
@@ -232,11 +233,11 @@ async fn a_signer_can_trust_who_has_asked_and_approved() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn webhooks_are_stored_with_a_warning() {
+async fn kinds_without_an_effect_are_stored_with_a_warning() {
     let (_cluster, api) = start().await;
     let (plural, group) = ("validatingwebhookconfigurations", "admissionregistration.k8s.io");
-    let configuration = json!({"metadata": {"name": "w"}}).to_string();
-    let warnings = api.warnings("POST", &format!("/apis/{group}/v1/{plural}"), JSON, configuration).await;
+    let range = json!({"metadata": {"name": "w"}}).to_string();
+    let warnings = api.warnings("POST", "/api/v1/namespaces/a/limitranges", JSON, range).await;
     assert!(warnings.len() == 1 && warnings[0].contains("does not enforce"), "{warnings:?}");
 
     // Only a server without these kinds takes a definition in their place.
@@ -245,5 +246,6 @@ async fn webhooks_are_stored_with_a_warning() {
     assert_eq!(refusal(api.call("POST", DEFINITIONS, definition.clone()).await), (422, "metadata.name".into()));
     let (_plain_cluster, plain) = crate::watches::start(microcluster_apiserver::Limits::default()).await;
     assert_eq!(plain.call("POST", DEFINITIONS, definition).await.0, 201);
-    assert_eq!(plain.call("GET", PODS, Value::Null).await.0, 404);
+    let (status, _, answer) = plain.exchange("GET", PODS, [JSON; 2], "").await;
+    assert!(status == 404 && String::from_utf8_lossy(&answer).contains("--kinds kubernetes"), "{status} {answer:?}");
 }

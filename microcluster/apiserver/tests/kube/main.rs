@@ -10,4 +10,5 @@ mod controller;
 mod host;
 mod rights;
 mod serve;
+mod test_server;
 mod versions;

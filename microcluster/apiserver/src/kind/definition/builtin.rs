@@ -116,6 +116,7 @@ fn kind(row: &'static Row) -> Option<Kind> {
         renamed: if shows_events { &EVENT_FIELDS } else { &[] },
         defined_at: 0,
         conversions: Conversions::default(),
+        webhook: None,
         actions: Vec::new(),
     })
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::{Builtin, Kind, Names};
+use crate::kind::conversion::ConversionWebhook;
 use crate::wire::object::{map, text};
 use crate::wire::validation::{is_dns_label, is_dns_name};
 use crate::{Cause, FieldError};
@@ -66,14 +67,9 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
     match text(spec, "/conversion/strategy") {
         "None" if webhook.is_null() => {}
         "None" => refuse("spec.conversion.webhook", Cause::Forbidden, "is for the strategy Webhook"),
-        // The other versions of such a kind are not served.
         "Webhook" => {
-            if !webhook["clientConfig"].is_object() {
-                refuse("spec.conversion.webhook.clientConfig", Cause::Required, "is missing");
-            }
-            if webhook["conversionReviewVersions"].as_array().is_none_or(Vec::is_empty) {
-                refuse("spec.conversion.webhook.conversionReviewVersions", Cause::Required, "is missing");
-            }
+            let faults = ConversionWebhook::of(definition).map(|webhook| webhook.errors().collect::<Vec<_>>());
+            faults.into_iter().flatten().for_each(|fault| refuse(&fault.field, fault.cause, &fault.message));
         }
         _ => refuse("spec.conversion.strategy", Cause::NotSupported, "must be None or Webhook"),
     }

@@ -3,24 +3,30 @@
 
 admissionregistration.k8s.io/v1:
   MatchResources: {matchPolicy: {default: Equivalent}, namespaceSelector: {default: {}}, objectSelector: {default: {}}}
-  MutatingAdmissionPolicySpec: {failurePolicy: {default: Fail}}
+  MutatingAdmissionPolicyBindingSpec: {$: {required: [policyName]}}
+  MutatingAdmissionPolicySpec: {failurePolicy: &failure {default: Fail, enum: [Fail, Ignore]}}
   MutatingWebhook:
     $: {required: [name, admissionReviewVersions, sideEffects]}
-    failurePolicy: {default: Fail, enum: [Fail, Ignore]}
-    matchPolicy: {default: Equivalent}
+    failurePolicy: *failure
+    matchPolicy: &match {default: Equivalent, enum: [Equivalent, Exact]}
     namespaceSelector: {default: {}}
     objectSelector: {default: {}}
-    reinvocationPolicy: {default: Never}
+    reinvocationPolicy: {default: Never, enum: [IfNeeded, Never]}
+    sideEffects: &effects {enum: [None, NoneOnDryRun]}
     timeoutSeconds: {default: 10, minimum: 1, maximum: 30}
-  Rule: {scope: {default: "*"}}
-  ServiceReference: {port: {default: 443}}
-  ValidatingAdmissionPolicySpec: {failurePolicy: {default: Fail}}
+  ParamKind: {$: {required: [apiVersion, kind]}}
+  ParamRef: {parameterNotFoundAction: {enum: [Allow, Deny]}}
+  Rule: {scope: {default: "*", enum: ["*", Cluster, Namespaced]}}
+  ServiceReference: {port: {default: 443, minimum: 1, maximum: 65535}}
+  ValidatingAdmissionPolicyBindingSpec: {$: {required: [policyName, validationActions]}}
+  ValidatingAdmissionPolicySpec: {failurePolicy: *failure}
   ValidatingWebhook:
     $: {required: [name, admissionReviewVersions, sideEffects]}
-    failurePolicy: {default: Fail, enum: [Fail, Ignore]}
-    matchPolicy: {default: Equivalent}
+    failurePolicy: *failure
+    matchPolicy: *match
     namespaceSelector: {default: {}}
     objectSelector: {default: {}}
+    sideEffects: *effects
     timeoutSeconds: {default: 10, minimum: 1, maximum: 30}
 
 apiextensions.k8s.io/v1:

@@ -6,11 +6,12 @@
 use std::collections::BTreeSet;
 
 use microcluster_rules::{Environment, Rule, Type};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::node::{Additional, Kind, Limits, List, Node};
 use super::rules::{Definition, FieldRule, KEYWORD};
 use crate::wire::field_path::Path;
+use crate::wire::object::map;
 use crate::{Cause, FieldError};
 
 /// The largest request, in bytes.
@@ -27,6 +28,17 @@ pub(super) fn compile_rules(root: &mut Node) -> Result<(), Vec<FieldError>> {
         declarer.errors.push(Path::Root.error(Cause::Forbidden, too_expensive(declarer.cost, SCHEMA_COST_MAX)));
     }
     if declarer.errors.is_empty() { Ok(()) } else { Err(declarer.errors) }
+}
+
+/// The type that admission policies see for the objects of a schema. They see all of the metadata.
+pub(crate) fn object_type(mut schema: Value) -> Type {
+    // This keyword gives a field any type.
+    let any = json!({"x-kubernetes-int-or-string": true});
+    let properties = map(&mut schema, "properties");
+    properties.extend(["apiVersion", "kind", "metadata"].map(|field| (field.to_owned(), any.clone())));
+    let (mut root, _) = super::parse::parse(&schema);
+    let declared = Declarer { errors: Vec::new(), cost: 0 }.declare(&mut root, &Path::Root, false, Some(1));
+    declared.map_or_else(Type::any, |declared| declared.value)
 }
 
 struct Declarer {

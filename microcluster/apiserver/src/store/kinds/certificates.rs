@@ -1,10 +1,17 @@
-//! Requests for certificates. The server signs none, but a signer has to trust their requester and approver.
+//! Requests for certificates. A signer has to trust their requester and their approver.
+
+mod sign;
 
 use serde_json::Value;
 
+use crate::who::admission::Admission;
 use crate::who::caller::Requester;
-use crate::wire::object::{items, map};
+use crate::who::rights::Action;
+use crate::wire::failure::Result;
+use crate::wire::object::{items, map, text};
 use crate::{Cause, FieldError};
+
+pub(crate) use sign::decide;
 
 /// The kind of the requests.
 pub(crate) const REQUESTS: &str = "certificatesigningrequests.certificates.k8s.io";
@@ -15,6 +22,23 @@ pub(crate) fn name_requester(request: &mut Value, user: &Requester) {
     spec.retain(|field, _| field != "uid" && field != "extra");
     spec.insert("username".into(), user.name.as_str().into());
     spec.insert("groups".into(), user.groups.iter().map(String::as_str).collect());
+}
+
+/// Checks that the user may approve or sign for the signer of the request, or for all signers of its domain.
+pub(crate) async fn check_signer(admission: &Admission, old: &Value, new: &Value) -> Result<()> {
+    let verb = match admission.subresource.as_deref() {
+        Some("approval") => "approve",
+        Some("status") if old["status"]["certificate"] != new["status"]["certificate"] => "sign",
+        _ => return Ok(()),
+    };
+    let signer = text(old, "/spec/signerName");
+    let action = |name: &str| Action::on_resource(verb, "certificates.k8s.io", "signers", None, Some(name));
+    let domain = format!("{}/*", signer.split('/').next().unwrap_or_default());
+    let Admission { rights, state, user, .. } = admission;
+    if rights.allows(state, user, &action(&domain)).await? {
+        return Ok(());
+    }
+    rights.check(state, user, &action(signer)).await
 }
 
 /// The right to write the status is not the right to approve.

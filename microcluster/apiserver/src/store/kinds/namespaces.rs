@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::kind::definition::Kind;
 use crate::store::objects::{Condition, Freshness, Left, NAMESPACES, Place, Store};
 use crate::wire::failure::{Failure, Result, Subject};
-use crate::wire::object::{api_version, is_deleting, map, name, now, uid};
+use crate::wire::object::{is_deleting, map, name, now, uid};
 use crate::wire::validation::is_dns_label;
 use crate::{Cause, FieldError};
 
@@ -31,16 +31,17 @@ pub(crate) async fn provide(store: &Store, subject: Subject, namespace: &str, is
         return Err(Failure::invalid(subject, vec![wrong_name("metadata.namespace")]));
     }
     if !is_dry {
-        let uid = uid();
-        let metadata = json!({
-            "name": namespace, "uid": uid, "creationTimestamp": now(),
-            "labels": {NAME_LABEL: namespace},
-        });
-        let object = json!({"apiVersion": api_version("", "v1"), "kind": "Namespace", "metadata": metadata});
+        let (uid, mut object) = (uid(), plain(namespace));
+        (object["metadata"]["uid"], object["metadata"]["creationTimestamp"]) = (uid.as_str().into(), now().into());
         // Another member may be quicker.
         store.create(place, &uid, object.to_string(), Condition::None).await?;
     }
     Ok(())
+}
+
+/// A namespace as its first object creates it.
+pub(crate) fn plain(name: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": {NAME_LABEL: name}}})
 }
 
 pub(super) fn complete(object: &mut Value, old: Option<&Value>) {

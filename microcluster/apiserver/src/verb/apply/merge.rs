@@ -9,7 +9,7 @@ use super::part::{element_name, field_name};
 use crate::kind::schema::{Parts, Shape};
 
 /// Sets the fields of the applied value. All others stay.
-pub(super) fn merge(shape: Shape<'_>, present: &mut Value, applied: &Value) {
+pub(crate) fn merge(shape: Shape<'_>, present: &mut Value, applied: &Value) {
     match (shape.parts(present), present, applied) {
         (Parts::Fields, Value::Object(present), Value::Object(applied)) => {
             for (name, value) in applied {

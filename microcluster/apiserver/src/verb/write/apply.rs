@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::create::create_applied;
 use super::update::{Change, Lost, check_name, check_versions, settle};
-use super::{ATTEMPTS_MAX, Part, Target, Unknown, check_growth, check_type, definitions, prune, set_namespace};
+use super::{ATTEMPTS_MAX, Part, Target, Unknown, check_growth, check_type, prune, set_namespace};
 use crate::store::kinds;
 use crate::store::objects::{Freshness, Stored};
 use crate::verb::apply::{self, Conflict};
@@ -42,12 +42,11 @@ pub(super) async fn apply_config(
     set_namespace(target, &mut config)?;
     let mut warnings: Vec<String> = target.served.deprecation().into_iter().collect();
     warnings.extend(check_fields(target, &mut config, &repeated, options.field_validation)?);
-    warnings.extend(definitions::warnings(target, &config));
     warnings.extend(kinds::warning(&target.served.kind));
     keep_part(&mut config, part, target.served.version().has_status);
 
     for _ in 0..ATTEMPTS_MAX {
-        let stored = target.store.read(Freshness::Newest, target.place(wanted)).await?;
+        let stored = target.find(Freshness::Newest, wanted).await?;
         let lost = stored.as_ref().map(|stored| Lost::of(target, stored));
         let (status, changed) = match stored {
             Some(stored) => (StatusCode::OK, change(target, part, &options, stored, &config).await?),

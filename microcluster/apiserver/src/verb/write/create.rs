@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::apply::apply;
 use super::{
-    ATTEMPTS_MAX, Part, Target, apply_defaults, check_depth, check_type, complete_type, definitions, drop_unknown,
-    set_namespace,
+    ATTEMPTS_MAX, Part, Target, admit, apply_defaults, check_depth, check_type, complete_type, definitions,
+    drop_unknown, set_namespace,
 };
 use crate::FieldError;
 use crate::kind::definition::Trait;
@@ -23,6 +23,7 @@ use crate::wire::request::{Document, WriteParameters};
 pub(crate) async fn create(target: &Target, options: WriteParameters, document: Document) -> Result<Answer> {
     let served = &target.served;
     refuse_if_deleting(target)?;
+    target.require_namespace().await?;
     target.announce(document.bytes).await;
     let Document { value: mut object, repeated, .. } = document;
     complete_type(served, &mut object);
@@ -31,9 +32,11 @@ pub(crate) async fn create(target: &Target, options: WriteParameters, document: 
     warnings.extend(drop_unknown(served, &mut object, &repeated, options.field_validation)?);
     warnings.extend(metadata::unite_owners(&mut object));
     warnings.extend(metadata::warnings(&object));
-    warnings.extend(definitions::warnings(target, &object));
     warnings.extend(kinds::warning(&served.kind));
     set_namespace(target, &mut object)?;
+    if wrong_kind.is_none() {
+        target.mutate(None, &mut object, options.dry_run).await?;
+    }
     // The defaults belong to the kind of the path.
     complete(target, &mut object, wrong_kind.is_none())?;
     target.admit(None, Some(&mut object), options.dry_run).await?;
@@ -51,11 +54,13 @@ pub(super) async fn create_applied(
     config: &Value,
 ) -> Result<Option<Written>> {
     refuse_if_deleting(target)?;
+    target.require_namespace().await?;
     if !text(config, "/metadata/uid").is_empty() {
         let reason = "there is no object with the uid that the configuration names";
         return Err(Failure::conflict(target.subject(name(config)), reason));
     }
     let mut object = apply(target, options, Part::Object, &json!({}), config)?;
+    target.mutate(None, &mut object, options.dry_run).await?;
     complete(target, &mut object, true)?;
     target.admit(None, Some(&mut object), options.dry_run).await?;
     Ok(insert(target, object, None, options.dry_run).await?.ok())
@@ -96,8 +101,10 @@ async fn insert(
     is_dry: bool,
 ) -> Result<Result<Written, Value>> {
     let is_generated = name(&object).is_empty();
+    // Webhooks see each name once, also if the write needs several attempts.
+    let mut is_new_name = true;
     for _ in 0..ATTEMPTS_MAX {
-        if is_generated {
+        if is_generated && is_new_name {
             object::metadata(&mut object).remove("name");
             generate_name(&mut object);
         }
@@ -105,19 +112,22 @@ async fn insert(
         check(target, &object, wrong_kind.as_ref())?;
         target.served.drop_unstored(&mut object);
         check_depth(&object, None)?;
-        if let Some((version, text)) = store(target, &mut object, is_dry).await? {
-            if !is_dry {
-                object::metadata(&mut object).insert("resourceVersion".into(), version.to_string().into());
-            }
-            return Ok(Ok(Written { object, text }));
+        if is_new_name {
+            target.validate(None, &object, is_dry).await?;
         }
-        if !is_generated && target.store.read(Freshness::Newest, target.place(name(&object))).await?.is_some() {
+        match store(target, &mut object, is_dry).await? {
+            Some(_) if is_dry => return Ok(Ok(object.into())),
+            Some((version, body)) => return Ok(Ok(target.written(object, body, version).await)),
+            None => is_new_name = target.store.read(Freshness::Newest, target.place(name(&object))).await?.is_some(),
+        }
+        if is_new_name && !is_generated {
             return Ok(Err(object));
         }
         namespaces::provide(&target.store, target.subject(name(&object)), &target.namespace, false).await?;
     }
     let resource = &target.served.kind.resource;
-    let message = format!("the definition of {resource} or the namespace has changed meanwhile; try again");
+    let message =
+        format!("the definition of {resource}, the namespace or its quotas have changed meanwhile; try again");
     Err(Failure::unavailable(message))
 }
 
@@ -143,8 +153,9 @@ fn check(target: &Target, object: &Value, wrong_kind: Option<&FieldError>) -> Re
         wrong_kind.into_iter().cloned().chain(metadata::check(object, kind.has_free_names)).collect();
     errors.extend(version.validate(object, None));
     errors.extend(kinds::check(kind, object, None));
-    if kind.is_definition() && errors.is_empty() {
-        errors = definitions::check(target, object, None);
+    if errors.is_empty() {
+        errors =
+            if kind.is_definition() { definitions::check(target, object, None) } else { admit::check(kind, object) };
     }
     if errors.is_empty() {
         return Ok(());
@@ -154,9 +165,9 @@ fn check(target: &Target, object: &Value, wrong_kind: Option<&FieldError>) -> Re
     Err(Failure::invalid(subject, errors))
 }
 
-/// Stores the object, except for a dry run, and returns its version, and its text if that can be sent. `None` if the
-/// name is taken, or a definition has changed meanwhile.
-async fn store(target: &Target, object: &mut Value, is_dry: bool) -> Result<Option<(u64, Option<Vec<u8>>)>> {
+/// Stores the object, except for a dry run, and returns its version and its text. `None` if the name is taken, or a
+/// definition or a quota has changed meanwhile.
+async fn store(target: &Target, object: &mut Value, is_dry: bool) -> Result<Option<(u64, String)>> {
     let kind = &target.served.kind;
     // The next attempt has to choose other addresses.
     let unallocated = (kind.resource == services::SERVICES).then(|| object.clone());
@@ -170,16 +181,21 @@ async fn store(target: &Target, object: &mut Value, is_dry: bool) -> Result<Opti
         Condition::Defined
     };
     let place = target.place(name(object));
+    let charge = match target.charge(None, object).await {
+        // A client that repeats a request has to learn that its object exists.
+        Err(_) if target.store.read(Freshness::Newest, place).await?.is_some() => return Ok(None),
+        charge => charge?,
+    };
     if is_dry {
         namespaces::provide(&target.store, target.subject(name(object)), &target.namespace, true).await?;
         let is_taken = target.store.read(Freshness::Newest, place).await?.is_some();
-        return Ok((!is_taken).then_some((0, None)));
+        return Ok((!is_taken).then_some((0, String::new())));
     }
-    let body = target.served.to_body(object, None)?;
-    let kept = body.clone();
-    let version = target.store.create(place, text(object, "/metadata/uid"), body, condition).await?;
+    let body = target.to_body(object, None).await?;
+    let uid = text(object, "/metadata/uid");
+    let version = target.store.create_charged(place, uid, body.clone(), condition, charge).await?;
     if let (None, Some(unallocated)) = (version, unallocated) {
         *object = unallocated;
     }
-    Ok(version.map(|version| (version, target.served.stored_text(&kept, version))))
+    Ok(version.map(|version| (version, body)))
 }

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{ATTEMPTS_MAX, Target, delete};
 use crate::FieldError;
-use crate::kind::definition::{self, needs_webhook};
+use crate::kind::definition;
 use crate::store::objects::{CLEANUP, Freshness, Place, Store};
 use crate::verb::registry::read_kind;
 use crate::wire::failure::Result;
@@ -22,13 +22,6 @@ pub(super) async fn accept(store: &Store, object: &mut Value) -> Result<u64> {
     let (newest, taken) = store.accepted_names(text(object, "/spec/group"), name(object)).await?;
     definition::accept(object, &taken);
     Ok(newest)
-}
-
-/// What works in another way than the author of a definition expects.
-pub(super) fn warnings(target: &Target, definition: &Value) -> Option<String> {
-    let versions = definition["spec"]["versions"].as_array().map_or(0, Vec::len);
-    let is_concerned = target.served.kind.is_definition() && needs_webhook(definition) && versions > 1;
-    is_concerned.then(|| "spec.conversion: the server calls no webhooks, so it serves the stored version alone".into())
 }
 
 /// Keeps the finalizer of a definition that waits for its objects.

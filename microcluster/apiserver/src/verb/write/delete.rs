@@ -23,8 +23,7 @@ const ANSWER_BYTES_MAX: usize = 4 << 20;
 /// Deletes one object.
 pub(crate) async fn delete(target: &Target, name: &str, options: &DeleteOptions) -> Result<Answer> {
     for _ in 0..ATTEMPTS_MAX {
-        let stored = target.store.read(Freshness::Newest, target.place(name)).await?;
-        let stored = stored.ok_or_else(|| Failure::not_found(target.subject(name)))?;
+        let stored = target.read(Freshness::Newest, name).await?;
         if let Some(answer) = delete_stored(target, &stored, options).await? {
             let warnings = target.served.deprecation().into_iter().collect();
             return Ok(Answer { warnings, ..Answer::ok(answer) });
@@ -95,7 +94,7 @@ async fn delete_page(target: &Target, page: &Page, options: &DeleteOptions) -> R
     let (mut free, mut failed) = (Vec::new(), None);
     let admission = target.store.admission.as_ref();
     let has_rules = admission.is_some_and(|admission| admission.concerns(&target.served.kind.resource));
-    let is_simple = !options.dry_run && options.finalizer.is_none() && !has_rules;
+    let is_simple = !options.dry_run && options.finalizer.is_none() && !has_rules && !target.is_reviewed();
     for stored in &page.objects {
         match target.served.show(stored) {
             Ok(object) if is_simple && is_free(&target.served.kind, &object) => free.push(stored),
@@ -133,14 +132,15 @@ pub(crate) async fn finalize(target: &Target, name: &str, body: &Value) -> Resul
         return Err(Failure::bad_request("spec.finalizers must be a list of texts"));
     }
     for _ in 0..ATTEMPTS_MAX {
-        let stored = target.store.read(Freshness::Newest, target.place(name)).await?;
-        let stored = stored.ok_or_else(|| Failure::not_found(target.subject(name)))?;
+        let stored = target.read(Freshness::Newest, name).await?;
         let change = |object: &mut Value| {
             let finalizers = finalizers.as_array().cloned().unwrap_or_default();
             map(object, "spec").insert("finalizers".into(), finalizers.into());
         };
-        let mut object = target.served.show(&stored)?;
+        let current = target.served.show(&stored)?;
+        let mut object = current.clone();
         change(&mut object);
+        target.validate(Some(&current), &object, false).await?;
         if release(target, &stored, change).await? {
             return Ok(Answer::ok(object));
         }
@@ -180,7 +180,7 @@ pub(super) async fn mark_all(store: &Store, kind: Arc<Kind>) -> Result<()> {
     let Some(served) = Served::stored(kind) else { return Ok(()) };
     // The objects go with their definition, whatever the rules for them say.
     let store = store.clone().with_admission(None);
-    let mut target = Target { store, served, namespace: String::new() };
+    let mut target = Target::new(store, served, "");
     let mut after = None;
     loop {
         let page = page(&target, &Selector::default(), after, None).await?;
@@ -207,7 +207,9 @@ async fn page(target: &Target, selector: &Selector, after: Option<Key>, limit: O
         limit,
         accepts: move |body: &str| accepting.accepts(body),
     };
-    target.store.list(Freshness::Newest, query).await
+    let mut page = target.store.list(Freshness::Newest, query).await?;
+    target.convert_stored(&mut page.objects).await?;
+    Ok(page)
 }
 
 /// Deletes an object of a list. It may be gone already.
@@ -245,7 +247,9 @@ async fn delete_stored(target: &Target, stored: &Stored, options: &DeleteOptions
         kept.push(own.into());
     }
     namespaces::check_deletion(kind, name)?;
+    target.mutate(Some(&object), &mut Value::Null, options.dry_run).await?;
     target.admit(Some(&object), None, options.dry_run).await?;
+    target.validate(Some(&object), &Value::Null, options.dry_run).await?;
     if options.dry_run {
         return Ok(Some(target.served.deleted(name, &uid)));
     }
@@ -268,7 +272,7 @@ async fn delete_stored(target: &Target, stored: &Stored, options: &DeleteOptions
                 definitions::terminate(&mut object);
             }
         }
-        let body = target.served.to_body(&object, Some(stored))?;
+        let body = target.to_body(&object, Some(stored)).await?;
         let version = target.store.replace(place, stored.version, true, body).await?;
         let Some(version) = version else { return Ok(None) };
         map(&mut object, "metadata").insert("resourceVersion".into(), version.to_string().into());

@@ -5,24 +5,25 @@ use serde_json::{Value, json};
 
 use super::update::{Change, check_name, settle};
 use super::{ATTEMPTS_MAX, Part, Target, delete};
+use crate::kind::metadata;
 use crate::store::kinds::pods;
 use crate::store::objects::Freshness;
 use crate::wire::answer::Answer;
 use crate::wire::failure::{Failure, Result};
-use crate::wire::object::{is_deleting, text};
+use crate::wire::object::{is_deleting, map, text};
 use crate::wire::request::{WriteParameters, delete_options};
 use crate::{Cause, FieldError};
 
 /// Assigns a pod to the node that a `Binding` names.
 pub(crate) async fn bind(target: &Target, name: &str, options: WriteParameters, binding: &Value) -> Result<Answer> {
+    let binding = &target.admit_part(("v1", "Binding"), name, None, binding, options.dry_run).await?;
     let (node, uid) = (text(binding, "/target/name"), text(binding, "/metadata/uid"));
     if node.is_empty() {
         let error = FieldError::new("target.name", Cause::Required, "Required value");
         return Err(Failure::invalid(target.served.kind.content(name), vec![error]));
     }
     for _ in 0..ATTEMPTS_MAX {
-        let stored = target.store.read(Freshness::Newest, target.place(name)).await?;
-        let stored = stored.ok_or_else(|| Failure::not_found(target.subject(name)))?;
+        let stored = target.read(Freshness::Newest, name).await?;
         let current = target.served.show(&stored)?;
         let conflict = |reason: String| Err(Failure::conflict(target.subject(name), &format!("pod {name} {reason}")));
         match (text(&current, "/metadata/uid"), text(&current, "/spec/nodeName")) {
@@ -35,6 +36,13 @@ pub(crate) async fn bind(target: &Target, name: &str, options: WriteParameters, 
         }
         let mut new = current.clone();
         pods::assign(&mut new, node, target.store.now());
+        // Webhooks pass facts about the node to the pod in this way.
+        for field in ["annotations", "labels"] {
+            for (key, value) in binding["metadata"][field].as_object().into_iter().flatten() {
+                map(&mut new["metadata"], field).insert(key.clone(), value.clone());
+            }
+        }
+        metadata::normalize(&mut new)?;
         let change = Change { stored, current, new, is_applied: false };
         if settle(target, Part::Binding, &options, change, None).await?.is_some() {
             return Ok(done());
@@ -46,9 +54,10 @@ pub(crate) async fn bind(target: &Target, name: &str, options: WriteParameters, 
 /// Deletes a pod with the options that an `Eviction` has.
 pub(crate) async fn evict(target: &Target, name: &str, options: WriteParameters, eviction: &Value) -> Result<Answer> {
     check_name(eviction, name)?;
+    let eviction = target.admit_part(("policy/v1", "Eviction"), name, None, eviction, options.dry_run).await?;
     let mut deletion = delete_options(&eviction["deleteOptions"])?;
     deletion.dry_run |= options.dry_run;
-    delete(target, name, &deletion).await.map(|_| done())
+    delete(&Target { admitter: None, ..target.clone() }, name, &deletion).await.map(|_| done())
 }
 
 fn done() -> Answer {

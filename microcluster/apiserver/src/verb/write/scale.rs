@@ -14,9 +14,10 @@ use crate::wire::object::{as_map, name, provide, text};
 use crate::wire::request::{IncludeObject, WriteParameters};
 use crate::{Cause, FieldError};
 
+const SCALE: (&str, &str) = ("autoscaling/v1", "Scale");
+
 pub(crate) async fn read_scale(target: &Target, name: &str, freshness: Freshness) -> Result<Value> {
-    let stored = target.store.read(freshness, target.place(name)).await?;
-    let stored = stored.ok_or_else(|| Failure::not_found(target.subject(name)))?;
+    let stored = target.read(freshness, name).await?;
     Ok(show(scale_of(target)?, &target.served.show(&stored)?))
 }
 
@@ -75,10 +76,11 @@ async fn change(
 ) -> Result<Answer> {
     let scale = scale_of(target)?;
     for _ in 0..ATTEMPTS_MAX {
-        let stored = target.store.read(Freshness::Newest, target.place(name)).await?;
-        let stored = stored.ok_or_else(|| Failure::not_found(target.subject(name)))?;
+        let stored = target.read(Freshness::Newest, name).await?;
         let current = target.served.show(&stored)?;
         let wanted = changed(show(scale, &current))?;
+        check(target, &stored, &wanted)?;
+        let wanted = target.admit_part(SCALE, name, Some(&show(scale, &current)), &wanted, options.dry_run).await?;
         let replicas = check(target, &stored, &wanted)?;
         let mut new = current.clone();
         set(&mut new, &scale.replicas, replicas.into());
@@ -99,9 +101,13 @@ async fn apply_scale(target: &Target, name: &str, options: WriteParameters, want
     let mut wanted = wanted.clone();
     provide(&mut wanted, &["metadata", "name"], name);
     for _ in 0..ATTEMPTS_MAX {
-        let stored = target.store.read(Freshness::Newest, target.place(name)).await?;
-        let stored = stored.ok_or_else(|| Failure::not_found(target.subject(name)))?;
-        let replicas = check(target, &stored, &wanted)?;
+        let stored = target.read(Freshness::Newest, name).await?;
+        check(target, &stored, &wanted)?;
+        let old = show(scale, &target.served.show(&stored)?);
+        let mut new = old.clone();
+        new["spec"] = wanted["spec"].clone();
+        let new = target.admit_part(SCALE, name, Some(&old), &new, options.dry_run).await?;
+        let replicas = check(target, &stored, &new)?;
         let mut config = json!({});
         set(&mut config, &scale.replicas, replicas.into());
         if let Some(written) = apply::change(target, Part::Scale, &options, stored, &config).await? {

@@ -9,8 +9,8 @@ use super::create::create;
 use super::delete::remove;
 use super::patch::{Edit, Patch};
 use super::{
-    ATTEMPTS_MAX, Target, Unknown, apply_defaults, check_depth, check_growth, check_type, complete_type, definitions,
-    drop_unknown, set_namespace,
+    ATTEMPTS_MAX, Target, Unknown, admit, apply_defaults, check_depth, check_growth, check_type, complete_type,
+    definitions, drop_unknown, set_namespace,
 };
 use crate::kind::definition::Trait;
 use crate::kind::metadata;
@@ -84,7 +84,7 @@ pub(crate) async fn replace(
     let (kind, subject) = (&target.served.kind, || target.subject(name));
     let [given, uid] = ["/metadata/resourceVersion", "/metadata/uid"].map(|field| text(&new, field).to_owned());
     for _ in 0..ATTEMPTS_MAX {
-        let stored = target.store.read(Freshness::Newest, target.place(name)).await?;
+        let stored = target.find(Freshness::Newest, name).await?;
         let Some(stored) = stored else {
             if part != Part::Object || !kind.has(Trait::CreatedByUpdate) {
                 return Err(Failure::not_found(subject()));
@@ -105,13 +105,9 @@ pub(crate) async fn replace(
         }
         let lost = Lost::of(target, &stored);
         let change = Change { stored, current, new: new.clone(), is_applied: false };
-        match settle(target, part, &options, change, wrong_kind.clone()).await? {
-            Some(changed) => {
-                warnings.extend(lost.warnings(target, &changed));
-                return Ok(Answer { warnings, ..Answer::written(changed) });
-            }
-            None if given.is_empty() => {}
-            None => break,
+        if let Some(changed) = settle(target, part, &options, change, wrong_kind.clone()).await? {
+            warnings.extend(lost.warnings(target, &changed));
+            return Ok(Answer { warnings, ..Answer::written(changed) });
         }
     }
     Err(Failure::modified(subject()))
@@ -130,8 +126,7 @@ pub(crate) async fn patch(
         Patch::Apply(config) => return apply_config(target, name, part, options, config).await,
     };
     for _ in 0..ATTEMPTS_MAX {
-        let stored = target.store.read(Freshness::Newest, target.place(name)).await?;
-        let stored = stored.ok_or_else(|| Failure::not_found(target.subject(name)))?;
+        let stored = target.read(Freshness::Newest, name).await?;
         let current = target.served.show(&stored)?;
         let mut new = current.clone();
         edit.apply(&mut new)?;
@@ -216,6 +211,11 @@ pub(super) async fn settle(
     let Change { stored, current, mut new, is_applied } = change;
     let (kind, version) = (&target.served.kind, target.served.version());
     let name = stored.name.as_str();
+    // A scale and a binding are admitted as objects of their own.
+    let is_reviewed = !matches!(part, Part::Scale | Part::Binding);
+    if is_reviewed && wrong_kind.is_none() {
+        target.mutate(Some(&current), &mut new, options.dry_run).await?;
+    }
     new = restrict(target, part, &current, new, is_applied);
     keep_metadata(&current, &mut new);
     match part {
@@ -243,6 +243,9 @@ pub(super) async fn settle(
     if kind.is_definition() && errors.is_empty() && new["spec"] != current["spec"] {
         errors = definitions::check(target, &new, Some(&current));
     }
+    if errors.is_empty() && admit::is_changed(kind, &new, &current) {
+        errors = admit::check(kind, &new);
+    }
     if !errors.is_empty() {
         return Err(Failure::invalid(kind.content(name), errors));
     }
@@ -264,23 +267,36 @@ pub(super) async fn settle(
         _ => Condition::None,
     };
     check_depth(&new, Some(&current))?;
+    if is_reviewed {
+        target.validate(Some(&current), &new, options.dry_run).await?;
+    }
+    // The status says what a node has done already, so no quota refuses it.
+    let charge = if part == Part::Object { target.charge(Some(&current), &new).await? } else { None };
     // Controllers come to rest because a change of nothing is no change.
-    if options.dry_run || new == current {
+    if options.dry_run || (new == current && !has_former_version(target, name).await?) {
         return Ok(Some(new.into()));
     }
     if is_deleting(&new) && finalizers(&new).is_empty() && !namespaces::has_content(kind, &new) {
         return Ok(remove(target, &stored).await?.then(|| new.into()));
     }
-    let body = target.served.to_body(&new, Some(&stored))?;
-    let kept = body.clone();
-    let replaced =
-        target.store.replace_if(target.place(name), stored.version, is_deleting(&new), body, condition).await?;
-    let Some(replaced) = replaced else { return Ok(None) };
-    map(&mut new, "metadata").insert("resourceVersion".into(), replaced.to_string().into());
+    let (place, body) = (target.place(name), target.to_body(&new, Some(&stored)).await?);
+    let replaced = target.store.replace_if(place, stored.version, is_deleting(&new), body.clone(), condition, charge);
+    let Some(version) = replaced.await? else { return Ok(None) };
     if definitions::is_emptying(target, &new) {
         definitions::delete_objects(&target.store, name).await?;
     }
-    Ok(Some(Written { text: target.served.stored_text(&kept, replaced), object: new }))
+    Ok(Some(target.written(new, body, version).await))
+}
+
+/// Whether a webhook converts the kind, and the object is stored in another version than new ones. Tools move such
+/// objects to the new version by an update that changes nothing.
+async fn has_former_version(target: &Target, name: &str) -> Result<bool> {
+    let kind = &target.served.kind;
+    let Some(storage) = target.served.sibling(&kind.storage).filter(|_| kind.webhook.is_some()) else {
+        return Ok(false);
+    };
+    let stored = target.store.read(Freshness::Any, target.place(name)).await?;
+    Ok(stored.is_some_and(|stored| storage.needs_webhook(&stored.body)))
 }
 
 /// The current object with the part of the sent one that the request can change.

@@ -40,7 +40,7 @@ pub(super) struct Event {
     pub request_received_timestamp: String,
     pub stage_timestamp: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub annotations: BTreeMap<&'static str, &'static str>,
+    pub annotations: BTreeMap<String, String>,
 }
 
 /// The object that a request is about.

@@ -142,6 +142,14 @@ impl Parameters {
         Ok(WriteParameters { dry_run, field_validation, manager, force: self.flag("force") })
     }
 
+    /// The options of a write that webhooks and policies see.
+    pub fn for_admission(&self) -> Value {
+        let given =
+            ["fieldManager", "fieldValidation"].into_iter().filter_map(|name| Some((name, self.get(name)?.into())));
+        let dry_run = self.get("dryRun").map(|mode| ("dryRun", Value::Array(vec![mode.into()])));
+        given.chain(dry_run).collect()
+    }
+
     /// The options of a patch. Only server-side apply can force, and it needs the name of a manager.
     pub fn for_patch(&self, is_apply: bool) -> Result<WriteParameters> {
         let options = self.for_write("PatchOptions")?;

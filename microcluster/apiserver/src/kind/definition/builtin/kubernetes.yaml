@@ -3,35 +3,35 @@
 - type: admissionregistration.k8s.io/v1.MutatingAdmissionPolicy
   plural: mutatingadmissionpolicies
   categories: [api-extensions]
-  traits: [cluster, generation, needs-version, not-enforced]
+  traits: [cluster, generation, needs-version]
 
 - type: admissionregistration.k8s.io/v1.MutatingAdmissionPolicyBinding
   plural: mutatingadmissionpolicybindings
   categories: [api-extensions]
-  traits: [cluster, generation, needs-version, not-enforced]
+  traits: [cluster, generation, needs-version]
   columns: [[PolicyName, "{.spec.policyName}"], [Age, age]]
 
 - type: admissionregistration.k8s.io/v1.MutatingWebhookConfiguration
   plural: mutatingwebhookconfigurations
   categories: [api-extensions]
-  traits: [cluster, generation, needs-version, not-enforced]
+  traits: [cluster, generation, needs-version]
   columns: [[Webhooks, webhooks], [Age, age]]
 
 - type: admissionregistration.k8s.io/v1.ValidatingAdmissionPolicy
   plural: validatingadmissionpolicies
   categories: [api-extensions]
-  traits: [cluster, status, generation, needs-version, not-enforced]
+  traits: [cluster, status, generation, needs-version]
 
 - type: admissionregistration.k8s.io/v1.ValidatingAdmissionPolicyBinding
   plural: validatingadmissionpolicybindings
   categories: [api-extensions]
-  traits: [cluster, generation, needs-version, not-enforced]
+  traits: [cluster, generation, needs-version]
   columns: [[PolicyName, "{.spec.policyName}"], [Age, age]]
 
 - type: admissionregistration.k8s.io/v1.ValidatingWebhookConfiguration
   plural: validatingwebhookconfigurations
   categories: [api-extensions]
-  traits: [cluster, generation, needs-version, not-enforced]
+  traits: [cluster, generation, needs-version]
   columns: [[Webhooks, webhooks], [Age, age]]
 
 - type: apps/v1.ControllerRevision
@@ -359,7 +359,7 @@
 - type: v1.ResourceQuota
   plural: resourcequotas
   short: [quota]
-  traits: [status, not-enforced]
+  traits: [status]
   columns: [[Hard, "{.spec.hard|}"], [Used, "{.status.used|}"], [Age, age]]
 
 - type: v1.Service

@@ -1,0 +1,81 @@
+//! The webhook that a definition names for the conversion of its objects.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::keep_metadata;
+use crate::wire::failure::{Failure, Result};
+use crate::wire::object::{items, name, text, uid};
+use crate::wire::webhook::{CallError, Endpoint};
+use crate::{Cause, FieldError};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(crate) struct ConversionWebhook {
+    endpoint: Endpoint,
+    /// The first version of `ConversionReview` that both sides know.
+    review_version: Option<&'static str>,
+}
+
+impl ConversionWebhook {
+    /// `None` if the definition has another strategy.
+    pub fn of(definition: &Value) -> Option<ConversionWebhook> {
+        let conversion = Some(&definition["spec"]["conversion"]).filter(|given| given["strategy"] == "Webhook")?;
+        let mut versions = items(&conversion["webhook"]["conversionReviewVersions"]).iter();
+        Some(ConversionWebhook {
+            endpoint: Endpoint::new(&conversion["webhook"]["clientConfig"]),
+            review_version: versions.find_map(|given| ["v1", "v1beta1"].into_iter().find(|known| given == known)),
+        })
+    }
+
+    /// What is wrong with the webhook in the definition.
+    pub fn errors(&self) -> impl Iterator<Item = FieldError> {
+        let versions = || FieldError::new("conversionReviewVersions", Cause::Required, "must have v1 or v1beta1");
+        let errors = self.endpoint.error().into_iter().chain(self.review_version.is_none().then(versions));
+        errors.map(|error| error.within("spec.conversion.webhook"))
+    }
+
+    /// Converts objects to an `apiVersion`, with one call.
+    pub async fn convert(&self, objects: Vec<Value>, to: &str) -> Result<Vec<Value>> {
+        let Some(first) = objects.first() else { return Ok(objects) };
+        let from = format!("{}, Kind={}", text(first, "/apiVersion"), text(first, "/kind"));
+        self.call(objects, to).await.map_err(|error| {
+            let message = format!("conversion webhook for {from} failed: {error}");
+            match error {
+                CallError::Busy => Failure::too_many(message),
+                CallError::Failed(_) => Failure::internal(message),
+            }
+        })
+    }
+
+    async fn call(&self, objects: Vec<Value>, to: &str) -> Result<Vec<Value>, CallError> {
+        let wrong = |message: String| Err(CallError::Failed(message));
+        let (uid, version) = (uid(), self.review_version.unwrap_or("v1"));
+        let mut review = json!({"apiVersion": format!("apiextensions.k8s.io/{version}"), "kind": "ConversionReview"});
+        review["request"] = json!({"uid": uid, "desiredAPIVersion": to});
+        review["request"]["objects"] = objects.into();
+        let answer = self.endpoint.call(&review, TIMEOUT).await?;
+        let response = &answer["response"];
+        if !response.is_object() || (version == "v1" && response["uid"] != uid) {
+            return wrong("the answer has no response with the uid of the request".into());
+        }
+        if response["result"]["status"] != "Success" {
+            return wrong(response["result"]["message"].as_str().unwrap_or("the result is not Success").into());
+        }
+        let (sent, converted) = (items(&review["request"]["objects"]), items(&response["convertedObjects"]));
+        if converted.len() != sent.len() {
+            return wrong(format!("the answer has {} objects, and the request {}", converted.len(), sent.len()));
+        }
+        let accept = |(before, after): (&Value, &Value)| {
+            if after["apiVersion"] != to || after["kind"] != before["kind"] || name(after) != name(before) {
+                return Err(CallError::Failed(format!("the answer does not have {:?} in {to}", name(before))));
+            }
+            let mut after = after.clone();
+            keep_metadata(json!({"metadata": before["metadata"]}), &mut after);
+            Ok(after)
+        };
+        sent.iter().zip(converted).map(accept).collect()
+    }
+}

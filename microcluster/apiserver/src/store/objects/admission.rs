@@ -1,0 +1,47 @@
+//! Reads the objects that configure admission, and tells which kinds have changed.
+
+use microcluster::db::Consistency;
+use microcluster::db::rusqlite::{self, Connection, Row};
+
+use super::{Freshness, Store, Stored, stored};
+use crate::wire::failure::Result;
+
+/// The kinds in the list `?1`, which is JSON.
+const OF_KINDS: &str = "FROM apiserver_objects WHERE resource IN (SELECT value FROM json_each(?1))";
+
+impl Store {
+    /// The newest version and the number of the objects of some kinds. Each change alters one of the two.
+    pub async fn stamp(&self, resources: &[&str]) -> Result<(i64, i64)> {
+        let consistency = self.reach(Freshness::Own).await?;
+        let sql = format!("SELECT ifnull(max(version), 0), count(*) {OF_KINDS}");
+        let list = serde_json::json!(resources).to_string();
+        Ok(self.database.query_row(consistency, &sql, (list,), |row| row.try_into()).await?.unwrap_or_default())
+    }
+
+    /// All objects of some kinds, each with its kind, in the order of their names.
+    pub async fn all_of(&self, resources: &[&str]) -> Result<Vec<(String, Stored)>> {
+        let consistency = self.reach(Freshness::Own).await?;
+        let sql = format!("SELECT version, namespace, name, body, resource {OF_KINDS} ORDER BY name");
+        let list = serde_json::json!(resources).to_string();
+        let read = |row: &Row<'_>| Ok((row.get(4)?, stored(row)?));
+        Ok(self.database.query(consistency, &sql, (list,), read).await?)
+    }
+
+    /// The newest version, and the kinds and namespaces that have changed after a version. `None` in their place if the
+    /// history has lost some of these changes.
+    pub async fn changed_after(&self, version: i64) -> Result<(i64, Option<Vec<(String, String)>>)> {
+        let read = move |connection: &Connection| {
+            let sql = "SELECT (SELECT max(version) FROM apiserver_changes), max(version) FROM apiserver_changes_lost";
+            let (newest, lost): (i64, Option<i64>) =
+                connection.prepare_cached(sql)?.query_row((), |row| row.try_into())?;
+            if version == 0 || lost.is_some_and(|lost| lost > version) {
+                return Ok((newest, None));
+            }
+            let sql = "SELECT DISTINCT resource, namespace FROM apiserver_changes WHERE version > ?1 AND at NOT NULL";
+            let mut statement = connection.prepare_cached(sql)?;
+            let changed = statement.query_map([version], |row| row.try_into())?.collect::<rusqlite::Result<_>>()?;
+            Ok((newest, Some(changed)))
+        };
+        Ok(self.database.read(Consistency::Local, read).await?)
+    }
+}

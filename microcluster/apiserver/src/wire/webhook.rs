@@ -1,0 +1,144 @@
+//! Calls a webhook: JSON over HTTPS, with bounds on time, size and the number of calls.
+
+mod trust;
+
+use std::error::Error;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hyper_rustls::HttpsConnector;
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use microcluster::axum::body::{Body, to_bytes};
+use microcluster::axum::http::header::{ACCEPT, CONTENT_TYPE};
+use microcluster::axum::http::{Request, Uri};
+use serde_json::Value;
+use tokio::sync::Semaphore;
+
+use crate::wire::limits::without_place;
+use crate::wire::object::text;
+use crate::wire::worker;
+use crate::{Cause, FieldError};
+
+/// The most calls of one webhook at the same time. Requests that wait for a webhook have no other limit.
+const CALLS_MAX: usize = 200;
+const ANSWER_BYTES_MAX: usize = 32 << 20;
+const IDLE_CONNECTIONS_MAX: usize = 16;
+
+/// The server of a webhook, as a `clientConfig` names it.
+#[derive(Debug)]
+pub(crate) struct Endpoint {
+    url: Result<Uri, FieldError>,
+    /// The certificates to trust, in PEM and Base64. Empty for those of the system.
+    bundle: String,
+    client: OnceLock<Result<Client<HttpsConnector<HttpConnector>, Body>, String>>,
+    calls: Semaphore,
+}
+
+/// Why a call has no result.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CallError {
+    #[error("{CALLS_MAX} requests wait for this webhook already; try again")]
+    Busy,
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl Endpoint {
+    pub fn new(config: &Value) -> Endpoint {
+        let bundle = text(config, "/caBundle").to_owned();
+        Endpoint { url: url(config), bundle, client: OnceLock::new(), calls: Semaphore::new(CALLS_MAX) }
+    }
+
+    /// What is wrong with the `clientConfig`. Other programs often fill in the certificates later, so any will do.
+    pub fn error(&self) -> Option<FieldError> {
+        self.url.as_ref().err().cloned().map(|error| error.within("clientConfig"))
+    }
+
+    /// Posts a review, and returns the answer.
+    pub async fn call(&self, review: &Value, timeout: Duration) -> Result<Value, CallError> {
+        let url = self.url.as_ref().map_err(|error| CallError::Failed(format!("clientConfig.{error}")))?;
+        let _call = self.calls.try_acquire().map_err(|_| CallError::Busy)?;
+        let answer = without_place(tokio::time::timeout(timeout, self.post(url, review, timeout))).await;
+        // Programs look for the words of Go.
+        let late = |_| Err(format!("context deadline exceeded: no answer within {} s", timeout.as_secs()));
+        answer.unwrap_or_else(late).map_err(|reason| CallError::Failed(format!("Post \"{url}\": {reason}")))
+    }
+
+    async fn post(&self, url: &Uri, review: &Value, timeout: Duration) -> Result<Value, String> {
+        let client = self.client.get_or_init(|| client(&self.bundle)).as_ref().map_err(Clone::clone)?;
+        let request = Request::post(format!("{url}?timeout={}s", timeout.as_secs()));
+        let request = request.header(CONTENT_TYPE, "application/json").header(ACCEPT, "application/json");
+        let request = request.body(Body::from(review.to_string())).map_err(|error| causes(&error))?;
+        let (head, body) = client.request(request).await.map_err(|error| causes(&error))?.into_parts();
+        let body = to_bytes(Body::new(body), ANSWER_BYTES_MAX).await.map_err(|error| causes(&error))?;
+        if !head.status.is_success() {
+            return Err(format!("the answer is {}: {:.200}", head.status, String::from_utf8_lossy(&body).trim()));
+        }
+        worker::announce(body.len()).await;
+        serde_json::from_slice(&body).map_err(|error| format!("the answer is no JSON: {error}"))
+    }
+}
+
+/// A service has the name that the resolver of a cluster knows.
+fn url(config: &Value) -> Result<Uri, FieldError> {
+    let service = &config["service"];
+    let (field, url) = match (config["url"].as_str(), service.is_object()) {
+        (Some(url), false) => ("url", url.to_owned()),
+        (None, true) => {
+            let [name, namespace, path] = ["/name", "/namespace", "/path"].map(|field| text(service, field));
+            if name.is_empty() || namespace.is_empty() {
+                return Err(FieldError::new("service", Cause::Required, "needs a name and a namespace"));
+            }
+            let (port, path) = (service["port"].as_u64().unwrap_or(443), path.trim_start_matches('/'));
+            ("service", format!("https://{name}.{namespace}.svc:{port}/{path}"))
+        }
+        _ => return Err(FieldError::new("url", Cause::Required, "exactly one of url or service is required")),
+    };
+    let is_plain = |uri: &Uri| uri.scheme_str() == Some("https") && uri.host().is_some_and(|host| !host.is_empty());
+    let has_user = |uri: &Uri| uri.authority().is_some_and(|authority| authority.as_str().contains('@'));
+    // `envtest` writes two slashes before the path, and Kubernetes sends one.
+    let url =
+        url.split_once("://").map_or(url.clone(), |(scheme, rest)| format!("{scheme}://{}", rest.replace("//", "/")));
+    let parsed = url.parse().ok().filter(|uri| is_plain(uri) && !has_user(uri) && !url.contains(['?', '#']));
+    let message = || format!("{url:?} must be https://HOST[:PORT][/PATH], without a user, a query or a fragment");
+    parsed.ok_or_else(|| FieldError::new(field, Cause::Invalid, message()))
+}
+
+fn client(bundle: &str) -> Result<Client<HttpsConnector<HttpConnector>, Body>, String> {
+    let bundle = STANDARD.decode(bundle).map_err(|error| format!("the caBundle is no Base64: {error}"))?;
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    let mut builder = Client::builder(TokioExecutor::new());
+    builder.pool_timer(TokioTimer::new()).pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
+    Ok(builder.build(HttpsConnector::from((tcp, trust::client_config(&bundle)?))))
+}
+
+/// The error with its causes. Programs look for `connection refused`, so the words of the system get small letters.
+fn causes(error: &(dyn Error + 'static)) -> String {
+    let chain = std::iter::successors(Some(error), |error| (*error).source());
+    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ").replace("Connection re", "connection re")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_webhook_has_an_https_url_or_a_service() {
+        let parsed = |config: Value| url(&config).ok().map(|url| url.to_string());
+        let service = json!({"service": {"namespace": "n", "name": "s", "path": "/convert"}});
+        assert_eq!(parsed(service).as_deref(), Some("https://s.n.svc:443/convert"));
+        assert_eq!(parsed(json!({"url": "https://a:1"})).as_deref(), Some("https://a:1/"));
+        assert_eq!(parsed(json!({"url": "https://a//b"})).as_deref(), Some("https://a/b"));
+        for wrong in ["http://a", "https://u@a", "https://a?b", "https://a#b", "/a", "https://", ""] {
+            assert_eq!(parsed(json!({"url": wrong})), None, "{wrong}");
+        }
+    }
+}
