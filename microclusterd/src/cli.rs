@@ -8,6 +8,8 @@ mod console;
 mod context;
 mod demo;
 mod duration;
+#[cfg(feature = "apiserver")]
+mod envtest;
 mod events;
 mod failure;
 #[cfg(test)]
@@ -71,6 +73,9 @@ enum MicroctlCommand {
     Demo(demo::Arguments),
     /// Print the configuration by which kubectl finds the API server, with a new token that is good for 30 days
     Kubeconfig(kubeconfig::Arguments),
+    /// Give the tests of an operator a Kubernetes API: print a folder for KUBEBUILDER_ASSETS, or run a command
+    #[cfg(feature = "apiserver")]
+    Envtest(envtest::Arguments),
     #[command(flatten)]
     Shell(ShellCommand),
     /// Run a member of a demo
@@ -194,6 +199,8 @@ pub fn main() -> ExitCode {
         MicroctlCommand::Operator(command) => block_on(async { command.run(&context).await }),
         MicroctlCommand::Demo(arguments) => block_on(arguments.run()),
         MicroctlCommand::Kubeconfig(arguments) => block_on(async { arguments.run(&context).await }),
+        #[cfg(feature = "apiserver")]
+        MicroctlCommand::Envtest(arguments) => arguments.main(),
         MicroctlCommand::Shell(command) => block_on(async { command.run::<Microctl>() }),
     }
 }

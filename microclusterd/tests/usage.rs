@@ -316,3 +316,35 @@ fn a_tip_names_what_people_mean_and_nothing_that_destroys() {
         }
     }
 }
+
+#[test]
+fn envtest_runs_a_command_beside_a_server() {
+    let output = run(MICROCTL, &["envtest", "--", "sh", "-c", r#"echo "$KUBECONFIG"; cat "$KUBECONFIG"; exit 7"#]);
+    let text = stdout(&output);
+    let (path, kubeconfig) = text.split_once('\n').unwrap();
+    assert_eq!(output.status.code(), Some(7));
+    assert!(kubeconfig.contains("https://127.0.0.1:") && !Path::new(path).exists(), "{text}");
+}
+
+#[test]
+fn envtest_writes_programs_that_take_the_flags_of_kubernetes() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+    assert_eq!(stdout(&run(MICROCTL, &["envtest", "--dir", &path("it's")])), path("it's") + "\n");
+    let server = path("it's/kube-apiserver");
+    assert!(run(&server, &["--help"]).status.success());
+
+    let pair = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    std::fs::write(path("apiserver.crt"), pair.cert.pem()).unwrap();
+    std::fs::write(path("apiserver.key"), pair.signing_key.serialize_pem()).unwrap();
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = format!("--secure-port={}", taken.local_addr().unwrap().port());
+    let output = run(&server, &["--cert-dir", &path(""), "--feature-gates=A=true", "--allow-privileged", &port]);
+    let errors = String::from_utf8(output.stderr).unwrap();
+    let [warning, error] = errors.lines().collect::<Vec<_>>()[..] else { panic!("{errors}") };
+    assert!(warning.contains("--feature-gates has no effect") && error.contains("cannot listen on"), "{errors}");
+
+    std::fs::write(path("etcd"), "the real one").unwrap();
+    assert!(!run(MICROCTL, &["envtest", "--dir", &path("")]).status.success());
+    assert_eq!(std::fs::read_to_string(path("etcd")).unwrap(), "the real one");
+}

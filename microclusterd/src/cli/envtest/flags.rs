@@ -1,0 +1,37 @@
+//! The flags that tests give to `kube-apiserver` and `etcd`. There are hundreds, so unknown ones are no error.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+/// `envtest` reads the help to find out which flags it may give.
+pub(super) const HELP: &str = "This program stands in for a server of Kubernetes: see `microctl envtest --help`.\n";
+
+/// The values by the names of their flags. The last value of a flag counts.
+#[derive(Debug, Default)]
+pub(super) struct Flags(BTreeMap<String, String>);
+
+impl Flags {
+    /// Reads `--name=value`, `--name value` and `--name`.
+    pub fn parse(arguments: &[OsString]) -> Flags {
+        let mut arguments = arguments.iter().map(|argument| argument.to_string_lossy()).peekable();
+        let mut flags = BTreeMap::new();
+        while let Some(argument) = arguments.next() {
+            let (name, value) = match argument.split_once('=') {
+                Some((name, value)) => (name, value.to_owned()),
+                None => (&*argument, arguments.next_if(|next| !next.starts_with('-')).unwrap_or_default().into_owned()),
+            };
+            flags.insert(name.trim_start_matches('-').to_owned(), value);
+        }
+        Flags(flags)
+    }
+
+    /// Takes a flag out. An empty value counts as missing.
+    pub fn take(&mut self, name: &str) -> Option<String> {
+        self.0.remove(name).filter(|value| !value.is_empty())
+    }
+
+    /// The names of the flags that are left.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str).filter(|name| !name.is_empty())
+    }
+}
