@@ -11,6 +11,8 @@ struct Modules;
 struct Resources;
 #[doc = include_str!("../../doc/controllers.md")]
 struct Controllers;
+#[doc = include_str!("../../doc/envtest.md")]
+struct Envtest;
 #[doc = include_str!("../../doc/hooks.md")]
 struct Hooks;
 #[doc = include_str!("../../doc/jobs.md")]
