@@ -119,3 +119,37 @@ tests:
             exp_annotations:
               summary: "Users of db whose access ends soon, or has ended: 2"
               description: "`microctl status` names them. One of them may be Prometheus."
+  - interval: 5m
+    input_series:
+      - series: microcluster_bucket_failed{job="db", instance="a"}
+        values: 0x3 1x3 0x30
+      - series: microcluster_bucket_gap_timestamp_seconds{job="db", instance="a"}
+        values: 0x7 2400x30
+      - series: microcluster_issuer_failed{job="db", instance="a", issuer="corp"}
+        values: 0x3 1x3 0x30
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: MicroclusterBucketFails
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db }
+            exp_annotations:
+              summary: The backups of db do not reach S3
+              description: "`microctl status` says why."
+      - eval_time: 30m
+        alertname: MicroclusterIssuerFails
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, instance: a, issuer: corp }
+            exp_annotations:
+              summary: a cannot read the keys of the issuer corp
+              description: "`microctl status` says why."
+      - eval_time: 30m
+        alertname: MicroclusterBucketHasGap
+      - eval_time: 50m
+        alertname: MicroclusterBucketHasGap
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db }
+            exp_annotations:
+              summary: The log of db in S3 has a gap
+              description: "`microctl backup list` shows the moments that can be restored."
+      - eval_time: 110m
+        alertname: MicroclusterBucketHasGap

@@ -103,6 +103,29 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no new backup"
           description: "`microctl status` says why."
+      - alert: MicroclusterBucketFails
+        expr: max by (job) (microcluster_bucket_failed) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The backups of {{ $labels.job }} do not reach S3
+          description: "`microctl status` says why."
+      - alert: MicroclusterBucketHasGap
+        expr: max by (job) (microcluster_bucket_gap_timestamp_seconds > 0) > time() - 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: The log of {{ $labels.job }} in S3 has a gap
+          description: "`microctl backup list` shows the moments that can be restored."
+      - alert: MicroclusterIssuerFails
+        expr: microcluster_issuer_failed > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot read the keys of the issuer {{ $labels.issuer }}"
+          description: "`microctl status` says why."
       - alert: MicroclusterCheckFails
         expr: microcluster_check_ok == 0
         for: 5m

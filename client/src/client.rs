@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{ACCEPT, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Either, Full, LengthLimitError, Limited};
@@ -35,6 +35,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::pki_types::ServerName;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 pub use self::backup::BackupStream;
 pub use self::follow::Follow;
@@ -44,7 +45,7 @@ use self::transport::{CONNECT_TIMEOUT, ConnectError, Connector};
 #[cfg(feature = "websocket")]
 pub use self::websocket::{Message, WebSocket};
 use crate::tls::client_config;
-use crate::{Address, Error, Identity, Name, Server, ServerTrust};
+use crate::{Address, Error, Identity, Name, Secret, Server, ServerTrust};
 
 /// The default timeout of a call.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
@@ -96,6 +97,8 @@ pub struct Client {
     notification: bool,
     /// Set by [`Client::header`].
     headers: HeaderMap,
+    /// Set by [`Client::renewed_bearer`].
+    renewed_token: Option<watch::Receiver<Secret>>,
     /// Set by [`Client::timeout`]. `None` means [`TIMEOUT_DEFAULT`], or [`TIMEOUT_INIT`] for calls that run hooks.
     timeout: Option<Duration>,
     response_limit: usize,
@@ -263,6 +266,7 @@ impl Client {
             target: None,
             notification: false,
             headers: HeaderMap::new(),
+            renewed_token: None,
             timeout: None,
             response_limit: RESPONSE_BYTES_MAX,
         }
@@ -316,6 +320,9 @@ impl Client {
     fn put_headers(&self, headers: &mut HeaderMap) {
         for (name, value) in &self.headers {
             headers.insert(name, value.clone());
+        }
+        if let Some(token) = &self.renewed_token {
+            headers.insert(AUTHORIZATION, users::authorization(&token.borrow()));
         }
     }
 

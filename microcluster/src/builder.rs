@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio::signal::unix::SignalKind;
 
+use crate::backup::{BackupBucket, Shipping};
 use crate::changes::{Feed, History};
 use crate::config::{BackupSchedule, Settings};
 use crate::daemon::{self, Handle, Product, RunError, StartError};
@@ -18,6 +19,7 @@ use crate::db::{Counter, SchemaUpdate};
 use crate::extension::Server;
 use crate::hooks::Hooks;
 use crate::module::Module;
+use crate::oidc::Issuers;
 
 /// Shortest time between two heartbeats.
 const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -180,6 +182,18 @@ impl Builder {
     pub fn backups(mut self, schedule: BackupSchedule) -> Self {
         self.product.settings.backups = Some(schedule);
         self
+    }
+
+    /// Keeps backups of the cluster in S3, and the log between them, so that the state of any moment can be restored:
+    /// see [`BackupBucket`]. The leader does the work, so all members need this. The folder of the schedule has no
+    /// meaning here.
+    pub fn backups_to(self, bucket: BackupBucket, schedule: BackupSchedule) -> Self {
+        self.shared(Arc::new(Shipping::new(bucket, schedule)))
+    }
+
+    /// Lets the users of these issuers of OpenID Connect in: see [`Issuers`]. All members need the same.
+    pub fn issuers(self, issuers: Issuers) -> Self {
+        self.shared(Arc::new(issuers))
     }
 
     /// Runs a history: a table of changes that the product itself writes, see [`History`]. Each member reads the

@@ -66,13 +66,19 @@ pub struct BackupSchedule {
     pub(crate) kept: usize,
     /// `None`: the folder `backups` of the state directory.
     pub(crate) dir: Option<PathBuf>,
+    pub(crate) log_interval: Duration,
 }
 
 impl BackupSchedule {
     /// A backup after each interval, of which at least one second must pass. A restart of the daemon does not change
     /// when the next one is due.
     pub fn every(interval: Duration) -> Self {
-        BackupSchedule { interval: interval.max(Duration::from_secs(1)), kept: 7, dir: None }
+        BackupSchedule {
+            interval: interval.max(Duration::from_secs(1)),
+            kept: 7,
+            dir: None,
+            log_interval: Duration::from_secs(5),
+        }
     }
 
     /// How many backups stay, the newest ones: default 7, at least one.
@@ -84,6 +90,13 @@ impl BackupSchedule {
     /// Where the backups are. Default: the folder `backups` of the state directory.
     pub fn dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.dir = Some(dir.into());
+        self
+    }
+
+    /// How often a [bucket](crate::BackupBucket) gets the new entries of the log: default 5 s, from 100 ms to an hour.
+    /// The loss of all members loses the writes of this time.
+    pub fn log_every(mut self, interval: Duration) -> Self {
+        self.log_interval = interval.clamp(Duration::from_millis(100), Duration::from_secs(3600));
         self
     }
 }

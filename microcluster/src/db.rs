@@ -5,7 +5,7 @@
 //! linearizable read, the leader first says which log index the replica must have applied.
 //!
 //! Each module uses only those above it in this list: `sql`, `entry`, `log`, `state`, `raft`, `write`, `peer_calls`,
-//! and then `database` and `recovery`.
+//! and then `database`, `recovery` and `replay`.
 
 mod database;
 mod entry;
@@ -13,6 +13,7 @@ mod log;
 mod peer_calls;
 mod raft;
 pub(crate) mod recovery;
+mod replay;
 mod sql;
 mod state;
 mod write;
@@ -25,17 +26,18 @@ pub mod bench;
 pub(crate) mod tests;
 
 pub(crate) use database::{
-    ClockOffset, CopyError, DatabaseCopy, DeclaredTypes, ModuleSchemas, PingError, RestoreError, Restored, StateSize,
-    Upgrade, level_in, written_rows,
+    ClockOffset, CopyError, DatabaseCopy, DeclaredTypes, LogPiece, ModuleSchemas, PingError, RestoreError, Restored,
+    StateSize, Upgrade, level_in, written_rows,
 };
 pub use database::{Consistency, Database, OpenError, SchemaUpdate, Verdict, Verification, from_row};
 pub(crate) use entry::Restoration;
 pub use entry::{Counter, Error, Named, NodeId, Parameters, Peer, QueryResult, Statement, Value};
 pub(crate) use raft::{
-    Attempt, LeaderCall, NoAnswer, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream, RecoveryGeneration,
-    SilenceTimeout, Timings, call_leader,
+    Attempt, LeaderCall, LogHold, NoAnswer, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
+    RecoveryGeneration, SilenceTimeout, Timings, call_leader,
 };
 pub use raft::{RaftState, Status};
+pub(crate) use replay::{Replay, ReplayError};
 pub use rusqlite;
 pub(crate) use sql::tokens;
 pub use state::Watch;

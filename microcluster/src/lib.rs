@@ -116,10 +116,13 @@ mod tasks;
 mod test_breakpoints;
 
 // L1
+mod oidc;
+mod s3;
 mod state_dir;
 mod tls;
 mod token;
 mod trust;
+mod web;
 
 // L2
 pub mod db;
@@ -159,7 +162,7 @@ pub use app::{App, AppError};
 pub use axum;
 #[doc(hidden)]
 pub use backup::NewFile;
-pub use backup::{BackupError, check_backup, describe_backup};
+pub use backup::{BackupBucket, BackupError, Restorable, check_backup, describe_backup};
 pub use builder::{Builder, Daemon};
 pub use changes::Feed;
 pub use cluster::{MembersError, RaftMember, User};
@@ -177,12 +180,17 @@ pub use metrics::{Counter, Gauge, Histogram, Metrics};
 pub use microcluster_client as client;
 pub use microcluster_client::{DaemonConfig, InitConfig, InitConfigError, MemberLocal, Name, Role};
 pub use module::Module;
+#[doc(hidden)]
+pub use oidc::{Discovery, DiscoveryError};
+pub use oidc::{Issuers, IssuersError};
 pub use presence::Presence;
 pub use recovery::{Forgotten, LocalMembers, LogPosition, PreparedRecovery, Readdressed, RecoverError, Recovery};
 pub use schemars;
 pub use state::{Connect, MemberClient, State};
 pub use tokio::signal::unix::SignalKind;
 pub use tokio_util::sync::CancellationToken;
+#[doc(hidden)]
+pub use web::{Web, WebError};
 
 // Runs the program in the README as a doctest. The crate `cluster-tests` runs those of the handbook, because the
 // package does not contain the handbook.

@@ -2,6 +2,7 @@
 
 mod commands;
 mod connect;
+mod issued;
 mod lifecycle;
 mod log_levels;
 mod measure;
@@ -268,7 +269,7 @@ impl State {
     }
 
     /// The user with this bearer token; `None` if the token is unknown, revoked or expired. For programs that ask whose
-    /// token they got.
+    /// token they got. It also knows the tokens of [`Issuers`](crate::Issuers).
     ///
     /// # Errors
     /// 503 while the daemon is not a member of a cluster, or if it does not know the token and has no quorum.
@@ -277,7 +278,12 @@ impl State {
             return Ok(Some(user));
         }
         let node = self.node()?;
-        let Some((kind, fingerprint)) = Credential::of_secret(CredentialKind::Token, token) else { return Ok(None) };
+        let Some((kind, fingerprint)) = Credential::of_secret(CredentialKind::Token, token) else {
+            return match self.issued_credential(token).await {
+                Err(error) if error.status() == http::StatusCode::UNAUTHORIZED => Ok(None),
+                issued => Ok(issued?.map(|credential| credential.user.clone())),
+            };
+        };
         Ok(node.look_up(kind, fingerprint).await?.map(|credential| credential.user.clone()))
     }
 

@@ -18,7 +18,7 @@ const LAYERS: &[&[&str]] = &[
         "tasks",
         "test_breakpoints",
     ],
-    &["state_dir", "tls", "token", "trust"],
+    &["oidc", "s3", "state_dir", "tls", "token", "trust", "web"],
     &["db"],
     &["changes", "cluster", "events", "health", "hooks", "jobs", "presence", "state"],
     &["api", "backup", "extension", "module", "recovery"],
@@ -35,7 +35,7 @@ const DATABASE_ROOMS: &[&[&str]] = &[
     &["raft"],
     &["write"],
     &["peer_calls"],
-    &["database", "recovery"],
+    &["database", "recovery", "replay"],
     &["bench", "tests"],
 ];
 
@@ -46,6 +46,9 @@ const API_SERVER_ROOMS: &[&[&str]] = &[&["wire"], &["kind"], &["who"], &["store"
 const SIBLINGS: &[(&str, &str)] = &[
     ("memory", "aligned_timers"),
     ("memory", "tasks"),
+    ("oidc", "state_dir"),
+    ("oidc", "web"),
+    ("s3", "web"),
     ("trust", "state_dir"),
     ("trust", "tls"),
     ("cluster", "changes"),

@@ -75,7 +75,7 @@ enum MicroctlCommand {
     Shell(ShellCommand),
     /// Run a member of a demo
     #[command(hide = true)]
-    DemoDaemon(DemoDaemon),
+    DemoDaemon(Box<DemoDaemon>),
 }
 
 /// The commands that every microcluster daemon answers to.

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use clap::builder::{FalseyValueParser, RangedU64ValueParser};
-use microcluster::{BackupSchedule, Builder, Daemon, RunError};
+use microcluster::{BackupBucket, BackupSchedule, Builder, Daemon, Issuers, RunError};
 use microcluster_client::Address;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -24,7 +24,7 @@ use log::{Log, LogFile};
 #[cfg(feature = "apiserver")]
 pub use reference::main;
 
-/// How often there is a backup if only the directory for backups was given.
+/// How often there is a backup if only the place for backups was given.
 const DAILY: Duration = Duration::from_secs(24 * 3600);
 
 /// The options of a daemon, except its state directory. A product flattens them into its own command line.
@@ -89,7 +89,7 @@ pub struct Options {
     /// How long a request to the product may take until its answer begins [default: no limit]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_REQUEST_TIMEOUT", value_parser = parse_duration)]
     request_timeout: Option<Duration>,
-    /// Make a backup of the cluster this often, such as 24h [default: 24h with --backup-dir, else never]
+    /// Make a backup of the cluster this often, such as 24h [default: 24h with --backup-dir or --backup-to, else never]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_EVERY", value_parser = parse_duration)]
     backup_every: Option<Duration>,
     /// How many of these backups to keep, the newest ones
@@ -99,6 +99,22 @@ pub struct Options {
     /// Directory for these backups [default: `backups` in the state directory]
     #[arg(long, value_name = "DIR", env = "MICROCLUSTERD_BACKUP_DIR")]
     backup_dir: Option<PathBuf>,
+    /// Keep these backups in S3, and the log between them, so that any moment can be restored
+    ///
+    /// The same on all members. The server and the credentials come from AWS_ENDPOINT_URL or AWS_REGION,
+    /// AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    #[arg(long, value_name = "s3://BUCKET/PREFIX", env = "MICROCLUSTERD_BACKUP_TO")]
+    backup_to: Option<String>,
+    /// File with the key by which the backups in S3 are encrypted, such as that of `openssl rand -hex 32`
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BACKUP_KEY", requires = "backup_to")]
+    backup_key: Option<PathBuf>,
+    /// How often S3 gets the new entries of the log [default: 5s]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_LOG_EVERY", requires = "backup_to")]
+    #[arg(value_parser = log_interval)]
+    backup_log_every: Option<Duration>,
+    /// File in YAML with the issuers of OpenID Connect whose users may sign in; the same on all members
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_ISSUERS")]
+    issuers: Option<PathBuf>,
     #[command(flatten)]
     log: Log,
 }
@@ -126,7 +142,7 @@ impl Options {
                 .context("cannot start the asynchronous runtime")?
                 .block_on(with_log(
                     log.file,
-                    describe(self.builder(state_dir).log_levels(move |change| levels(change))).run(),
+                    describe(self.builder(state_dir)?.log_levels(move |change| levels(change))).run(),
                 ))
         };
         let ended: anyhow::Result<()> = run();
@@ -140,13 +156,13 @@ impl Options {
         }
     }
 
-    fn builder(self, state_dir: PathBuf) -> Builder {
+    fn builder(self, state_dir: PathBuf) -> anyhow::Result<Builder> {
+        let builder = self.with_backups(Daemon::builder(state_dir))?;
         let Options { heartbeat, voters, stand_bys, listen, socket_group, pre_init_listen, allow_plain_http, .. } =
             self;
         let Options { health_listen, audit_log, requests, request_timeout, .. } = self;
-        let (backup_every, backup_keep, backup_dir) = (self.backup_every, self.backup_keep, self.backup_dir);
         let (register, bootstrap) = (self.register.zip(self.register_port), self.bootstrap);
-        let mut builder = Daemon::builder(state_dir).heartbeat_interval(heartbeat).allow_plain_http(allow_plain_http);
+        let mut builder = builder.heartbeat_interval(heartbeat).allow_plain_http(allow_plain_http);
         if let Some(count) = voters {
             builder = builder.voters(count);
         }
@@ -174,12 +190,8 @@ impl Options {
         if let Some(timeout) = request_timeout {
             builder = builder.request_timeout(timeout);
         }
-        if let Some(interval) = backup_every.or(backup_dir.is_some().then_some(DAILY)) {
-            let schedule = BackupSchedule::every(interval).kept(backup_keep);
-            builder = builder.backups(match backup_dir {
-                Some(dir) => schedule.dir(dir),
-                None => schedule,
-            });
+        if let Some(path) = self.issuers {
+            builder = builder.issuers(Issuers::read(path)?);
         }
         if let Some((ticket, port)) = register {
             builder = builder.register(ticket, port);
@@ -187,7 +199,30 @@ impl Options {
         if let Some(file) = bootstrap {
             builder = builder.bootstrap(file);
         }
-        builder
+        Ok(builder)
+    }
+
+    fn with_backups(&self, mut builder: Builder) -> anyhow::Result<Builder> {
+        let mut schedule = BackupSchedule::every(self.backup_every.unwrap_or(DAILY)).kept(self.backup_keep);
+        if let Some(interval) = self.backup_log_every {
+            schedule = schedule.log_every(interval);
+        }
+        if let Some(address) = &self.backup_to {
+            let mut bucket = BackupBucket::open(address).context("cannot use --backup-to")?;
+            anyhow::ensure!(
+                !bucket.is_file(),
+                "--backup-to names one backup; give a prefix such as s3://BUCKET/production"
+            );
+            if let Some(key) = &self.backup_key {
+                bucket = bucket.encrypted(key)?;
+            }
+            builder = builder.backups_to(bucket, schedule.clone());
+        }
+        Ok(match &self.backup_dir {
+            Some(dir) => builder.backups(schedule.dir(dir)),
+            None if self.backup_every.is_some() && self.backup_to.is_none() => builder.backups(schedule),
+            None => builder,
+        })
     }
 }
 
@@ -250,6 +285,12 @@ fn heartbeat(text: &str) -> Result<Duration, String> {
         Duration::ZERO => Err("the interval must be longer than 0 s; the default is 10s".into()),
         duration => Ok(duration),
     }
+}
+
+fn log_interval(text: &str) -> Result<Duration, String> {
+    let interval = parse_duration(text).map_err(|e| e.to_string())?;
+    let is_allowed = (Duration::from_millis(100)..=Duration::from_secs(3600)).contains(&interval);
+    is_allowed.then_some(interval).ok_or_else(|| "give a time from 100ms to 1h".into())
 }
 
 pub(crate) fn voters(text: &str) -> Result<usize, String> {

@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 
 use crate::binaries::binary;
 use crate::{DEADLINE, Daemon};
@@ -67,8 +67,17 @@ pub async fn microctl_with(daemon: &Daemon, arguments: &[&str], input: &str) -> 
     // Fails when the program ends without reading its input.
     stdin.write_all(input.as_bytes()).await.ok();
     drop(stdin);
+    ended(process, &command).await
+}
+
+/// Runs a command of [`microctl_command`] and waits until it has ended.
+pub async fn finished(command: &mut Command) -> Finished {
+    ended(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("microctl"), command).await
+}
+
+async fn ended(process: Child, command: &Command) -> Finished {
     let output = tokio::time::timeout(DEADLINE, process.wait_with_output()).await;
-    let output = output.unwrap_or_else(|_| panic!("microctl {arguments:?} does not end")).expect("microctl");
+    let output = output.unwrap_or_else(|_| panic!("{command:?} does not end")).expect("microctl");
     Finished {
         code: output.status.code(),
         stdout: String::from_utf8(output.stdout).expect("text"),

@@ -2,9 +2,12 @@
 
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Method};
+use tokio::sync::watch;
 
 use super::Client;
-use crate::{CredentialRecord, Empty, Error, InvitationRequest, Name, Secret, SignedIn, UserRecord, UserRequest};
+use crate::{
+    CredentialRecord, Empty, Error, InvitationRequest, Issuer, Name, Secret, SignedIn, UserRecord, UserRequest, WhoAmI,
+};
 
 impl Client {
     /// The same client as the user that a bearer token belongs to.
@@ -21,12 +24,30 @@ impl Client {
     /// ```
     #[must_use]
     pub fn bearer(&self, token: impl Into<Secret>) -> Self {
-        // A token from a file may end with a line break, and a header cannot have one.
-        let token = token.into().expose().chars().filter(char::is_ascii_graphic).collect::<String>();
-        // These characters are always valid in a header.
-        let mut value = HeaderValue::try_from(format!("Bearer {token}")).unwrap_or(HeaderValue::from_static("Bearer"));
-        value.set_sensitive(true);
-        self.header(AUTHORIZATION, value)
+        Client { renewed_token: None, ..self.header(AUTHORIZATION, authorization(&token.into())) }
+    }
+
+    /// The same for a token that is renewed while the client is in use, such as that of an issuer of OpenID Connect.
+    /// Each request has the newest token.
+    #[must_use]
+    pub fn renewed_bearer(&self, token: watch::Receiver<Secret>) -> Self {
+        Client { renewed_token: Some(token), ..self.clone() }
+    }
+
+    /// The issuers of OpenID Connect whose tokens the member accepts. Needs no credential.
+    ///
+    /// # Errors
+    /// See [`Error`]; 404 from an earlier version.
+    pub async fn issuers(&self) -> Result<Vec<Issuer>, Error> {
+        self.query(Method::GET, "/core/1.0/issuers", ()).await
+    }
+
+    /// The name and the groups by which the member knows this client.
+    ///
+    /// # Errors
+    /// See [`Error`]; 401 for a token that the member refuses, 404 from an earlier version.
+    pub async fn who_am_i(&self) -> Result<WhoAmI, Error> {
+        self.query(Method::GET, "/core/1.0/whoami", ()).await
     }
 
     /// The users, by name.
@@ -71,4 +92,14 @@ impl Client {
     pub async fn accept_invitation(&self, secret: &Secret) -> Result<SignedIn, Error> {
         self.query(Method::POST, "/core/1.0/users/accept", InvitationRequest::new(secret.clone())).await
     }
+}
+
+/// The header for a bearer token.
+pub(super) fn authorization(token: &Secret) -> HeaderValue {
+    // A token from a file may end with a line break, and a header cannot have one.
+    let token = token.expose().chars().filter(char::is_ascii_graphic).collect::<String>();
+    // These characters are always valid in a header.
+    let mut value = HeaderValue::try_from(format!("Bearer {token}")).unwrap_or(HeaderValue::from_static("Bearer"));
+    value.set_sensitive(true);
+    value
 }

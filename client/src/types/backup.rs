@@ -74,3 +74,44 @@ pub struct RestoreReport {
     /// Whether this member keeps the tables that were replaced: `microctl restore --undo` brings them back.
     pub is_kept: bool,
 }
+
+/// The backups of a cluster in S3, as the leader knows them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BucketStatus {
+    /// Where the backups are: `s3://BUCKET/PREFIX`.
+    pub address: String,
+    /// When the newest full backup was made.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest_full: Option<Timestamp>,
+    /// The last moment that can be restored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restorable_until: Option<Timestamp>,
+    /// The last gap that a running member knows of.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gap: Option<BackupGap>,
+    /// Why the bucket does not get what is due.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// A time whose moments cannot be restored, because the bucket lacks its log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct BackupGap {
+    /// The last moment before the gap.
+    pub since: Timestamp,
+    /// The first moment after the gap.
+    pub until: Timestamp,
+}
+
+impl BackupGap {
+    /// The gap between two moments that can be restored.
+    #[must_use]
+    pub fn new(since: Timestamp, until: Timestamp) -> Self {
+        BackupGap { since, until }
+    }
+}

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::backup::BucketStatus;
 use super::daemon::DaemonStatus;
 use super::jobs::JobStatus;
 use super::lenient;
@@ -45,6 +46,12 @@ pub struct DaemonReport {
     /// The name that people have given to the cluster. Left out if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_name: Option<ClusterName>,
+    /// The backups of the cluster in S3. Left out if this member has no bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<BucketStatus>,
+    /// The issuers of OpenID Connect whose keys this member cannot read, by name, with the reasons.
+    #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
+    pub failed_issuers: BTreeMap<Name, String>,
 }
 
 /// The backups that a member makes by itself.
@@ -117,6 +124,8 @@ impl DaemonReport {
             backups: None,
             not_reached_by: Vec::new(),
             cluster_name: None,
+            bucket: None,
+            failed_issuers: BTreeMap::new(),
         }
     }
 }

@@ -87,7 +87,7 @@ impl Audited {
         let (caller, name) = match caller {
             Caller::Socket => ("socket", None),
             Caller::Member(name) => ("member", Some(name.to_string())),
-            Caller::User(user) => ("user", Some(user.name.to_string())),
+            Caller::User(user) => ("user", Some(user.full_name().to_owned())),
             Caller::Certificate(fingerprint) => ("certificate", Some(fingerprint.to_string())),
             Caller::Anonymous => ("anonymous", None),
         };

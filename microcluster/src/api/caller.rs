@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 
 use axum::extract::FromRequestParts;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use http::header::USER_AGENT;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue};
@@ -24,7 +26,7 @@ use crate::trust::{TrustedAs, TrustedMember};
 ///     Json(match caller {
 ///         Caller::Socket => "a user of this machine".into(),
 ///         Caller::Member(name) => format!("the member {name}"),
-///         Caller::User(user) => format!("the user {}", user.name),
+///         Caller::User(user) => format!("the user {}", user.full_name()),
 ///         _ => "an unknown client".into(),
 ///     })
 /// }
@@ -77,6 +79,10 @@ impl Caller {
             Caller::Anonymous => "anonymous".to_owned(),
             Caller::Member(name) => format!("member {name}"),
             Caller::Certificate(fingerprint) => format!("certificate {fingerprint}"),
+            // Earlier versions take this form for an unknown client, and refuse it.
+            Caller::User(User { name, groups, issued: Some(issued) }) => {
+                format!("issued {}", STANDARD.encode(serde_json::to_vec(&(name, groups, issued)).unwrap_or_default()))
+            }
             Caller::User(User { name, groups, .. }) => {
                 groups.iter().fold(format!("user {name}"), |text, group| format!("{text} {group}"))
             }
@@ -95,6 +101,10 @@ impl Caller {
                 let names: Option<Vec<Name>> = names.split(' ').map(|name| name.parse().ok()).collect();
                 let user = names.and_then(|names| Some(User::new(names.first()?.clone(), names[1..].to_vec())));
                 user.map_or(Caller::Anonymous, Caller::User)
+            }
+            Some(("issued", text)) => {
+                let fields = STANDARD.decode(text).ok().and_then(|json| serde_json::from_slice(&json).ok());
+                fields.map_or(Caller::Anonymous, |(name, groups, issued)| Caller::User(User { name, groups, issued }))
             }
             Some(("certificate", text)) => text.parse().map_or(Caller::Anonymous, Caller::Certificate),
             _ => Caller::Anonymous,

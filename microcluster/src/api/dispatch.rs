@@ -211,7 +211,18 @@ impl PathRoutes {
 
     async fn check_and_run(&self, route: &Route, context: &mut RequestContext, request: &mut Request) -> Response {
         let mut unsure = None;
-        match sign_in::user_of(context, request) {
+        let mut signed_in = sign_in::user_of(context, request);
+        if let SignIn::Issued(token) = signed_in {
+            signed_in = match Box::pin(sign_in::verify(context, token)).await {
+                Ok(Some(credential)) => SignIn::User(credential),
+                Ok(None) => sign_in::user_of_cluster(context, request),
+                Err(e) => {
+                    unsure = Some(e);
+                    SignIn::NoUser
+                }
+            };
+        }
+        match signed_in {
             SignIn::User(credential) => context.user = Some(credential),
             SignIn::Unknown(shown) if let Some(shown) = sign_in::to_look_up(route, shown) => {
                 // Boxed, because few requests need it, and it would make the future of every request larger.
@@ -220,7 +231,7 @@ impl PathRoutes {
                     Err(e) => unsure = Some(e),
                 }
             }
-            SignIn::Unknown(_) | SignIn::NoUser => {}
+            SignIn::Unknown(_) | SignIn::Issued(_) | SignIn::NoUser => {}
         }
         context.caller = find_caller(route, context, request.headers_mut()).await;
         let audited = Audited::begin(route, context, request);
@@ -231,7 +242,7 @@ impl PathRoutes {
         response
     }
 
-    /// `unsure` is why this member cannot tell which user has sent the request.
+    /// `unsure` is why this member cannot tell which user has sent the request, or why it refuses an issuer's token.
     async fn check_and_answer(
         &self,
         route: &Route,

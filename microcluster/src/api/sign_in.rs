@@ -1,4 +1,4 @@
-//! Finds the user of a request, by a certificate, a bearer token or the cookie of a browser.
+//! Finds the user of a request, by a certificate, a bearer token, the token of an issuer, or the cookie of a browser.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,14 +6,16 @@ use std::sync::Arc;
 use axum::extract::Request;
 use http::header::{AUTHORIZATION, COOKIE, HOST, ORIGIN};
 use http::{HeaderMap, StatusCode};
-use microcluster_client::{CredentialKind, Fingerprint};
+use microcluster_client::{CredentialKind, Fingerprint, Secret};
 use tokio::sync::watch;
 
+use super::caller::Caller;
 use super::context::RequestContext;
 use super::groups::Users;
 use super::routes::{ListenerKind, Route};
 use crate::cluster::{Credential, TOKEN_PREFIX};
 use crate::error::Error;
+use crate::oidc::is_jwt;
 use crate::state::NotNow;
 
 /// The name of the cookie. The prefix has browsers accept it only from this host, over TLS, and for all paths.
@@ -65,10 +67,24 @@ pub(super) enum SignIn {
     NoUser,
     /// This member does not know the credentials. They may be new, or the member has just started.
     Unknown(Shown),
+    /// The request shows a token that may be one of an issuer.
+    Issued(Secret),
 }
 
 /// Finds the user of a request in memory.
 pub(super) fn user_of(context: &RequestContext, request: &Request) -> SignIn {
+    let connection = &context.connection;
+    if let Some(token) = issued_token(request)
+        && context.state.has_issuers()
+        && matches!(Caller::of(&context.state, connection), Caller::Anonymous | Caller::Certificate(_))
+    {
+        return SignIn::Issued(token.into());
+    }
+    user_of_cluster(context, request)
+}
+
+/// The same for the credentials that the cluster has made.
+pub(super) fn user_of_cluster(context: &RequestContext, request: &Request) -> SignIn {
     let connection = &context.connection;
     let shown = match connection.listener {
         ListenerKind::Unix => [None; 2],
@@ -121,6 +137,20 @@ pub(super) async fn look_up(context: &RequestContext, shown: Shown) -> Result<Op
     Ok(None)
 }
 
+/// Finds the user of an issuer's token. `None` for a token that names no issuer of this daemon, and that may be one of
+/// the product.
+pub(super) async fn verify(context: &RequestContext, token: Secret) -> Result<Option<Arc<Credential>>, Error> {
+    let credential = context.state.issued_credential(token.expose()).await?;
+    Ok(credential.inspect(|credential| context.connection.user.note(credential)))
+}
+
+/// The token of a request that has the form of an issuer's. The cookie of a browser is such a token itself.
+pub(super) fn issued_token(request: &Request) -> Option<&str> {
+    let headers = request.headers();
+    let cookie = || session_cookie(headers).filter(|_| is_same_origin(request));
+    any_bearer_token(headers).or_else(cookie).filter(|token| is_jwt(token))
+}
+
 fn shown(certificate: Option<Fingerprint>, request: &Request) -> Shown {
     let headers = request.headers();
     if let Some(token) = bearer_token(headers) {
@@ -141,7 +171,9 @@ pub(super) fn check(users: &Users, credential: &Credential) -> Result<(), Error>
         Users::In(groups) => {
             let own: Vec<_> = user.groups.iter().map(|group| group.as_str()).collect();
             let own = if own.is_empty() { "no group".to_owned() } else { own.join(", ") };
-            let message = format!("this is for users in {}; {} is in {own}", groups.join(" or "), user.name);
+            // The log has this text, and must not have the claims of a token.
+            let name = if user.issued.is_some() { "the user of this token" } else { user.name.as_str() };
+            let message = format!("this is for users in {}; {name} is in {own}", groups.join(" or "));
             Err(Error::forbidden(message))
         }
     }
@@ -154,6 +186,9 @@ pub(super) fn unknown(users: &Users, headers: &HeaderMap, certificate: Option<Fi
         return invalid(
             "the token is wrong or revoked, or it has expired; an admin makes one with `microctl users token`",
         );
+    }
+    if is_for_users && certificate.is_none() && any_bearer_token(headers).is_some_and(is_jwt) {
+        return invalid("the token is from no issuer that this member trusts; `GET /core/1.0/issuers` lists those");
     }
     if is_for_users && session_cookie(headers).is_some() {
         return invalid("the session has expired, or the page belongs to another server; sign in again");
@@ -174,10 +209,14 @@ pub(super) fn invalid(message: &str) -> Error {
     Error::new(StatusCode::UNAUTHORIZED, message)
 }
 
+/// A bearer token that the cluster has made.
 fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    any_bearer_token(headers).filter(|token| token.starts_with(TOKEN_PREFIX))
+}
+
+fn any_bearer_token(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    let token = token.trim();
-    (scheme.eq_ignore_ascii_case("bearer") && token.starts_with(TOKEN_PREFIX)).then_some(token)
+    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
 }
 
 fn session_cookie(headers: &HeaderMap) -> Option<&str> {

@@ -7,14 +7,20 @@ use std::path::Path;
 use microcluster_client::BackupDescription;
 
 use super::archive::{self, ArchiveError};
-use super::source::Kind;
+use super::source::{Kind, SourceError};
 use crate::error::Chain;
 
-/// Why a file is not a backup that can be restored.
+/// Why a backup cannot be read, or cannot be written to a bucket.
 #[derive(Debug, thiserror::Error)]
 #[error("{reason}")]
 pub struct BackupError {
     reason: String,
+}
+
+impl BackupError {
+    pub(super) fn of(error: &(dyn std::error::Error + 'static)) -> BackupError {
+        BackupError { reason: Chain(error).to_string() }
+    }
 }
 
 /// Reads a backup to its end, compares its checksums, and returns what it says of itself. `read` gets the number of
@@ -41,6 +47,11 @@ pub fn check_backup(path: &Path, read: impl FnMut(u64)) -> Result<BackupDescript
 /// # Errors
 /// When the file cannot be read.
 pub fn describe_backup(path: &Path) -> Result<Option<BackupDescription>, BackupError> {
+    describe(open(path)?).map_err(|e| unusable(path, &e))
+}
+
+/// The same for the first bytes of a file.
+pub(super) fn describe(source: impl Read) -> Result<Option<BackupDescription>, SourceError> {
     /// Ends the reading.
     enum Stop {
         Described(Box<BackupDescription>),
@@ -51,12 +62,12 @@ pub fn describe_backup(path: &Path) -> Result<Option<BackupDescription>, BackupE
             Stop::Failed(error)
         }
     }
-    let Kind::Backup(unzipped) = Kind::of(open(path)?).map_err(|e| unusable(path, &e))? else { return Ok(None) };
+    let Kind::Backup(unzipped) = Kind::of(source)? else { return Ok(None) };
     let described = |found: &BackupDescription| Err(Stop::Described(Box::new(found.clone())));
     match archive::read::<Stop>(unzipped, &mut io::sink(), described) {
         Ok(found) => Ok(Some(found)),
         Err(Stop::Described(found)) => Ok(Some(*found)),
-        Err(Stop::Failed(e)) => Err(unusable(path, &e)),
+        Err(Stop::Failed(e)) => Err(e.into()),
     }
 }
 

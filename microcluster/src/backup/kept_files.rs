@@ -110,12 +110,16 @@ impl KeptFiles {
 
     /// The time in the name of a backup of this member.
     fn made_at(&self, file: &str) -> Option<Timestamp> {
-        let time = file.strip_prefix(&self.member)?.strip_prefix('.')?.strip_suffix(SUFFIX)?;
-        // `2026-12-23T164722Z`, because tar takes a name with a colon for a file on another machine.
-        let (hours, rest) = time.split_at_checked("2026-12-23T16".len())?;
-        let (minutes, seconds) = rest.split_at_checked(2)?;
-        format!("{hours}:{minutes}:{seconds}").parse().ok()
+        time_in_name(file.strip_prefix(&self.member)?.strip_prefix('.')?.strip_suffix(SUFFIX)?)
     }
+}
+
+/// Reads a time such as `2026-12-23T164722Z`. It has no colons, because tar takes a name with a colon for a file on
+/// another machine.
+pub(super) fn time_in_name(text: &str) -> Option<Timestamp> {
+    let (hours, rest) = text.split_at_checked("2026-12-23T16".len())?;
+    let (minutes, seconds) = rest.split_at_checked(2)?;
+    format!("{hours}:{minutes}:{seconds}").parse().ok()
 }
 
 /// Whether a folder is on another disk than the system. A folder that is missing counts as its parent.

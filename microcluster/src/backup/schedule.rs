@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use super::kept_files::{FolderError, KeptFiles};
 use super::new_file::NewFile;
 use super::room::Bounded;
+use super::shipping::ship;
 use super::take::{TakeError, take};
 use super::turns::{Phase, Turn};
 use crate::cluster::Node;
@@ -116,6 +117,7 @@ pub(crate) async fn keep_backups(state: State, node: Arc<Node>, tasks: Tasks) {
         () = tasks.stopping() => {}
         () = make_all(&state, &node) => {}
         () = give_room(&node) => {}
+        () = ship(&state, &node) => {}
     }
 }
 

@@ -1,15 +1,25 @@
 //! Makes a backup on one member, while the cluster goes on.
 
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
+use std::path::Path;
 
+use bytes::Bytes;
+use futures_util::{Stream, stream};
 use http::StatusCode;
 use microcluster_client::BackupDescription;
+use tokio::sync::mpsc;
 
 use super::archive::{self, FORMAT};
-use crate::cluster::{Node, members};
+use crate::cluster::Node;
+use crate::cluster::members::{self, MemberRow};
 use crate::db::{self, CopyError, DatabaseCopy, Level, SnapshotError, level};
 use crate::error::{Chain, Error};
 use crate::state::State;
+use crate::tasks::blocking;
+
+/// How many pieces of a backup may wait for their reader, and about how many bytes each has.
+const PIECES_MAX: usize = 4;
+const PIECE_BYTES: usize = 64 << 10;
 
 /// A copy of the database and what to say of it.
 #[derive(Debug)]
@@ -38,12 +48,23 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<T
     let cluster = node.certificates.cluster.current().fingerprint();
     let mut description = BackupDescription::new(FORMAT, node.now(), node.name.clone(), cluster);
     description.version = state.version().to_owned();
-    let joined = rows.into_iter().filter(|row| !row.role.is_joining());
-    description.members = joined.map(|row| (row.identity.name, row.identity.address)).collect();
     (description.log_term, description.log_index) = copy.log;
-    description.schema = kinds(&level);
-    description.database_bytes = std::fs::metadata(copy.path())?.len();
+    describe_state(&mut description, rows, &level, copy.path())?;
     Ok(Taken { description, copy })
+}
+
+/// Puts the members, the level and the size of a database into the description of its backup.
+pub(super) fn describe_state(
+    description: &mut BackupDescription,
+    members: Vec<MemberRow>,
+    level: &Level,
+    file: &Path,
+) -> io::Result<()> {
+    let joined = members.into_iter().filter(|row| !row.role.is_joining());
+    description.members = joined.map(|row| (row.identity.name, row.identity.address)).collect();
+    description.schema = kinds(level);
+    description.database_bytes = std::fs::metadata(file)?.len();
+    Ok(())
 }
 
 impl Taken {
@@ -51,10 +72,47 @@ impl Taken {
     pub fn write<W: Write>(&self, to: W) -> io::Result<W> {
         archive::write(to, &self.description, self.copy.path())
     }
+
+    /// The backup in pieces, and the work that makes them. The pieces of an incomplete backup end with an error.
+    pub fn pieces(self) -> (impl Stream<Item = io::Result<Bytes>>, impl Future<Output = io::Result<()>>) {
+        let (sender, pieces) = mpsc::channel(PIECES_MAX);
+        let pipe = BufWriter::with_capacity(PIECE_BYTES, Pipe(sender.clone()));
+        let write = async move {
+            let written = blocking("backup", move || self.write(pipe).and_then(|mut pipe| pipe.flush())).await;
+            written.map_err(io::Error::other)??;
+            // The reader may be gone.
+            drop(sender.send(None).await);
+            Ok(())
+        };
+        // A channel that closes without the mark of the end has lost its writer.
+        let next = |pieces: Option<mpsc::Receiver<Option<Bytes>>>| async {
+            let mut pieces = pieces?;
+            match pieces.recv().await {
+                Some(piece) => Some((Ok(piece?), Some(pieces))),
+                None => Some((Err(io::Error::other("cannot read the copy of the database")), None)),
+            }
+        };
+        (stream::unfold(Some(pieces), next), write)
+    }
+}
+
+/// Passes each write on as a piece. Blocks while the reader is slower.
+struct Pipe(mpsc::Sender<Option<Bytes>>);
+
+impl Write for Pipe {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = self.0.blocking_send(Some(Bytes::copy_from_slice(bytes)));
+        sent.map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the reader of the backup has gone"))?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The versions of a level by their names in `core_schema`.
-fn kinds(level: &Level) -> std::collections::BTreeMap<String, u64> {
+pub(super) fn kinds(level: &Level) -> std::collections::BTreeMap<String, u64> {
     level.all_kinds().collect()
 }
 

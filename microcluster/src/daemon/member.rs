@@ -22,6 +22,7 @@ use crate::config::MemberConfig;
 use crate::db::{Database, Level, Options, RaftState, Timings};
 use crate::jobs::keep_jobs;
 use crate::listener::Listener;
+use crate::oidc::Issuers;
 use crate::state::{InitError, State};
 use crate::tasks::Tasks;
 use crate::tls::{self, CertificateCell, ClusterResolver, KeyPair};
@@ -136,6 +137,9 @@ impl CoreShared {
         tasks.spawn("trust", keep_trust(node.clone(), self.state.dir().truststore(), tasks.clone()));
         tasks.spawn("time", keep_time(node.clone(), tasks.clone()));
         tasks.spawn("users", keep_users(node.clone(), tasks.clone()));
+        if let Some(issuers) = self.state.shared::<Issuers>() {
+            tasks.spawn("issuers", keep_issuers(issuers, self.state.clone(), tasks.clone()));
+        }
         tasks.spawn("tickets and machines", keep_fleet(node.clone(), tasks.clone()));
         tasks.spawn("certificates", keep_certificates(node.clone(), tasks.clone()));
         tasks.spawn("own certificate", keep_own_certificate(node.clone(), tasks.clone()));
@@ -183,6 +187,14 @@ impl CoreShared {
         if let Some(running) = running {
             running.stop(drain).await;
         }
+    }
+}
+
+/// Keeps the keys of the issuers current, until the member stops.
+async fn keep_issuers(issuers: Arc<Issuers>, state: State, tasks: Tasks) {
+    tokio::select! {
+        () = tasks.stopping() => {}
+        () = issuers.keep_keys(state.state_dir()) => {}
     }
 }
 

@@ -4,6 +4,7 @@ mod clock;
 mod copy;
 mod declared_types;
 mod figures;
+mod log_piece;
 mod membership;
 mod open;
 mod replaced;
@@ -37,6 +38,7 @@ use crate::tasks;
 pub(crate) use clock::ClockOffset;
 pub(crate) use copy::{CopyError, DatabaseCopy};
 pub(crate) use declared_types::DeclaredTypes;
+pub(crate) use log_piece::LogPiece;
 pub use open::OpenError;
 #[cfg(test)]
 pub(crate) use restore::RestoreFile;

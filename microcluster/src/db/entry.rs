@@ -5,6 +5,7 @@ pub(crate) mod codec;
 mod error;
 mod named_parameters;
 mod parameters;
+pub(crate) mod piece;
 mod raft_types;
 mod recovery_mark;
 mod request;

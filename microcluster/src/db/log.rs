@@ -319,6 +319,11 @@ impl LogStore {
         self.reader.entries(range, u64::MAX).await
     }
 
+    /// The same up to `bytes_max` in total, but at least one.
+    pub(crate) async fn entries_within(&self, range: Range<u64>, bytes_max: u64) -> Result<Vec<Entry>, LogError> {
+        self.reader.entries(range, bytes_max).await
+    }
+
     /// The log id at `index`; `None` if the log has no such entry, or cannot be read.
     pub(crate) async fn id_at(&self, index: u64) -> Option<LogId> {
         self.log_id(index).await.ok().flatten()

@@ -20,6 +20,7 @@ mod status;
 pub(crate) use consensus::{Consensus, Start};
 pub(crate) use group_commit::GroupCommit;
 pub(crate) use leader_call::{Attempt, LeaderCall, NoAnswer, call_leader};
+pub(crate) use log_retention::LogHold;
 #[cfg(test)]
 pub(crate) use network::BACKLOG_ENTRIES_MAX;
 #[cfg(feature = "bench")]

@@ -1,5 +1,8 @@
-//! `microctl backup` and `microctl backup check`.
+//! `microctl backup`, and its commands that need no daemon.
 
+mod bucket;
+
+use std::fmt::Display;
 use std::fs;
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::MetadataExt;
@@ -8,11 +11,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
-use microcluster::{NewFile, check_backup};
+use microcluster::{BackupBucket, NewFile, check_backup};
 use microcluster_client::{BackupDescription, Client};
 
 use super::failure::Usage;
-use super::output::{Field, Listing, Look, Output, print, print_bytes, tell, whole_seconds};
+use super::output::{Field, Listing, Look, Output, note, print, print_bytes, tell, whole_seconds};
+use super::restore::{confirm, is_asking};
+
+pub(super) use bucket::{LocalFile, Moment};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// So much stays free on the disk of the database: with less than 64 MiB, the member takes no writes.
@@ -28,14 +34,22 @@ The file has the keys of the cluster: keep it secret.
 Examples:
   microctl backup /backup/monday.tar.gz
   microctl backup - | ssh store 'cat > monday.tar.gz'
-  microctl backup check /backup/monday.tar.gz")]
+  microctl backup check /backup/monday.tar.gz
+  microctl backup s3://backups/production --backup-key backup.key
+  microctl backup list s3://backups/production")]
 pub struct Backup {
-    /// File to write, or - for standard output
+    /// File to write, - for standard output, or s3://BUCKET/PREFIX
     #[arg(required = true)]
     file: Option<PathBuf>,
     /// Back up what this member has, also without a quorum; the newest writes may be missing
     #[arg(long)]
     local: bool,
+    /// With s3://…: file with the key by which the backup is encrypted
+    #[arg(long, value_name = "FILE")]
+    backup_key: Option<PathBuf>,
+    /// Do not ask whether an existing file may be replaced
+    #[arg(short, long)]
+    yes: bool,
     #[command(subcommand)]
     command: Option<Command>,
 }
@@ -44,14 +58,41 @@ pub struct Backup {
 enum Command {
     /// Read a backup to its end, compare its checksums, and show what is in it; needs no daemon
     Check(Check),
+    /// Show the moments that can be restored from S3; needs no daemon
+    List(List),
+    /// Write the state of a moment from S3 into a backup file, without encryption; needs no daemon
+    Fetch(Fetch),
 }
 
 #[derive(Debug, Args)]
 struct Check {
-    /// The backup
+    /// The backup, or s3://BUCKET/PREFIX
     file: PathBuf,
     #[command(flatten)]
+    moment: Moment,
+    #[command(flatten)]
     output: Output,
+}
+
+#[derive(Debug, Args)]
+struct List {
+    /// s3://BUCKET/PREFIX
+    address: String,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Debug, Args)]
+struct Fetch {
+    /// s3://BUCKET/PREFIX
+    address: PathBuf,
+    /// File to write
+    file: PathBuf,
+    #[command(flatten)]
+    moment: Moment,
+    /// Do not ask whether an existing file may be replaced
+    #[arg(short, long)]
+    yes: bool,
 }
 
 impl Backup {
@@ -61,27 +102,84 @@ impl Backup {
         client: impl FnOnce() -> Result<Client, Usage>,
         state_dir: Option<PathBuf>,
     ) -> anyhow::Result<()> {
-        let Backup { file, local, command } = self;
-        match (command, file) {
-            (Some(Command::Check(Check { file, output })), _) => {
-                let description = checked(&file).await?;
+        let Backup { file, local, backup_key, yes, command } = self;
+        if let Some(command) = command {
+            return command.run().await;
+        }
+        // clap demands the file.
+        let file = file.ok_or_else(|| Usage::new("give the file to write"))?;
+        if let Some(bucket) = bucket::open(&file, backup_key.as_deref())? {
+            return to_bucket(&client()?, local, &bucket, yes).await;
+        }
+        if file == Path::new("-") {
+            if io::stdout().is_terminal() {
+                return Err(Usage::new("a backup is no text: write it to a file, or send it through a pipe").into());
+            }
+            return take(&client()?, local, &mut |piece| print_bytes(piece)).await.map(drop);
+        }
+        let client = client()?;
+        let written = to_file(&client, local, &file, state_dir.as_deref());
+        let bytes = replacing(file.display(), has_content(&file), yes, written).await?;
+        tell(&format!("{} has the whole cluster, {} MiB", file.display(), bytes.div_ceil(1 << 20)));
+        Ok(())
+    }
+}
+
+impl Command {
+    async fn run(self) -> anyhow::Result<()> {
+        match self {
+            Command::Check(Check { file, moment, output }) => {
+                let description = checked(&moment.local_file(&file).await?.path).await?;
                 print(&output.format.render(Look::of_stdout(), &description, listing)?)
             }
-            (None, Some(file)) if file == Path::new("-") => {
-                if io::stdout().is_terminal() {
-                    return Err(Usage::new("a backup is no text: write it to a file, or send it through a pipe").into());
-                }
-                take(&client()?, local, &mut |piece| print_bytes(piece)).await.map(drop)
+            Command::List(List { address, output }) => {
+                let times = BackupBucket::open(&address)?.restorable().await?;
+                print(&output.format.render(Look::of_stdout(), &times, |times| bucket::listing(times))?)
             }
-            (None, Some(file)) => {
-                let bytes = to_file(&client()?, local, &file, state_dir.as_deref()).await?;
-                tell(&format!("{} has the whole cluster, {} MiB", file.display(), bytes.div_ceil(1 << 20)));
+            Command::Fetch(Fetch { address, file, moment, yes }) => {
+                let cannot = || format!("cannot write {}", file.display());
+                let fetched = async {
+                    let mut new_file = NewFile::create(&file).with_context(cannot)?;
+                    let source = moment.local_file(&address).await?;
+                    let description = checked(&source.path).await?;
+                    io::copy(&mut fs::File::open(&source.path)?, &mut new_file).with_context(cannot)?;
+                    new_file.finish().with_context(cannot).map(|()| description)
+                };
+                let description = replacing(file.display(), has_content(&file), yes, fetched).await?;
+                note(&format!("{} has the state of {}", file.display(), whole_seconds(description.made_at)));
                 Ok(())
             }
-            // clap demands the file.
-            (None, None) => Err(Usage::new("give the file to write").into()),
         }
     }
+}
+
+/// Runs `write`. If that replaces a file, asks first on a terminal, and says so afterwards in a script.
+async fn replacing<T>(
+    file: impl Display,
+    exists: bool,
+    yes: bool,
+    write: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    // Not where standard error goes elsewhere: a script would wait at a question that nobody sees.
+    let asks = is_asking(yes) && io::stderr().is_terminal();
+    if exists && asks {
+        confirm(format!("{file} exists, and the backup replaces it.")).await?;
+    }
+    let written = write.await?;
+    if exists && !yes && !asks {
+        note(&format!("the backup has replaced the earlier {file}"));
+    }
+    Ok(written)
+}
+
+fn has_content(file: &Path) -> bool {
+    fs::metadata(file).is_ok_and(|file| file.is_file() && file.len() > 0)
+}
+
+async fn to_bucket(client: &Client, local: bool, bucket: &BackupBucket, yes: bool) -> anyhow::Result<()> {
+    let stored = async { Ok(bucket.store(client.backup(local).await?).await?) };
+    let address = replacing(bucket, bucket.is_taken().await?, yes, stored).await?;
+    print(&format!("{address}\n"))
 }
 
 /// Reads a backup to its end, with the progress on a terminal.

@@ -122,7 +122,7 @@ fn loopback(text: &str) -> Result<SocketAddr, String> {
 }
 
 /// Whether a browser with windows can open here. Otherwise the system may start one in this terminal.
-fn has_desktop() -> bool {
+pub(super) fn has_desktop() -> bool {
     let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     cfg!(target_os = "macos") || is_set("DISPLAY") || is_set("WAYLAND_DISPLAY")
 }

@@ -12,7 +12,7 @@ use microcluster_client::{
 
 use tokio::task::JoinSet;
 
-use super::backup::checked;
+use super::backup::{LocalFile, Moment, checked};
 use super::certificates::read;
 use super::failure::{AlreadyMember, Usage};
 use super::output::{note, print, tell, whole_seconds};
@@ -29,6 +29,7 @@ Examples:
   microctl init c1 10.0.0.1:9000 --bootstrap --cluster-name production
   microctl init c1 10.0.0.1:9000 --bootstrap --cert-names db.example,10.0.0.2,10.0.0.3
   microctl init c1 10.0.0.1:9000 --bootstrap --restore backup.tar.gz --keep users,members
+  microctl init c1 10.0.0.1:9000 --bootstrap --restore s3://backups/production --at \"2026-12-24 10:05\"
   microctl init c2 10.0.0.2:9000 --token \"$(microctl --state-dir /var/lib/c1 tokens add c2)\"
 
 The exit code is 3 if this daemon is that member already, so that a script can take that for a success.")]
@@ -53,9 +54,12 @@ pub struct Arguments {
     /// `microctl remote add NAME ADDRESS --owner FILE --key FILE`
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     owner: Option<PathBuf>,
-    /// Begin with the product's tables in this file: a backup, an SQLite file, or SQL text
+    /// Begin with the product's tables in this file: a backup, an SQLite file, or SQL text; or with those in
+    /// s3://BUCKET/PREFIX
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     restore: Option<PathBuf>,
+    #[command(flatten)]
+    moment: Box<Moment>,
     /// What to keep of the cluster in the backup: its users, with the certificate by which they know the cluster; and
     /// its members, each with a new join token
     #[arg(long, value_name = "WHAT", value_delimiter = ',', requires = "restore")]
@@ -104,12 +108,21 @@ impl Arguments {
             cert_names,
             owner,
             restore,
+            moment,
             keep,
             beside,
             failure_domain,
             config,
         } = self;
-        let restored = restore.map(|file| Restored { file, keep, beside, first: name.clone() });
+        let restored = match restore {
+            Some(source) => {
+                let (file, arguments) =
+                    (moment.local_file(&source).await?, format!("{}{}", source.display(), moment.flags()));
+                Some(Restored { file, arguments, keep, beside, first: name.clone() })
+            }
+            None if moment.flags().is_empty() => None,
+            None => return Err(Usage::new("--at and --backup-key need --restore s3://BUCKET/PREFIX").into()),
+        };
         if let Some(restored) = &restored {
             restored.check().await?;
         }
@@ -172,7 +185,9 @@ async fn failure(client: &Client, (name, address): (Name, Address), error: Error
 
 /// A file whose tables a new cluster begins with.
 struct Restored {
-    file: PathBuf,
+    file: LocalFile,
+    /// What `microctl restore` needs for the same tables.
+    arguments: String,
     keep: Vec<Kept>,
     /// The old cluster may still run.
     beside: bool,
@@ -183,7 +198,7 @@ struct Restored {
 impl Restored {
     /// Reads a backup to its end before the new cluster begins.
     async fn check(&self) -> anyhow::Result<()> {
-        let Some(backup) = described(&self.file).await? else {
+        let Some(backup) = described(&self.file.path).await? else {
             if self.keep.is_empty() {
                 return Ok(());
             }
@@ -192,7 +207,7 @@ impl Restored {
         if !self.keep.is_empty() && !self.beside {
             self.check_old_cluster(&backup).await?;
         }
-        checked(&self.file).await.map(drop)
+        checked(&self.file.path).await.map(drop)
     }
 
     /// Fails if the cluster of the backup still runs. Its users would not know which of the two they use.
@@ -218,10 +233,9 @@ impl Restored {
 
     async fn run(self, client: &Client) -> anyhow::Result<()> {
         let again = || {
-            let file = self.file.display();
-            format!("the new cluster runs, and has no data yet; try again with `microctl restore {file}`")
+            format!("the new cluster runs, and has no data yet; try again with `microctl restore {}`", self.arguments)
         };
-        let report = send(client, &self.file, self.keep.contains(&Kept::Users)).await.with_context(again)?;
+        let report = send(client, &self.file.path, self.keep.contains(&Kept::Users)).await.with_context(again)?;
         match &report.backup {
             Some(backup) => note(&format!("the tables are those of {}", whole_seconds(backup.made_at))),
             None => note("the tables are those of the file"),

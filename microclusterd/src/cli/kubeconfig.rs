@@ -8,11 +8,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use microcluster::axum::http::Method;
-use microcluster_client::{Address, Client, Name, Secret, UserRequest};
+use microcluster_client::{Address, Client, Issuer, Name, Secret, UserRequest};
 use serde_json::{Value, json};
 
 use super::Context;
 use super::output::{note, print};
+use super::remote::chosen_issuer;
 
 /// The name in the cluster's certificate.
 const CERTIFICATE_NAME: &str = "cluster.microcluster";
@@ -28,10 +29,14 @@ pub struct Arguments {
     /// User whose new token the file has; a user that does not exist is made, in the group admins
     #[arg(long, value_name = "NAME", default_value = "kubectl")]
     user: Name,
+    /// Write no token: kubectl signs in at an issuer of OpenID Connect, with its plug-in oidc-login; give the name of
+    /// the issuer if there are several
+    #[arg(long, value_name = "NAME", conflicts_with = "user")]
+    issuer: Option<Option<Name>>,
 }
 
 impl Arguments {
-    /// Prints the configuration, with a new token.
+    /// Prints the configuration, with a new token or with the sign-in at an issuer.
     ///
     /// # Errors
     /// When the member has no API server, or refuses, with a text for people.
@@ -62,14 +67,38 @@ impl Arguments {
         };
         let path = state_dir.join("cluster.crt");
         let authority = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let is_new = client.users().await?.iter().all(|user| user.name != self.user);
-        let groups = if is_new { vec!["admins".parse()?] } else { Vec::new() };
-        if is_new {
-            note(&format!("{} is a new user in the group admins, and may do everything", self.user));
-        }
-        let token = client.add_user(&UserRequest::token(self.user.clone()).groups(groups)).await?;
-        print(&serde_norway::to_string(&config(&authority, &servers, &self.user, &token))?)
+        let (user, credential) = match &self.issuer {
+            Some(name) => {
+                let issuer = chosen_issuer(&client, name.as_ref()).await?;
+                (issuer.name.clone(), plug_in(&issuer))
+            }
+            None => (self.user.clone(), json!({"token": new_token(&client, &self.user).await?.expose()})),
+        };
+        print(&serde_norway::to_string(&config(&authority, &servers, &user, &credential))?)
     }
+}
+
+async fn new_token(client: &Client, name: &Name) -> anyhow::Result<Secret> {
+    let is_new = client.users().await?.iter().all(|user| user.name != *name);
+    let groups = if is_new { vec!["admins".parse()?] } else { Vec::new() };
+    if is_new {
+        note(&format!("{name} is a new user in the group admins, and may do everything"));
+    }
+    Ok(client.add_user(&UserRequest::token(name.clone()).groups(groups)).await?)
+}
+
+/// Has kubectl get its token from kubelogin.
+fn plug_in(issuer: &Issuer) -> Value {
+    let (url, client) = (format!("--oidc-issuer-url={}", issuer.url), format!("--oidc-client-id={}", issuer.client_id));
+    let scopes = issuer.scopes.iter().map(|scope| format!("--oidc-extra-scope={scope}"));
+    let arguments = ["oidc-login".to_owned(), "get-token".to_owned(), url, client];
+    let arguments: Vec<String> = arguments.into_iter().chain(scopes).collect();
+    json!({"exec": {
+        "apiVersion": "client.authentication.k8s.io/v1",
+        "interactiveMode": "IfAvailable",
+        "command": "kubectl",
+        "args": arguments,
+    }})
 }
 
 /// Where clients reach the API server of a member.
@@ -82,7 +111,7 @@ async fn address(client: &Client, member: Address) -> anyhow::Result<String> {
 }
 
 /// The file, with a context for each member. The first one is used.
-fn config(authority: &[u8], servers: &[(Name, String)], user: &Name, token: &Secret) -> Value {
+fn config(authority: &[u8], servers: &[(Name, String)], user: &Name, credential: &Value) -> Value {
     let authority = STANDARD.encode(authority);
     let cluster = |(name, server): &(Name, String)| {
         json!({"name": name, "cluster": {
@@ -98,6 +127,6 @@ fn config(authority: &[u8], servers: &[(Name, String)], user: &Name, token: &Sec
         "current-context": servers.first().map(|(name, _)| name),
         "clusters": servers.iter().map(cluster).collect::<Vec<_>>(),
         "contexts": servers.iter().map(context).collect::<Vec<_>>(),
-        "users": [{"name": user, "user": {"token": token.expose()}}],
+        "users": [{"name": user, "user": credential}],
     })
 }

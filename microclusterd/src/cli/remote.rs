@@ -1,24 +1,35 @@
 //! `microctl remote`: clusters that this machine controls from afar.
 //!
-//! Each has a folder below `~/.config/microcluster/remotes` with one file. The key in it never leaves the machine.
+//! Each has a folder below `~/.config/microcluster/remotes` with the credential: a key that never leaves the machine,
+//! or the tokens of an issuer.
 
-use std::fs::{self, DirBuilder, File};
+mod issued;
+mod sign_in;
+mod tokens;
+
+use std::fs::{self, DirBuilder};
 use std::io::{self, IsTerminal, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
+use microcluster::NewFile;
 use microcluster_client::{
     Address, Client, Fingerprint, Identity, Invitation, Name, Secret, ServerTrust, Timestamp, TlsError, UserRequest,
     client_config,
 };
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use super::certificates::read;
 use super::failure::Usage;
 use super::output::{Field, Listing, Look, Output, print, tell};
+use sign_in::Way;
+use tokens::{Account, Tokens};
+
+pub(super) use issued::chosen_issuer;
 
 const FILE: &str = "remote.json";
 /// The user that a bootstrap makes for the certificate in `init --owner`, and its group.
@@ -33,26 +44,30 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Add a cluster, by an invitation or as the owner of a new one
+    /// Add a cluster, by an invitation, by a sign-in at an issuer, or as the owner of a new one
     #[command(after_help = "\
 Examples:
   microctl remote add prod INVITATION
+  microctl remote add prod 10.0.0.1:9000 --issuer
   microctl remote add prod 10.0.0.1:9000 --owner owner.pem --key owner.key
   microctl --remote prod cluster list")]
     Add(Add),
+    /// Sign in again at the issuer of a cluster
+    Login(Login),
     /// List the clusters that were added here
     List(Output),
     /// Learn the new certificate of a cluster, after `certificates renew cluster`
     Renew(Renew),
-    /// Forget a cluster and delete the key for it
+    /// Forget a cluster and delete the key or the tokens for it
     Remove(Remove),
 }
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("by_address").args(["owner", "issuer"]))]
 pub struct Add {
     /// Name for the cluster on this machine
     name: Name,
-    /// An invitation from `microctl users add`; or, with --owner, the address of a member
+    /// An invitation from `microctl users add`; or, with --issuer or --owner, the address of a member
     #[arg(value_name = "INVITATION")]
     target: String,
     /// File with the certificate that `microctl init --owner` was given, PEM
@@ -62,8 +77,24 @@ pub struct Add {
     #[arg(long, value_name = "FILE", requires = "owner")]
     key: Option<PathBuf>,
     /// Fingerprint of the certificate of the cluster, instead of the question whether it is the right one
-    #[arg(long, requires = "owner")]
+    #[arg(long, requires = "by_address")]
     fingerprint: Option<Fingerprint>,
+    /// Sign in at an issuer of OpenID Connect that the cluster trusts; with its name if there are several
+    #[arg(long, value_name = "NAME")]
+    issuer: Option<Option<Name>>,
+    /// File with the authorities for the certificate of the issuer, PEM, instead of those of the system
+    #[arg(long, value_name = "FILE", requires = "issuer")]
+    issuer_ca: Option<PathBuf>,
+    #[command(flatten)]
+    way: Way,
+}
+
+#[derive(Debug, Args)]
+pub struct Login {
+    /// Name of the cluster on this machine
+    name: Name,
+    #[command(flatten)]
+    way: Way,
 }
 
 #[derive(Debug, Args)]
@@ -81,7 +112,9 @@ pub struct Remove {
 /// A cluster on other machines, and the credential for it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Remote {
-    user: Name,
+    #[serde(skip)]
+    dir: PathBuf,
+    user: String,
     addresses: Vec<Address>,
     /// The certificate of the cluster.
     fingerprint: Fingerprint,
@@ -89,14 +122,24 @@ pub(super) struct Remote {
     #[serde(default)]
     members: Vec<(Address, Fingerprint)>,
     expires_at: Timestamp,
+    /// Both are empty for the user of an issuer.
     certificate: String,
     key: Secret,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    account: Option<Account>,
+}
+
+/// What proves the user of a remote cluster.
+pub(super) enum Proof {
+    Certificate(Identity),
+    Token(watch::Receiver<Secret>),
 }
 
 impl Command {
     pub async fn run(self) -> anyhow::Result<()> {
         match self {
             Command::Add(add) => add.run().await,
+            Command::Login(Login { name, way }) => issued::login(Remote::read(&Remote::dir(&name)?)?, &way).await,
             Command::List(output) => {
                 let remotes = all()?;
                 let public: Vec<_> = remotes.iter().map(|(name, remote)| remote.public(name)).collect();
@@ -107,7 +150,12 @@ impl Command {
                 let dir = Remote::dir(&name)?;
                 let remote = Remote::read(&dir)?;
                 fs::remove_dir_all(&dir).with_context(|| format!("cannot delete {}", dir.display()))?;
-                tell(&format!("an admin can revoke the credential too: microctl users list; {} has it", remote.user));
+                if remote.account.is_none() {
+                    tell(&format!(
+                        "an admin can revoke the credential too: microctl users list; {} has it",
+                        remote.user
+                    ));
+                }
                 Ok(())
             }
         }
@@ -120,25 +168,34 @@ impl Add {
         if dir.exists() {
             bail!("there is a remote cluster {} already; remove it first with `microctl remote remove`", self.name);
         }
+        if let Some(issuer) = &self.issuer {
+            let cluster = self.confirmed_cluster().await?;
+            return issued::add(&dir, cluster, issuer.as_ref(), self.issuer_ca, &self.way).await;
+        }
         let invitation = match (&self.owner, &self.key) {
             (Some(owner), Some(key)) => self.invitation_of_owner(&Identity::new(read(owner)?, read(key)?)).await?,
             _ if self.target.parse::<Address>().is_ok() => {
-                return Err(Usage::new("an address needs --owner and --key; everyone else needs an invitation").into());
+                return Err(Usage::new(
+                    "an address needs --owner and --key, or --issuer; everyone else needs an invitation",
+                )
+                .into());
             }
             _ => self.target.parse::<Invitation>().map_err(|e| Usage::new(e.to_string()))?,
         };
         let made = rcgen::generate_simple_self_signed([invitation.user.to_string()]).context("cannot make a key")?;
         let mut remote = Remote {
-            user: invitation.user.clone(),
+            dir: dir.clone(),
+            user: invitation.user.to_string(),
             addresses: invitation.addresses.clone(),
             fingerprint: invitation.fingerprint,
             members: Vec::new(),
             expires_at: Timestamp::ZERO,
             certificate: made.cert.pem(),
             key: Secret::new(made.signing_key.serialize_pem()),
+            account: None,
         };
         // Stored first, because an invitation is accepted once.
-        remote.store(&dir)?;
+        remote.store()?;
         let accepted = accept(&remote.client()?, &invitation).await;
         match accepted {
             Ok(expires_at) => remote.expires_at = expires_at,
@@ -149,7 +206,7 @@ impl Add {
             }
         }
         remote.learn_members().await;
-        remote.store(&dir)?;
+        remote.store()?;
         let Remote { user, expires_at, .. } = remote;
         tell(&format!("you are {user} until {expires_at}; now: microctl --remote {} cluster list", self.name));
         Ok(())
@@ -157,6 +214,14 @@ impl Add {
 
     /// Has the first admin invite itself, so that the key of the owner need not stay on this machine.
     async fn invitation_of_owner(&self, owner: &Identity) -> anyhow::Result<Invitation> {
+        let (address, shown) = self.confirmed_cluster().await?;
+        let client = Client::tls(address, Some(owner), &ServerTrust::Pinned(shown))?;
+        let request = UserRequest::invitation(OWNER.parse()?).groups([ADMINS.parse()?]);
+        Ok(client.add_user(&request).await?.expose().parse()?)
+    }
+
+    /// The address of the member, and the certificate of the cluster once the user has confirmed it.
+    async fn confirmed_cluster(&self) -> anyhow::Result<(Address, Fingerprint)> {
         let address = self.target.parse::<Address>().map_err(|e| Usage::new(e.to_string()))?;
         let shown = shown_certificate(address).await?;
         match self.fingerprint {
@@ -164,9 +229,7 @@ impl Add {
             Some(_) => bail!("the server at {address} has the certificate {shown}: it is not the expected cluster"),
             None => confirm(address, shown)?,
         }
-        let client = Client::tls(address, Some(owner), &ServerTrust::Pinned(shown))?;
-        let request = UserRequest::invitation(OWNER.parse()?).groups([ADMINS.parse()?]);
-        Ok(client.add_user(&request).await?.expose().parse()?)
+        Ok((address, shown))
     }
 }
 
@@ -185,19 +248,27 @@ impl Remote {
 
     /// A client that tries one address after the other.
     pub fn client(&self) -> anyhow::Result<Client> {
-        Ok(Client::any_as(&self.addresses, &self.identity(), &ServerTrust::Pinned(self.fingerprint))?)
+        let trust = ServerTrust::Pinned(self.fingerprint);
+        Ok(match self.proof()? {
+            Proof::Certificate(identity) => Client::any_as(&self.addresses, &identity, &trust)?,
+            Proof::Token(token) => Client::any(&self.addresses, &trust)?.renewed_bearer(token),
+        })
     }
 
-    pub fn identity(&self) -> Identity {
-        Identity::new(self.certificate.clone(), self.key.expose())
+    pub fn proof(&self) -> anyhow::Result<Proof> {
+        match &self.account {
+            Some(account) => account.token(&self.dir).map(Proof::Token),
+            None => Ok(Proof::Certificate(Identity::new(self.certificate.clone(), self.key.expose()))),
+        }
     }
 
     /// Asks each member for its own certificate. A member that does not answer is left out.
     async fn learn_members(&mut self) {
+        let Ok(proof) = self.proof() else { return };
+        let trust = ServerTrust::Pinned(self.fingerprint);
         let mut members = Vec::new();
         for address in &self.addresses {
-            let client = Client::tls(*address, Some(&self.identity()), &ServerTrust::Pinned(self.fingerprint));
-            if let Ok(client) = client
+            if let Ok(client) = proof.client(|identity| Ok(Client::tls(*address, identity, &trust)?))
                 && let Ok(fingerprint) = certificate(&client.timeout(ANSWER_TIMEOUT), "server").await
             {
                 members.push((*address, fingerprint));
@@ -208,7 +279,7 @@ impl Remote {
 
     /// The cluster's certificate, as a member with this certificate of its own says.
     async fn ask_member(&self, address: Address, pinned: Fingerprint) -> anyhow::Result<Fingerprint> {
-        let client = member_client(address, pinned, Some(&self.identity()))?;
+        let client = self.proof()?.client(|identity| member_client(address, pinned, identity))?;
         certificate(&client.timeout(ANSWER_TIMEOUT), "cluster").await
     }
 
@@ -222,27 +293,42 @@ impl Remote {
             read => read.with_context(|| format!("cannot read {}", path.display()))?,
         };
         // Without the text of the parser, which may quote the key.
-        let parsed = serde_json::from_slice(&text).ok();
+        let parsed = serde_json::from_slice(&text).ok().map(|remote| Remote { dir: dir.to_owned(), ..remote });
         parsed.with_context(|| format!("{} is damaged; delete it, and ask an admin for an invitation", path.display()))
     }
 
-    fn store(&self, dir: &Path) -> anyhow::Result<()> {
-        let write = || -> io::Result<()> {
-            DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-            let new = dir.join("remote.json.new");
-            let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-            file.write_all(&serde_json::to_vec_pretty(self)?)?;
-            file.sync_all()?;
-            fs::rename(new, dir.join(FILE))
-        };
-        write().with_context(|| format!("cannot write to {}", dir.display()))
+    fn store(&self) -> anyhow::Result<()> {
+        store(&self.dir, FILE, self)
     }
 
     fn public(&self, name: &Name) -> Listed {
-        let Remote { user, addresses, fingerprint, expires_at, .. } = self;
+        let Remote { user, addresses, fingerprint, .. } = self;
         let (user, addresses) = (user.clone(), addresses.clone());
-        Listed { name: name.clone(), user, addresses, fingerprint: *fingerprint, expires_at: *expires_at }
+        let expires_at = Tokens::read(&self.dir).map_or(self.expires_at, |tokens| tokens.expires_at);
+        let expires_at = Timestamp::from_unix_seconds(expires_at.unix_seconds()).unwrap_or(expires_at);
+        Listed { name: name.clone(), user, addresses, fingerprint: *fingerprint, expires_at }
     }
+}
+
+impl Proof {
+    /// A client with this proof. `connect` makes one with or without a certificate.
+    pub fn client(&self, connect: impl FnOnce(Option<&Identity>) -> anyhow::Result<Client>) -> anyhow::Result<Client> {
+        match self {
+            Proof::Certificate(identity) => connect(Some(identity)),
+            Proof::Token(token) => Ok(connect(None)?.renewed_bearer(token.clone())),
+        }
+    }
+}
+
+/// Replaces a file in the folder of a remote cluster. Only this user can read it.
+fn store(dir: &Path, name: &str, content: &impl Serialize) -> anyhow::Result<()> {
+    let write = || -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        let mut file = NewFile::create(&dir.join(name))?;
+        file.write_all(&serde_json::to_vec_pretty(content)?)?;
+        file.finish()
+    };
+    write().with_context(|| format!("cannot write to {}", dir.display()))
 }
 
 /// A client that knows a member by the member's own certificate, which stays when that of the cluster is renewed.
@@ -264,7 +350,7 @@ async fn renew(dir: &Path) -> anyhow::Result<()> {
             Ok(fingerprint) => {
                 remote.fingerprint = fingerprint;
                 remote.learn_members().await;
-                remote.store(dir)?;
+                remote.store()?;
                 tell(&format!("the cluster has the certificate {fingerprint}"));
                 return Ok(());
             }
@@ -284,7 +370,7 @@ async fn certificate(client: &Client, name: &str) -> anyhow::Result<Fingerprint>
 #[derive(Serialize)]
 struct Listed {
     name: Name,
-    user: Name,
+    user: String,
     addresses: Vec<Address>,
     fingerprint: Fingerprint,
     expires_at: Timestamp,
@@ -294,8 +380,7 @@ fn listing(remotes: &[Listed]) -> Listing {
     let mut listing = Listing::new(["NAME", "USER", "ADDRESSES", "EXPIRES AT"]).wrapping(2);
     for remote in remotes {
         let addresses: Vec<_> = remote.addresses.iter().map(ToString::to_string).collect();
-        let fields =
-            [remote.name.to_string(), remote.user.to_string(), addresses.join(" "), remote.expires_at.to_string()];
+        let fields = [remote.name.to_string(), remote.user.clone(), addresses.join(" "), remote.expires_at.to_string()];
         listing.row(fields.map(Field::new));
     }
     listing

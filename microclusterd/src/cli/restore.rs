@@ -1,4 +1,4 @@
-//! `microctl restore`: brings back the product's tables from a file.
+//! `microctl restore`: brings back the product's tables from a file, or from S3.
 
 mod source;
 
@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use microcluster_client::{Address, BackupDescription, Client, Name, RestoreReport};
 
-use super::backup::checked;
+use super::backup::{Moment, checked};
 use super::failure::Usage;
 use super::output::{note, whole_seconds};
 
@@ -21,19 +21,22 @@ All members replace their tables as one change. Members, users, certificates and
 
 Examples:
   microctl restore /backup/monday.tar.gz
+  microctl restore s3://backups/production --at \"5m ago\"
   microctl restore old.db
   sqlite3 old.db .dump | microctl restore -
   microctl restore --undo
 To restore into a new cluster: microctl init NAME ADDRESS --bootstrap --restore FILE")]
 pub struct Restore {
     /// A backup, an SQLite file, or SQL text such as that of `sqlite3 FILE .dump`, also compressed; - for standard
-    /// input
+    /// input; or s3://BUCKET/PREFIX
     #[arg(required_unless_present = "undo")]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    moment: Moment,
     /// Bring back the tables that the last restore has replaced
     ///
     /// The member that did the restore keeps them until the next one, or until its disk needs the room.
-    #[arg(long, conflicts_with_all = ["file", "check"])]
+    #[arg(long, conflicts_with_all = ["file", "check", "at", "backup_key"])]
     undo: bool,
     /// Only read the backup to its end, compare its checksums, and show when it was made
     #[arg(long)]
@@ -46,13 +49,13 @@ pub struct Restore {
 impl Restore {
     /// Runs the command. `client` is called only if a daemon is needed.
     pub async fn run(self, client: impl FnOnce() -> Result<Client, Usage>) -> anyhow::Result<()> {
-        let Restore { file, undo, check, yes } = self;
-        let asks = !yes && io::stdin().is_terminal();
+        let Restore { file, moment, undo, check, yes } = self;
+        let asks = is_asking(yes);
         let Some(file) = file else {
             debug_assert!(undo, "clap demands one of the two");
             let client = client()?;
             if asks {
-                confirm("All members get back the product's tables from before the last restore.")?;
+                confirm("All members get back the product's tables from before the last restore.".to_owned()).await?;
             }
             let report = client.restore_replaced().await?;
             note("the tables are those from before the last restore");
@@ -60,7 +63,7 @@ impl Restore {
             return Ok(());
         };
         if check {
-            let found = checked(&file).await?;
+            let found = checked(&moment.local_file(&file).await?.path).await?;
             note(&format!(
                 "{} is a whole backup of {}, made at {}",
                 file.display(),
@@ -70,14 +73,15 @@ impl Restore {
             return Ok(());
         }
         let client = client()?;
+        let local = moment.local_file(&file).await?;
         if asks && file != Path::new("-") {
-            let source = match described(&file).await? {
+            let source = match described(&local.path).await? {
                 Some(backup) => origin(&backup, &members(&client).await),
                 None => "no backup of a cluster".to_owned(),
             };
-            confirm(&format!("{} is {source}. All members replace the product's tables by it.", file.display()))?;
+            confirm(format!("{} is {source}. All members replace the product's tables by it.", file.display())).await?;
         }
-        let report = send(&client, &file, false).await?;
+        let report = send(&client, &local.path, false).await?;
         tell_of(&report, &members(&client).await);
         Ok(())
     }
@@ -122,7 +126,17 @@ pub(super) fn tell_rest(report: &RestoreReport) {
     }
 }
 
-fn confirm(what: &str) -> anyhow::Result<()> {
+/// Whether a command asks before it replaces something: on a terminal, unless it has `--yes`.
+pub(super) fn is_asking(yes: bool) -> bool {
+    !yes && io::stdin().is_terminal()
+}
+
+/// Fails unless the user agrees. Signals are handled meanwhile.
+pub(super) async fn confirm(what: String) -> anyhow::Result<()> {
+    tokio::task::spawn_blocking(move || ask(&what)).await?
+}
+
+fn ask(what: &str) -> anyhow::Result<()> {
     eprint!("{what} Go on? [y/N] ");
     io::stderr().flush().ok();
     let mut answer = String::new();

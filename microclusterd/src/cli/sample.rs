@@ -47,6 +47,8 @@ pub(super) struct Sample {
     pub disk_full: f64,
     /// 1 if the backups that the member makes by itself fail.
     pub backup_failed: f64,
+    /// 1 if the backups to S3 fail.
+    pub bucket_failed: f64,
     /// How many credentials of users end soon.
     pub credentials_ending: f64,
     /// When the member's own certificate ends, in seconds since 1970; 0 if it does not tell.
@@ -95,6 +97,7 @@ impl Sample {
             disk_size: sum("microcluster_disk_size_bytes"),
             disk_full: sum("microcluster_disk_full"),
             backup_failed: sum("microcluster_backup_failed"),
+            bucket_failed: sum("microcluster_bucket_failed"),
             credentials_ending: sum("microcluster_credentials_ending"),
             server_certificate_ends: sum_of("microcluster_certificate_expiry_timestamp_seconds", &|labels| {
                 labels.contains("certificate=\"server\"")

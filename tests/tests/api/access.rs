@@ -57,6 +57,8 @@ pub(super) const ROUTES: &[Row] = &[
     ("GET /core/1.0/registrations", "", [200, 200, 403, 403, 403, 503]),
     ("POST /core/1.0/registrations/nobody", "{}", [400, 400, 403, 403, 403, 503]),
     ("DELETE /core/1.0/registrations/nobody", "", [400, 400, 403, 403, 403, 503]),
+    ("GET /core/1.0/issuers", "", [200, 200, 200, 200, 200, 200]),
+    ("GET /core/1.0/whoami", "", [200, 200, 403, 403, 403, 503]),
     ("GET /core/1.0/users", "", [200, 200, 403, 403, 403, 503]),
     ("POST /core/1.0/users", "{}", [400, 400, 403, 403, 403, 503]),
     ("POST /core/1.0/users/accept", "{}", [400, 400, 400, 400, 400, 503]),

@@ -46,6 +46,8 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("GET /core/1.0/registrations", [200, 200, 200, 403, 401]),
     ("POST /core/1.0/registrations/nobody", [400, 403, 400, 403, 401]),
     ("DELETE /core/1.0/registrations/nobody", [400, 403, 400, 403, 401]),
+    ("GET /core/1.0/issuers", [200, 200, 200, 200, 200]),
+    ("GET /core/1.0/whoami", [200, 200, 200, 200, 401]),
     ("GET /core/1.0/users", [200, 403, 403, 403, 401]),
     ("POST /core/1.0/users", [400, 403, 403, 403, 401]),
     ("POST /core/1.0/users/accept", [400, 400, 400, 400, 400]),

@@ -33,7 +33,11 @@ async fn a_backup_is_restored_here_and_in_a_new_cluster() {
     let file = text(&path);
     let back_up = ["backup", file];
     let (taken, _) = tokio::join!(microctl(other, &back_up), first.sql("CREATE TABLE beside (a)"));
+    assert_eq!(taken.stderr, "");
     taken.done();
+    let again = microctl(other, &back_up).await;
+    assert!(again.stderr.contains("has replaced the earlier"), "{again:?}");
+    again.done();
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "no part of it is left");
     let found = microctl(other, &["backup", "check", file, "-f", "json"]).await.done();

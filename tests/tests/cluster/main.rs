@@ -4,6 +4,7 @@
 mod backup;
 mod black_hole;
 mod bootstrap;
+mod bucket;
 mod clocks;
 mod console;
 mod crash;
@@ -15,6 +16,7 @@ mod fleet;
 mod fleet_size;
 mod follow;
 mod isolation;
+mod issuers;
 mod join;
 mod join_crash;
 mod join_many;

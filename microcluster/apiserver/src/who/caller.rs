@@ -68,9 +68,7 @@ impl Requester {
         match caller {
             Caller::Socket => Ok(Requester::new("system:admin", [MASTERS])),
             Caller::Member(name) => Ok(Requester::new(format!("system:node:{name}"), [MASTERS])),
-            Caller::User(user) => {
-                Ok(Requester::new(user.name.as_str(), user.groups.iter().map(|group| group.as_str())))
-            }
+            Caller::User(user) => Ok(Requester::new(user.full_name(), user.all_groups())),
             _ => Err(Failure::forbidden(
                 "only users and members of the cluster may use the API server: `microctl kubeconfig` writes a file \
                  with a token",

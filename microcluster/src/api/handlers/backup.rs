@@ -1,13 +1,13 @@
 //! Backups of the whole cluster.
 
-use std::io::{self, BufWriter, Read, Write};
+use std::io::{self, Read};
 
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::StreamExt;
 use http::HeaderValue;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use microcluster_client::{EventKind, RestoreReport};
@@ -19,11 +19,9 @@ use crate::api::extract::Flags;
 use crate::backup;
 use crate::error::{Chain, Error};
 use crate::state::State;
-use crate::tasks::blocking;
 
-/// How many pieces may wait for the client, and about how many bytes each has.
+/// How many pieces of an upload may wait for the restore.
 const PIECES_MAX: usize = 4;
-const PIECE_BYTES: usize = 64 << 10;
 
 /// GET `/core/1.0/backup`: the answer is the file. With `local=1` it has what this member has, also without a quorum.
 pub(in crate::api) async fn backup_take(
@@ -36,28 +34,17 @@ pub(in crate::api) async fn backup_take(
     let time = taken.description.made_at.to_string().replace(':', "");
     let name = format!("attachment; filename=\"{}.{time}.tar.gz\"", taken.description.made_by);
     let made_at = taken.description.made_at.to_string();
-    let (sender, pieces) = mpsc::channel(PIECES_MAX);
+    let (pieces, written) = taken.pieces();
     context.tasks.spawn("backup", async move {
-        let written = blocking("backup", move || {
-            let pipe = BufWriter::with_capacity(PIECE_BYTES, Pipe(sender.clone()));
-            let written = taken.write(pipe).and_then(|mut pipe| pipe.flush());
-            if let Err(e) = &written {
-                // The client may be gone.
-                drop(sender.blocking_send(Err(io::Error::new(e.kind(), e.to_string()))));
-            }
-            written
-        });
         match written.await {
-            Ok(Ok(())) => {
+            Ok(()) => {
                 tracing::info!("a client has taken a backup");
                 node.tell_of(EventKind::Backup, &made_at).await;
             }
-            Ok(Err(e)) => tracing::warn!(error = %Chain(&e), "a backup was not sent to its end"),
-            Err(lost) => tracing::error!(error = %lost, "a backup was not sent to its end"),
+            Err(e) => tracing::warn!(error = %Chain(&e), "a backup was not sent to its end"),
         }
     });
     // An error closes the connection before the end of the answer, so that the client sees that it is incomplete.
-    let pieces = stream::unfold(pieces, |mut pieces| async { pieces.recv().await.map(|piece| (piece, pieces)) });
     let mut response = Response::new(Body::from_stream(pieces));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/gzip"));
     if let Ok(name) = name.parse() {
@@ -115,20 +102,5 @@ impl Read for Upload {
         let length = buffer.len().min(self.piece.len());
         buffer[..length].copy_from_slice(&self.piece.split_to(length));
         Ok(length)
-    }
-}
-
-/// Passes each write on as a piece of an answer. Blocks while the client is slower.
-struct Pipe(mpsc::Sender<io::Result<Bytes>>);
-
-impl Write for Pipe {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
-        sent.map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the client has gone"))?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }

@@ -9,12 +9,13 @@ use microcluster_client::{
 
 use crate::api::envelope::{Answer, EMPTY};
 use crate::api::extract::{Body, Flags, MapBody};
-use crate::backup::Backups;
+use crate::backup::{Backups, Shipping};
 use crate::cluster::member_config::Missing;
 use crate::db::RaftState;
 use crate::error::Error;
 use crate::health::Health;
 use crate::jobs::{self, Progress};
+use crate::oidc::Issuers;
 use crate::state::{Lifecycle, NotNow, State};
 
 /// Clients of the Go daemon ask for a restart with this flag. Here every change takes effect at once, so the flag is
@@ -133,6 +134,8 @@ pub(in crate::api) async fn status_show(state: State) -> Result<Answer<DaemonRep
     report.not_reached_by = node.not_reached_by();
     report.cluster_name = node.cluster_name().await?;
     report.backups = state.shared::<Backups>().and_then(|backups| backups.status(&state));
+    report.bucket = state.shared::<Shipping>().map(|shipping| shipping.status(node.now()));
+    report.failed_issuers = state.shared::<Issuers>().map(|issuers| issuers.failures()).unwrap_or_default();
     if let Some(health) = state.shared::<Health>() {
         report.failed_checks = health.failed_checks(&state).await;
     }

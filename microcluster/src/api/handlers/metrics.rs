@@ -3,11 +3,12 @@
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 
-use crate::backup::Backups;
+use crate::backup::{Backups, Shipping};
 use crate::cluster::measure_certificate;
 use crate::error::Error;
 use crate::health::Health;
 use crate::metrics::{self, Metrics, number};
+use crate::oidc::Issuers;
 use crate::state::{Measurements, State};
 
 /// GET `/core/1.0/metrics`
@@ -28,6 +29,12 @@ pub(crate) async fn metrics_show(state: State) -> Result<Response, Error> {
     }
     if let Ok(node) = state.joined_node() {
         node.measure(&core).await;
+        if let Some(shipping) = state.shared::<Shipping>() {
+            shipping.measure(node.now(), &core);
+        }
+    }
+    if let Some(issuers) = state.shared::<Issuers>() {
+        issuers.measure(&core);
     }
     if let Some(backups) = state.shared::<Backups>() {
         backups.measure(&state, &core);

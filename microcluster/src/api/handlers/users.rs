@@ -1,21 +1,47 @@
 //! Users: add, list, remove, and their credentials.
 
 use axum::Extension;
-use axum::extract::Path;
+use axum::extract::{Path, Request};
 use axum::response::{IntoResponse, Response};
 use http::HeaderValue;
 use http::header::{CACHE_CONTROL, SET_COOKIE};
 use microcluster_client::{
-    CredentialKind, Empty, Fingerprint, InvitationRequest, Name, Secret, SignedIn, UserRecord, UserRequest,
+    CredentialKind, Empty, Fingerprint, InvitationRequest, Issuer, Name, Secret, SignedIn, UserRecord, UserRequest,
+    WhoAmI,
 };
 
+use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::envelope::{Answer, EMPTY};
 use crate::api::extract::{Body, PathName};
-use crate::api::sign_in::SESSION_COOKIE;
+use crate::api::sign_in::{SESSION_COOKIE, issued_token};
 use crate::cluster::SESSION_TIME;
 use crate::error::Error;
+use crate::oidc::Issuers;
 use crate::state::State;
+
+/// Browsers drop a cookie that has more than 4,096 bytes with its name.
+const COOKIE_BYTES_MAX: usize = 4000;
+
+/// GET `/core/1.0/issuers`
+pub(in crate::api) async fn issuers_list(state: State) -> Answer<Vec<Issuer>> {
+    Answer(state.shared::<Issuers>().map(|issuers| issuers.public()).unwrap_or_default())
+}
+
+/// GET `/core/1.0/whoami`
+pub(in crate::api) async fn caller_show(Extension(context): Extension<RequestContext>) -> Answer<WhoAmI> {
+    let mut caller = WhoAmI::default();
+    match context.caller() {
+        Caller::User(user) => {
+            caller.name = user.full_name().to_owned();
+            caller.groups = user.all_groups().map(str::to_owned).collect();
+        }
+        Caller::Member(name) => caller.name = name.into(),
+        _ => {}
+    }
+    caller.expires_at = context.user.map(|credential| credential.expires_at);
+    Answer(caller)
+}
 
 /// GET `/core/1.0/users`
 pub(in crate::api) async fn users_list(state: State) -> Result<Answer<Vec<UserRecord>>, Error> {
@@ -57,11 +83,21 @@ pub(in crate::api) async fn invitation_accept(
 pub(in crate::api) async fn session_begin(
     state: State,
     Extension(context): Extension<RequestContext>,
+    request: Request,
 ) -> Result<Response, Error> {
     // A cookie must not prolong itself.
     let token = context.user.filter(|credential| credential.kind == CredentialKind::Token);
     let missing = "a session begins with a bearer token: send it in the header Authorization";
     let token = token.ok_or_else(|| Error::bad_request(missing))?;
+    // The tables have nothing about the user of an issuer, so the cookie is the token itself, and ends with it.
+    if let Some(issued) = issued_token(&request).filter(|_| token.user.issued.is_some()) {
+        if issued.len() > COOKIE_BYTES_MAX {
+            return Err(Error::bad_request("the token is too long for a cookie; send it with each request"));
+        }
+        let user = SignedIn::new(token.user.name.clone(), token.user.groups.clone(), token.expires_at);
+        let time_left = token.expires_at.since(state.node()?.now()).unwrap_or_default();
+        return Ok(with_cookie(Answer(user).into_response(), issued, time_left.as_secs()));
+    }
     let (secret, user) = state.node()?.begin_session(&token).await?;
     Ok(with_cookie(Answer(user).into_response(), secret.expose(), SESSION_TIME.as_secs()))
 }
@@ -71,6 +107,9 @@ pub(in crate::api) async fn session_end(
     state: State,
     Extension(context): Extension<RequestContext>,
 ) -> Result<Response, Error> {
+    if context.user.as_ref().is_some_and(|credential| credential.user.issued.is_some()) {
+        return Ok(with_cookie(EMPTY.into_response(), "", 0));
+    }
     let session = context.user.filter(|credential| credential.kind == CredentialKind::Session);
     let session = session.ok_or_else(|| Error::bad_request("the request has no cookie of a session"))?;
     state.node()?.revoke_credential(session.user.name.clone(), session.fingerprint).await?;
@@ -80,7 +119,7 @@ pub(in crate::api) async fn session_end(
 /// The answer with a cookie, which the browser keeps for that time.
 fn with_cookie(mut response: Response, secret: &str, seconds: u64) -> Response {
     let cookie = format!("{SESSION_COOKIE}={secret}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Strict");
-    // Hexadecimal digits and these attributes are always valid in a header.
+    // The characters of a secret or a token, and these attributes are always valid in a header.
     let cookie = HeaderValue::try_from(cookie).unwrap_or(HeaderValue::from_static(""));
     response.headers_mut().insert(SET_COOKIE, cookie);
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));

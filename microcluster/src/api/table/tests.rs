@@ -56,6 +56,8 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/1.0/registrations", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/registrations/{fingerprint}", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/registrations/{fingerprint}", "DELETE", "ut", Access::Member, Phase::Member, Done::Here),
+    ("/core/1.0/issuers", "GET", "ut", Access::Open, Phase::Always, Done::Here),
+    ("/core/1.0/whoami", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/users", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/users", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/users/accept", "POST", "ut", Access::Token, Phase::Member, Done::Here),

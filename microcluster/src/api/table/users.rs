@@ -6,11 +6,18 @@ use super::CONTROL_BODY_MAX;
 use super::row::{delete, get, post};
 use crate::api::handlers::users;
 use crate::api::openapi::Success;
-use crate::api::routes::{Access, Route};
+use crate::api::routes::{Access, Phase, Route};
 use crate::cluster::schema;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
+        get("/core/1.0/issuers", "List the issuers of OpenID Connect", users::issuers_list)
+            .access(Access::Open)
+            .phase(Phase::Always)
+            .details("What a client needs to get a token that this member accepts."),
+        get("/core/1.0/whoami", "Show the caller", users::caller_show)
+            .all_users()
+            .details("The name and the groups by which this member knows the caller."),
         get("/core/1.0/users", "List the users", users::users_list)
             .since(schema::users_version())
             .details("Each with the credentials that are valid now, by name."),

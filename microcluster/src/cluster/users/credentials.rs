@@ -5,20 +5,36 @@ use std::sync::Arc;
 
 use microcluster_client::{CredentialKind, Fingerprint, Name, Timestamp};
 use parking_lot::RwLock;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::table::CredentialRow;
+use crate::oidc::Verified;
+
+/// The most letters and digits that the [`User::name`] of an issuer's user takes from the full name.
+const READABLE_MAX: usize = 30;
 
 /// A user of the cluster: a person or a program that is no member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct User {
-    /// The name of the user.
+    /// The name of the user. The user of an [issuer](crate::Issuers) can have a name that is no [`Name`]. Then this is
+    /// a substitute that is the same on each sign-in and unique, and [`User::full_name`] is the name for people.
     pub name: Name,
     /// The groups of the user. What a group may do is up to the product, except for `admins`, `viewers` and
     /// `approvers`, which have rights on the Core API.
     pub groups: Vec<Name>,
+    /// Boxed, because each request has a user.
+    pub(crate) issued: Option<Box<Issued>>,
+}
+
+/// What an issuer says of its user. Each text begins with the name of the issuer and a colon.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Issued {
+    name: String,
+    groups: Vec<String>,
 }
 
 /// A credential that is valid on this member.
@@ -30,6 +46,8 @@ pub(crate) struct Credential {
     pub expires_at: Timestamp,
     /// Cancelled when the credential is revoked or expires, and when the groups of its user change.
     ended: CancellationToken,
+    /// The end of an issuer's token, which no table has.
+    ends_at: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -41,10 +59,23 @@ pub(crate) struct Users {
 
 impl User {
     pub(crate) fn new(name: Name, groups: Vec<Name>) -> User {
-        User { name, groups }
+        User { name, groups, issued: None }
     }
 
-    /// Whether the user is in a group.
+    /// The name for people and for roles: [`User::name`], or for the user of an issuer such a text as
+    /// `corp:alice@example.com`.
+    #[must_use]
+    pub fn full_name(&self) -> &str {
+        self.issued.as_ref().map_or(self.name.as_str(), |issued| &issued.name)
+    }
+
+    /// [`User::groups`], and for the user of an issuer also the groups there, such as `corp:developers`.
+    pub fn all_groups(&self) -> impl Iterator<Item = &str> {
+        let at_issuer = self.issued.iter().flat_map(|issued| &issued.groups).map(String::as_str);
+        self.groups.iter().map(Name::as_str).chain(at_issuer)
+    }
+
+    /// Whether the user is in one of [`User::all_groups`].
     ///
     /// ```
     /// use microcluster::{Access, Caller, Error};
@@ -58,15 +89,45 @@ impl User {
     /// # let _ = access;
     /// ```
     pub fn is_in(&self, group: &str) -> bool {
-        self.groups.iter().any(|joined| joined == group)
+        self.all_groups().any(|joined| joined == group)
     }
 }
 
 impl Credential {
+    /// The credential that a valid token of an issuer is.
+    pub fn issued(user: Verified, token: &str, now: Timestamp) -> Credential {
+        let Verified { name, claimed_groups, groups, ends_at } = user;
+        let (substitute, issued) = (substitute(&name), Issued { name, groups: claimed_groups });
+        Credential {
+            user: User { name: substitute, groups, issued: Some(Box::new(issued)) },
+            kind: CredentialKind::Token,
+            fingerprint: Fingerprint::of_der(token.as_bytes()),
+            expires_at: ends_at,
+            ended: CancellationToken::new(),
+            ends_at: Instant::now().checked_add(ends_at.since(now).unwrap_or_default()),
+        }
+    }
+
     /// Done when the credential is not valid any more.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.ended.clone().cancelled_owned()
+        let (ended, ends_at) = (self.ended.clone(), self.ends_at);
+        async move {
+            match ends_at {
+                Some(ends_at) => tokio::time::sleep_until(ends_at).await,
+                None => ended.cancelled().await,
+            }
+        }
     }
+}
+
+/// A [`Name`] for any full name: its first letters and digits, and 128 bits of its SHA-256.
+fn substitute(full_name: &str) -> Name {
+    let readable = full_name.chars().map(|character| if character.is_ascii_alphanumeric() { character } else { '-' });
+    let readable: String = readable.take(READABLE_MAX).collect();
+    let name = format!("{readable}-{:.32}", Fingerprint::of_der(full_name.as_bytes()).to_string());
+    // The text begins with the name of an issuer, ends with a digit, and has at most 63 of the allowed characters.
+    #[allow(clippy::expect_used)]
+    name.parse().expect("a valid name")
 }
 
 impl Users {
@@ -105,7 +166,14 @@ impl Users {
             let known = current.get(&row.fingerprint).filter(|known| known.user == user);
             let credential = known.cloned().unwrap_or_else(|| {
                 let CredentialRow { kind, fingerprint, expires_at, .. } = row;
-                Arc::new(Credential { user, kind, fingerprint, expires_at, ended: CancellationToken::new() })
+                Arc::new(Credential {
+                    user,
+                    kind,
+                    fingerprint,
+                    expires_at,
+                    ended: CancellationToken::new(),
+                    ends_at: None,
+                })
             });
             valid.insert(row.fingerprint, credential);
         }

@@ -35,6 +35,7 @@ pub(crate) struct Consensus {
     pub peers: Arc<Peers>,
     pub generation: Arc<RecoveryGeneration>,
     pub transfers: SnapshotTransfers,
+    pub held: log_retention::HeldEntries,
     pub leadership: Arc<Leadership>,
     pub read_index: ReadIndex,
     /// Changes with the leader, the members and the quorum.
@@ -92,10 +93,12 @@ impl Consensus {
             Quorum { node_id, raft: raft.clone(), log: log.clone(), peers: peers.clone(), shared: shared.clone() };
         let (read_index, confirm_reads) = ReadIndex::new(quorum.clone(), Arc::clone(&leadership), stop());
         tasks.spawn(confirm_reads);
+        let held = log_retention::HeldEntries::new(shared.room.subscribe());
         tasks.spawn(log_retention::run(
             raft.clone(),
             log.clone(),
             transfers.clone(),
+            held.clone(),
             shared.applied.subscribe(),
             stop(),
         ));
@@ -107,6 +110,7 @@ impl Consensus {
             peers,
             generation,
             transfers,
+            held,
             leadership,
             read_index,
             status_watch,

@@ -9,7 +9,7 @@ use microcluster_client::{Client, Fingerprint, Identity, Member, Name, Secret, U
 use parking_lot::Mutex;
 
 use crate::cli::context::Context;
-use crate::cli::remote::{Remote, member_client};
+use crate::cli::remote::{Proof, Remote, member_client};
 
 /// The beginning of the names of the users that consoles make.
 const USER_PREFIX: &str = "microctl-console-";
@@ -19,8 +19,8 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(5 * 60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) enum Credential {
-    /// The certificate of the user of `--remote`.
-    Remote(Identity),
+    /// The certificate or the token of the user of `--remote`.
+    Remote(Proof),
     /// The key of the member in this state directory.
     Member(PathBuf),
     /// The tokens of an admin that the console makes for itself. Users in the group of the control socket have all
@@ -31,7 +31,7 @@ pub(super) enum Credential {
 impl Credential {
     pub fn of(context: &Context) -> anyhow::Result<Credential> {
         if let Some(remote) = Remote::at(context.state_dir.as_deref()) {
-            return Ok(Credential::Remote(remote?.identity()));
+            return Ok(Credential::Remote(remote?.proof()?));
         }
         if let Some(dir) = context.local_dir().filter(|dir| member_identity(dir).is_ok()) {
             return Ok(Credential::Member(dir));
@@ -42,9 +42,11 @@ impl Credential {
 
     /// A client of a member, with this credential.
     pub fn client(&self, member: &Member) -> anyhow::Result<Client> {
-        let client = |identity| member_client(member.address, Fingerprint::of_pem(&member.certificate)?, identity);
+        let client = |identity: Option<&Identity>| {
+            member_client(member.address, Fingerprint::of_pem(&member.certificate)?, identity)
+        };
         match self {
-            Credential::Remote(identity) => client(Some(identity)),
+            Credential::Remote(proof) => proof.client(client),
             Credential::Member(dir) => client(Some(&member_identity(dir)?)),
             Credential::Temporary { token, .. } => {
                 Ok(client(None)?.bearer(token.lock().clone().context("the console has no token yet")?))

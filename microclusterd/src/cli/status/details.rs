@@ -78,6 +78,17 @@ pub(super) fn member(report: &DaemonReport, now: Timestamp) -> Listing {
             },
         );
     }
+    if let Some(bucket) = &report.bucket {
+        let until = bucket.restorable_until.map_or_else(|| "nothing yet".to_owned(), |until| format!("until {until}"));
+        let text = format!("{}, {until}", bucket.address);
+        row("bucket", bucket.error.as_ref().map_or(Field::new(&text), |error| Field::bad(format!("{text}; {error}"))));
+        if let Some(gap) = &bucket.gap {
+            row("last gap", Field::new(format!("{} to {}", gap.since, gap.until)));
+        }
+    }
+    for (issuer, reason) in &report.failed_issuers {
+        row(&format!("issuer {issuer}"), Field::bad(reason.as_str()));
+    }
     for (check, reason) in &report.failed_checks {
         row(&format!("check {check}"), Field::bad(reason.as_str()));
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use microcluster_client::{DaemonReport, Member, MemberReport, MemberStatus, Name, Role, Timestamp};
 
@@ -15,6 +16,8 @@ const BACKLOG_MAX: u64 = 10_000;
 /// A disk is nearly full with less free space, or with less than this share of it. `doc/alerts.yml` has the same.
 const DISK_FREE_MIN: f64 = 1e9;
 const DISK_SHARE_MIN: f64 = 0.05;
+/// A gap in the backups cannot be mended, so it needs attention only for this time. `doc/alerts.yml` has the same.
+const GAP_TOLD_FOR: Duration = Duration::from_secs(3600);
 
 /// Something that needs attention. The texts are names and reasons for the sentence.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,6 +72,17 @@ pub(in crate::cli) enum Problem {
     },
     Backup {
         member: String,
+        reason: String,
+    },
+    Bucket {
+        reason: String,
+    },
+    Gap {
+        since: String,
+        until: String,
+    },
+    Issuer {
+        name: String,
         reason: String,
     },
     DiskHangs {
@@ -134,6 +148,14 @@ impl fmt::Display for Problem {
                 write!(f, "The access of {users} ends soon, or has ended. Give a new one: microctl users --help")
             }
             Problem::Backup { member, reason } => write!(f, "The backups of {member} fail: {reason}"),
+            Problem::Bucket { reason } => write!(f, "The backups to S3 fail: {reason}"),
+            Problem::Gap { since, until } => write!(
+                f,
+                "The log in S3 has a gap: no moment between {since} and {until} can be restored. The moments after it can."
+            ),
+            Problem::Issuer { name, reason } => {
+                write!(f, "The users of the issuer {name} cannot sign in anew: {reason}")
+            }
             Problem::DiskHangs { member } => {
                 write!(f, "{member} answers, but its disk stores nothing. Repair the disk, and start the daemon again.")
             }
@@ -250,6 +272,9 @@ pub(in crate::cli) fn of(
         let reason = format!("`microctl status` on {name} says why");
         Problem::Backup { member: name.to_string(), reason }
     }));
+    problems.extend(of_bucket(report, samples, now));
+    let issuers = report.failed_issuers.iter();
+    problems.extend(issuers.map(|(name, reason)| Problem::Issuer { name: name.to_string(), reason: reason.clone() }));
     let closed = report.closed_servers.iter();
     problems.extend(
         closed.map(|(name, closed)| Problem::ClosedServer { name: name.to_string(), reason: closed.reason.clone() }),
@@ -257,6 +282,18 @@ pub(in crate::cli) fn of(
     let clocks = members.iter().filter(|member| member.clock_ahead_ms.is_some());
     problems.extend(clocks.map(|member| Problem::Clock { member: member.member.name.to_string() }));
     problems
+}
+
+/// What is wrong with the backups in S3. All members repeat what the leader says, so one sentence is enough.
+fn of_bucket(report: &DaemonReport, samples: &BTreeMap<Name, Sample>, now: Timestamp) -> Vec<Problem> {
+    let Some(bucket) = &report.bucket else {
+        let failed = samples.iter().find(|(_, sample)| sample.bucket_failed > 0.0);
+        let reason = failed.map(|(name, _)| format!("`microctl status` on {name} says why"));
+        return reason.map(|reason| Problem::Bucket { reason }).into_iter().collect();
+    };
+    let gap = bucket.gap.iter().filter(|gap| now.since(gap.until).is_none_or(|age| age < GAP_TOLD_FOR));
+    let gap = gap.map(|gap| Problem::Gap { since: gap.since.to_string(), until: gap.until.to_string() });
+    bucket.error.clone().map(|reason| Problem::Bucket { reason }).into_iter().chain(gap).collect()
 }
 
 /// Whether a member answers, also during an upgrade.
@@ -318,6 +355,9 @@ mod tests {
             Problem::Certificate { name: text(), days: None },
             Problem::Access { users: text() },
             Problem::Backup { member: text(), reason: text() },
+            Problem::Bucket { reason: text() },
+            Problem::Gap { since: text(), until: text() },
+            Problem::Issuer { name: text(), reason: text() },
             Problem::DiskHangs { member: text() },
             Problem::NotReached { by: text(), address: text() },
             Problem::OneWay { member: text() },

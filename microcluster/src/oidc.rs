@@ -1,0 +1,91 @@
+//! Sign-in with OpenID Connect: the issuers that a daemon trusts, and the check of their tokens.
+//!
+//! A member checks a token alone, with the public keys of the issuer. The cluster stores nothing about these users.
+
+mod discovery;
+mod keeper;
+mod keys;
+mod settings;
+mod token;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use futures_util::future::join_all;
+use microcluster_client::{Name, Timestamp};
+
+use crate::metrics::{Metrics, number};
+use crate::web::Web;
+use keeper::KeyKeeper;
+use settings::IssuerSettings;
+use token::Token;
+
+pub use discovery::{Discovery, DiscoveryError};
+pub use settings::IssuersError;
+pub(crate) use token::{TokenError, Verified, is_jwt};
+
+/// The issuers of OpenID Connect whose users may sign in. The page *Sign-in with OpenID Connect* of the handbook
+/// describes their file.
+///
+/// ```no_run
+/// use microcluster::{Daemon, Issuers};
+///
+/// let daemon = Daemon::builder("/var/lib/product").issuers(Issuers::read("/etc/product/issuers.yaml")?);
+/// # let _ = daemon;
+/// # Ok::<(), microcluster::IssuersError>(())
+/// ```
+#[derive(Debug)]
+pub struct Issuers(Vec<Issuer>);
+
+#[derive(Debug)]
+struct Issuer {
+    settings: IssuerSettings,
+    keys: KeyKeeper,
+}
+
+impl Issuers {
+    /// Reads the issuers from a file in YAML. Asks none of them yet, so a daemon starts while an issuer is down.
+    ///
+    /// # Errors
+    /// When the file cannot be read, or has a mistake.
+    pub fn read(path: impl AsRef<Path>) -> Result<Issuers, IssuersError> {
+        let path = path.as_ref();
+        let issuer = |settings: IssuerSettings| {
+            let web = Web::new(settings.ca_file.as_deref()).map_err(|error| IssuersError::new(path, error))?;
+            Ok(Issuer { keys: KeyKeeper::new(settings.name.clone(), settings.url.clone(), web), settings })
+        };
+        settings::read(path)?.into_iter().map(issuer).collect::<Result<_, _>>().map(Issuers)
+    }
+
+    /// What a client needs to get a token.
+    pub(crate) fn public(&self) -> Vec<microcluster_client::Issuer> {
+        self.0.iter().map(|issuer| issuer.settings.public()).collect()
+    }
+
+    /// The user of a token. `None` for a token that names none of these issuers: it may be one of the product.
+    pub(crate) async fn verify(&self, token: &str, now: Timestamp) -> Result<Option<Verified>, TokenError> {
+        let Some(token) = Token::parse(token) else { return Ok(None) };
+        let Some(issuer) = self.0.iter().find(|issuer| token.issuer() == Some(&issuer.settings.url)) else {
+            return Ok(None);
+        };
+        issuer.keys.check_signature(&token).await?;
+        token.user(&issuer.settings, now).map(Some)
+    }
+
+    /// Keeps the keys of all issuers current, with a copy in `dir`. Returns only if there are no issuers.
+    pub(crate) async fn keep_keys(&self, dir: &Path) {
+        join_all(self.0.iter().map(|issuer| issuer.keys.keep(dir))).await;
+    }
+
+    /// Why the last attempt to read the keys has failed, by the name of the issuer.
+    pub(crate) fn failures(&self) -> BTreeMap<Name, String> {
+        self.0.iter().filter_map(|issuer| Some((issuer.settings.name.clone(), issuer.keys.failure()?))).collect()
+    }
+
+    pub(crate) fn measure(&self, into: &Metrics) {
+        for Issuer { settings, keys } in &self.0 {
+            let failed = into.gauge("microcluster_issuer_failed", "1 if this member cannot read the keys of an issuer");
+            failed.with("issuer", &settings.name).set(number(keys.failure().is_some().into()));
+        }
+    }
+}

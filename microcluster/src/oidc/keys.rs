@@ -1,0 +1,98 @@
+//! The public keys of an issuer (RFC 7517), and the algorithms of signatures (RFC 7518, RFC 8037).
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
+use serde_json::Value;
+
+/// A token without the id of its key is tried with each key, so their number has a bound.
+const KEYS_MAX: usize = 64;
+
+/// The keys for signatures.
+#[derive(Debug, Default)]
+pub(super) struct Keys(Vec<Key>);
+
+#[derive(Debug)]
+struct Key {
+    id: Option<String>,
+    /// The one algorithm for which the issuer allows the key.
+    algorithm: Option<String>,
+    public: Public,
+}
+
+#[derive(Debug)]
+enum Public {
+    Rsa(RsaPublicKeyComponents<Vec<u8>>),
+    Curve { name: String, point: Vec<u8> },
+}
+
+/// The algorithms that prove an issuer. With `none` and HMAC, anybody who knows the public keys could sign.
+pub(super) const ALGORITHMS: [&str; 10] =
+    ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA", "Ed25519"];
+
+impl Keys {
+    /// Reads a set of keys, and leaves out those of other kinds and for other uses.
+    pub fn parse(document: &[u8]) -> Keys {
+        let set: Value = serde_json::from_slice(document).unwrap_or_default();
+        Keys(set["keys"].as_array().into_iter().flatten().filter_map(Key::parse).take(KEYS_MAX).collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether one of the keys has made a signature.
+    pub fn have_signed(&self, key_id: Option<&str>, algorithm: &str, message: &[u8], signature: &[u8]) -> bool {
+        let is_meant = |key: &&Key| {
+            let has_id = key_id.zip(key.id.as_deref()).is_none_or(|(wanted, id)| wanted == id);
+            has_id && key.algorithm.as_deref().is_none_or(|allowed| allowed == algorithm)
+        };
+        self.0.iter().filter(is_meant).any(|key| key.public.has_signed(algorithm, message, signature))
+    }
+}
+
+impl Key {
+    fn parse(key: &Value) -> Option<Key> {
+        let text = |name: &str| key[name].as_str().map(str::to_owned);
+        let bytes = |name: &str| URL_SAFE_NO_PAD.decode(key[name].as_str()?.trim_end_matches('=')).ok();
+        // Some issuers write a zero in front of a number, which `ring` refuses.
+        let number = |name: &str| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect());
+        let public = match key["kty"].as_str()? {
+            "RSA" => Public::Rsa(RsaPublicKeyComponents { n: number("n")?, e: number("e")? }),
+            // 4 marks a point that is not compressed.
+            "EC" => Public::Curve { name: text("crv")?, point: [vec![4], bytes("x")?, bytes("y")?].concat() },
+            "OKP" => Public::Curve { name: text("crv")?, point: bytes("x")? },
+            _ => return None,
+        };
+        let is_for_signatures = key["use"].as_str().is_none_or(|usage| usage == "sig");
+        is_for_signatures.then(|| Key { id: text("kid"), algorithm: text("alg"), public })
+    }
+}
+
+impl Public {
+    fn has_signed(&self, algorithm: &str, message: &[u8], signed: &[u8]) -> bool {
+        match self {
+            Public::Rsa(key) => {
+                let parameters = match algorithm {
+                    "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
+                    "RS384" => &signature::RSA_PKCS1_2048_8192_SHA384,
+                    "RS512" => &signature::RSA_PKCS1_2048_8192_SHA512,
+                    "PS256" => &signature::RSA_PSS_2048_8192_SHA256,
+                    "PS384" => &signature::RSA_PSS_2048_8192_SHA384,
+                    "PS512" => &signature::RSA_PSS_2048_8192_SHA512,
+                    _ => return false,
+                };
+                key.verify(parameters, message, signed).is_ok()
+            }
+            Public::Curve { name, point } => {
+                let parameters: &dyn VerificationAlgorithm = match (algorithm, name.as_str()) {
+                    ("ES256", "P-256") => &signature::ECDSA_P256_SHA256_FIXED,
+                    ("ES384", "P-384") => &signature::ECDSA_P384_SHA384_FIXED,
+                    ("EdDSA" | "Ed25519", "Ed25519") => &signature::ED25519,
+                    _ => return false,
+                };
+                UnparsedPublicKey::new(parameters, point).verify(message, signed).is_ok()
+            }
+        }
+    }
+}

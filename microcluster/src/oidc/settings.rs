@@ -1,0 +1,167 @@
+//! The file with the issuers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use microcluster_client::Name;
+use serde::de::{self, IntoDeserializer, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+use super::discovery::is_safe_url;
+
+/// Kubernetes gives names that begin with `system:` rights of their own.
+const RESERVED_NAME: &str = "system";
+
+/// Why the file with the issuers cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot use the issuers in {}: {reason}", .path.display())]
+pub struct IssuersError {
+    path: PathBuf,
+    reason: String,
+}
+
+/// One issuer in the file.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(super) struct IssuerSettings {
+    /// Stands in front of the names of its users and groups.
+    pub name: Name,
+    /// The claim `iss` of its tokens.
+    pub url: String,
+    /// A token must be for one of these. `microctl` and `kubectl` sign in as the first one.
+    pub audience: Several<String>,
+    #[serde(default = "subject")]
+    pub name_claim: String,
+    #[serde(default = "groups")]
+    pub groups_claim: String,
+    /// The groups of the cluster, by a group of the issuer.
+    #[serde(default)]
+    pub groups: BTreeMap<String, Several<Name>>,
+    /// The groups of the cluster, by the name of a user.
+    #[serde(default)]
+    pub users: BTreeMap<String, Several<Name>>,
+    /// Claims that a token must have, with their values.
+    #[serde(default)]
+    pub require: BTreeMap<String, Value>,
+    /// What clients ask for beside `openid`.
+    #[serde(default = "scopes")]
+    pub scopes: Several<String>,
+    pub ca_file: Option<PathBuf>,
+}
+
+/// A list, or a single value without brackets.
+#[derive(Debug)]
+pub(super) struct Several<T>(pub Vec<T>);
+
+impl IssuersError {
+    pub(super) fn new(path: &Path, reason: impl fmt::Display) -> IssuersError {
+        IssuersError { path: path.to_owned(), reason: reason.to_string() }
+    }
+}
+
+impl IssuerSettings {
+    pub fn public(&self) -> microcluster_client::Issuer {
+        let client_id = self.audience.0.first().cloned().unwrap_or_default();
+        microcluster_client::Issuer::new(self.name.clone(), self.url.clone(), client_id, self.scopes.0.clone())
+    }
+
+    fn check(&self) -> Result<(), &'static str> {
+        if self.name.as_str().eq_ignore_ascii_case(RESERVED_NAME) {
+            return Err("this name is reserved; choose another one");
+        }
+        if !is_safe_url(&self.url) || self.url.contains(['?', '#']) {
+            return Err("its url must have the form https://HOST/PATH; http:// is only for this machine");
+        }
+        if self.audience.0.is_empty() || self.audience.0.iter().any(String::is_empty) {
+            return Err("its audience is empty; give the id of the client that the issuer has for this cluster");
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn read(path: &Path) -> Result<Vec<IssuerSettings>, IssuersError> {
+    let text = std::fs::read_to_string(path).map_err(|error| IssuersError::new(path, error))?;
+    let mut issuers = parse(&text).map_err(|reason| IssuersError::new(path, reason))?;
+    for file in issuers.iter_mut().filter_map(|issuer| issuer.ca_file.as_mut()) {
+        *file = path.parent().unwrap_or(Path::new("")).join(&*file);
+    }
+    Ok(issuers)
+}
+
+pub(super) fn parse(text: &str) -> Result<Vec<IssuerSettings>, String> {
+    let form = "the file is a list of issuers, each with name, url and audience";
+    let issuers = serde_norway::from_str::<Vec<IssuerSettings>>(text.trim_start_matches('\u{feff}'));
+    let issuers = issuers.map_err(|error| format!("{error}; {form}"))?;
+    if issuers.is_empty() {
+        return Err(format!("it has no issuer; {form}"));
+    }
+    let (mut names, mut urls) = (BTreeSet::new(), BTreeSet::new());
+    for issuer in &issuers {
+        issuer.check().map_err(|reason| format!("issuer {}: {reason}", issuer.name))?;
+        if !names.insert(&issuer.name) || !urls.insert(&issuer.url) {
+            return Err(format!("issuer {}: another issuer has the same name or url", issuer.name));
+        }
+    }
+    Ok(issuers)
+}
+
+fn subject() -> String {
+    "sub".to_owned()
+}
+
+fn groups() -> String {
+    "groups".to_owned()
+}
+
+fn scopes() -> Several<String> {
+    Several(vec!["email".to_owned(), "profile".to_owned()])
+}
+
+// By hand, because an untagged enum would hide why a value is wrong.
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Several<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Several<T>, D::Error> {
+        deserializer.deserialize_any(Several(Vec::new()))
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for Several<T> {
+    type Value = Several<T>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a text or a list of texts; a number needs quotes")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Several<T>, E> {
+        Ok(Several(vec![T::deserialize(text.to_owned().into_deserializer())?]))
+    }
+
+    fn visit_seq<A: de::SeqAccess<'de>>(self, list: A) -> Result<Several<T>, A::Error> {
+        Vec::deserialize(de::value::SeqAccessDeserializer::new(list)).map(Several)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistake_in_the_file_is_named() {
+        let corp = "- name: corp\r\n  url: https://login.example\r\n  audience: [a, b]\r\n";
+        assert_eq!(parse(&format!("\u{feff}{corp}")).unwrap()[0].public().client_id, "a");
+        for (text, reason) in [
+            (String::new(), "list of issuers"),
+            (format!("{corp}  audiences: c"), "unknown field `audiences`"),
+            (format!("{corp}  groups: {{ops: a_b}}"), "contains '_'"),
+            (format!("{corp}{corp}"), "the same name"),
+            (corp.replace("corp", "system"), "reserved"),
+            (corp.replace("https", "http"), "only for this machine"),
+            (corp.replace("[a, b]", "''"), "audience is empty"),
+        ] {
+            let error = parse(&text).unwrap_err();
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+}

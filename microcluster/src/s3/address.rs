@@ -1,0 +1,97 @@
+//! An address in S3: `s3://BUCKET/PREFIX`.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// S3 allows 1,024 bytes for a whole key.
+const PREFIX_BYTES_MAX: usize = 800;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct S3Address {
+    pub bucket: String,
+    /// Without a slash at either end. Empty for the whole bucket.
+    prefix: String,
+}
+
+/// Why a text is no address. The errors do not quote the text, because people put credentials into addresses.
+#[derive(Debug, thiserror::Error, PartialEq, Eq)]
+pub(crate) enum AddressError {
+    #[error("an address in S3 has the form s3://BUCKET/PREFIX")]
+    Form,
+    #[error(
+        "the name of a bucket has 3 to 63 letters, digits, dots, hyphens and underscores; the server belongs into \
+         AWS_ENDPOINT_URL, and the credentials into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+    )]
+    Bucket,
+    #[error(
+        "a prefix has at most {PREFIX_BYTES_MAX} letters, digits, dots, hyphens and underscores, with single slashes \
+         between its parts"
+    )]
+    Prefix,
+}
+
+impl S3Address {
+    /// The key of an object below this address.
+    pub fn key(&self, name: &str) -> String {
+        if self.prefix.is_empty() { name.to_owned() } else { format!("{}/{name}", self.prefix) }
+    }
+
+    /// The address of an object below this address.
+    pub fn url(&self, name: &str) -> String {
+        format!("s3://{}/{}", self.bucket, self.key(name))
+    }
+
+    /// Takes the last part off the prefix if it has this ending, and returns that part.
+    pub fn split_off_file(&mut self, ending: &str) -> Option<String> {
+        let (folder, file) = self.prefix.rsplit_once('/').unwrap_or(("", &self.prefix));
+        let (folder, file) = file.ends_with(ending).then(|| (folder.to_owned(), file.to_owned()))?;
+        self.prefix = folder;
+        Some(file)
+    }
+}
+
+impl FromStr for S3Address {
+    type Err = AddressError;
+
+    fn from_str(text: &str) -> Result<S3Address, AddressError> {
+        let rest = text.trim().strip_prefix("s3://").ok_or(AddressError::Form)?.trim_end_matches('/');
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        if !is_plain(bucket) || !(3..=63).contains(&bucket.len()) {
+            return Err(AddressError::Bucket);
+        }
+        if prefix.len() > PREFIX_BYTES_MAX || !(prefix.is_empty() || prefix.split('/').all(is_plain)) {
+            return Err(AddressError::Prefix);
+        }
+        Ok(S3Address { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
+    }
+}
+
+impl fmt::Display for S3Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.url("").trim_end_matches('/'))
+    }
+}
+
+/// Whether a part of an address means the same to all servers and in all URLs.
+fn is_plain(part: &str) -> bool {
+    !matches!(part, "" | "." | "..") && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_read_or_refused() {
+        let key = |text: &str| text.parse::<S3Address>().map(|address| address.key("x"));
+        assert_eq!(key("s3://backups").unwrap(), "x");
+        assert_eq!(key("s3://backups/a/b/\r\n").unwrap(), "a/b/x");
+        assert_eq!(key("backups/a"), Err(AddressError::Form));
+        assert_eq!(key("s3://"), Err(AddressError::Bucket));
+        assert_eq!(key("s3://id:secret@host/backups"), Err(AddressError::Bucket));
+        for prefix in ["a//b", "a/../b", "a b", "a?b"] {
+            assert_eq!(key(&format!("s3://backups/{prefix}")), Err(AddressError::Prefix), "{prefix}");
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The commands about backups, where they name an address in S3 instead of a file.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use anyhow::Context as _;
+use clap::Args;
+use microcluster::{BackupBucket, Restorable};
+use microcluster_client::Timestamp;
+use tempfile::TempDir;
+
+use super::Progress;
+use crate::cli::duration::parse_duration;
+use crate::cli::failure::Usage;
+use crate::cli::interruption::Interruption;
+use crate::cli::output::{Field, Listing, whole_seconds};
+
+/// The exit code of a shell's command after Ctrl-C.
+const INTERRUPTED: i32 = 130;
+
+/// The flags that say what to read from an address in S3.
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Moment {
+    /// With s3://…: the state of this moment instead of the newest one, such as "2026-12-24 10:05" in UTC,
+    /// "2026-12-24 11:05 +01:00", or "5m ago"
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| moment(text, SystemTime::now()))]
+    at: Option<Timestamp>,
+    /// With s3://…: file with the key by which the backups are encrypted
+    #[arg(long, value_name = "FILE")]
+    backup_key: Option<PathBuf>,
+}
+
+/// A file on this machine: the one that the command names, or a temporary one with a state from S3.
+pub(in crate::cli) struct LocalFile {
+    pub path: PathBuf,
+    _folder: Option<TempDir>,
+}
+
+impl Moment {
+    /// The file itself, or a backup that is made from the bucket at this address.
+    pub async fn local_file(&self, source: &Path) -> anyhow::Result<LocalFile> {
+        let Some(bucket) = open(source, self.backup_key.as_deref())? else {
+            if self.at.is_some() {
+                return Err(Usage::new("a file has only one moment; --at needs an address s3://BUCKET/PREFIX").into());
+            }
+            return Ok(LocalFile { path: source.to_owned(), _folder: None });
+        };
+        let folder = private_folder()?;
+        let mut progress = Progress::new("read", None);
+        let path = bucket.fetch(self.at, folder.path(), |bytes| progress.show(bytes)).await?;
+        Ok(LocalFile { path, _folder: Some(folder) })
+    }
+
+    /// These flags, for a command that an error proposes.
+    pub fn flags(&self) -> String {
+        let at = self.at.map(|at| format!(" --at {at}"));
+        at.into_iter().chain(self.backup_key.iter().map(|key| format!(" --backup-key {}", key.display()))).collect()
+    }
+}
+
+/// The bucket that a command names; `None` for a file.
+pub(super) fn open(place: &Path, key: Option<&Path>) -> anyhow::Result<Option<BackupBucket>> {
+    // Also with one slash or a capital letter, so that a mistake in an address does not name a local file.
+    let Some(address) = place.to_str().filter(|text| text.to_ascii_lowercase().starts_with("s3:/")) else {
+        return match key {
+            Some(_) => {
+                Err(Usage::new("only backups in S3 are encrypted; --backup-key needs s3://BUCKET/PREFIX").into())
+            }
+            None => Ok(None),
+        };
+    };
+    let bucket = BackupBucket::open(address)?;
+    Ok(Some(match key {
+        Some(key) => bucket.encrypted(key)?,
+        None => bucket,
+    }))
+}
+
+pub(super) fn listing(times: &[Restorable]) -> Listing {
+    let mut listing = Listing::new(["FROM", "UNTIL", "FULL BACKUPS"]);
+    for time in times {
+        listing
+            .row([whole_seconds(time.from), whole_seconds(time.until), time.full_backups.to_string()].map(Field::new));
+    }
+    listing
+}
+
+/// A folder that only this user can read. A signal removes it too, because a backup has the keys of the cluster.
+fn private_folder() -> anyhow::Result<TempDir> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("microctl-").permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    let folder = builder.tempdir().context("cannot make a temporary folder; TMPDIR chooses its place")?;
+    let (path, mut interruption) = (folder.path().to_owned(), Interruption::listen()?);
+    // No owner joins this task, because it ends the process.
+    tokio::spawn(async move {
+        interruption.unless(std::future::pending::<()>()).await;
+        drop(std::fs::remove_dir_all(path));
+        std::process::exit(INTERRUPTED);
+    });
+    Ok(folder)
+}
+
+/// Reads a time as people write it. Without a zone it is in UTC, as all times that `microctl` shows.
+fn moment(text: &str, now: SystemTime) -> Result<Timestamp, String> {
+    let text = text.trim();
+    if let Some(duration) = text.strip_suffix("ago") {
+        let duration: Duration = parse_duration(&duration.replace(' ', "")).map_err(|error| error.to_string())?;
+        return Ok(now.checked_sub(duration).map_or(Timestamp::ZERO, Timestamp::from));
+    }
+    let absolute = || {
+        let (date, rest) = text.split_once([' ', 'T'])?;
+        let rest = rest.replace("UTC", "Z").replace(' ', "");
+        let (time, zone) = rest.split_at(rest.find(['Z', '+', '-']).unwrap_or(rest.len()));
+        let seconds = if time.matches(':').count() == 1 { ":00" } else { "" };
+        format!("{date}T{time}{seconds}{}", if zone.is_empty() { "Z" } else { zone }).parse().ok()
+    };
+    absolute()
+        .ok_or_else(|| r#"give a time such as "2026-12-24 10:05" (UTC), "2026-12-24 11:05 +01:00" or "5m ago""#.into())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_as_people_write_them() {
+        let at: Timestamp = "2026-12-24T10:05:00Z".parse().unwrap();
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(at.unix_seconds().unsigned_abs() + 300);
+        for text in ["2026-12-24 10:05", "2026-12-24T10:05:00Z", "2026-12-24 05:05 -05:00", "5m ago", "300 s ago"] {
+            assert_eq!(moment(text, now), Ok(at), "{text}");
+        }
+        for text in ["", "10:05", "2026-12-24", "2026-12-24 25:00", "2026-12-24 10:05 CET", "5m", "ago"] {
+            assert!(moment(text, now).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! `microctl remote add --issuer` and `remote login`: a remote cluster whose user an issuer signs in.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use microcluster_client::{Address, Client, Fingerprint, Issuer, Name, Secret, ServerTrust, Timestamp};
+
+use super::Remote;
+use super::sign_in::Way;
+use super::tokens::Account;
+use crate::cli::failure::Usage;
+use crate::cli::output::note;
+
+/// Adds the cluster that has this certificate.
+pub(super) async fn add(
+    dir: &Path,
+    (address, fingerprint): (Address, Fingerprint),
+    name: Option<&Name>,
+    ca_file: Option<PathBuf>,
+    way: &Way,
+) -> anyhow::Result<()> {
+    let issuer = chosen_issuer(&Client::tls(address, None, &ServerTrust::Pinned(fingerprint))?, name).await?;
+    let ca_file = ca_file.map(std::path::absolute).transpose()?;
+    let remote = Remote {
+        dir: dir.to_owned(),
+        user: String::new(),
+        addresses: vec![address],
+        fingerprint,
+        members: Vec::new(),
+        expires_at: Timestamp::ZERO,
+        certificate: String::new(),
+        key: Secret::default(),
+        account: Some(Account { issuer, ca_file }),
+    };
+    login(remote, way).await
+}
+
+/// Signs in, and stores the tokens once the cluster has accepted them.
+pub(super) async fn login(mut remote: Remote, way: &Way) -> anyhow::Result<()> {
+    let Some(account) = &remote.account else {
+        bail!("this remote cluster knows you by a certificate, which needs no sign-in");
+    };
+    let tokens = way.sign_in(account).await?;
+    let client = Client::any(&remote.addresses, &ServerTrust::Pinned(remote.fingerprint))?;
+    let client = client.bearer(tokens.id_token.clone());
+    let user = client.who_am_i().await.context("the issuer has signed you in, but the cluster has not")?;
+    // Users outside of the groups of the Core API know only the member that they were given.
+    let members = client.cluster_members().await.unwrap_or_default();
+    let others = members.iter().map(|member| member.address).filter(|other| !remote.addresses.contains(other));
+    remote.addresses.extend(others.collect::<Vec<_>>());
+    remote.user.clone_from(&user.name);
+    remote.store()?;
+    tokens.store(&remote.dir)?;
+    remote.learn_members().await;
+    remote.store()?;
+    let groups = if user.groups.is_empty() { "no group".to_owned() } else { user.groups.join(", ") };
+    note(&format!("you are {}, in {groups}", user.name));
+    Ok(())
+}
+
+/// The issuer of a cluster that has this name, or its only one.
+pub(in crate::cli) async fn chosen_issuer(client: &Client, name: Option<&Name>) -> anyhow::Result<Issuer> {
+    let mut issuers = match client.issuers().await {
+        Err(error) if error.code() == Some(404) => Vec::new(),
+        issuers => issuers?,
+    };
+    if issuers.is_empty() {
+        bail!("this member trusts no issuer; start all members with --issuers FILE");
+    }
+    let names = issuers.iter().map(|issuer| issuer.name.as_str()).collect::<Vec<_>>().join(" or ");
+    issuers.retain(|issuer| name.is_none_or(|name| issuer.name == *name));
+    match <[Issuer; 1]>::try_from(issuers) {
+        Ok([issuer]) => Ok(issuer),
+        Err(_) => Err(Usage::new(format!("give --issuer with the name of an issuer of this cluster: {names}")).into()),
+    }
+}

@@ -1,0 +1,115 @@
+//! An issuer of OpenID Connect at which Alice is always signed in.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use microcluster::axum::extract::{Query, State};
+use microcluster::axum::http::{StatusCode, Uri};
+use microcluster::axum::response::{IntoResponse, Redirect, Response};
+use microcluster::axum::{Json, Router, serve};
+use microcluster_client::Timestamp;
+use ring::digest::{SHA256, digest};
+use ring::signature::{Ed25519KeyPair, KeyPair};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+type Parameters = BTreeMap<String, String>;
+
+pub struct IssuerServer {
+    issuer: Arc<Mutex<Issuer>>,
+    _serving: JoinSet<()>,
+}
+
+#[derive(Default)]
+pub struct Issuer {
+    pub url: String,
+    /// Chooses the key.
+    pub key: u8,
+    pub is_down: bool,
+    /// Alice cannot renew her token.
+    pub has_left: bool,
+    /// How long the tokens for clients last.
+    pub token_seconds: i64,
+    /// How many tokens clients have got. Only the last refresh token is valid.
+    pub granted: u32,
+    challenge: String,
+}
+
+impl IssuerServer {
+    pub async fn start() -> IssuerServer {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let issuer = Arc::new(Mutex::new(Issuer { url, key: rand::random(), token_seconds: 300, ..Issuer::default() }));
+        let app = Router::new().fallback(answer).with_state(Arc::clone(&issuer));
+        let mut serving = JoinSet::new();
+        serving.spawn(async { serve(listener, app).await.unwrap() });
+        IssuerServer { issuer, _serving: serving }
+    }
+
+    pub fn issuer(&self) -> MutexGuard<'_, Issuer> {
+        self.issuer.lock().unwrap()
+    }
+}
+
+impl Issuer {
+    /// A token for Alice, with these claims in place of the usual ones.
+    pub fn token(&self, changes: Value) -> String {
+        let now = Timestamp::now().unix_seconds();
+        let mut claims = json!({
+            "iss": self.url, "aud": "cluster", "iat": now, "exp": now + self.token_seconds,
+            "email": "alice@example.com", "groups": ["platform team", "admins"],
+        });
+        claims.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        let header = json!({"alg": "EdDSA", "kid": self.key.to_string()});
+        let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        format!("{signed}.{}", URL_SAFE_NO_PAD.encode(self.key_pair().sign(signed.as_bytes())))
+    }
+
+    fn key_pair(&self) -> Ed25519KeyPair {
+        Ed25519KeyPair::from_seed_unchecked(digest(&SHA256, format!("{} {}", self.url, self.key).as_bytes()).as_ref())
+            .unwrap()
+    }
+
+    fn grant(&mut self, form: &Parameters) -> Response {
+        let is_right = match form.get("refresh_token") {
+            Some(token) => *token == self.granted.to_string() && !self.has_left,
+            None => URL_SAFE_NO_PAD.encode(digest(&SHA256, form["code_verifier"].as_bytes())) == self.challenge,
+        };
+        if !is_right {
+            return (StatusCode::BAD_REQUEST, Json(json!({"error": "invalid_grant"}))).into_response();
+        }
+        self.granted += 1;
+        Json(json!({"id_token": self.token(json!({})), "refresh_token": self.granted.to_string()})).into_response()
+    }
+}
+
+async fn answer(State(issuer): State<Arc<Mutex<Issuer>>>, uri: Uri, body: String) -> Response {
+    let Query::<Parameters>(fields) =
+        Query::try_from_uri(&format!("/?{}", uri.query().unwrap_or(&body)).parse().unwrap()).unwrap();
+    let mut issuer = issuer.lock().unwrap();
+    let url = issuer.url.clone();
+    if let Some(challenge) = fields.get("code_challenge") {
+        issuer.challenge.clone_from(challenge);
+    }
+    let document = match uri.path() {
+        _ if issuer.is_down => return StatusCode::BAD_GATEWAY.into_response(),
+        "/authorize" => {
+            return Redirect::to(&format!("{}/?code=1&state={}", fields["redirect_uri"], fields["state"]))
+                .into_response();
+        }
+        "/token" => return issuer.grant(&fields),
+        "/device" => json!({"device_code": "1", "user_code": "ABCD", "verification_uri": url, "interval": 1}),
+        "/keys" => {
+            let public = URL_SAFE_NO_PAD.encode(issuer.key_pair().public_key());
+            json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": issuer.key.to_string(), "x": public}]})
+        }
+        _ => json!({
+            "issuer": url, "jwks_uri": format!("{url}/keys"), "authorization_endpoint": format!("{url}/authorize"),
+            "token_endpoint": format!("{url}/token"), "device_authorization_endpoint": format!("{url}/device"),
+        }),
+    };
+    Json(document).into_response()
+}
