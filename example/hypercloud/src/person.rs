@@ -60,7 +60,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Person {
         let groups = groups.map(str::trim).filter(|group| !group.is_empty());
         let named = parameters.text("userId").map(|name| Requester::new(name, groups));
         let Caller::User(own) = caller else { return Ok(Person { user: named, permissions }) };
-        let own = Requester::new(own.name.as_str(), own.groups.iter().map(|group| group.as_str()));
+        let own = Requester::new(own.full_name(), own.all_groups());
         let Some(named) = named else { return Ok(Person { user: Some(own), permissions }) };
         let is_own = named.name == own.name && named.groups.iter().all(|group| own.is_in(group));
         if !is_own && !permissions.allow_acting_for(&own, &named) {

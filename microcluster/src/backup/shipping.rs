@@ -8,7 +8,6 @@ mod log;
 mod takeover;
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster_client::{BackupGap, BucketStatus, Timestamp};
@@ -65,8 +64,8 @@ struct Shipper<'a> {
     state: &'a State,
     node: &'a Node,
     run: Run,
-    /// The last moment before this run, if entries were lost in between.
-    gap_since: Option<Timestamp>,
+    /// For a new run: the last moment of the run before, and how long the gap may be without a report.
+    gap: Option<(Timestamp, Duration)>,
     /// Cancelled when the run has a full backup. Its log is of no use before that.
     has_full: CancellationToken,
     /// Cancelled when the log of the run cannot go on.
@@ -210,7 +209,7 @@ impl Shipping {
 /// Runs the backups to a bucket, if the daemon has one. Never returns.
 pub(super) async fn ship(state: &State, node: &Node) {
     match state.shared::<Shipping>() {
-        Some(shipping) => Arc::as_ref(&shipping).keep(state, node).await,
+        Some(shipping) => shipping.keep(state, node).await,
         None => std::future::pending().await,
     }
 }

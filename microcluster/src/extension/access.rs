@@ -114,10 +114,13 @@ impl Access {
         Access::Check(Check(Arc::new(move |state, caller, head| Box::pin(check(state, caller, head.into())))))
     }
 
-    /// The name of a group that no user can be in.
+    /// The name of a group that no user can be in. A group at an issuer can have any name after that of the issuer.
     pub(super) fn impossible_group(&self) -> Option<(&str, NameError)> {
         match self {
-            Access::Group(Group(name)) => Some((name, name.parse::<Name>().err()?)),
+            Access::Group(Group(name)) => {
+                let issuer = name.split_once(':').filter(|(_, group)| !group.is_empty()).map(|(issuer, _)| issuer);
+                Some((name, issuer.unwrap_or(name).parse::<Name>().err()?))
+            }
             _ => None,
         }
     }

@@ -92,8 +92,12 @@ pub(super) fn read(path: &Path) -> Result<Vec<IssuerSettings>, IssuersError> {
 
 pub(super) fn parse(text: &str) -> Result<Vec<IssuerSettings>, String> {
     let form = "the file is a list of issuers, each with name, url and audience";
-    let issuers = serde_norway::from_str::<Vec<IssuerSettings>>(text.trim_start_matches('\u{feff}'));
-    let issuers = issuers.map_err(|error| format!("{error}; {form}"))?;
+    let text = text.trim_start_matches('\u{feff}');
+    // The parser would quote the whole file, which may be a key that was named by mistake.
+    if serde_norway::from_str::<serde_norway::Value>(text).is_ok_and(|value| !value.is_sequence()) {
+        return Err(format!("{form}, and begins with `- name:`"));
+    }
+    let issuers = serde_norway::from_str::<Vec<IssuerSettings>>(text).map_err(|error| format!("{error}; {form}"))?;
     if issuers.is_empty() {
         return Err(format!("it has no issuer; {form}"));
     }
@@ -151,6 +155,7 @@ mod tests {
     fn a_mistake_in_the_file_is_named() {
         let corp = "- name: corp\r\n  url: https://login.example\r\n  audience: [a, b]\r\n";
         assert_eq!(parse(&format!("\u{feff}{corp}")).unwrap()[0].public().client_id, "a");
+        assert!(!parse("a-secret\n").unwrap_err().contains("a-secret"));
         for (text, reason) in [
             (String::new(), "list of issuers"),
             (format!("{corp}  audiences: c"), "unknown field `audiences`"),

@@ -174,9 +174,11 @@ mod tests {
     const NOW: i64 = 1_800_000_000;
     const FILE: &str = "[{name: corp, url: 'https://login.example', audience: db, name-claim: email, \
         groups-claim: access.roles, groups: {ops: [admins, a]}, users: {b@x: viewers}, require: {hd: x}}]";
+    const KEYS: &[u8] = br#"{"keys":[{"kty":"RSA","n":"AAEC","e":"AQAB"},{"kty":"OKP","crv":"Ed25519","x":"AA"}]}"#;
 
     fn claims() -> Value {
-        json!({"aud": ["other", "db"], "exp": NOW + 300, "email": "a@x", "hd": "x", "access": {"roles": ["ops", "admins"]}})
+        let access = json!({"roles": ["ops", "admins"]});
+        json!({"aud": ["other", "db"], "exp": NOW + 300, "email": "a@x", "hd": "x", "access": access})
     }
 
     fn user(claims: &[u8]) -> Option<Result<Verified, TokenError>> {
@@ -230,7 +232,7 @@ mod tests {
         #[test]
         fn any_claims_and_keys_are_read_or_refused(
             claims in almost(Just(claims().to_string().into_bytes())),
-            keys in almost(Just(br#"{"keys":[{"kty":"RSA","n":"AAEC","e":"AQAB"},{"kty":"OKP","crv":"Ed25519","x":"AA"}]}"#.to_vec())),
+            keys in almost(Just(KEYS.to_vec())),
         ) {
             drop(user(&claims));
             for algorithm in crate::oidc::keys::ALGORITHMS {

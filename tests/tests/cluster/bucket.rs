@@ -160,15 +160,16 @@ async fn any_moment_is_restored_also_after_another_leader_and_a_restore() {
 }
 
 #[tokio::test]
-async fn a_missing_or_damaged_part_is_named() {
+async fn a_missing_or_damaged_part_is_named_and_a_full_backup_follows() {
     let site = Site::new().await;
-    let cluster = TestCluster::of(vec![site.daemon("c1", &[])]).await;
-    let daemon = &cluster.members[0];
+    let mut cluster = TestCluster::of(vec![site.daemon("c1", &[])]).await;
+    let daemon = &mut cluster.members[0];
     begin(daemon).await;
     let one = note(daemon, "one").await;
     let before = site.s3.keys("/log/").len();
     note(daemon, "two").await;
     note(daemon, "three").await;
+    // The part at `before` may be the one with the first moment.
     let part = site.s3.keys("/log/").swap_remove(before + 1);
     let content = site.s3.store().objects.remove(&part).unwrap();
     let failed = site.microctl(daemon, &["restore", ADDRESS]).await.failed();
@@ -177,6 +178,13 @@ async fn a_missing_or_damaged_part_is_named() {
     let failed = site.microctl(daemon, &["restore", ADDRESS]).await.failed();
     assert!(failed.contains(&part) && failed.contains("damaged"), "{failed}");
     assert_eq!(notes(daemon).await.len(), 3);
+
+    // A leader checks the parts when it begins.
+    site.s3.store().objects.remove(&part);
+    daemon.kill();
+    daemon.start_again().await;
+    problem(daemon, "The log in S3 has a gap").await;
+    site.microctl(daemon, &["backup", "check", ADDRESS]).await.done();
 
     let file = site.path("one.tar.gz");
     site.microctl(daemon, &["backup", "fetch", ADDRESS, &file, "--at", &one]).await.done();

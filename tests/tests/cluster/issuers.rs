@@ -13,8 +13,9 @@ use cluster_tests::{
 };
 use http::{Method, Request};
 use http_body_util::BodyExt;
-use microcluster::Web;
-use microcluster_client::{Address, Client, LogLevels, Timestamp};
+use microcluster::testing::Cluster;
+use microcluster::{Access, Caller, Endpoint, Issuers, Json, Resources, Server, Web, action};
+use microcluster_client::{Address, Client, LogLevels, ServerTrust, Timestamp};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -81,7 +82,8 @@ async fn a_token_gives_the_rights_of_its_groups_until_it_ends() {
     assert_eq!(kubectl("GET /api/v1/namespaces", Payload::none(), &guest).await.status, 403);
     let binding = json!({
         "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": "partners"},
-        "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}, "subjects": [{"kind": "Group", "name": "partner:admins"}],
+        "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
+        "subjects": [{"kind": "Group", "name": "partner:admins"}],
     });
     let path = "POST /apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
     assert_eq!(kubectl(path, Payload::json(&binding), &admin).await.status, 201);
@@ -122,6 +124,32 @@ async fn a_token_gives_the_rights_of_its_groups_until_it_ends() {
     let log = daemon.log();
     assert!(log.contains("the token has expired"), "the log has refusals");
     assert!(["alice", "platform", claims].iter().all(|secret| !log.contains(secret)));
+}
+
+#[tokio::test]
+async fn a_product_knows_the_user_also_on_another_member() {
+    async fn who(caller: Caller) -> Json<Option<[String; 2]>> {
+        let Caller::User(user) = caller else { return Json(None) };
+        Json(Some([user.full_name().to_owned(), user.name.into()]))
+    }
+    let site = Site::new().await;
+    let file = site.folder.path().join("issuers.yaml");
+    let cluster = Cluster::start(2, move |builder| {
+        let who = action(who).access(Access::group("corp:platform team")).proxy_target();
+        let resources = Resources::at("1.0").endpoint(Endpoint::new("who").get(who));
+        builder.issuers(Issuers::read(&file).unwrap()).server("who", Server::core_api().resources(resources))
+    });
+    let cluster = cluster.await;
+    let trust = ServerTrust::pinned_pem(&std::fs::read_to_string(cluster.member(0).dir().join("cluster.crt")).unwrap());
+    let client =
+        Client::any([cluster.member(0).address()], &trust.unwrap()).unwrap().target(cluster.member(1).name().clone());
+    let ask = async |token: String| client.bearer(token).query::<[String; 2]>(Method::GET, "/1.0/who", ()).await;
+    let of_corp = |email: &str| site.corp.issuer().token(json!({"email": email}));
+    let (one, other) = (ask(of_corp("zoë@example.com")).await.unwrap(), ask(of_corp("zoé@example.com")).await.unwrap());
+    assert_eq!(one[0], "corp:zoë@example.com");
+    assert!(one[1].starts_with("corp-zo--example-com-") && one[1] != other[1], "{one:?} {other:?}");
+    let guest = site.partner.issuer().token(json!({}));
+    assert_eq!(ask(guest).await.unwrap_err().code(), Some(403));
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::names::{Full, Part, timestamp};
 use super::{BackupBucket, BucketError};
 use crate::backup::check::BackupError;
+use crate::s3::S3Error;
 
 /// A time in which the state of every moment can be restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -84,6 +85,13 @@ impl BackupBucket {
             }
         }
         if times.is_empty() { Err(BucketError::Empty { address: self.to_string() }.into()) } else { Ok(times) }
+    }
+
+    /// The last moment before a missing part of the log that follows a full backup; `None` if that log is whole.
+    pub(in crate::backup) async fn missing_after(&self, full: &Full) -> Result<Option<Timestamp>, S3Error> {
+        let Some(run) = full.run else { return Ok(None) };
+        let route = Route::new(full, &self.parts(run, full.index, i64::MAX).await?, i64::MAX);
+        Ok(route.missing.map(|_| route.last_second()))
     }
 
     /// The objects for the state at a moment, or for the newest state.

@@ -9,9 +9,9 @@ use super::{RETRY_PAUSES, ShipError, Shipper, Work};
 use crate::backup::bucket::{Full, timestamp};
 use crate::backup::take::{TakeError, kinds, take};
 use crate::config::BackupSchedule;
-use crate::db::{Consistency, level};
+use crate::db::{self, Consistency, level};
 
-/// The longest time between two listings of the full backups.
+/// The longest time between two checks of what the bucket has.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// The longest pause after a failure. Each attempt can copy the whole database.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
@@ -24,9 +24,9 @@ impl Shipper<'_> {
     /// Makes the full backups of the run until it ends. An upload is finished first, so that a bucket that is slower
     /// than the writes still gets full backups.
     pub(super) async fn keep_fulls(&self) {
-        let mut levels = self.node.db.watch(["core_schema"]);
         let mut retry_pause = RETRY_PAUSES.0;
         loop {
+            let level = self.level().await.ok();
             let made = self.make_due().await;
             self.shipping.note(Work::Full, made.as_ref().err());
             let pause = *made.as_ref().unwrap_or(&retry_pause);
@@ -35,29 +35,41 @@ impl Shipper<'_> {
                 biased;
                 () = self.ended.cancelled() => return,
                 () = tokio::time::sleep(pause) => {}
-                Ok(_) = levels.changed(), if made.is_ok() => {}
+                () = self.other_level(level), if made.is_ok() => {}
             }
         }
     }
 
-    /// Makes a full backup if the run has none of the present level that is new enough. Returns how long to wait.
+    /// Makes a full backup if the run has none of the present level that is new enough, or if somebody has
+    /// deleted a part of the log after it. Returns how long to wait.
     async fn make_due(&self) -> Result<Duration, ShipError> {
         let (db, schedule) = (&self.node.db, &self.shipping.schedule);
         // Also before a backup, because the bucket may be full. That backup matters more than a failed deletion.
         let fulls = self.shipping.bucket.fulls().await?;
         let deleted = self.delete_old(&fulls).await;
-        let level = Full::level_of(&kinds(&db.read(Consistency::Local, level).await?));
+        let level = self.level().await?;
         let newest = fulls.iter().rfind(|full| full.run == Some(self.run));
         if let Some(newest) = newest {
             self.note_full(newest.made_at_ms);
         }
         let age_ms = newest.filter(|full| full.level == level).map(|full| db.now_ms() - full.made_at_ms);
         let age = age_ms.filter(|age| *age > -AHEAD_MAX_MS).map(|age| Duration::from_millis(age.max(0).unsigned_abs()));
-        match age.and_then(|age| schedule.interval.checked_sub(age)).filter(|left| !left.is_zero()) {
-            Some(left) => deleted.map(|()| left.min(PAUSE_MAX)),
-            // The next call finds the backup in the bucket, and deletes the oldest one.
-            None => self.make().await.map(|()| RETRY_PAUSES.0),
+        let missing_after = match newest {
+            Some(newest) => self.shipping.bucket.missing_after(newest).await?,
+            None => None,
+        };
+        let left = age.and_then(|age| schedule.interval.checked_sub(age)).filter(|left| !left.is_zero());
+        if let (Some(left), None) = (left, missing_after) {
+            return deleted.map(|()| left.min(PAUSE_MAX));
         }
+        self.make().await?;
+        if let Some(since) = missing_after {
+            tracing::warn!(%since, "the bucket has lost a part of the log; a full backup has ended the gap");
+            let mut known = self.shipping.known.lock();
+            known.gap = known.newest_full.map(|until| BackupGap::new(since, until));
+        }
+        // The next call finds the backup in the bucket, and deletes the oldest one.
+        Ok(RETRY_PAUSES.0)
     }
 
     async fn make(&self) -> Result<(), ShipError> {
@@ -76,13 +88,29 @@ impl Shipper<'_> {
         Ok(())
     }
 
+    async fn level(&self) -> Result<u64, db::Error> {
+        Ok(Full::level_of(&kinds(&self.node.db.read(Consistency::Local, level).await?)))
+    }
+
+    /// Returns when the cluster has another level. The watch alone is not enough: it also fires for other changes of
+    /// the schema.
+    async fn other_level(&self, known: Option<u64>) {
+        let mut changes = self.node.db.watch(["core_schema"]);
+        while self.level().await.ok() == known {
+            if changes.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+    }
+
     /// Records the newest full backup of the run. The first one ends the gap before the run.
     fn note_full(&self, made_at_ms: i64) {
         let (mut known, made_at) = (self.shipping.known.lock(), timestamp(made_at_ms));
         known.newest_full = Some(made_at);
         if !self.has_full.is_cancelled() {
             known.restorable_until = Some(made_at);
-            known.gap = self.gap_since.map(|since| BackupGap::new(since, made_at)).or(known.gap.take());
+            let gap = self.gap.filter(|(since, usual)| made_at.since(*since).is_some_and(|length| length > *usual));
+            known.gap = gap.map(|(since, _)| BackupGap::new(since, made_at)).or(known.gap.take());
             self.has_full.cancel();
         }
     }

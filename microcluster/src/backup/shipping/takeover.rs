@@ -1,5 +1,7 @@
 //! Finds where a leader goes on in the bucket: in the run of the last leader, or in a new one.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
@@ -12,6 +14,8 @@ use crate::state::State;
 /// The object that says to which cluster the prefix belongs.
 const OWNER: &str = "cluster.json";
 const OWNER_BYTES_MAX: u64 = 4 << 10;
+/// Each restore leaves a gap until its full backup. A longer one is reported: S3 was away, or the copy is slow.
+const RESTORE_GAP_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Serialize, Deserialize)]
 struct Owner {
@@ -22,8 +26,8 @@ struct Owner {
 enum Fit {
     /// The run goes on after this entry.
     Follows(u64),
-    /// A restore has ended the run.
-    Restored,
+    /// A restore has ended the run at this time.
+    Restored { until_ms: i64 },
     /// The log lacks the next entry of the run, or has another history or key. The run has the state up to this time.
     Broken { until_ms: i64 },
 }
@@ -40,18 +44,18 @@ impl Shipping {
         let last_run = newest.as_ref().and_then(|full| full.run);
         let (has_full, ended) = (CancellationToken::new(), CancellationToken::new());
         let mut shipper =
-            Shipper { shipping: self, state, node, run: Run::after(last_run), gap_since: None, has_full, ended };
+            Shipper { shipping: self, state, node, run: Run::after(last_run), gap: None, has_full, ended };
         if let Some((full, run)) = newest.zip(last_run) {
             match self.fit(node, &full, run).await? {
                 Fit::Follows(shipped) => {
                     shipper.has_full.cancel();
                     return Ok((Shipper { run, ..shipper }, shipped));
                 }
-                Fit::Restored => {}
+                Fit::Restored { until_ms } => shipper.gap = Some((timestamp(until_ms / 1000 * 1000), RESTORE_GAP_MAX)),
                 Fit::Broken { until_ms } => {
                     let since = timestamp(until_ms / 1000 * 1000);
                     tracing::warn!(%since, "the log in the bucket has a gap; the next full backup ends it");
-                    shipper.gap_since = Some(since);
+                    shipper.gap = Some((since, Duration::ZERO));
                 }
             }
         }
@@ -94,7 +98,7 @@ impl Shipping {
         let digest = entry.map(|entry| Part::digest_of(&entry.last_digest, self.bucket.key_id()));
         Ok(match node.db.log_piece(last.last, applied, 0).await?.filter(|_| digest == Some(last.digest)) {
             None => Fit::Broken { until_ms },
-            Some(next) if next.restore_time_ms.is_some() && next.last == last.last => Fit::Restored,
+            Some(next) if next.restore_time_ms.is_some() && next.last == last.last => Fit::Restored { until_ms },
             Some(_) => Fit::Follows(last.last),
         })
     }

@@ -151,7 +151,7 @@ impl fmt::Display for Problem {
             Problem::Bucket { reason } => write!(f, "The backups to S3 fail: {reason}"),
             Problem::Gap { since, until } => write!(
                 f,
-                "The log in S3 has a gap: no moment between {since} and {until} can be restored. The moments after it can."
+                "The log in S3 has a gap: no moment between {since} and {until} can be restored. Later ones can."
             ),
             Problem::Issuer { name, reason } => {
                 write!(f, "The users of the issuer {name} cannot sign in anew: {reason}")
