@@ -1,26 +1,23 @@
 //! An HTTP client for servers outside of the cluster: S3, and the issuers of OpenID Connect.
 
+use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use http::header::USER_AGENT;
 use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::{BodyExt, Full};
-use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_rustls::HttpsConnector;
+use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{self, Client};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
 /// How long a server may be silent, before its answer and within it.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -32,7 +29,7 @@ const AGENT: &str = concat!("microcluster/", env!("CARGO_PKG_VERSION"));
 
 /// The client. Clones share their open connections.
 #[derive(Clone, Debug)]
-pub struct Web(Client<Connector, Full<Bytes>>);
+pub struct Web(Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
 
 /// Why a server has not answered. The texts have no path and no query, because these can hold secrets.
 #[derive(Debug, thiserror::Error)]
@@ -74,7 +71,10 @@ impl Web {
             .with_no_client_auth();
         let mut builder = Client::builder(TokioExecutor::new());
         builder.pool_idle_timeout(IDLE_MAX).pool_timer(TokioTimer::new());
-        Ok(Web(builder.build(Connector(Arc::new(config)))))
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        Ok(Web(builder.build(HttpsConnector::from((tcp, config)))))
     }
 
     /// Sends a request, and reads an answer of any status. Follows no redirect.
@@ -122,62 +122,26 @@ fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String
 
 /// The causes of an error, without the words of the HTTP library for its kind.
 fn reason(error: &legacy::Error) -> String {
-    std::error::Error::source(error).map_or_else(|| error.to_string(), crate::error::chain)
+    let Some(cause) = error.source() else { return error.to_string() };
+    let causes = crate::error::chain(cause);
+    advice(cause).map_or(causes.clone(), |advice| format!("{causes}; {advice}"))
+}
+
+/// The next step after the error of a handshake.
+fn advice(error: &(dyn Error + 'static)) -> Option<&'static str> {
+    if let Some(wrapper) = error.downcast_ref::<io::Error>() {
+        return advice(wrapper.get_ref()?);
+    }
+    match error.downcast_ref::<rustls::Error>()? {
+        rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer) => {
+            Some("add the authority of its certificate to those of the system, or name a file with it")
+        }
+        rustls::Error::InvalidMessage(_) => Some("if the server has no TLS, begin its address with http://"),
+        rustls::Error::PeerIncompatible(_) => Some("the server must offer TLS 1.2 or 1.3"),
+        _ => None,
+    }
 }
 
 fn port(uri: &Uri) -> u16 {
     uri.port_u16().unwrap_or(if uri.scheme_str() == Some("http") { 80 } else { 443 })
-}
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
-impl Connection for Box<dyn Stream> {
-    fn connected(&self) -> Connected {
-        Connected::new()
-    }
-}
-
-/// Opens connections, with TLS unless the address begins with `http://`.
-#[derive(Clone)]
-struct Connector(Arc<ClientConfig>);
-
-impl tower::Service<Uri> for Connector {
-    type Response = TokioIo<Box<dyn Stream>>;
-    type Error = io::Error;
-    type Future = BoxFuture<'static, io::Result<Self::Response>>;
-
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let tls = TlsConnector::from(self.0.clone());
-        Box::pin(async move {
-            let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-            let tcp = TcpStream::connect((host.as_str(), port(&uri))).await?;
-            tcp.set_nodelay(true)?;
-            let stream: Box<dyn Stream> = if uri.scheme_str() == Some("http") {
-                Box::new(tcp)
-            } else {
-                let name = ServerName::try_from(host).map_err(io::Error::other)?;
-                Box::new(tls.connect(name, tcp).await.map_err(with_advice)?)
-            };
-            Ok(TokioIo::new(stream))
-        })
-    }
-}
-
-/// Adds the next step to the error of a handshake.
-fn with_advice(error: io::Error) -> io::Error {
-    let advice = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-        Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
-            "add the authority of its certificate to those of the system, or name a file with it"
-        }
-        Some(rustls::Error::InvalidMessage(_)) => "if the server has no TLS, begin its address with http://",
-        Some(rustls::Error::PeerIncompatible(_) | rustls::Error::AlertReceived(_)) => "the server must offer TLS 1.3",
-        _ => return error,
-    };
-    io::Error::new(error.kind(), format!("{error}; {advice}"))
 }
