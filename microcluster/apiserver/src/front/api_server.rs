@@ -321,7 +321,7 @@ fn resources(refused: usize) -> Resources {
         let answer = || action(serve).access(caller::access()).body_limit(refused).errors(daemon_errors::answer);
         Endpoint::new(path).get(answer()).post(answer()).put(answer()).patch(answer()).delete(answer())
     };
-    Resources::at("").endpoint(endpoint("")).endpoint(endpoint("{*path}"))
+    Resources::at("").allowed_during_shutdown().endpoint(endpoint("")).endpoint(endpoint("{*path}"))
 }
 
 async fn serve(
