@@ -63,12 +63,12 @@ impl Restore {
             return Ok(());
         };
         if check {
-            let found = checked(&moment.local_file(&file).await?.path).await?;
+            let description = checked(&moment.local_file(&file).await?.path).await?;
             note(&format!(
                 "{} is a whole backup of {}, made at {}",
                 file.display(),
-                found.made_by,
-                whole_seconds(found.made_at)
+                description.made_by,
+                whole_seconds(description.made_at)
             ));
             return Ok(());
         }

@@ -280,7 +280,7 @@ impl Request<'_> {
             }
             Some("status") if version.has_status => self.object(&target, name, Part::Status, body).await,
             Some("scale") if version.scale.is_some() => Box::pin(self.scale(&target, name, body)).await,
-            Some(action) if kind.actions.iter().any(|own| own == action) => {
+            Some(action) if kind.actions.iter().any(|name| name == action) => {
                 Box::pin(self.act(&target, name, action, body)).await
             }
             Some(_) => Ok(nothing(self.parts.uri.path())),

@@ -156,17 +156,17 @@ pub(crate) async fn owner(store: &Store, token: &str, audiences: &[String]) -> R
             && secret.as_ref().is_none_or(|secret| found.secret.as_ref() == Some(&secret.uid))
     };
     let read = |freshness| store.account_state(freshness, namespace, &serviceaccount.name, secret_name);
-    let mut found = read(Freshness::Own).await?;
-    if found.key.is_empty() {
+    let mut account = read(Freshness::Own).await?;
+    if account.key.is_empty() {
         // This member may not have the key yet.
-        found = read(Freshness::Newest).await?;
+        account = read(Freshness::Newest).await?;
     }
     // Without a key, the cluster has made no token.
-    if found.key.is_empty() || !is_signed(token, &found.key) {
+    if account.key.is_empty() || !is_signed(token, &account.key) {
         return Ok(None);
     }
     // The account may be so new that this member does not have it yet.
-    if !is_there(&found) && !is_there(&read(Freshness::Newest).await?) {
+    if !is_there(&account) && !is_there(&read(Freshness::Newest).await?) {
         return Ok(None);
     }
     let mut user = Requester { uid: serviceaccount.uid.clone(), ..Requester::new(claims.sub.as_str(), []) };

@@ -151,7 +151,7 @@ fn operation(kind: &Kind, version: &KindVersion, method: &str, action: &str) -> 
         "post" | "put" => operation["requestBody"] = json!({"required": true, "content": content(reference(""))}),
         "patch" => {
             let types = ["application/json-patch+json", "application/merge-patch+json", "application/apply-patch+yaml"];
-            let own = kind.is_builtin().then_some("application/strategic-merge-patch+json");
+            let strategic = kind.is_builtin().then_some("application/strategic-merge-patch+json");
             let patch = |name: &str| {
                 let value_type = if name.contains("json-patch") { "array" } else { "object" };
                 let schema = if value_type == "array" {
@@ -161,7 +161,7 @@ fn operation(kind: &Kind, version: &KindVersion, method: &str, action: &str) -> 
                 };
                 (name.to_owned(), json!({"schema": schema}))
             };
-            let content: Map<String, Value> = types.into_iter().chain(own).map(patch).collect();
+            let content: Map<String, Value> = types.into_iter().chain(strategic).map(patch).collect();
             operation["requestBody"] = json!({"required": true, "content": content});
         }
         _ => {}

@@ -124,9 +124,9 @@ impl KindVersion {
 /// Autoscalers read the number as a whole one with 32 bits.
 fn check_replicas(new: &Value, old: Option<&Value>, path: &[String]) -> Option<FieldError> {
     let at_path = |object| path.iter().try_fold(object, |value: &Value, field| value.get(field));
-    let found = at_path(new).filter(|found| !found.is_null())?;
-    let is_right = found.as_i64().is_some_and(|number| (0..=i64::from(i32::MAX)).contains(&number))
-        || old.and_then(at_path) == Some(found);
+    let value = at_path(new).filter(|value| !value.is_null())?;
+    let is_right = value.as_i64().is_some_and(|number| (0..=i64::from(i32::MAX)).contains(&number))
+        || old.and_then(at_path) == Some(value);
     let message = format!("must be a whole number from 0 to {}, because the scale shows it", i32::MAX);
     (!is_right).then(|| FieldError { field: path.join("."), cause: Cause::Invalid, message })
 }

@@ -227,11 +227,11 @@ impl Resources {
     /// `resource` has the subresource: `hosts/status`.
     fn fits(&self, group: &str, resource: &str, name: Option<&str>) -> bool {
         let (plural, part) = resource.split_once('/').unwrap_or((resource, ""));
-        let is_resource = |own: &String| {
-            own == "*"
-                || own == resource
-                || own.strip_prefix("*/").is_some_and(|own| own == part)
-                || own.strip_suffix("/*").is_some_and(|own| own == plural)
+        let is_resource = |pattern: &String| {
+            pattern == "*"
+                || pattern == resource
+                || pattern.strip_prefix("*/").is_some_and(|pattern| pattern == part)
+                || pattern.strip_suffix("/*").is_some_and(|pattern| pattern == plural)
         };
         self.group == group
             && (self.resources.is_empty() || self.resources.iter().any(is_resource))

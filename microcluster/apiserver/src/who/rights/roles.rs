@@ -185,9 +185,10 @@ impl Roles {
 
     /// The first action of the rules that the user may not do.
     pub fn missing(&self, user: &Requester, rules: &[Rule], namespace: Option<&str>) -> Option<Action> {
-        let own: Vec<&Rule> = by_group(user).chain(self.rules(user, namespace)).collect();
+        let held_rules: Vec<&Rule> = by_group(user).chain(self.rules(user, namespace)).collect();
         let missing = |rule: &Rule| {
-            let is_missing = |action: &Action| !own.iter().any(|own| own.covers(action, &rule.except));
+            let is_missing =
+                |action: &Action| !held_rules.iter().any(|held_rules| held_rules.covers(action, &rule.except));
             rule.actions(namespace).into_iter().find(is_missing)
         };
         rules.iter().find_map(missing)

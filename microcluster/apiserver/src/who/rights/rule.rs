@@ -51,13 +51,13 @@ impl Rule {
             return false;
         }
         match &action.on {
-            On::Path(path) => self.paths.iter().any(|own| match own.strip_suffix('*') {
+            On::Path(path) => self.paths.iter().any(|pattern| match pattern.strip_suffix('*') {
                 Some(start) => path.starts_with(start),
-                None => own == path,
+                None => pattern == path,
             }),
             On::Resource { group, resource, name, .. } => {
-                let is_part = |own: &String| {
-                    let part = own.strip_prefix("*/");
+                let is_part = |pattern: &String| {
+                    let part = pattern.strip_prefix("*/");
                     part.is_some_and(|part| resource.split_once('/').is_some_and(|(_, other)| part == other))
                 };
                 (!self.leaves_out(group, resource) || self.except.iter().all(|kind| except.contains(kind)))
@@ -73,8 +73,8 @@ impl Rule {
     fn leaves_out(&self, group: &str, resource: &str) -> bool {
         let plural = resource.split('/').next().unwrap_or_default();
         self.except.iter().any(|kind| {
-            let (own, own_group) = kind.split_once('.').unwrap_or((kind, ""));
-            [own, "*"].contains(&plural) && [own_group, "*"].contains(&group)
+            let (rule_plural, own_group) = kind.split_once('.').unwrap_or((kind, ""));
+            [rule_plural, "*"].contains(&plural) && [own_group, "*"].contains(&group)
         })
     }
 
