@@ -219,7 +219,9 @@ async fn faults_of_the_server_hold_no_write_and_are_told() {
     site.configure(daemon, &["--backup-key", &site.path("key"), "--backup-every", "1s", "--backup-keep", "2"]);
     daemon.start_again().await;
     problem(daemon, "The log in S3 has a gap").await;
-    assert!(!daemon.client().metrics().await.unwrap().contains("microcluster_bucket_gap_timestamp_seconds 0"));
+    let metrics = daemon.client().metrics().await.unwrap();
+    let gap = metrics.lines().find_map(|line| line.strip_prefix("microcluster_bucket_gap_timestamp_seconds "));
+    assert!(gap.unwrap().parse::<f64>().unwrap() > 1e9);
     eventually("the first run is deleted", async || match site.s3.keys("/00000001-") {
         keys if keys.is_empty() => Ok(()),
         keys => Err(keys.join(" ")),
