@@ -26,7 +26,7 @@ enum Public {
     Curve { name: String, point: Vec<u8> },
 }
 
-/// The algorithms that prove an issuer. With `none` and HMAC, anybody who knows the public keys could sign.
+/// The algorithms that prove an issuer. With `none` and HMAC, any holder of the public keys could sign.
 pub(super) const ALGORITHMS: [&str; 10] =
     ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA", "Ed25519"];
 

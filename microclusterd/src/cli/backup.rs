@@ -160,7 +160,7 @@ async fn replacing<T>(
     yes: bool,
     write: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
-    // Not where standard error goes elsewhere: a script would wait at a question that nobody sees.
+    // Not where standard error goes elsewhere: a script would wait at a hidden question.
     let asks = is_asking(yes) && io::stderr().is_terminal();
     if exists && asks {
         confirm(format!("{file} exists, and the backup replaces it.")).await?;

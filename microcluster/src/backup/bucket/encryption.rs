@@ -169,7 +169,7 @@ impl Decrypter {
         let (cipher, rest) = match (key, start.starts_with(MAGIC)) {
             (None, false) => (None, start),
             (None, true) => return Err(DecryptError::NeedsKey),
-            // Otherwise anybody who can write to the bucket could have a database restored.
+            // Otherwise any writer of the bucket could have a database restored.
             (Some(_), false) => return Err(DecryptError::Plain),
             (Some(key), true) => {
                 let (header, rest) = start.split_at_checked(HEADER_BYTES).ok_or(DecryptError::Damaged)?;

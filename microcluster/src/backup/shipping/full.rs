@@ -40,8 +40,8 @@ impl Shipper<'_> {
         }
     }
 
-    /// Makes a full backup if the run has none of the present level that is new enough, or if somebody has
-    /// deleted a part of the log after it. Returns how long to wait.
+    /// Makes a full backup if the run has none of the present level that is new enough, or if the bucket has
+    /// lost a part of the log after it. Returns how long to wait.
     async fn make_due(&self) -> Result<Duration, ShipError> {
         let (db, schedule) = (&self.node.db, &self.shipping.schedule);
         // Also before a backup, because the bucket may be full. That backup matters more than a failed deletion.
