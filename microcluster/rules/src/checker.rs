@@ -1,6 +1,7 @@
 //! Finds out what the names of a rule stand for, and whether the types fit.
 
 mod calls;
+mod estimate;
 mod macros;
 mod node;
 mod sizes;

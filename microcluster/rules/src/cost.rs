@@ -5,7 +5,8 @@
 //!
 //! Estimates are not above those of Kubernetes, which has no cost for `has`, `&&`, `||` and the length of a text, and
 //! takes the elements of what a rule makes for empty. Where that is too little, the [`Budget`](crate::Budget) of a run
-//! ends the rule.
+//! ends the rule. Estimates are below those of Kubernetes where Kubernetes loses track of a size and assumes no limit,
+//! as for `string(7)`.
 
 use crate::types::{Kind, Type};
 
@@ -22,6 +23,10 @@ pub(crate) enum Cost {
     Build,
     /// The function compares two values: the smaller one counts.
     Compare,
+    /// The function compares the second argument with the start or the end of the first one.
+    Affix,
+    /// The function checks that the second argument has a format.
+    Validate,
     /// The function compares two values, and spends units for what it reads.
     Equal,
     /// The function builds a text from both arguments.
@@ -72,22 +77,26 @@ impl Cost {
             Self::Read => tenth(first.whole),
             Self::Build => first.whole.div_ceil(5),
             Self::Compare | Self::Equal => tenth(first.whole.min(second.whole)),
+            Self::Affix => tenth(second.whole),
+            // As a search for a pattern of 128 bytes.
+            Self::Validate => tenth(second.whole).saturating_mul(32),
             Self::Join => tenth(first.whole.saturating_add(second.whole)),
             // A pattern of 40 bytes costs ten times as much as reading the text.
             Self::Search => tenth(first.whole.saturating_add(1)).saturating_mul(second.whole.div_ceil(4)),
-            Self::Find => tenth(first.whole).saturating_mul(second.whole.min(1)),
+            Self::Find => tenth(first.whole).saturating_mul(tenth(second.whole)),
             Self::Texts => tenth(joined(first, second.whole)),
             Self::Copy => first.whole,
-            Self::Elements => first.whole.saturating_mul(1 + first.element / 10),
+            Self::Elements => first.whole.saturating_mul(1 + tenth(first.element)),
             Self::Within => second.whole,
-            Self::Pairs => first.whole.saturating_mul(second.whole),
+            Self::Pairs => first.whole.saturating_mul(second.whole).saturating_add(1),
         }
     }
 
     /// The units that a run spends before the call, beyond the one of each operation.
     pub(crate) fn spent(self, first: Size, second: Size) -> u64 {
         match self {
-            Self::Fixed | Self::Equal | Self::Within | Self::Pairs => 0,
+            Self::Fixed | Self::Validate | Self::Equal | Self::Within | Self::Pairs => 0,
+            Self::Affix => Self::Compare.spent(first, second),
             Self::Scan => first.whole.saturating_add(second.whole) / 10,
             Self::Find => first.whole / 10,
             Self::Texts | Self::Elements => first.whole,

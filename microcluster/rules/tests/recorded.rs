@@ -133,3 +133,39 @@ fn newer_functions_work() {
         assert!(evaluate(wrong).is_err(), "{wrong}");
     }
 }
+
+/// Each rule stands for one part of the estimate. The numbers are those of Kubernetes 1.34.
+#[test]
+fn estimates_the_costs_that_kubernetes_does() {
+    let text = |length: u64| json!({"type": "string", "maxLength": length});
+    let list = json!({"type": "array", "maxItems": 5, "items": text(21)});
+    let fields = json!({"a": text(200), "b": text(63), "l": list, "n": {"type": "integer"}});
+    let environment = Environment::new().with("self", declared(&json!({"type": "object", "properties": fields})).0);
+    for (text, estimate) in [
+        ("matches(self.a, '[0-9]+')", 3),
+        ("self.a.matches('[0-9]+')", 164),
+        ("format.dns1123Label().validate('').hasValue()", 2),
+        ("format.dns1123Label().validate(self.b).hasValue()", 836),
+        ("self.b.startsWith(self.a)", 84),
+        ("self.a.contains(self.b)", 2084),
+        ("self.l.isSorted()", 52),
+        ("sets.contains(self.l, self.l)", 30),
+        ("self.n == 1", 2),
+        ("size(self.a) == 1", 4),
+        ("self.n in [1, 2, 3]", 15),
+        ("self.n in [self.n]", 15),
+        ("self.b in {'a': 1}", 33),
+        ("self.l.all(x, x == 'a')", 28),
+        ("self.l.exists(x, x == 'a')", 33),
+        ("self.l.exists_one(x, x == 'a')", 24),
+        ("self.l.filter(x, x == 'a').size() > 0", 90),
+        ("self.l.map(x, x).size() > 0", 80),
+        ("self.l.map(x, x == 'a', x).size() > 0", 90),
+        ("self.l.transformMap(i, x, x).size() > 0", 55),
+        ("self.l.transformMapEntry(i, x, {x: i}).size() > 0", 205),
+    ] {
+        assert_eq!(Rule::compile(text, &environment).unwrap().cost_estimate(), estimate, "{text}");
+    }
+    // Kubernetes counts 4, with one unit for the conversion. Here the conversion runs when the rule is compiled.
+    assert_eq!(Rule::compile("self.b < string(b'abc')", &environment).unwrap().cost_estimate(), 3);
+}

@@ -44,6 +44,7 @@ use serde_json::Value;
 
 use crate::wire::field_path::Path;
 use crate::{Cause, FieldError};
+use declare::Costs;
 use node::Node;
 
 pub(crate) use declare::object_type;
@@ -62,11 +63,20 @@ impl Schema {
     ///
     /// Errors name the place inside the value: `properties[spec].type`.
     pub fn parse(schema: &Value) -> Result<Self, Vec<FieldError>> {
+        Self::read(schema, Costs::Limited)
+    }
+
+    /// Reads the schema of a stored definition, whatever its rules may cost.
+    pub(crate) fn parse_stored(schema: &Value) -> Result<Self, Vec<FieldError>> {
+        Self::read(schema, Costs::Accepted)
+    }
+
+    fn read(schema: &Value, costs: Costs) -> Result<Self, Vec<FieldError>> {
         let (mut root, errors) = parse::parse(schema);
         if !errors.is_empty() {
             return Err(errors);
         }
-        declare::compile_rules(&mut root)?;
+        declare::compile_rules(&mut root, costs)?;
         defaults::check(&root)?;
         Ok(Self { root, problem: None })
     }
@@ -76,7 +86,7 @@ impl Schema {
     pub(crate) fn of_kubernetes(schema: &Value) -> Result<Self, Vec<FieldError>> {
         let (mut root, _) = parse::parse(schema);
         root.has_structure = false;
-        declare::compile_rules(&mut root)?;
+        declare::compile_rules(&mut root, Costs::Accepted)?;
         Ok(Self { root, problem: None })
     }
 

@@ -1,9 +1,8 @@
 //! The checked tree of a rule: what runs.
 
 use crate::Pattern;
-use crate::cost::Size;
 use crate::functions::Function;
-use crate::types::{Kind, Type};
+use crate::types::Type;
 use crate::value::Value;
 
 #[derive(Debug)]
@@ -100,7 +99,7 @@ impl Node {
             || self.children().into_iter().any(|child| child.uses(position))
     }
 
-    fn children(&self) -> Vec<&Node> {
+    pub(super) fn children(&self) -> Vec<&Node> {
         match &self.kind {
             NodeKind::Constant(_) | NodeKind::Variable(_) | NodeKind::Local(_) => Vec::new(),
             NodeKind::Field { operand, .. } | NodeKind::Has { operand, .. } => vec![operand],
@@ -113,36 +112,5 @@ impl Node {
             NodeKind::Loop(each) => [&each.range, &each.body].into_iter().chain(&each.filter).collect(),
             NodeKind::WithValue { optional, result, .. } => vec![optional, result],
         }
-    }
-
-    /// The cost of a run with the largest values that the types allow.
-    pub(crate) fn cost_estimate(&self) -> u64 {
-        let sum = |nodes: Vec<&Node>| nodes.into_iter().map(Node::cost_estimate).fold(0, u64::saturating_add);
-        let children = match &self.kind {
-            NodeKind::Constant(_) | NodeKind::Has { .. } | NodeKind::And(_) | NodeKind::Or(_) => 0,
-            NodeKind::Field { operand, optional: false, .. }
-                if matches!(operand.result.kind, Kind::Dyn | Kind::Optional(_)) =>
-            {
-                0
-            }
-            NodeKind::Call(call) => {
-                let size = |index: usize| {
-                    call.arguments.get(index).map_or(Size::default(), |argument| Size::declared(&argument.result))
-                };
-                let costs = call.functions.iter().map(|function| function.cost.estimate(size(0), size(1)));
-                costs.max().unwrap_or(0)
-            }
-            NodeKind::Conditional(parts) => {
-                let [condition, then, otherwise] = &**parts;
-                return condition.cost_estimate().saturating_add(then.cost_estimate().max(otherwise.cost_estimate()));
-            }
-            NodeKind::Loop(each) => {
-                let filter = each.filter.as_ref().map_or(0, Node::cost_estimate);
-                let round = each.body.cost_estimate().saturating_add(filter).saturating_add(1);
-                return each.range.cost_estimate().saturating_add(each.range.result.size_max.saturating_mul(round));
-            }
-            _ => 1,
-        };
-        sum(self.children()).saturating_add(children)
     }
 }

@@ -16,6 +16,7 @@ pub(super) fn result_size(function: &str, arguments: &[Node]) -> Option<u64> {
         "split" => number(2).unwrap_or(u64::MAX).min(size(0)),
         "slice" => number(2).unwrap_or(u64::MAX).min(size(0)).saturating_sub(number(1).unwrap_or(0)),
         "lists.range" => number(0)?,
+        "string" if matches!(arguments.first()?.result.kind, Kind::String | Kind::Bytes) => size(0),
         // The text of a number or time is short.
         "string" => size(0).max(40),
         "strings.quote" => size(0).saturating_mul(2).saturating_add(2),

@@ -60,7 +60,7 @@ pub(super) const FORMATS: &[Row] = &[
         Ok(format.map_or(Value::Optional(None), |format| Value::some(Value::Format(format))))
     }),
     // Returns what is wrong, and no value for a valid text.
-    ("(format).validate(string) -> optional<list<string>>", Fixed, |a| {
+    ("(format).validate(string) -> optional<list<string>>", Validate, |a| {
         let (format, text) = (a.format(0)?, a.text(1)?);
         a.budget.spend(text.len() as u64)?;
         if (format.is_valid)(text) {

@@ -96,7 +96,9 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
             }
         }
     }
-    if let Err(found) = Kind::parse(definition) {
+    // An earlier release may have taken schemas that this one refuses. Their definition can still lose a finalizer.
+    let is_unchanged = old.is_some_and(|old| old["spec"]["versions"] == spec["versions"]);
+    if let Err(found) = if is_unchanged { Kind::parse_stored(definition) } else { Kind::parse(definition) } {
         errors.extend(found);
     }
     errors
@@ -116,5 +118,28 @@ fn check_versions(spec: &Value, refuse: &mut impl FnMut(&str, Cause, &str)) {
         if !names.insert(name) {
             refuse(&field, Cause::Duplicate, "there is another version of this name");
         }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_definition_keeps_rules_that_cost_too_much_today() {
+        let rules = json!([{"rule": "self.all(a, self.all(b, a == b))"}]);
+        let list = json!({"type": "array", "items": {"type": "integer"}, "x-kubernetes-validations": rules});
+        let schema = json!({"openAPIV3Schema": {"type": "object", "properties": {"list": list}}});
+        let mut definition = json!({"metadata": {"name": "notes.a.example"}, "spec": {
+            "group": "a.example", "scope": "Cluster", "names": {"plural": "notes", "kind": "Note"},
+            "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
+        }});
+        complete(&mut definition);
+        assert!(check(&definition, None, Builtin::default())[0].message.contains("exceeds budget"));
+        assert_eq!(check(&definition, Some(&definition), Builtin::default()), []);
+        let kind = Kind::parse_stored(&definition).unwrap();
+        let errors = |list: [u8; 2]| kind.versions[0].validate(&json!({"list": list}), None).len();
+        assert_eq!([errors([1, 1]), errors([1, 2])], [0, 1]);
     }
 }

@@ -72,7 +72,8 @@ impl Deref for LazySchema {
 
     fn deref(&self) -> &Schema {
         self.schema.get_or_init(|| {
-            let parse = if matches!(self.source, Source::Type(_)) { Schema::of_kubernetes } else { Schema::parse };
+            let parse =
+                if matches!(self.source, Source::Type(_)) { Schema::of_kubernetes } else { Schema::parse_stored };
             parse(&self.source()).unwrap_or_else(|errors| {
                 tracing::error!(?errors, "the schema of a stored definition cannot be used");
                 Schema::unusable(errors)

@@ -21,12 +21,19 @@ const RULE_COST_MAX: u64 = 10_000_000;
 /// What all rules of a schema may cost together.
 const SCHEMA_COST_MAX: u64 = 100_000_000;
 
-pub(super) fn compile_rules(root: &mut Node) -> Result<(), Vec<FieldError>> {
-    let mut declarer = Declarer { errors: Vec::new(), cost: 0 };
+/// Whether rules have to stay within the limits for their estimated cost.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Costs {
+    Limited,
+    /// The release that stored the schema may have had other estimates. Each run of a rule still has its budget.
+    Accepted,
+}
+
+pub(super) fn compile_rules(root: &mut Node, costs: Costs) -> Result<(), Vec<FieldError>> {
+    let mut declarer = Declarer::new(costs);
     declarer.declare(root, &Path::Root, true, Some(1));
-    if declarer.cost > SCHEMA_COST_MAX {
-        declarer.errors.push(Path::Root.error(Cause::Forbidden, too_expensive(declarer.cost, SCHEMA_COST_MAX)));
-    }
+    let what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
+    declarer.check_cost(&Path::Root, what, declarer.cost, SCHEMA_COST_MAX);
     if declarer.errors.is_empty() { Ok(()) } else { Err(declarer.errors) }
 }
 
@@ -37,13 +44,14 @@ pub(crate) fn object_type(mut schema: Value) -> Type {
     let properties = map(&mut schema, "properties");
     properties.extend(["apiVersion", "kind", "metadata"].map(|field| (field.to_owned(), any.clone())));
     let (mut root, _) = super::parse::parse(&schema);
-    let declared = Declarer { errors: Vec::new(), cost: 0 }.declare(&mut root, &Path::Root, false, Some(1));
+    let declared = Declarer::new(Costs::Accepted).declare(&mut root, &Path::Root, false, Some(1));
     declared.map_or_else(Type::any, |declared| declared.value)
 }
 
 struct Declarer {
     errors: Vec<FieldError>,
     cost: u64,
+    costs: Costs,
 }
 
 /// A type, and the smallest size of its values in JSON.
@@ -56,6 +64,10 @@ struct Declared {
 type Count = Option<u64>;
 
 impl Declarer {
+    fn new(costs: Costs) -> Self {
+        Self { errors: Vec::new(), cost: 0, costs }
+    }
+
     /// The type of a node, which rules further up need too. `None` if rules cannot use the value.
     fn declare(&mut self, node: &mut Node, path: &Path<'_>, is_root: bool, count: Count) -> Option<Declared> {
         let declared = match node.kind {
@@ -101,6 +113,7 @@ impl Declarer {
             let entries = most.unwrap_or((REQUEST_MAX - 2) / (value.size_min + 6));
             return Some(Declared { value: Type::map(value.value).at_most(entries), size_min: 2 });
         }
+        let declares_identity = declares_identity(node);
         let parent = Path::Field(path, "properties");
         let required: BTreeSet<&String> = node.limits.iter().flat_map(|limits| &limits.required).collect();
         let mut fields = Vec::with_capacity(node.properties.len());
@@ -112,8 +125,8 @@ impl Declarer {
             }
             fields.push((name.as_str(), field.value));
         }
-        if is_root || node.embedded {
-            let name = || Type::string().at_most(REQUEST_MAX);
+        if (is_root || node.embedded) && !declares_identity {
+            let name = || Type::string().at_most(REQUEST_MAX - 2);
             fields.extend([("apiVersion", name()), ("kind", name())]);
             fields.push(("metadata", Type::object([("name", name()), ("generateName", name())])));
         }
@@ -152,10 +165,11 @@ impl Declarer {
         let environment = Environment::new().with("self", value.clone()).with("oldSelf", former);
 
         let rule_path = Path::Field(path, "rule");
-        let rule = self.expression(&definition.rule, &environment, &Type::bool(), &rule_path, count)?;
-        let message_expression = definition.message_expression.as_ref().and_then(|text| {
-            self.expression(text, &environment, &Type::string(), &Path::Field(path, "messageExpression"), 1)
-        });
+        let rule = self.expression(&definition.rule, &environment, &Type::bool(), (path, "rule"), count)?;
+        let message_expression = definition
+            .message_expression
+            .as_ref()
+            .and_then(|text| self.expression(text, &environment, &Type::string(), (path, "messageExpression"), 1));
         let uses_former = rule.uses("oldSelf");
         if uses_former && !definition.has_former {
             let message = "'oldSelf' has no value in a list without keys or in an atomic map";
@@ -181,9 +195,10 @@ impl Declarer {
         text: &str,
         environment: &Environment,
         result: &Type,
-        path: &Path<'_>,
+        (parent, field): (&Path<'_>, &str),
         count: u64,
     ) -> Option<Rule> {
+        let path = Path::Field(parent, field);
         let rule = match Rule::compile_as(text, environment, result) {
             Ok(rule) => rule,
             Err(error) => {
@@ -193,20 +208,36 @@ impl Declarer {
         };
         let cost = rule.cost_estimate().saturating_mul(count);
         self.cost = self.cost.saturating_add(cost);
-        if cost > RULE_COST_MAX {
-            self.errors.push(path.error(Cause::Forbidden, too_expensive(cost, RULE_COST_MAX)));
-        }
+        self.check_cost(&path, &format!("estimated {field} cost"), cost, RULE_COST_MAX);
         Some(rule)
+    }
+
+    /// Refuses a cost above its limit, in the words of Kubernetes.
+    fn check_cost(&mut self, path: &Path<'_>, what: &str, cost: u64, limit: u64) {
+        if cost <= limit || self.costs == Costs::Accepted {
+            return;
+        }
+        let factor = match cost as f64 / limit as f64 {
+            factor @ ..1.5 => format!("{factor:.6}"),
+            factor @ ..=100.0 => format!("{factor:.1}"),
+            _ => "more than 100".into(),
+        };
+        let message = format!(
+            "Forbidden: {what} exceeds budget by factor of {factor}x (try simplifying the rule, or adding maxItems, \
+             maxProperties, and maxLength where arrays, maps, and strings are declared)"
+        );
+        self.errors.push(path.error(Cause::Forbidden, message));
     }
 }
 
-fn too_expensive(cost: u64, limit: u64) -> String {
-    let factor = match cost / limit {
-        factor @ 0..=100 => format!("up to {} times", factor + 1),
-        _ => "more than 100 times".into(),
+/// Whether the schema of an object has its type and both of its names. As in Kubernetes, rules then see these fields
+/// with their declared lengths.
+fn declares_identity(node: &Node) -> bool {
+    let has_texts = |node: &Node, names: [&str; 2]| {
+        names.into_iter().all(|name| node.properties.get(name).is_some_and(|field| field.kind == Some(Kind::String)))
     };
-    let advice = "declare maxItems, maxProperties and maxLength, or simplify it";
-    format!("estimated rule cost exceeds budget, with {factor} what is allowed: {advice}")
+    has_texts(node, ["apiVersion", "kind"])
+        && node.properties.get("metadata").is_some_and(|metadata| has_texts(metadata, ["name", "generateName"]))
 }
 
 fn times(count: Count, most: Option<u64>) -> Count {
