@@ -305,7 +305,7 @@ impl Request<'_> {
         let Some(admission) = admission else { return Ok(None) };
         let configuration = configurations.current(&self.store).await?;
         let (registry, options) = (registry.clone(), self.parameters.for_admission());
-        Ok(Some(Arc::new(Admitter { configuration, registry, admission, options, needs_namespace: *is_bare })))
+        Ok(Some(Arc::new(Admitter { configuration, registry, admission, options, is_bare: *is_bare })))
     }
 
     /// Runs an action of the product on an object.
@@ -345,7 +345,7 @@ impl Request<'_> {
             Method::GET | Method::HEAD => list(store, served, namespace, &self.parameters, self.accept, headers).await,
             Method::POST => self.create(target, body).await,
             Method::DELETE => {
-                let options = self.delete_options(body).await?;
+                let options = write::with_default_policy(&target.served.kind, self.delete_options(body).await?);
                 write::delete_collection(target, &self.parameters.for_list()?, &options).await
             }
             _ => Err(Failure::bad_request("the path needs the name of an object")),
@@ -367,7 +367,7 @@ impl Request<'_> {
                 Box::pin(write::patch(target, name, part, options, &patch)).await?
             }
             Method::DELETE if part == Part::Object => {
-                let options = self.delete_options(body).await?;
+                let options = write::with_default_policy(&target.served.kind, self.delete_options(body).await?);
                 return Box::pin(write::delete(target, name, &options)).await;
             }
             _ => return Err(self.wrong_method()),

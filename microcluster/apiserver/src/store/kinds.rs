@@ -54,6 +54,7 @@ pub(crate) fn check(kind: &Kind, object: &Value, old: Option<&Value>) -> Vec<Fie
     match of.name {
         "ConfigMap" => data::check_config_map(object, old),
         "Namespace" => namespaces::check(object, old),
+        "Pod" if old.is_none() => [workloads::check(of.name, object), pods::check_certificates(object)].concat(),
         "ResourceQuota" if old.is_none_or(|old| old["spec"] != object["spec"]) => quotas::check(object),
         "Secret" => data::check_secret(object, old),
         "Service" => services::check(object, old),

@@ -31,7 +31,9 @@ use crate::{Cause, FieldError};
 
 use admit::Admitter;
 pub(crate) use create::create;
-pub(crate) use delete::{delete, delete_all, delete_collection, delete_free, finalize, is_free, release};
+pub(crate) use delete::{
+    delete, delete_all, delete_collection, delete_free, finalize, is_free, release, with_default_policy,
+};
 pub(crate) use patch::Patch;
 pub(crate) use pods::{bind, evict};
 pub(crate) use scale::{patch_scale, read_scale, replace_scale, scale_row};

@@ -89,3 +89,19 @@ async fn a_quota_counts_what_is_in_use_now() {
     assert_eq!(api.call("DELETE", &format!("{leases}/one"), Value::Null).await.0, 200);
     api.create(leases, lease("two")).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quota_counts_the_devices_of_claims() {
+    let (_cluster, api) = start().await;
+    let (claims, key) =
+        ("/apis/resource.k8s.io/v1/namespaces/a/resourceclaims", "gold.deviceclass.resource.k8s.io/devices");
+    let claim =
+        |requests: Value| json!({"metadata": {"generateName": "c-"}, "spec": {"devices": {"requests": requests}}});
+    api.create(QUOTAS, quota(json!({key: "4"}))).await;
+    let gold = |count: u8| json!({"name": format!("of-{count}"), "deviceClassName": "gold", "count": count});
+    let one = json!({"name": "one", "exactly": {"deviceClassName": "gold"}});
+    api.create(claims, claim(json!([one, {"name": "some", "firstAvailable": [gold(3), gold(2)]}]))).await;
+    api.expect_failure("POST", claims, claim(json!([one])), (403, &format!("requested: {key}=1, used: {key}=4"))).await;
+    let all = json!({"name": "all", "exactly": {"deviceClassName": "gold", "allocationMode": "All"}});
+    api.expect_failure("POST", claims, claim(json!([all])), (403, &format!("requested: {key}=32"))).await;
+}

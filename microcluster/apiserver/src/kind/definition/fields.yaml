@@ -84,6 +84,9 @@ batch/v1:
 
 certificates.k8s.io/v1:
   CertificateSigningRequestSpec: {$: {required: [request, signerName]}}
+  PodCertificateRequestSpec:
+    $: {required: [signerName, podName, podUID, serviceAccountName, serviceAccountUID, nodeName, nodeUID]}
+    maxExpirationSeconds: {default: 86400, minimum: 3600, maximum: 7862400}
 
 coordination.k8s.io/v1:
   Lease: {$: {description: "Which of several programs leads, and until when"}, spec: {description: The lease}}
@@ -141,6 +144,14 @@ rbac.authorization.k8s.io/v1:
     apiGroup: {default: rbac.authorization.k8s.io}
     kind: {enum: [Role, ClusterRole]}
   Subject: {$: {required: [kind, name]}, kind: {enum: [User, Group, ServiceAccount]}}
+
+resource.k8s.io/v1:
+  DeviceSubRequest: &devices
+    $: {required: [deviceClassName]}
+    allocationMode: {default: ExactCount, enum: [All, ExactCount]}
+    count: {minimum: 1}
+  DeviceToleration: {operator: {default: Equal}}
+  ExactDeviceRequest: *devices
 
 scheduling.k8s.io/v1:
   PriorityClass: {preemptionPolicy: {default: PreemptLowerPriority}}

@@ -48,6 +48,8 @@ pub(crate) enum Trait {
     CreatedByUpdate,
     /// A new object keeps the status that the client sends.
     CreatedWithStatus,
+    /// A client's deletion without a propagation policy leaves the dependents.
+    Orphans,
     /// Kubernetes refuses or changes requests by such objects. This server only stores them, and warns of that.
     NotEnforced,
 }

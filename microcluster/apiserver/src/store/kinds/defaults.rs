@@ -17,6 +17,9 @@ pub(super) fn apply(of: &Type, object: &mut Value) {
         }
         "DaemonSetUpdateStrategy" => rolling_update(object, 0.into(), 1.into()),
         "DeploymentStrategy" => rolling_update(object, "25%".into(), "25%".into()),
+        "DeviceSubRequest" | "ExactDeviceRequest" if object["allocationMode"] != "All" => {
+            provide(object, &["count"], 1)
+        }
         "ImageVolumeSource" => {
             let policy = pull_policy(text(object, "/reference"));
             provide(object, &["pullPolicy"], policy);

@@ -3,6 +3,7 @@
 //! A write passes mutating policies, mutating webhooks, the rules of the product, the schema, validating policies,
 //! validating webhooks and quotas, in this order.
 
+mod account;
 mod attempt;
 mod configuration;
 mod expression;
@@ -39,8 +40,8 @@ pub(crate) struct Admitter {
     pub admission: Arc<Admission>,
     /// The options of the request, without their type.
     pub options: Value,
-    /// Whether the namespace of a new object has to exist.
-    pub needs_namespace: bool,
+    /// Whether the server runs without its controllers, which provide namespaces and accounts.
+    pub is_bare: bool,
 }
 
 impl Target {
@@ -88,7 +89,7 @@ impl Target {
 
     /// Refuses an object in a missing namespace, if the server does not create namespaces.
     pub(super) async fn require_namespace(&self) -> Result<()> {
-        let is_needed = self.admitter.as_ref().is_some_and(|admitter| admitter.needs_namespace);
+        let is_needed = self.admitter.as_ref().is_some_and(|admitter| admitter.is_bare);
         let place = Place { resource: NAMESPACES, namespace: "", name: &self.namespace };
         if !is_needed || self.namespace.is_empty() || self.store.read(Freshness::Newest, place).await?.is_some() {
             return Ok(());

@@ -35,6 +35,7 @@ pub(crate) async fn create(target: &Target, options: WriteParameters, document: 
     warnings.extend(kinds::warning(&served.kind));
     set_namespace(target, &mut object)?;
     if wrong_kind.is_none() {
+        target.add_account(&mut object).await?;
         target.mutate(None, &mut object, options.dry_run).await?;
     }
     // The defaults belong to the kind of the path.
@@ -60,6 +61,7 @@ pub(super) async fn create_applied(
         return Err(Failure::conflict(target.subject(name(config)), reason));
     }
     let mut object = apply(target, options, Part::Object, &json!({}), config)?;
+    target.add_account(&mut object).await?;
     target.mutate(None, &mut object, options.dry_run).await?;
     complete(target, &mut object, true)?;
     target.admit(None, Some(&mut object), options.dry_run).await?;

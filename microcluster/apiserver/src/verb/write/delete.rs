@@ -6,7 +6,7 @@ use microcluster::axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::{ATTEMPTS_MAX, Target, definitions};
-use crate::kind::definition::Kind;
+use crate::kind::definition::{Kind, Trait};
 use crate::kind::selector::Selector;
 use crate::store::kinds::namespaces;
 use crate::store::objects::{CLEANUP, Freshness, Key, NAMESPACES, Page, Query, Store, Stored};
@@ -19,6 +19,12 @@ use crate::wire::request::{DeleteOptions, ListParameters};
 /// The most bytes of the objects in the answer to the deletion of a collection. Beyond that, the answer is only that it
 /// is done, which is as good for clients.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
+
+/// The options of a client, with the propagation policy of the kind if they name none.
+pub(crate) fn with_default_policy(kind: &Kind, options: DeleteOptions) -> DeleteOptions {
+    let default = (kind.has(Trait::Orphans) && !options.is_background).then_some("orphan");
+    DeleteOptions { finalizer: options.finalizer.or(default), ..options }
+}
 
 /// Deletes one object.
 pub(crate) async fn delete(target: &Target, name: &str, options: &DeleteOptions) -> Result<Answer> {

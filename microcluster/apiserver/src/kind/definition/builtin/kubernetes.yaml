@@ -154,6 +154,18 @@
   immutable: [spec.signerName]
   columns: [[SignerName, "{.spec.signerName}"]]
 
+- type: certificates.k8s.io/v1.PodCertificateRequest
+  plural: podcertificaterequests
+  traits: [status, needs-version]
+  selectable: [spec.nodeName, spec.podName, spec.signerName]
+  immutable: [spec]
+  columns:
+    - [PodName, "{.spec.podName}"]
+    - [ServiceAccountName, "{.spec.serviceAccountName}"]
+    - [NodeName, "{.spec.nodeName}"]
+    - [SignerName, "{.spec.signerName}"]
+    - [State, "{.status.conditions[*].type|Pending}"]
+
 - type: discovery.k8s.io/v1.EndpointSlice
   plural: endpointslices
   traits: [generation]
@@ -213,6 +225,26 @@
     - [Max Unavailable, "{.spec.maxUnavailable|N/A}"]
     - [Allowed Disruptions, "{.status.disruptionsAllowed}"]
     - [Age, age]
+
+- type: resource.k8s.io/v1.DeviceClass
+  plural: deviceclasses
+  traits: [cluster, generation]
+
+- type: resource.k8s.io/v1.ResourceClaim
+  plural: resourceclaims
+  traits: [status]
+  immutable: [spec]
+
+- type: resource.k8s.io/v1.ResourceClaimTemplate
+  plural: resourceclaimtemplates
+  immutable: [spec]
+
+- type: resource.k8s.io/v1.ResourceSlice
+  plural: resourceslices
+  traits: [cluster, generation]
+  selectable: [spec.driver, spec.nodeName]
+  immutable: [spec.driver, spec.nodeName, spec.pool.name]
+  columns: [[Node, "{.spec.nodeName|}"], [Driver, "{.spec.driver}"], [Pool, "{.spec.pool.name}"], [Age, age]]
 
 - type: scheduling.k8s.io/v1.PriorityClass
   plural: priorityclasses
@@ -352,7 +384,7 @@
   plural: replicationcontrollers
   short: [rc]
   categories: [all]
-  traits: [status, scale, generation]
+  traits: [status, scale, generation, orphans]
   selectable: [status.replicas]
   columns: *replicas
 

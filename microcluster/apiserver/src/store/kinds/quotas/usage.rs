@@ -28,6 +28,10 @@ const CLAIMS: &str = "persistentvolumeclaims";
 const PLAIN: [&str; 7] = ["configmaps", CLAIMS, PODS, "replicationcontrollers", "resourcequotas", "secrets", SERVICES];
 const COMPUTE: [&str; 3] = ["cpu", "ephemeral-storage", "memory"];
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
+const DEVICE_CLAIMS: &str = "resourceclaims.resource.k8s.io";
+const OF_DEVICE_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
+/// The most devices that one claim can get.
+const DEVICES_MAX: u64 = 32;
 
 /// The kind whose objects count for a key of a quota.
 pub(super) fn counted_kind(key: &str) -> Option<&str> {
@@ -35,6 +39,7 @@ pub(super) fn counted_kind(key: &str) -> Option<&str> {
         _ if key.starts_with("count/") => key.strip_prefix("count/"),
         _ if PLAIN.contains(&key) => Some(key),
         _ if key == "requests.storage" || key.contains(OF_CLASS) => Some(CLAIMS),
+        _ if key.ends_with(OF_DEVICE_CLASS) => Some(DEVICE_CLAIMS),
         "services.loadbalancers" | "services.nodeports" => Some(SERVICES),
         _ if key.starts_with("requests.") || key.starts_with("hugepages-") => Some(PODS),
         _ => COMPUTE.contains(&key.strip_prefix("limits.").unwrap_or(key)).then_some(PODS),
@@ -43,7 +48,7 @@ pub(super) fn counted_kind(key: &str) -> Option<&str> {
 
 /// Whether the usage depends on the content of the objects, and not only on their number.
 pub(super) fn is_measured(resource: &str) -> bool {
-    [CLAIMS, PODS, SERVICES].contains(&resource)
+    [CLAIMS, DEVICE_CLAIMS, PODS, SERVICES].contains(&resource)
 }
 
 pub(super) fn usage(resource: &str, object: &Value) -> Amounts {
@@ -79,9 +84,23 @@ pub(super) fn usage(resource: &str, object: &Value) -> Amounts {
                 usage.insert(format!("{class}{OF_CLASS}requests.storage"), storage);
             }
         }
+        DEVICE_CLAIMS => {
+            items(&spec["devices"]["requests"]).iter().for_each(|request| add(&mut usage, devices(request)))
+        }
         _ => {}
     }
     usage
+}
+
+/// The most devices of each class that a request can get. It gets only one of its alternatives.
+fn devices(request: &Value) -> Amounts {
+    let mut most = Amounts::new();
+    for alternative in request.get("exactly").into_iter().chain(items(&request["firstAvailable"])) {
+        let count = alternative["count"].as_u64().filter(|_| alternative["allocationMode"] != "All");
+        let key = format!("{}{OF_DEVICE_CLASS}", text(alternative, "/deviceClassName"));
+        merge(&mut most, Amounts::from([(key, i128::from(count.unwrap_or(DEVICES_MAX)) * ONE)]), i128::max);
+    }
+    most
 }
 
 /// The keys for processors and memory that some containers of a pod do not name, each with these containers.

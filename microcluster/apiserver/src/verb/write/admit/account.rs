@@ -1,0 +1,75 @@
+//! Gives a new pod its service account, and a volume with the token of that account.
+
+use serde_json::{Value, json};
+
+use crate::store::kinds::pods::PODS;
+use crate::store::objects::{ACCOUNTS, Freshness, Place};
+use crate::verb::write::Target;
+use crate::wire::failure::Result;
+use crate::wire::object::{items, items_mut, provide, text, uid};
+
+const DEFAULT: &str = "default";
+/// Where clients in a pod look for their token.
+const TOKEN_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// Programs that copy a pod recognise the volume by the start of its name.
+const VOLUME_PREFIX: &str = "kube-api-access-";
+
+impl Target {
+    /// Completes a new pod from its account. Other objects, and pods that name a missing account, stay as they are.
+    pub(in crate::verb::write) async fn add_account(&self, pod: &mut Value) -> Result<()> {
+        let has_accounts = self.admitter.as_ref().is_some_and(|admitter| !admitter.is_bare);
+        if !has_accounts || self.served.kind.resource != PODS {
+            return Ok(());
+        }
+        let Some(spec) = pod.get_mut("spec").filter(|spec| spec.is_object()) else { return Ok(()) };
+        let names = [text(spec, "/serviceAccountName"), text(spec, "/serviceAccount")];
+        let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or(DEFAULT).to_owned();
+        let place = Place { resource: ACCOUNTS, namespace: &self.namespace, name: &name };
+        let account: Value = match self.store.read(Freshness::Newest, place).await? {
+            Some(stored) => serde_json::from_str(&stored.body).unwrap_or_default(),
+            // A new namespace gets this account a moment later.
+            None if name == DEFAULT => Value::Null,
+            None => return Ok(()),
+        };
+        provide(spec, &["serviceAccountName"], name);
+        provide(spec, &["imagePullSecrets"], account["imagePullSecrets"].clone());
+        let wish = |owner: &Value| owner["automountServiceAccountToken"].as_bool();
+        if wish(spec).or(wish(&account)).unwrap_or(true) {
+            mount_token(spec);
+        }
+        Ok(())
+    }
+}
+
+/// Mounts the token in each container that has nothing at its path.
+fn mount_token(spec: &mut Value) {
+    let mut names = items(&spec["volumes"]).iter().map(|volume| text(volume, "/name"));
+    let present = names.find(|name| name.starts_with(VOLUME_PREFIX)).map(str::to_owned);
+    let name = present.clone().unwrap_or_else(|| format!("{VOLUME_PREFIX}{:.5}", uid()));
+    let mut is_mounted = false;
+    for list in ["initContainers", "containers"] {
+        for container in items_mut(spec, list) {
+            if !items(&container["volumeMounts"]).iter().any(|mount| mount["mountPath"] == TOKEN_PATH) {
+                append(container, "volumeMounts", json!({"name": name, "mountPath": TOKEN_PATH, "readOnly": true}));
+                is_mounted = true;
+            }
+        }
+    }
+    if is_mounted && present.is_none() {
+        let namespace = json!({"path": "namespace", "fieldRef": {"fieldPath": "metadata.namespace"}});
+        let sources = json!([
+            {"serviceAccountToken": {"path": "token", "expirationSeconds": 3607}},
+            {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
+            {"downwardAPI": {"items": [namespace]}},
+        ]);
+        append(spec, "volumes", json!({"name": name, "projected": {"sources": sources}}));
+    }
+}
+
+/// Adds to a list. A value of another type stays, and the schema refuses it later.
+fn append(owner: &mut Value, list: &str, item: Value) {
+    provide(owner, &[list], json!([]));
+    if let Some(Value::Array(list)) = owner.get_mut(list) {
+        list.push(item);
+    }
+}

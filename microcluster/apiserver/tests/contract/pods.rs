@@ -1,0 +1,76 @@
+//! What a pod gets from its service account, and what becomes of a pod without its owner.
+
+use microcluster::testing::eventually;
+use serde_json::{Value, json};
+
+use crate::workloads::start;
+
+const PODS: &str = "/api/v1/namespaces/a/pods";
+
+fn pod_spec() -> Value {
+    json!({"containers": [{"name": "web", "image": "web:1"}]})
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pod_gets_the_token_of_its_account_unless_one_of_them_declines() {
+    let (_cluster, api) = start().await;
+    let secrets = json!([{"name": "registry"}]);
+    let quiet =
+        json!({"metadata": {"name": "quiet"}, "automountServiceAccountToken": false, "imagePullSecrets": secrets});
+    api.create("/api/v1/namespaces/a/serviceaccounts", quiet).await;
+    let create = async |spec: &Value| {
+        api.create(PODS, json!({"metadata": {"generateName": "p-"}, "spec": spec})).await["spec"].take()
+    };
+    for (account, wish, is_mounted) in [
+        (None, None, true),
+        (None, Some(false), false),
+        (Some("quiet"), None, false),
+        (Some("quiet"), Some(true), true),
+    ] {
+        let mut spec = pod_spec();
+        (spec["serviceAccountName"], spec["automountServiceAccountToken"]) = (json!(account), json!(wish));
+        let spec = create(&spec).await;
+        assert_eq!(spec["serviceAccountName"], account.unwrap_or("default"));
+        assert_eq!(spec["imagePullSecrets"] == secrets, account.is_some());
+        let (mount, volume) = (&spec["containers"][0]["volumeMounts"][0], &spec["volumes"][0]);
+        assert_eq!(mount["mountPath"] == "/var/run/secrets/kubernetes.io/serviceaccount", is_mounted, "{spec}");
+        assert_eq!(mount["name"], volume["name"]);
+        assert_eq!(create(&spec).await, spec, "a copy gets no second volume");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replication_controller_leaves_its_pods_unless_the_client_names_a_policy() {
+    let (_cluster, api) = start().await;
+    let controllers = "/api/v1/namespaces/a/replicationcontrollers";
+    for (name, query, status) in [("kept", "", 200), ("gone", "?propagationPolicy=Background", 404)] {
+        let template = json!({"metadata": {"labels": {"app": name}}, "spec": pod_spec()});
+        let owner = api.create(controllers, json!({"metadata": {"name": name}, "spec": {"template": template}})).await;
+        let uid = &owner["metadata"]["uid"];
+        let owners = json!([{"apiVersion": "v1", "kind": "ReplicationController", "name": name, "uid": uid}]);
+        api.create(PODS, json!({"metadata": {"name": name, "ownerReferences": owners}, "spec": pod_spec()})).await;
+        assert_eq!(api.call("DELETE", &format!("{controllers}/{name}{query}"), Value::Null).await.0, 200);
+        eventually("the collector has settled the pod", async || {
+            let (code, pod) = api.call("GET", &format!("{PODS}/{name}"), Value::Null).await;
+            if code == status && pod["metadata"]["ownerReferences"].is_null() { Ok(()) } else { Err(pod) }
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_for_the_certificate_of_a_pod_has_a_limited_lifetime() {
+    let (_cluster, api) = start().await;
+    let path = "/apis/certificates.k8s.io/v1/namespaces/a/podcertificaterequests";
+    let mut request = json!({"metadata": {"generateName": "r-"}, "spec": {
+        "signerName": "a.example/s", "podName": "p", "podUID": "1", "nodeName": "n", "nodeUID": "2",
+        "serviceAccountName": "default", "serviceAccountUID": "3",
+    }});
+    assert_eq!(api.create(path, request.clone()).await["spec"]["maxExpirationSeconds"], 86400);
+    request["spec"]["maxExpirationSeconds"] = 60.into();
+    api.expect_failure("POST", path, request, (422, "spec.maxExpirationSeconds")).await;
+    let source = json!({"signerName": "a.example/s", "keyType": "ED25519", "maxExpirationSeconds": 60});
+    let mut pod = json!({"metadata": {"name": "p"}, "spec": pod_spec()});
+    pod["spec"]["volumes"] = json!([{"name": "c", "projected": {"sources": [{"podCertificate": source}]}}]);
+    api.expect_failure("POST", PODS, pod, (422, "if provided, maxExpirationSeconds must be >= 3600")).await;
+}
