@@ -170,6 +170,8 @@ pub(crate) async fn watch_metrics(
             (now, after)
         };
         let stopped = now.is_shut_down();
+        // A new leader takes writes from the first answer of a majority, which only `metrics` shows.
+        let awaits_quorum = now.is_leader() && !now.has_quorum;
         status.send_if_modified(|before| {
             let tell = (before.state, before.term, before.leader, before.has_quorum)
                 != (now.state, now.term, now.leader, now.has_quorum)
@@ -189,6 +191,7 @@ pub(crate) async fn watch_metrics(
                 status.send_modify(|status| status.state = RaftState::Shutdown);
                 return;
             },
+            Ok(()) = metrics.changed(), if awaits_quorum => {}
             () = leadership.contact.again.notified() => {}
             () = tokio::time::sleep(next_check) => {}
         }
