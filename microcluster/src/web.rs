@@ -1,9 +1,10 @@
-//! An HTTP client for servers outside of the cluster: S3, and the issuers of OpenID Connect.
+//! An HTTP client for servers outside of the cluster: S3, the issuers of OpenID Connect, and webhooks.
+
+mod trust;
 
 use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,11 +13,10 @@ use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::{BodyExt, Full};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::{self, Client};
+use hyper_util::client::legacy::{self, Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
 use tokio::time::timeout;
 
 /// How long a server may be silent, before its answer and within it.
@@ -25,6 +25,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 const BYTES_A_SECOND_MIN: usize = 64 << 10;
 /// Shorter than the time after which servers close an idle connection.
 const IDLE_MAX: Duration = Duration::from_secs(15);
+const IDLE_CONNECTIONS_MAX: usize = 16;
 const AGENT: &str = concat!("microcluster/", env!("CARGO_PKG_VERSION"));
 
 /// The client. Clones share their open connections.
@@ -59,36 +60,41 @@ impl Web {
     /// When the file cannot be read, or has no certificate.
     pub fn new(authorities: Option<&Path>) -> Result<Web, WebError> {
         let failed = |reason| WebError::Authorities { path: authorities.unwrap_or(Path::new("")).to_owned(), reason };
-        let mut roots = RootCertStore::empty();
-        match authorities {
-            Some(path) => roots.add_parsable_certificates(read_certificates(path).map_err(failed)?),
-            None => roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs),
-        };
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| failed(error.to_string()))?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        Web::trusting(authorities.map(read_certificates).transpose().map_err(failed)?.unwrap_or_default())
+            .map_err(failed)
+    }
+
+    /// A client that trusts these certificates, or the authorities of the system if there are none. Blocks.
+    ///
+    /// # Errors
+    /// When the library for TLS has no usable version.
+    pub fn trusting(certificates: Vec<CertificateDer<'static>>) -> Result<Web, String> {
+        let config = trust::client_config(certificates).map_err(|error| error.to_string())?;
         let mut builder = Client::builder(TokioExecutor::new());
-        builder.pool_idle_timeout(IDLE_MAX).pool_timer(TokioTimer::new());
+        builder.pool_idle_timeout(IDLE_MAX).pool_timer(TokioTimer::new()).pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         Ok(Web(builder.build(HttpsConnector::from((tcp, config)))))
     }
 
+    /// Sends a request for a caller with limits of its own for time and size.
+    pub fn start(&self, mut request: Request<Bytes>) -> ResponseFuture {
+        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
+        self.0.request(request.map(Full::new))
+    }
+
     /// Sends a request, and reads an answer of any status. Follows no redirect.
     ///
     /// # Errors
     /// When the whole answer does not arrive, or has more than `bytes_max`.
-    pub async fn send(&self, mut request: Request<Bytes>, bytes_max: usize) -> Result<Response<Bytes>, WebError> {
+    pub async fn send(&self, request: Request<Bytes>, bytes_max: usize) -> Result<Response<Bytes>, WebError> {
         let uri = request.uri();
         let server = format!("{}:{}", uri.host().unwrap_or_default(), port(uri));
         let late = |after| WebError::Timeout { server: server.clone(), after };
         let broken = |reason| WebError::Connection { server: server.clone(), reason };
-        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
         let head_timeout = time_for(request.body().len());
-        let answer = timeout(head_timeout, self.0.request(request.map(Full::new))).await;
+        let answer = timeout(head_timeout, self.start(request)).await;
         let answer = answer.map_err(|_| late(head_timeout))?.map_err(|error| broken(reason(&error)))?;
         let (head, mut body) = answer.into_parts();
         let read = async {

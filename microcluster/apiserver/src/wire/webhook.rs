@@ -1,20 +1,17 @@
 //! Calls a webhook: JSON over HTTPS, with bounds on time, size and the number of calls.
 
-mod trust;
-
 use std::error::Error;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use microcluster::Web;
 use microcluster::axum::body::{Body, to_bytes};
 use microcluster::axum::http::header::{ACCEPT, CONTENT_TYPE};
 use microcluster::axum::http::{Request, Uri};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
@@ -26,7 +23,6 @@ use crate::{Cause, FieldError};
 /// The most calls of one webhook at the same time. Requests that wait for a webhook have no other limit.
 const CALLS_MAX: usize = 200;
 const ANSWER_BYTES_MAX: usize = 32 << 20;
-const IDLE_CONNECTIONS_MAX: usize = 16;
 
 /// The server of a webhook, as a `clientConfig` names it.
 #[derive(Debug)]
@@ -34,7 +30,7 @@ pub(crate) struct Endpoint {
     url: Result<Uri, FieldError>,
     /// The certificates to trust, in PEM and Base64. Empty for those of the system.
     bundle: String,
-    client: OnceLock<Result<Client<HttpsConnector<HttpConnector>, Body>, String>>,
+    client: OnceLock<Result<Web, String>>,
     calls: Semaphore,
 }
 
@@ -72,8 +68,8 @@ impl Endpoint {
         let client = self.client.get_or_init(|| client(&self.bundle)).as_ref().map_err(Clone::clone)?;
         let request = Request::post(format!("{url}?timeout={}s", timeout.as_secs()));
         let request = request.header(CONTENT_TYPE, "application/json").header(ACCEPT, "application/json");
-        let request = request.body(Body::from(review.to_string())).map_err(|error| causes(&error))?;
-        let (head, body) = client.request(request).await.map_err(|error| causes(&error))?.into_parts();
+        let request = request.body(review.to_string().into()).map_err(|error| causes(&error))?;
+        let (head, body) = client.start(request).await.map_err(|error| causes(&error))?.into_parts();
         let body = to_bytes(Body::new(body), ANSWER_BYTES_MAX).await.map_err(|error| causes(&error))?;
         if !head.status.is_success() {
             return Err(format!("the answer is {}: {:.200}", head.status, String::from_utf8_lossy(&body).trim()));
@@ -108,14 +104,13 @@ fn url(config: &Value) -> Result<Uri, FieldError> {
     parsed.ok_or_else(|| FieldError::new(field, Cause::Invalid, message()))
 }
 
-fn client(bundle: &str) -> Result<Client<HttpsConnector<HttpConnector>, Body>, String> {
+fn client(bundle: &str) -> Result<Web, String> {
     let bundle = STANDARD.decode(bundle).map_err(|error| format!("the caBundle is no Base64: {error}"))?;
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_nodelay(true);
-    let mut builder = Client::builder(TokioExecutor::new());
-    builder.pool_timer(TokioTimer::new()).pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
-    Ok(builder.build(HttpsConnector::from((tcp, trust::client_config(&bundle)?))))
+    let certificates: Vec<_> = CertificateDer::pem_slice_iter(&bundle).flatten().collect();
+    if certificates.is_empty() && !bundle.is_empty() {
+        return Err("the caBundle has no certificate in PEM".into());
+    }
+    Web::trusting(certificates)
 }
 
 /// The error with its causes. Programs look for `connection refused`, so the words of the system get small letters.
