@@ -1,6 +1,7 @@
 //! What clients do with objects: read, follow and write them, and find out which kinds there are.
 
 pub(crate) mod apply;
+pub(crate) mod catalog;
 pub(crate) mod discovery;
 pub(crate) mod list;
 pub(crate) mod openapi;

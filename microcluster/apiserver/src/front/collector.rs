@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use crate::kind::definition::{Builtin, Kind};
 use crate::store::kinds::namespaces;
 use crate::store::objects::{Collectable, Found, NAMESPACES, Store};
+use crate::verb::catalog::Catalog;
 use crate::verb::registry::Registry;
 use crate::verb::served::Served;
 use crate::verb::write::{self, Target};
@@ -39,7 +40,7 @@ type Failed = HashMap<String, (Instant, Duration)>;
 /// Looks at one list of objects.
 struct Collector {
     store: Store,
-    kinds: Vec<Arc<Kind>>,
+    kinds: Arc<Catalog>,
 }
 
 /// Collects for as long as this member runs the jobs.

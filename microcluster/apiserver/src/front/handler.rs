@@ -13,13 +13,15 @@ use microcluster::{Metrics, State};
 use serde_json::{Value, json};
 
 use crate::ApiServer;
-use crate::kind::definition::{Builtin, Kind, Write};
+use crate::kind::definition::{Builtin, Write};
 use crate::kind::table;
 use crate::store::accounts::create_token;
 use crate::store::kinds::certificates;
 use crate::store::kinds::pods::PODS;
 use crate::store::objects::{ACCOUNTS, ADMISSION_SINCE, Change, Freshness, NAMESPACES, Store, history};
+use crate::verb::catalog::Catalog;
 use crate::verb::list::{columns, list};
+use crate::verb::openapi::Format;
 use crate::verb::registry::Registry;
 use crate::verb::served::Served;
 use crate::verb::watch::watch;
@@ -42,6 +44,8 @@ use crate::wire::worker;
 
 /// The version of Kubernetes whose API this is.
 const MINOR: &str = "37";
+/// About how much discovery says of a kind.
+const DISCOVERY_BYTES: usize = 400;
 
 /// What the requests of a daemon share.
 #[derive(Debug)]
@@ -196,6 +200,13 @@ impl Request<'_> {
             _ => {}
         }
         let kinds = self.service.registry.all(&self.store).await?;
+        let listed = match path {
+            Path::Root | Path::Groups | Path::OpenApiV3 => kinds.len() * DISCOVERY_BYTES,
+            Path::GroupVersion(group, _) => kinds.of_group(group).len() * DISCOVERY_BYTES,
+            Path::OpenApiV2 | Path::OpenApiV3Group(..) => usize::MAX,
+            _ => 0,
+        };
+        worker::announce(listed).await;
         let found = match (path, self.accept.form) {
             (Path::Root, _) => Some(json!({"paths": paths::all(self.state, &kinds, &self.service.paths).await})),
             (Path::CoreVersions, Form::Groups(meta)) => {
@@ -208,7 +219,7 @@ impl Request<'_> {
             (Path::Groups, _) => Some(discovery::groups(&kinds)),
             (Path::Group(group), _) => discovery::group(&kinds, group),
             (Path::GroupVersion(group, version), _) => discovery::resources(&kinds, group, version),
-            (Path::OpenApiV2, _) => return Ok(self.openapi_v2(&kinds).await),
+            (Path::OpenApiV2, _) => return Ok(self.openapi_v2(&kinds)),
             (Path::OpenApiV3, _) => Some(openapi::index(&kinds)),
             (Path::OpenApiV3Group(group, version), _) => openapi::document(&kinds, group, version),
             _ => None,
@@ -217,17 +228,13 @@ impl Request<'_> {
     }
 
     /// Clients in Go ask for protobuf.
-    async fn openapi_v2(&self, kinds: &[Arc<Kind>]) -> Answer {
-        // All schemas of the cluster take a while.
-        worker::announce(usize::MAX).await;
-        let document = openapi::version_2(kinds);
+    fn openapi_v2(&self, kinds: &Catalog) -> Answer {
         let accepted = self.parts.headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        if accepted.contains("proto-openapi") {
-            let content_type = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
-            let content = Content::Bytes(content_type, protobuf::encode_openapi(&document));
-            return Answer { content, ..Answer::text("") };
-        }
-        Answer::ok(document)
+        let (format, content_type) = match accepted.contains("proto-openapi") {
+            true => (Format::Protobuf, "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"),
+            false => (Format::Json, "application/json"),
+        };
+        Answer { content: Content::Compressed(content_type, openapi::version_2(kinds, format)), ..Answer::text("") }
     }
 
     /// A request for objects of a kind.

@@ -130,7 +130,7 @@ pub(crate) enum Condition {
     None,
     /// The definition of the kind exists and is not being deleted.
     Defined,
-    /// No definition is newer than this version, so no other one has taken the names meanwhile.
+    /// No other definition of the group is newer than this version, so none has taken the names meanwhile.
     DefinitionsAt(u64),
     /// No other service has the address or a port of this one.
     AddressesFree,
@@ -146,8 +146,9 @@ impl Condition {
                  WHERE resource = '{DEFINITIONS}' AND namespace = '' AND name = ?1 AND deleting = 0)"
             ),
             Condition::DefinitionsAt(version) => format!(
-                "(SELECT coalesce(max(version), 0) FROM apiserver_objects \
-                 WHERE resource = '{DEFINITIONS}') <= {version}"
+                "NOT EXISTS (SELECT 1 FROM apiserver_objects \
+                 WHERE resource = '{DEFINITIONS}' AND namespace = '' AND name <> ?3 \
+                 AND substr(name, instr(name, '.')) = substr(?3, instr(?3, '.')) AND version > {version})"
             ),
             Condition::AddressesFree => services::ADDRESSES_FREE.to_owned(),
         }

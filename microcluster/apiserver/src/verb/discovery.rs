@@ -1,16 +1,15 @@
 //! Tells clients which groups, versions and resources there are.
 
-use std::sync::Arc;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::kind::definition::{CLUSTER_GROUP, Kind, KindVersion, Write, priority};
+use crate::kind::definition::{CLUSTER_GROUP, Kind, KindVersion, Write};
 use crate::store::kinds::certificates;
 use crate::store::kinds::pods::PODS;
 use crate::store::objects::{ACCOUNTS, NAMESPACES};
+use crate::verb::catalog::Catalog;
 use crate::who::rights::{REVIEWS, ReviewKind};
 use crate::wire::object::api_version;
 
@@ -24,16 +23,16 @@ pub(crate) fn core_versions() -> Value {
 }
 
 /// `/apis`
-pub(crate) fn groups(kinds: &[Arc<Kind>]) -> Value {
-    let groups: Vec<Value> = all_groups(kinds).into_iter().filter_map(|name| group(kinds, &name)).collect();
+pub(crate) fn groups(kinds: &Catalog) -> Value {
+    let groups: Vec<Value> = all_groups(kinds).into_iter().filter_map(|name| group(kinds, name)).collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 
 /// One group with its versions; `None` if no kind is in it.
-pub(crate) fn group(kinds: &[Arc<Kind>], name: &str) -> Option<Value> {
+pub(crate) fn group(kinds: &Catalog, name: &str) -> Option<Value> {
     let versions: Vec<Value> = all_versions(kinds, name)
         .into_iter()
-        .map(|version| json!({"groupVersion": api_version(name, &version), "version": version}))
+        .map(|version| json!({"groupVersion": api_version(name, version), "version": version}))
         .collect();
     let preferred = versions.first()?.clone();
     Some(json!({
@@ -42,9 +41,9 @@ pub(crate) fn group(kinds: &[Arc<Kind>], name: &str) -> Option<Value> {
 }
 
 /// The resources of a group in one version; `None` if there are none.
-pub(crate) fn resources(kinds: &[Arc<Kind>], group: &str, version: &str) -> Option<Value> {
+pub(crate) fn resources(kinds: &Catalog, group: &str, version: &str) -> Option<Value> {
     let mut resources = Vec::new();
-    for (kind, served) in served(kinds, group, version) {
+    for (kind, served) in kinds.served(group, version) {
         resources.push(resource(kind));
         for part in parts(kind, served) {
             let mut entry = json!({
@@ -77,16 +76,16 @@ pub(crate) fn resources(kinds: &[Arc<Kind>], group: &str, version: &str) -> Opti
 }
 
 /// Groups with all their resources in one answer. `is_core` chooses between `/api` and `/apis`.
-pub(crate) fn aggregated(kinds: &[Arc<Kind>], is_core: bool, meta: &str) -> Value {
-    let names = if is_core { vec![String::new()] } else { all_groups(kinds) };
+pub(crate) fn aggregated(kinds: &Catalog, is_core: bool, meta: &str) -> Value {
+    let names = if is_core { vec![""] } else { all_groups(kinds) };
     let items = names.into_iter().map(|group| {
-        let versions: Vec<Value> = all_versions(kinds, &group)
+        let versions: Vec<Value> = all_versions(kinds, group)
             .into_iter()
             .map(|version| {
-                let served = served(kinds, &group, &version);
+                let served = kinds.served(group, version);
                 let mut resources: Vec<Value> =
-                    served.map(|(kind, served)| aggregated_resource(kind, served, &version)).collect();
-                resources.extend(reviews(&group, &version).map(aggregated_review));
+                    served.map(|(kind, served)| aggregated_resource(kind, served, version)).collect();
+                resources.extend(reviews(group, version).map(aggregated_review));
                 json!({"version": version, "resources": resources, "freshness": "Current"})
             })
             .collect();
@@ -205,24 +204,23 @@ fn reviews(group: &str, version: &str) -> impl Iterator<Item = &'static ReviewKi
 }
 
 /// The named groups, also those that have questions alone.
-pub(crate) fn all_groups(kinds: &[Arc<Kind>]) -> Vec<String> {
-    let mut names = group_names(kinds);
-    names.extend(REVIEWS.iter().map(|review| review.group.to_owned()));
-    names.sort();
+pub(crate) fn all_groups(kinds: &Catalog) -> Vec<&str> {
+    let mut names: Vec<&str> = kinds.groups().filter(|name| !name.is_empty()).collect();
+    names.extend(REVIEWS.iter().map(|review| review.group));
+    names.sort_unstable();
     names.dedup();
     // Of two kinds with one name, kubectl takes the first. So a client's definition hides no kind of the server, but a
     // product can have members of its own.
     let is_own = |name: &str| {
-        REVIEWS.iter().any(|review| review.group == name)
-            || kinds.iter().any(|kind| kind.is_builtin() && kind.group == name)
+        REVIEWS.iter().any(|review| review.group == name) || kinds.of_group(name).iter().any(|kind| kind.is_builtin())
     };
-    names.sort_by_key(|name| (name == CLUSTER_GROUP, !is_own(name)));
+    names.sort_by_cached_key(|name| (*name == CLUSTER_GROUP, !is_own(name)));
     names
 }
 
-pub(crate) fn all_versions(kinds: &[Arc<Kind>], group: &str) -> Vec<String> {
-    let versions = versions(kinds, group);
-    if versions.is_empty() && reviews(group, "v1").next().is_some() { vec!["v1".into()] } else { versions }
+pub(crate) fn all_versions<'a>(kinds: &'a Catalog, group: &str) -> Vec<&'a str> {
+    let versions = kinds.versions(group);
+    if versions.is_empty() && reviews(group, "v1").next().is_some() { vec!["v1"] } else { versions }
 }
 
 fn add_lists(entry: &mut Value, kind: &Kind) {
@@ -231,32 +229,4 @@ fn add_lists(entry: &mut Value, kind: &Kind) {
             entry[field] = json!(list);
         }
     }
-}
-
-/// The kinds of a group that serve the version.
-pub(crate) fn served<'a>(
-    kinds: &'a [Arc<Kind>],
-    group: &'a str,
-    version: &'a str,
-) -> impl Iterator<Item = (&'a Kind, &'a KindVersion)> {
-    let of_group = kinds.iter().filter(move |kind| kind.group == group);
-    of_group.filter_map(move |kind| Some((&**kind, kind.version(version).filter(|version| version.is_served)?)))
-}
-
-/// The named groups with kinds whose objects are stored, in the order of their names.
-pub(crate) fn group_names(kinds: &[Arc<Kind>]) -> Vec<String> {
-    let mut names: Vec<String> = kinds.iter().map(|kind| kind.group.clone()).filter(|name| !name.is_empty()).collect();
-    names.sort();
-    names.dedup();
-    names
-}
-
-/// The versions of a group, the preferred one first.
-pub(crate) fn versions(kinds: &[Arc<Kind>], group: &str) -> Vec<String> {
-    let of_group = kinds.iter().filter(|kind| kind.group == group);
-    let served = of_group.flat_map(|kind| kind.versions.iter().filter(|version| version.is_served));
-    let mut versions: Vec<String> = served.map(|version| version.name.clone()).collect();
-    versions.sort_by_key(|version| std::cmp::Reverse(priority(version)));
-    versions.dedup();
-    versions
 }

@@ -8,10 +8,10 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::kind::definition::{Kind, KindVersion, Write};
-use crate::verb::discovery::{group_names, served, versions};
+use crate::verb::catalog::Catalog;
 use crate::wire::object::as_map;
 
-pub(crate) use version_2::version_2;
+pub(crate) use version_2::{Format, version_2};
 
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 /// Refusals that tell a client what is wrong with its request. `default` stands for all others.
@@ -25,11 +25,11 @@ const REFUSALS: [(&str, &str); 5] = [
 
 /// The list of all documents. Each has a hash that changes with the definitions in it, so that clients can keep the
 /// document.
-pub(crate) fn index(kinds: &[Arc<Kind>]) -> Value {
+pub(crate) fn index(kinds: &Catalog) -> Value {
     let mut paths = Map::new();
-    for group in std::iter::once(String::new()).chain(group_names(kinds)) {
-        let hash = hash(kinds.iter().filter(|kind| kind.group == group));
-        for version in versions(kinds, &group) {
+    for group in kinds.groups() {
+        let hash = hash(kinds.of_group(group));
+        for version in kinds.versions(group) {
             let path = if group.is_empty() { format!("api/{version}") } else { format!("apis/{group}/{version}") };
             let url = format!("/openapi/v3/{path}?hash={hash}");
             paths.insert(path, json!({"serverRelativeURL": url}));
@@ -39,36 +39,49 @@ pub(crate) fn index(kinds: &[Arc<Kind>]) -> Value {
 }
 
 /// Changes with the definitions, and with the release, which has the other kinds.
-fn hash<'a>(kinds: impl Iterator<Item = &'a Arc<Kind>>) -> String {
+fn hash(kinds: &[Arc<Kind>]) -> String {
     let mut hash = Sha256::new_with_prefix(env!("CARGO_PKG_VERSION"));
-    kinds.for_each(|kind| hash.update(format!("/{} {}", kind.resource, kind.defined_at)));
+    kinds.iter().for_each(|kind| hash.update(format!("/{} {}", kind.resource, kind.defined_at)));
     hash.finalize().iter().take(16).map(|byte| format!("{byte:02X}")).collect()
 }
 
 /// The document of a group in one version; `None` if it has no kinds.
-pub(crate) fn document(kinds: &[Arc<Kind>], group: &str, version: &str) -> Option<Value> {
+pub(crate) fn document(kinds: &Catalog, group: &str, version: &str) -> Option<Value> {
     let (mut paths, mut schemas) = (Map::new(), Map::new());
-    for (kind, served) in served(kinds, group, version) {
-        add_paths(&mut paths, kind, served);
-        let name = schema_name(kind, version);
-        schemas.insert(format!("{name}List"), list_schema(kind, version, &name));
-        schemas.insert(name, schema(kind, served));
+    for (kind, served) in kinds.served(group, version) {
+        paths.extend(paths_of(kind, served));
+        schemas.extend(schemas_of(kind, served));
     }
     if schemas.is_empty() {
         return None;
     }
-    // A test reads it.
-    let metadata: Map<String, Value> = serde_json::from_str(include_str!("openapi/metadata.json")).unwrap_or_default();
-    schemas.extend(metadata);
+    schemas.extend(metadata_schemas());
     Some(json!({
         "openapi": "3.0.0",
-        "info": {"title": "microcluster", "version": env!("CARGO_PKG_VERSION")},
+        "info": info(),
         "paths": paths,
         "components": {"schemas": schemas},
     }))
 }
 
-fn add_paths(paths: &mut Map<String, Value>, kind: &Kind, version: &KindVersion) {
+fn info() -> Value {
+    json!({"title": "microcluster", "version": env!("CARGO_PKG_VERSION")})
+}
+
+/// The schemas that those of all kinds refer to.
+fn metadata_schemas() -> Map<String, Value> {
+    // A test reads it.
+    serde_json::from_str(include_str!("openapi/metadata.json")).unwrap_or_default()
+}
+
+/// The schemas of a kind and of its lists, by their names.
+fn schemas_of(kind: &Kind, version: &KindVersion) -> [(String, Value); 2] {
+    let name = schema_name(kind, &version.name);
+    [(format!("{name}List"), list_schema(kind, &version.name, &name)), (name, schema(kind, version))]
+}
+
+fn paths_of(kind: &Kind, version: &KindVersion) -> Map<String, Value> {
+    let mut paths = Map::new();
     let root = if kind.group.is_empty() {
         format!("/api/{}", version.name)
     } else {
@@ -109,6 +122,7 @@ fn add_paths(paths: &mut Map<String, Value>, kind: &Kind, version: &KindVersion)
         add(format!("{object}/{part}"), &all[..3]);
     }
     add(object, &all);
+    paths
 }
 
 /// An operation. Clients look for the parameter `fieldValidation` in that of PATCH, and for the types of patches.
@@ -237,7 +251,7 @@ mod tests {
 
     #[test]
     fn a_document_has_the_schemas_that_it_refers_to() {
-        let document = document(Builtin::Common.kinds(), "apiextensions.k8s.io", "v1").unwrap();
+        let document = document(&Catalog::common(), "apiextensions.k8s.io", "v1").unwrap();
         let schemas = document["components"]["schemas"].as_object().unwrap();
         let text = document.to_string();
         let references = text.split("#/components/schemas/").skip(1).map(|rest| rest.split('"').next().unwrap());
@@ -250,7 +264,7 @@ mod tests {
     #[test]
     fn every_part_of_a_path_is_declared() {
         for group in ["", "rbac.authorization.k8s.io", "apiextensions.k8s.io"] {
-            let document = document(Builtin::Common.kinds(), group, "v1").unwrap();
+            let document = document(&Catalog::common(), group, "v1").unwrap();
             for (path, item) in document["paths"].as_object().unwrap() {
                 let declared = item["parameters"].as_array().into_iter().flatten();
                 let names: Vec<&str> = declared.map(|parameter| parameter["name"].as_str().unwrap()).collect();
@@ -267,7 +281,7 @@ mod tests {
 
     #[test]
     fn a_schema_names_the_fields_of_selectors() {
-        let document = document(Builtin::Common.kinds(), "", "v1").unwrap();
+        let document = document(&Catalog::common(), "", "v1").unwrap();
         let fields = &document["components"]["schemas"]["v1.Event"]["x-kubernetes-selectable-fields"];
         assert!(fields.as_array().unwrap().contains(&json!({"fieldPath": "involvedObject.name"})), "{fields}");
         let mut schema = json!({"properties": {"a": {"items": {"type": "object", "properties": {}}}}});
@@ -277,7 +291,7 @@ mod tests {
 
     #[test]
     fn the_hash_changes_with_the_definitions_of_the_group() {
-        let changed = |kinds: &[Arc<Kind>]| index(kinds)["paths"].clone();
+        let changed = |kinds: &[Arc<Kind>]| index(&Catalog::new(kinds.to_vec()))["paths"].clone();
         let (all, without) = (changed(Builtin::Common.kinds()), changed(&Builtin::Common.kinds()[4..]));
         assert_ne!(all["apis/rbac.authorization.k8s.io/v1"], without["apis/rbac.authorization.k8s.io/v1"]);
         assert_eq!(all["api/v1"], without["api/v1"]);

@@ -9,6 +9,7 @@ use serde_json::Value;
 use crate::kind::conversion::Conversions;
 use crate::kind::definition::{Builtin, DEFINITIONS, Kind};
 use crate::store::objects::{Computed, Freshness, Moment, Place, Store, Stored};
+use crate::verb::catalog::Catalog;
 use crate::wire::failure::Result;
 
 /// The kinds by the names of their definitions.
@@ -16,6 +17,8 @@ use crate::wire::failure::Result;
 pub(crate) struct Registry {
     pub builtin: Builtin,
     kinds: Mutex<HashMap<String, Known>>,
+    /// All kinds, and a version of the store up to which they have all changes.
+    catalog: Mutex<Option<(u64, Arc<Catalog>)>>,
     /// What the product adds to the definitions.
     additions: OnceLock<HashMap<String, Additions>>,
 }
@@ -86,8 +89,19 @@ impl Registry {
         }
     }
 
-    /// All kinds that clients can use, by group and plural name.
-    pub async fn all(&self, store: &Store) -> Result<Vec<Arc<Kind>>> {
+    /// All kinds that clients can use.
+    pub async fn all(&self, store: &Store) -> Result<Arc<Catalog>> {
+        let (known_at, known) = self.catalog.lock().clone().unzip();
+        let (newest, are_same) = store.same_definitions_since(known_at.unwrap_or_default()).await?;
+        let catalog = match known.filter(|_| are_same) {
+            Some(catalog) => catalog,
+            None => Arc::new(self.read_all(store).await?),
+        };
+        *self.catalog.lock() = Some((newest, catalog.clone()));
+        Ok(catalog)
+    }
+
+    async fn read_all(&self, store: &Store) -> Result<Catalog> {
         let stored: BTreeMap<String, u64> = store.definition_versions().await?.into_iter().collect();
         self.kinds.lock().retain(|name, _| stored.contains_key(name));
         let mut kinds = self.builtin.kinds().to_vec();
@@ -99,8 +113,7 @@ impl Registry {
             });
         }
         kinds.retain(|kind| kind.is_established);
-        kinds.sort_by(|one, other| (&one.group, &one.names.plural).cmp(&(&other.group, &other.names.plural)));
-        Ok(kinds)
+        Ok(Catalog::new(kinds))
     }
 
     /// Whether clients have used the kind.

@@ -1,8 +1,9 @@
 //! Turns values into HTTP answers: JSON, YAML or protobuf, with warnings, compressed if they are large.
 
-use std::io::Write as _;
+use std::io::{self, Read as _, Write};
 
 use flate2::Compression;
+use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use microcluster::axum::body::{Body, Bytes};
 use microcluster::axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, RETRY_AFTER, VARY, WARNING};
@@ -36,8 +37,8 @@ pub(crate) enum Content {
     Json(Vec<u8>),
     /// Text in another type.
     Text(&'static str, String),
-    /// Bytes of a type of their own.
-    Bytes(&'static str, Vec<u8>),
+    /// Bytes of a type of their own, compressed with gzip.
+    Compressed(&'static str, Bytes),
     /// JSON that is made while it is sent, compressed if the flag says so.
     Stream(Body, bool),
     /// An answer that only lacks the warnings.
@@ -103,7 +104,15 @@ pub(crate) fn respond(answer: Result<Answer>, encoding: Encoding, headers: &Head
             ("application/yaml", yaml(&serde_json::from_slice(&text).unwrap_or_default()))
         }
         (Content::Text(content_type, text), _) => (content_type, text.into_bytes()),
-        (Content::Bytes(content_type, bytes), _) => (content_type, bytes),
+        (Content::Compressed(content_type, bytes), _) if takes_gzip(headers) => {
+            return as_gzip(with_headers(status, content_type, bytes.into(), &warnings));
+        }
+        (Content::Compressed(content_type, bytes), _) => {
+            let mut plain = Vec::new();
+            // The server has compressed it.
+            GzDecoder::new(&*bytes).read_to_end(&mut plain).unwrap_or_default();
+            (content_type, plain)
+        }
         (Content::Response(response), encoding) => {
             let is_protobuf = matches!(encoding, Encoding::Protobuf { .. });
             let mut response = if is_protobuf { translate(response) } else { response };
@@ -111,20 +120,24 @@ pub(crate) fn respond(answer: Result<Answer>, encoding: Encoding, headers: &Head
             return response;
         }
         (Content::Stream(body, is_compressed), _) => {
-            let mut response = with_headers(status, "application/json", body, &warnings);
-            if is_compressed {
-                response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-            }
-            return response;
+            let response = with_headers(status, "application/json", body, &warnings);
+            return if is_compressed { as_gzip(response) } else { response };
         }
     };
     if body.len() < COMPRESSED_MIN || !takes_gzip(headers) {
         return with_headers(status, content_type, body.into(), &warnings);
     }
+    as_gzip(with_headers(status, content_type, compressed(|out| out.write_all(&body)).into(), &warnings))
+}
+
+/// What `write` writes, compressed with gzip.
+pub(crate) fn compressed(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Bytes {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     // Writes to memory do not fail.
-    let compressed = encoder.write_all(&body).and_then(|()| encoder.finish()).unwrap_or_default();
-    let mut response = with_headers(status, content_type, compressed.into(), &warnings);
+    write(&mut encoder).and_then(|()| encoder.finish()).unwrap_or_default().into()
+}
+
+fn as_gzip(mut response: Response) -> Response {
     response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     response
 }
@@ -202,7 +215,7 @@ impl Pieces {
     }
 
     /// What to send for the next piece.
-    pub fn next(&mut self, piece: Vec<u8>, is_last: bool) -> std::io::Result<Bytes> {
+    pub fn next(&mut self, piece: Vec<u8>, is_last: bool) -> io::Result<Bytes> {
         let Some(mut encoder) = self.0.take() else { return Ok(piece.into()) };
         encoder.write_all(&piece)?;
         if is_last {

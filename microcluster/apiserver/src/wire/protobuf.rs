@@ -16,7 +16,7 @@ use crate::wire::types::{META, Type};
 use message::{last, read, write};
 use wire::{Data, WireError, write_bytes};
 
-pub(crate) use openapi::encode_openapi;
+pub(crate) use openapi::write_openapi;
 pub(crate) use watch::translate;
 
 /// The media type of objects.

@@ -175,6 +175,35 @@ async fn dependents_stay_if_an_old_option_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn discovery_follows_the_definitions_also_when_their_changes_are_no_longer_kept() {
+    let (cluster, api) = start(Limits::default()).await;
+    let database = cluster.member(0).state().database().expect("the database");
+    let has_boxes = async || {
+        let (in_group, document) = (
+            api.call("GET", "/apis/shop.example/v1", Value::Null).await.0 == 200,
+            api.call("GET", "/openapi/v2", Value::Null).await.1,
+        );
+        assert_eq!(document["definitions"]["example.shop.v1.Box"].is_object(), in_group);
+        in_group
+    };
+    for forgets in [false, true] {
+        let forget = async || {
+            let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "m"}});
+            assert_eq!(api.call("POST", "/api/v1/namespaces/a/configmaps", map).await.0, 201);
+            let sql = "DELETE FROM apiserver_changes WHERE ?1 AND resource LIKE 'customresourcedefinitions.%'";
+            database.execute(sql, [forgets]).await.expect("a shorter history");
+        };
+        assert!(!has_boxes().await);
+        assert_eq!(api.call("POST", DEFINITIONS, box_definition(json!({"type": "string"}))).await.0, 201);
+        forget().await;
+        assert!(has_boxes().await);
+        assert_eq!(api.call("DELETE", &format!("{DEFINITIONS}/boxes.shop.example"), Value::Null).await.0, 200);
+        forget().await;
+    }
+    assert!(!has_boxes().await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn older_tools_find_all_kinds_in_one_document() {
     let (_cluster, api) = start(Limits::default()).await;
     assert_eq!(api.call("POST", DEFINITIONS, box_definition(json!({"type": "string"}))).await.0, 201);

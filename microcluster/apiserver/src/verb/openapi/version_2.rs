@@ -1,35 +1,65 @@
 //! The document of version 2, with all kinds in one. Older tools read the schemas of lists and maps from it.
 
-use std::sync::Arc;
+use std::collections::HashSet;
+use std::io::{self, BufWriter, Write};
 
-use serde_json::{Map, Value, json};
+use microcluster::axum::body::Bytes;
+use serde_json::{Value, json};
 
-use super::document;
-use crate::kind::definition::Kind;
-use crate::verb::discovery::{group_names, versions};
+use super::{info, metadata_schemas, paths_of, schemas_of};
+use crate::verb::catalog::Catalog;
+use crate::wire::answer::compressed;
 use crate::wire::object::as_map;
+use crate::wire::protobuf::write_openapi;
 
 /// What version 2 does not have. It restricts values alone.
 const DROPPED: [&str; 5] = ["anyOf", "not", "nullable", "oneOf", "x-kubernetes-validations"];
 
-/// The documents of all groups, translated into one.
-pub(crate) fn version_2(kinds: &[Arc<Kind>]) -> Value {
-    let (mut paths, mut definitions) = (Map::new(), Map::new());
-    for group in std::iter::once(String::new()).chain(group_names(kinds)) {
-        for version in versions(kinds, &group) {
-            let Some(mut document) = document(kinds, &group, &version) else { continue };
-            for (path, mut item) in std::mem::take(as_map(&mut document["paths"])) {
-                as_map(&mut item).values_mut().for_each(translate_operation);
-                paths.insert(path, item);
-            }
-            for (name, mut schema) in std::mem::take(as_map(&mut document["components"]["schemas"])) {
-                translate_definition(&mut schema);
-                definitions.insert(name, schema);
-            }
-        }
-    }
-    let info = json!({"title": "microcluster", "version": env!("CARGO_PKG_VERSION")});
-    json!({"swagger": "2.0", "info": info, "paths": paths, "definitions": definitions})
+/// How the document is written.
+#[derive(Clone, Copy)]
+pub(crate) enum Format {
+    Json,
+    Protobuf,
+}
+
+/// The document, compressed with gzip. It is written kind by kind: as one value, thousands of kinds take gigabytes.
+pub(crate) fn version_2(kinds: &Catalog, format: Format) -> Bytes {
+    let served = || {
+        let versions = kinds.iter().flat_map(|kind| kind.versions.iter().map(move |version| (kind, version)));
+        versions.filter(|(_, version)| version.is_served)
+    };
+    let paths = served().flat_map(|(kind, version)| paths_of(kind, version)).map(|(path, mut item)| {
+        as_map(&mut item).values_mut().for_each(translate_operation);
+        (path, item)
+    });
+    let schemas = metadata_schemas().into_iter().chain(served().flat_map(|(kind, version)| schemas_of(kind, version)));
+    // A kind can have the name of another one's lists.
+    let mut names = HashSet::new();
+    let definitions = schemas.filter(|(name, _)| names.insert(name.clone())).map(|(name, mut schema)| {
+        translate_definition(&mut schema);
+        (name, schema)
+    });
+    let write = || {
+        compressed(|out| match format {
+            Format::Json => write_json(paths, definitions, out),
+            Format::Protobuf => write_openapi(&json!({"swagger": "2.0", "info": info()}), paths, definitions, out),
+        })
+    };
+    kinds.openapi_v2[format as usize].get_or_init(write).clone()
+}
+
+fn write_json(
+    paths: impl Iterator<Item = (String, Value)>,
+    definitions: impl Iterator<Item = (String, Value)>,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    let mut out = BufWriter::new(out);
+    write!(out, r#"{{"swagger":"2.0","info":{},"paths":"#, info())?;
+    serde::Serializer::collect_map(&mut serde_json::Serializer::new(&mut out), paths)?;
+    write!(out, r#","definitions":"#)?;
+    serde::Serializer::collect_map(&mut serde_json::Serializer::new(&mut out), definitions)?;
+    writeln!(out, "}}")?;
+    out.flush()
 }
 
 /// An operation, or the list of parameters of a path.
@@ -109,11 +139,11 @@ fn translate(schema: &mut Value) {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::kind::definition::Builtin;
 
     #[test]
     fn all_kinds_are_in_one_document() {
-        let document = version_2(Builtin::Common.kinds());
+        let compressed = version_2(&Catalog::common(), Format::Json);
+        let document: Value = serde_json::from_reader(flate2::read::GzDecoder::new(&*compressed)).unwrap();
         let definitions = document["definitions"].as_object().unwrap();
         let text = document.to_string();
         let references = text.split("\"#/definitions/").skip(1).map(|rest| rest.split('"').next().unwrap());

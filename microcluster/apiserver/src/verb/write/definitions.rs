@@ -17,7 +17,7 @@ pub(super) fn check(target: &Target, new: &Value, old: Option<&Value>) -> Vec<Fi
     definition::check(new, old, target.served.kind.builtin.unwrap_or_default())
 }
 
-/// Decides which names the definition gets, and returns the version of the newest definition that the decision knows.
+/// Decides which names the definition gets, and returns the newest version among the others of its group.
 pub(super) async fn accept(store: &Store, object: &mut Value) -> Result<u64> {
     let (newest, taken) = store.accepted_names(text(object, "/spec/group"), name(object)).await?;
     definition::accept(object, &taken);

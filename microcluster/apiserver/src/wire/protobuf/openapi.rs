@@ -1,8 +1,11 @@
 //! A document of OpenAPI version 2 in protobuf, which clients in Go ask for.
 
+use std::borrow::Borrow;
+use std::io::{self, Write};
+
 use serde_json::Value;
 
-use super::wire::{write_bytes, write_double, write_number};
+use super::wire::{begin_bytes, write_bytes, write_double, write_number};
 
 /// A field of a message: its number, its name in JSON, and how its value is written.
 type Field = (u32, &'static str, Kind);
@@ -34,12 +37,7 @@ use Kind::{
     Any, Anys, Flag, Message, Messages, Named, Number, OneText, Parameters, Real, SchemaOrFlag, Text, Texts, Wrapped,
 };
 
-static DOCUMENT: [Field; 4] = [
-    (1, "swagger", Text),
-    (2, "info", Message(&INFO)),
-    (8, "paths", Named(2, &PATH)),
-    (9, "definitions", Named(1, &SCHEMA)),
-];
+static HEAD: [Field; 2] = [(1, "swagger", Text), (2, "info", Message(&INFO))];
 static INFO: [Field; 2] = [(1, "title", Text), (2, "version", Text)];
 static PATH: [Field; 6] = [
     (2, "get", Message(&OPERATION)),
@@ -86,8 +84,37 @@ static SCHEMA: [Field; 25] = [
 /// The fields for what the message has no field for: in a schema and in an operation.
 const EXTENSIONS: [(&[Field], u32); 2] = [(&SCHEMA, 31), (&OPERATION, 13)];
 
-pub(crate) fn encode_openapi(document: &Value) -> Vec<u8> {
-    write(&DOCUMENT, document)
+/// Writes a document: its version and title from `head`, its paths, and its schemas by their names.
+pub(crate) fn write_openapi(
+    head: &Value,
+    paths: impl Iterator<Item = (String, Value)>,
+    definitions: impl Iterator<Item = (String, Value)>,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    out.write_all(&write(&HEAD, head))?;
+    write_map(8, &entries(2, &PATH, paths), out)?;
+    write_map(9, &entries(1, &SCHEMA, definitions), out)
+}
+
+/// Writes a large field without another copy of it.
+fn write_map(number: u32, entries: &[u8], out: &mut dyn Write) -> io::Result<()> {
+    let mut beginning = Vec::new();
+    begin_bytes(number, entries.len(), &mut beginning);
+    out.write_all(&beginning)?;
+    out.write_all(entries)
+}
+
+/// The entries of a map, each in the field with this number.
+fn entries(
+    number: u32,
+    message: &'static [Field],
+    map: impl IntoIterator<Item = (impl AsRef<str>, impl Borrow<Value>)>,
+) -> Vec<u8> {
+    let mut entries = Vec::new();
+    for (name, value) in map {
+        named(number, name.as_ref(), &write(message, value.borrow()), &mut entries);
+    }
+    entries
 }
 
 fn write(message: &'static [Field], value: &Value) -> Vec<u8> {
@@ -122,11 +149,7 @@ fn write_field(number: u32, kind: Kind, value: &Value, bytes: &mut Vec<u8>) {
         Message(message) => write_bytes(number, &write(message, value), bytes),
         Messages(message) => items().for_each(|item| write_bytes(number, &write(message, item), bytes)),
         Named(inner, message) => {
-            let mut entries = Vec::new();
-            for (name, value) in value.as_object().into_iter().flatten() {
-                named(inner, name, &write(message, value), &mut entries);
-            }
-            write_bytes(number, &entries, bytes);
+            write_bytes(number, &entries(inner, message, value.as_object().into_iter().flatten()), bytes);
         }
         SchemaOrFlag => {
             let mut inner = Vec::new();
@@ -184,14 +207,15 @@ mod tests {
         let schema = json!({
             "type": "object", "properties": {"a": {"minimum": 0.5}}, "additionalProperties": false, "x-b": [1],
         });
-        let document = json!({"swagger": "2.0", "definitions": {"D": schema}});
+        let (mut document, definitions) = (Vec::new(), [("D".to_owned(), schema)].into_iter());
+        assert!(write_openapi(&json!({"swagger": "2.0"}), std::iter::empty(), definitions, &mut document).is_ok());
         // As the library of Go writes it: the fields of a schema in the order of their numbers.
-        let expected = b"\x0a\x032.0\x4a\x39\x0a\x37\x0a\x01D\x12\x32\
+        let expected = b"\x0a\x032.0\x42\x00\x4a\x39\x0a\x37\x0a\x01D\x12\x32\
             \xaa\x01\x02\x10\x00\
             \xb2\x01\x08\x0a\x06object\
             \xca\x01\x10\x0a\x0e\x0a\x01a\x12\x09\x49\0\0\0\0\0\0\xe0\x3f\
             \xfa\x01\x0c\x0a\x03x-b\x12\x05\x12\x03[1]";
-        assert_eq!(encode_openapi(&document), expected);
+        assert_eq!(document, expected);
     }
 
     #[test]

@@ -68,9 +68,14 @@ pub(super) fn write_number(field: u32, number: u64, bytes: &mut Vec<u8>) {
 }
 
 pub(super) fn write_bytes(field: u32, value: &[u8], bytes: &mut Vec<u8>) {
-    push(u64::from(field) << 3 | 2, bytes);
-    push(value.len() as u64, bytes);
+    begin_bytes(field, value.len(), bytes);
     bytes.extend_from_slice(value);
+}
+
+/// What stands before so many bytes.
+pub(super) fn begin_bytes(field: u32, length: usize, bytes: &mut Vec<u8>) {
+    push(u64::from(field) << 3 | 2, bytes);
+    push(length as u64, bytes);
 }
 
 pub(super) fn write_double(field: u32, number: f64, bytes: &mut Vec<u8>) {

@@ -16,7 +16,7 @@ use crate::kind::selector::Selector;
 use crate::store::objects::{Freshness, Query, Stored};
 use crate::verb::served::Served;
 use crate::wire::failure::Result;
-use crate::wire::object::{api_version, items, name, text};
+use crate::wire::object::{items, name, text};
 
 /// The most objects that a binding can select as parameters. The policy runs once for each.
 const PARAMS_MAX: usize = 500;
@@ -149,10 +149,10 @@ impl Binding {
 
     async fn param_kind(&self, attempt: &Attempt<'_>) -> Result<Option<Served>> {
         let (wanted, name) = (text(&self.policy.param_kind, "/apiVersion"), text(&self.policy.param_kind, "/kind"));
-        let version = wanted.rsplit('/').next().unwrap_or_default();
-        let mut kinds = attempt.admitter.registry.all(&attempt.target.store).await?.into_iter();
-        let kind = kinds.find(|kind| kind.names.kind == name && api_version(&kind.group, version) == wanted);
-        Ok(kind.and_then(|kind| Served::new(kind, version)))
+        let (group, version) = wanted.split_once('/').unwrap_or(("", wanted));
+        let kinds = attempt.admitter.registry.all(&attempt.target.store).await?;
+        let kind = kinds.of_group(group).iter().find(|kind| kind.names.kind == name);
+        Ok(kind.and_then(|kind| Served::new(kind.clone(), version)))
     }
 
     async fn read_params(&self, attempt: &Attempt<'_>, served: &Served, namespace: &str) -> Result<Vec<Stored>> {
