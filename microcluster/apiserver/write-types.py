@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Writes src/wire/types/types.txt: the names, numbers and types of the fields of Kubernetes' kinds.
 
-    write-types.py API APIMACHINERY APIEXTENSIONS
+    write-types.py API APIMACHINERY APIEXTENSIONS AGGREGATOR
 
-The arguments are the folders of the Go modules k8s.io/api, k8s.io/apimachinery and k8s.io/apiextensions-apiserver.
-The table has the kinds that src/kind/definition/builtin/ lists, the types in OTHERS, and all types within these.
+The arguments are the folders of the Go modules k8s.io/api, k8s.io/apimachinery, k8s.io/apiextensions-apiserver and
+k8s.io/kube-aggregator. The table has the kinds that src/kind/definition/builtin/ lists, the types in OTHERS, and all
+types within these.
 """
 
 import re
@@ -16,7 +17,7 @@ META = "meta.k8s.io/v1"
 # Bodies of requests and answers that are not stored.
 OTHERS = {
     "v1": "Binding",
-    "autoscaling/v1": "Scale",
+    "autoscaling/v1": "HorizontalPodAutoscaler Scale",
     "policy/v1": "Eviction",
     "authentication.k8s.io/v1": "SelfSubjectReview TokenRequest TokenReview",
     "authorization.k8s.io/v1": "LocalSubjectAccessReview SelfSubjectAccessReview SelfSubjectRulesReview "
@@ -32,6 +33,7 @@ SCALARS = {
     "JSONSchemaPropsOrStringArray": "unread",
 }  # fmt: skip
 STRUCT = re.compile(r"((?:^//.*\n|^\n)*)^type (\w+) struct \{\n((?:.*\n)*?)^\}", re.M)
+IMPORT = re.compile(r'^(?:\t|import )(?:(\w+) )?"k8s.io/.*?(\w+)/(v\d\w*)"', re.M)
 FIELD = re.compile(r"((?:^\s*//.*\n|^\n)*)^\t(?:\w+ +)?(\S+) +`(.*)`", re.M)
 
 
@@ -39,11 +41,11 @@ class Package:
     """The types of one group in one version."""
 
     def __init__(self, name):
-        api, machinery, extensions = map(Path, sys.argv[1:])
+        api, machinery, extensions, aggregator = map(Path, sys.argv[1:])
         group, _, version = name.rpartition("/")
-        folders = {"meta": machinery / "pkg/apis/meta", "apiextensions": extensions / "pkg/apis/apiextensions"}
+        modules = {"meta": machinery, "apiextensions": extensions, "apiregistration": aggregator}
         short = group.split(".")[0] or "core"
-        folder = folders.get(short, api / short) / version
+        folder = (modules[short] / "pkg/apis" if short in modules else api) / short / version
         source = "".join(file.read_text() for file in sorted(folder.glob("types*.go")) if "_test" not in file.name)
         self.name = name
         self.structs = {name: (comment, body) for comment, name, body in STRUCT.findall(source)}
@@ -51,7 +53,7 @@ class Package:
         self.aliases = dict(re.findall(r"^type (\w+) (?:= )?(?!struct)(\S+)", source, re.M))
         self.imports = {
             alias or version: META if group == "meta" else version if group == "core" else f"{group}/{version}"
-            for alias, group, version in re.findall(r'^\t(?:(\w+) )?"k8s.io/.*?(\w+)/(v\d\w*)"', source, re.M)
+            for alias, group, version in IMPORT.findall(source)
         }
 
 

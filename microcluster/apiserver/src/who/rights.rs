@@ -2,6 +2,7 @@
 
 mod action;
 mod grant;
+mod node;
 mod reviews;
 mod roles;
 mod rule;
@@ -79,7 +80,7 @@ impl Rights {
         }
         // Another member may have given the right a moment ago.
         database.linearize().await?;
-        Ok(self.roles(&database).await?.allow(user, action))
+        Ok(self.roles(&database).await?.allow(user, action) || node::is_needed_by_node(&database, user, action).await?)
     }
 
     /// Whether the action is still allowed, by roles that were read a moment ago.

@@ -74,3 +74,30 @@ async fn a_request_for_the_certificate_of_a_pod_has_a_limited_lifetime() {
     pod["spec"]["volumes"] = json!([{"name": "c", "projected": {"sources": [{"podCertificate": source}]}}]);
     api.expect_failure("POST", PODS, pod, (422, "if provided, maxExpirationSeconds must be >= 3600")).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_gets_what_its_own_pods_name_and_nothing_else() {
+    let (_cluster, api) = start().await;
+    let container = json!({"name": "web", "image": "plain", "envFrom": [{"configMapRef": {"name": "settings"}}]});
+    let spec = json!({
+        "nodeName": "n1", "containers": [container], "imagePullSecrets": [{"name": "registry"}],
+        "volumes": [{"name": "plain", "secret": {"secretName": "key"}}],
+    });
+    api.create(PODS, json!({"metadata": {"name": "p"}, "spec": spec})).await;
+    let may = async |user: &str, group: &str, request: &str| {
+        let [verb, namespace, resource, name] = request.split(' ').collect::<Vec<_>>()[..] else { panic!("{request}") };
+        let attributes = json!({"verb": verb, "namespace": namespace, "resource": resource, "name": name});
+        let review = json!({"spec": {"user": user, "groups": [group], "resourceAttributes": attributes}});
+        api.create("/apis/authorization.k8s.io/v1/subjectaccessreviews", review).await["status"]["allowed"] == true
+    };
+    for request in ["get a secrets key", "get a secrets registry", "get a configmaps settings"] {
+        assert!(may("system:node:n1", "system:nodes", request).await, "{request}");
+        assert!(!may("system:node:n2", "system:nodes", request).await, "{request}");
+        assert!(!may("system:node:n1", "others", request).await, "{request}");
+    }
+    for request in ["get b secrets key", "update a secrets key", "get a secrets settings", "get a secrets plain"] {
+        assert!(!may("system:node:n1", "system:nodes", request).await, "{request}");
+    }
+    assert_eq!(api.call("DELETE", &format!("{PODS}/p"), Value::Null).await.0, 200);
+    assert!(!may("system:node:n1", "system:nodes", "get a secrets key").await);
+}

@@ -66,6 +66,36 @@ async fn objects_get_the_defaults_of_kubernetes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_autoscaler_keeps_its_other_metrics_when_v1_changes_it() {
+    let (_cluster, api) = start().await;
+    let [v1, v2] = ["v1", "v2"].map(|name| format!("/apis/autoscaling/{name}/namespaces/a/horizontalpodautoscalers"));
+    let metric = |name: &str, percent: u32| {
+        let target = json!({"type": "Utilization", "averageUtilization": percent});
+        json!({"type": "Resource", "resource": {"name": name, "target": target}})
+    };
+    let target = json!({"kind": "Deployment", "name": "web"});
+    let spec = json!({"scaleTargetRef": target, "maxReplicas": 3, "targetCPUUtilizationPercentage": 60});
+    assert_eq!(api.create(&v1, named("h", spec)).await["spec"]["targetCPUUtilizationPercentage"], 60);
+    let [v1, v2] = [v1, v2].map(|path| format!("{path}/h"));
+    let stored = async || api.call("GET", &v2, Value::Null).await.1;
+    assert_eq!(stored().await["spec"]["metrics"], json!([metric("cpu", 60)]));
+
+    let both = json!({"spec": {"metrics": [metric("memory", 50), metric("cpu", 60)]}});
+    assert_eq!(patch(&api, &v2, MERGE, both).await.0, 200);
+    let (_, shown) = patch(&api, &v1, STRATEGIC, json!({"spec": {"targetCPUUtilizationPercentage": 70}})).await;
+    assert_eq!(
+        (&shown["spec"]["targetCPUUtilizationPercentage"], &shown["spec"]["metrics"]),
+        (&json!(70), &Value::Null)
+    );
+    assert_eq!(stored().await["spec"]["metrics"], json!([metric("memory", 50), metric("cpu", 70)]));
+    assert_eq!(stored().await["metadata"]["annotations"], Value::Null);
+
+    let wrong = json!({"metadata": {"annotations": {"cluster.microcluster/other-metrics": "[7]"}}});
+    assert_eq!(patch(&api, &v1, MERGE, wrong).await.0, 200);
+    assert_eq!(stored().await["spec"]["metrics"], json!([metric("cpu", 70)]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_deployment_is_patched_and_scaled() {
     let (_cluster, api) = start().await;
     let path = format!("{DEPLOYMENTS}/web");

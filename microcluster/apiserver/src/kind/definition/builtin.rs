@@ -1,5 +1,6 @@
 //! The kinds that need no definition in the database, read from the table of kinds.
 
+mod autoscaler;
 mod cells;
 
 use std::sync::{Arc, LazyLock};
@@ -10,6 +11,7 @@ use super::lazy_schema::LazySchema;
 use super::row::{Row, Trait};
 use super::{Column, Kind, KindVersion, Names, Scale, Selectable};
 use crate::kind::conversion::Conversions;
+use crate::wire::object::api_version;
 use crate::wire::request::parse_yaml;
 use crate::wire::types::Type;
 
@@ -72,9 +74,9 @@ fn rows(text: &str) -> Result<Vec<Row>, String> {
 }
 
 fn kind(row: &'static Row) -> Option<Kind> {
-    let (api_version, name) = row.type_name.rsplit_once('.')?;
-    let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-    let of = Type::find(api_version, name)?;
+    let (stored_as, name) = row.type_name.rsplit_once('.')?;
+    let (group, version) = stored_as.split_once('/').unwrap_or(("", stored_as));
+    let of = Type::find(stored_as, name)?;
     let has = |wanted| row.traits.contains(&wanted);
     let path = |parent: &str, field: &str| vec![parent.to_owned(), field.to_owned()];
     let scale = || Scale {
@@ -83,15 +85,21 @@ fn kind(row: &'static Row) -> Option<Kind> {
         selector: Some(path("spec", "selector")),
     };
     let shows_events = group == EVENTS_GROUP;
-    let version = KindVersion {
-        name: version.into(),
-        is_served: true,
-        deprecation: None,
-        schema: LazySchema::of_type(of),
-        columns: row.columns.iter().map(|words| column(words)).collect::<Option<_>>()?,
-        has_status: has(Trait::Status),
-        scale: has(Trait::Scale).then(scale),
-        selectable: if shows_events { selectable_of_events()? } else { selectable(row, of)? },
+    let served = |version: &str| {
+        Some(KindVersion {
+            name: version.into(),
+            is_served: true,
+            deprecation: None,
+            schema: LazySchema::of_type(Type::find(&api_version(group, version), name)?),
+            columns: row.columns.iter().map(|words| column(words)).collect::<Option<_>>()?,
+            has_status: has(Trait::Status),
+            scale: has(Trait::Scale).then(scale),
+            selectable: if shows_events { selectable_of_events()? } else { selectable(row, of)? },
+        })
+    };
+    let (versions, conversions) = match name {
+        autoscaler::KIND => (vec![served(version)?, served("v1")?], autoscaler::conversions()),
+        _ => (vec![served(version)?], Conversions::default()),
     };
     Some(Kind {
         resource: if group.is_empty() || shows_events { row.plural.clone() } else { format!("{}.{group}", row.plural) },
@@ -105,8 +113,8 @@ fn kind(row: &'static Row) -> Option<Kind> {
             categories: row.categories.clone(),
         },
         is_namespaced: !has(Trait::Cluster),
-        storage: version.name.clone(),
-        versions: vec![version],
+        storage: version.into(),
+        versions,
         is_established: true,
         is_deleting: false,
         builtin: None,
@@ -115,7 +123,7 @@ fn kind(row: &'static Row) -> Option<Kind> {
         has_free_names: has(Trait::FreeNames),
         renamed: if shows_events { &EVENT_FIELDS } else { &[] },
         defined_at: 0,
-        conversions: Conversions::default(),
+        conversions,
         webhook: None,
         actions: Vec::new(),
     })
@@ -178,7 +186,9 @@ mod tests {
             let kind = kind(row).unwrap_or_else(|| panic!("{row:?}"));
             let (_, of) = kind.row.unwrap();
             assert!(row.immutable.iter().all(|path| of.field_at(path).is_some()), "{row:?}");
-            Schema::of_kubernetes(&kind.versions[0].schema.source()).unwrap();
+            for version in &kind.versions {
+                Schema::of_kubernetes(&version.schema.source()).unwrap();
+            }
         }
         assert_eq!(Builtin::Kubernetes.kinds().len(), COMMON.len() + KUBERNETES.len() + 1);
     }

@@ -40,6 +40,9 @@ apiextensions.k8s.io/v1:
   CustomResourceDefinitionVersion: {$: {required: [name, served, storage]}}
   CustomResourceValidation: {openAPIV3Schema: {x-kubernetes-preserve-unknown-fields: true}}
 
+apiregistration.k8s.io/v1:
+  ServiceReference: {port: {default: 443, minimum: 1, maximum: 65535}}
+
 apps/v1:
   DaemonSetSpec: {$: {required: [selector]}, revisionHistoryLimit: {default: 10}}
   DaemonSetUpdateStrategy: {type: {default: RollingUpdate, enum: [OnDelete, RollingUpdate]}}
@@ -63,6 +66,14 @@ apps/v1:
       items:
         properties: {apiVersion: {type: string, default: v1}, kind: {type: string, default: PersistentVolumeClaim}}
   StatefulSetUpdateStrategy: {type: {default: RollingUpdate, enum: [OnDelete, RollingUpdate]}}
+
+autoscaling/v1:
+  CrossVersionObjectReference: {$: {required: [kind, name]}}
+  HorizontalPodAutoscalerSpec:
+    $: {required: [maxReplicas]}
+    maxReplicas: {minimum: 1}
+    minReplicas: {default: 1}
+    targetCPUUtilizationPercentage: {minimum: 1}
 
 autoscaling/v2:
   CrossVersionObjectReference: {$: {required: [kind, name]}}

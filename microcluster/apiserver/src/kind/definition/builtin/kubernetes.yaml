@@ -34,6 +34,12 @@
   traits: [cluster, generation, needs-version]
   columns: [[Webhooks, webhooks], [Age, age]]
 
+- type: apiregistration.k8s.io/v1.APIService
+  plural: apiservices
+  categories: [api-extensions]
+  traits: [cluster, status, free-names, needs-version, not-enforced]
+  columns: [[Service, "{.spec.service.name|Local}"], [Age, age]]
+
 - type: apps/v1.ControllerRevision
   plural: controllerrevisions
   immutable: [data]
