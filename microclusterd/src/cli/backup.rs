@@ -250,7 +250,7 @@ async fn take(client: &Client, local: bool, write: &mut dyn FnMut(&[u8]) -> anyh
 }
 
 fn listing(backup: &BackupDescription) -> Listing {
-    let mut listing = Listing::new(["BACKUP", ""]).wrapping(1);
+    let mut listing = Listing::new(["BACKUP", ""]).wrapping(&[1]);
     let members: Vec<String> = backup.members.iter().map(|(name, address)| format!("{name} ({address})")).collect();
     let schema: Vec<String> = backup.schema.iter().map(|(kind, version)| format!("{kind} {version}")).collect();
     let rows = [

@@ -212,7 +212,7 @@ fn listing(members: &[MemberReport], shows_labels: bool) -> Listing {
     let shows_votes = members.iter().any(|report| report.never_votes);
     let further = [(shows_votes, "VOTES"), (shows_labels, "LABELS")].into_iter().filter(|(shown, _)| *shown);
     let columns = ["NAME", "ADDRESS", "ROLE", "FINGERPRINT", "STATUS"].into_iter().chain(further.map(|(_, name)| name));
-    let mut listing = Listing::new(columns).wrapping(3);
+    let mut listing = Listing::new(columns).wrapping(&[3]);
     for report in members {
         let member = &report.member;
         let mut row = vec![
@@ -230,7 +230,7 @@ fn listing(members: &[MemberReport], shows_labels: bool) -> Listing {
 }
 
 fn verdicts(verification: &Verification) -> Listing {
-    let mut listing = Listing::new(["NAME", "ADDRESS", "DATABASE", "DETAIL"]).wrapping(3);
+    let mut listing = Listing::new(["NAME", "ADDRESS", "DATABASE", "DETAIL"]).wrapping(&[3]);
     for member in &verification.members {
         let verdict = match member.verdict {
             Verdict::Same => Field::good("same"),

@@ -41,7 +41,7 @@ impl Arguments {
 }
 
 fn listing(events: &[ClusterEvent]) -> Listing {
-    let mut listing = Listing::new(["NUMBER", "TIME", "EVENT"]).wrapping(2);
+    let mut listing = Listing::new(["NUMBER", "TIME", "EVENT"]).wrapping(&[2]);
     for event in events {
         listing.row([
             Field::new(event.number.to_string()),

@@ -377,7 +377,7 @@ struct Listed {
 }
 
 fn listing(remotes: &[Listed]) -> Listing {
-    let mut listing = Listing::new(["NAME", "USER", "ADDRESSES", "EXPIRES AT"]).wrapping(2);
+    let mut listing = Listing::new(["NAME", "USER", "ADDRESSES", "EXPIRES AT"]).wrapping(&[2]);
     for remote in remotes {
         let addresses: Vec<_> = remote.addresses.iter().map(ToString::to_string).collect();
         let fields = [remote.name.to_string(), remote.user.clone(), addresses.join(" "), remote.expires_at.to_string()];

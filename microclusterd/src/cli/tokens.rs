@@ -51,7 +51,8 @@ impl Command {
 }
 
 fn listing(tokens: &[TokenRecord]) -> Listing {
-    let mut listing = Listing::new(["NAME", "TOKEN", "EXPIRES AT"]).wrapping(1);
+    // People copy a token, so it stays on one line.
+    let mut listing = Listing::new(["NAME", "TOKEN", "EXPIRES AT"]).wrapping(&[]);
     for token in tokens {
         let expires_at = match token.expires_at {
             time if time.is_zero() => "never".to_owned(),

@@ -96,7 +96,7 @@ fn frame(members: &[MemberReport], before: &BTreeMap<Name, Sample>, now: &BTreeM
     let leader = now.iter().find(|(_, sample)| sample.is_leader);
     let newest = now.values().map(|sample| sample.last_index).fold(0.0, f64::max);
     let mut listing =
-        Listing::new(["MEMBER", "ROLE", "STATUS", "LAG", "LOG/S", "REQ/S", "SYNC", "CPU", "MEMORY"]).wrapping(0);
+        Listing::new(["MEMBER", "ROLE", "STATUS", "LAG", "LOG/S", "REQ/S", "SYNC", "CPU", "MEMORY"]).wrapping(&[0]);
     for MemberReport { member, .. } in members {
         let sample = now.get(&member.name);
         let role = if sample.is_some_and(|sample| sample.is_leader) { "leader" } else { member.role.as_str() };

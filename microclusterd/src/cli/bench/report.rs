@@ -60,7 +60,7 @@ impl Figures {
 
 impl Report {
     pub fn listing(&self) -> Listing {
-        let mut listing = Listing::new(["WORKLOAD", "OPERATIONS/S", "P50 MS", "P90 MS", "P99 MS", "MAX MS", "ERRORS"]);
+        let mut listing = Listing::new(["WORKLOAD", "OPS/S", "P50 MS", "P90 MS", "P99 MS", "MAX MS", "ERRORS"]);
         for figures in &self.workloads {
             let errors = match &figures.first_error {
                 None => figures.errors.to_string(),

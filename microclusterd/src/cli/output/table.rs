@@ -35,8 +35,8 @@ impl Look {
 pub(in crate::cli) struct Listing {
     header: Vec<String>,
     rows: Vec<Vec<Field>>,
-    /// The only column that wraps on a narrow terminal.
-    wrapped: Option<usize>,
+    /// The columns that wrap on a narrow terminal; `None` for all.
+    wrapped: Option<&'static [usize]>,
 }
 
 /// One field of a [`Listing`].
@@ -83,9 +83,9 @@ impl Listing {
         self.rows.push(fields.into_iter().collect());
     }
 
-    /// The same listing, but only this column wraps on a narrow terminal.
-    pub fn wrapping(mut self, column: usize) -> Self {
-        self.wrapped = Some(column);
+    /// The same listing, but only these columns wrap on a narrow terminal.
+    pub fn wrapping(mut self, columns: &'static [usize]) -> Self {
+        self.wrapped = Some(columns);
         self
     }
 
@@ -135,7 +135,7 @@ impl Listing {
             }));
         }
         if let Some(wrapped) = self.wrapped {
-            for column in table.column_iter_mut().filter(|column| column.index != wrapped) {
+            for column in table.column_iter_mut().filter(|column| !wrapped.contains(&column.index)) {
                 column.set_constraint(ColumnConstraint::ContentWidth);
             }
         }
