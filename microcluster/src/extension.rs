@@ -1,6 +1,7 @@
 //! The product's part of the API: servers, and on them resources with endpoints and actions.
 
 mod access;
+mod action;
 mod check;
 mod extract;
 mod feed;
@@ -15,12 +16,13 @@ mod upgrades;
 mod websocket;
 
 pub use access::{Access, RequestHead};
+pub use action::{Action, IntoAction, action, service};
 pub use extract::{Json, Path, Query, Shared};
 pub use feed::feed;
 pub use list::{List, Page};
 pub use metrics::metrics;
 pub use operation::operation;
-pub use resources::{Action, Endpoint, IntoAction, Resources, action, service};
+pub use resources::{Endpoint, Resources};
 pub use response::Response;
 pub use server::{AdditionalServer, CoreApiServer, Server};
 pub use websocket::{WebSocket, WebSocketUpgrade};

@@ -6,8 +6,8 @@ use microcluster_client::Change;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::action::{Action, action};
 use super::extract::Query;
-use super::resources::{Action, action};
 use super::response::Response;
 use crate::api::{Operation, ServerSent, Success, answer_events, begins_after};
 use crate::changes::FeedChange;

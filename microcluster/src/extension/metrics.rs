@@ -1,6 +1,6 @@
 //! The metrics of a daemon at an address of the product.
 
-use super::resources::{Action, action};
+use super::action::{Action, action};
 use super::response::Response;
 use crate::api::metrics_show;
 use crate::state::State;

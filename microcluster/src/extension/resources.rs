@@ -1,24 +1,21 @@
-//! Resources of a product: endpoints below a prefix, their actions, and mounted services.
+//! Resources of a product: endpoints below a prefix, and mounted services.
 
-use std::borrow::Cow;
 use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::Request;
-use axum::handler::Handler;
 use axum::response::IntoResponse;
 use http::header::ALLOW;
 use http::{Method, StatusCode, Uri};
 use microcluster_client::NameError;
-use tower::{Layer, Service, ServiceExt};
+use tower::{Layer, Service};
 
 use super::access::Access;
+use super::action::{Action, IntoAction, action};
 use super::layers::Layers;
-use crate::api::{self, BODY_MAX, ErrorForm, ListenerKind, Operation, Owner, Phase, Route, WhileStopping, erase};
+use crate::api::{self, ListenerKind, Route, WhileStopping};
 use crate::error::Error;
-use crate::state::State;
 
 /// Endpoints below a common prefix.
 ///
@@ -68,105 +65,11 @@ pub struct Endpoint {
     actions: Vec<(Method, Action)>,
 }
 
-/// A handler with its access and other options. Made with [`action`], or of a whole service with [`service`].
-///
-/// ```
-/// use std::time::Duration;
-///
-/// use microcluster::{Access, Json, Response, action};
-///
-/// async fn note_add(Json(text): Json<String>) -> Response {
-///     Response::json(text.len())
-/// }
-///
-/// let add = action(note_add).access(Access::Open).leader_only().body_limit(4096).timeout(Duration::from_secs(5));
-/// # let _ = add;
-/// ```
-#[derive(Clone)]
-#[must_use]
-pub struct Action {
-    pub(super) handler: api::Handler,
-    /// `None` for that of the resources.
-    access: Option<Access>,
-    target: bool,
-    leader: bool,
-    before_init: bool,
-    during_shutdown: bool,
-    body_max: usize,
-    timeout: Option<Duration>,
-    errors: Option<ErrorForm>,
-    operation: Option<Arc<Operation>>,
-}
-
 /// An action for all requests below a path.
 #[derive(Clone)]
 struct Mount {
     path: String,
     action: Action,
-}
-
-/// A handler, or an [`Action`] with options.
-#[diagnostic::on_unimplemented(
-    message = "`{Self}` is neither a handler of a microcluster product nor an action",
-    label = "this must be an async function that takes extractors and returns an answer, or `action(..)` of one",
-    note = "the extractors of a handler are `State`, `Path`, `Query`, `Caller`, `Shared` and those of axum; `Json` or \
-        another one that takes the body comes last",
-    note = "a parameter is a value and not a reference: `state: State`; an own type comes in an extractor: \
-        `Json(host): Json<Host>`",
-    note = "a handler returns `Json`, `Response`, an answer of axum, or a `microcluster::Result` of one, and an own type \
-        as `Json<Host>`; its future must be `Send`"
-)]
-pub trait IntoAction<Marker> {
-    /// The action.
-    fn into_action(self) -> Action;
-}
-
-/// Marks the implementation for handlers, because the compiler cannot tell them from actions.
-#[derive(Debug)]
-pub struct IsHandler;
-
-impl<H, T> IntoAction<(IsHandler, T)> for H
-where
-    H: Handler<T, State>,
-    T: 'static,
-{
-    fn into_action(self) -> Action {
-        Action::of(erase(self))
-    }
-}
-
-impl IntoAction<()> for Action {
-    fn into_action(self) -> Action {
-        self
-    }
-}
-
-/// Makes an action of a handler. By default only members may use it, only while the daemon is a member; it runs on the
-/// member that gets the request, with a body of at most 1 MiB.
-pub fn action<M>(handler: impl IntoAction<M>) -> Action {
-    // The same trait as for an endpoint, so that the compiler reports the same errors.
-    handler.into_action()
-}
-
-/// Makes an action of a whole service, such as an [`axum::Router`], for [`Resources::mount`].
-///
-/// The extractors of this crate work in its handlers too, with any router state: [`State`], [`Caller`](crate::Caller),
-/// [`Shared`](crate::Shared), [`WebSocketUpgrade`](crate::WebSocketUpgrade) and the others.
-pub fn service<S>(service: S) -> Action
-where
-    S: Service<Request, Error = Infallible> + Clone + Send + Sync + 'static,
-    S::Response: IntoResponse,
-    S::Future: Send,
-{
-    action(move |request: Request| {
-        let service = service.clone();
-        async move {
-            match service.oneshot(api::without_path(request)).await {
-                Ok(response) => response.into_response(),
-                Err(never) => match never {},
-            }
-        }
-    })
 }
 
 impl Resources {
@@ -181,9 +84,9 @@ impl Resources {
         self
     }
 
-    /// Lets one action, usually a whole [`service`], answer all methods at a path and below it. The service sees the
-    /// path without the part where it is mounted. Its answers are not in the envelope, and it is cancelled when the
-    /// client hangs up.
+    /// Lets one action, usually a whole [`service`](crate::service), answer all methods at a path and below it.
+    /// The service sees the path without the part where it is mounted. Its answers are not in the envelope, and it is
+    /// cancelled when the client hangs up.
     ///
     /// ```
     /// use microcluster::axum::{Router, routing::get};
@@ -388,129 +291,6 @@ impl Endpoint {
         self.actions.retain(|(other, _)| *other != method);
         self.actions.push((method, action.into_action()));
         self
-    }
-}
-
-impl Action {
-    /// The callers that may use the action: [`Access::Member`] by default.
-    pub fn access(mut self, access: Access) -> Action {
-        self.access = Some(access);
-        self
-    }
-
-    /// With `?target=NAME` the action runs on that member. Other members forward the request, websockets too.
-    pub fn proxy_target(mut self) -> Action {
-        (self.target, self.leader) = (true, false);
-        self
-    }
-
-    /// The action runs on the leader. Other members forward the request.
-    pub fn leader_only(mut self) -> Action {
-        (self.target, self.leader) = (false, true);
-        self
-    }
-
-    /// The action also runs before the daemon is a member. By default such a request is answered with 503.
-    pub fn allowed_before_init(mut self) -> Action {
-        self.before_init = true;
-        self
-    }
-
-    /// The action also runs while the daemon stops, until the listener is closed: during
-    /// [`Hooks::on_stop`](crate::Hooks::on_stop), and while running requests finish. By default requests are answered
-    /// with 503 as soon as the stop begins. A [`leader_only`](Action::leader_only) action still runs for other members
-    /// until there is another leader.
-    pub fn allowed_during_shutdown(mut self) -> Action {
-        self.during_shutdown = true;
-        self
-    }
-
-    /// Most bytes of a body, 1 MiB by default. A larger body is answered with 413.
-    pub fn body_limit(mut self, bytes: usize) -> Action {
-        self.body_max = bytes;
-        self
-    }
-
-    /// How long the action may take. Then the handler is cancelled, and the answer is a 504. No timeout by default, but
-    /// a member that forwarded the request waits for ten minutes at most.
-    pub fn timeout(mut self, timeout: Duration) -> Action {
-        self.timeout = Some(timeout);
-        self
-    }
-
-    /// Answers each [`Error`] in a form of the product, for clients that read no other one: the errors of the handler,
-    /// and those of the daemon, such as a refused caller or a request that the end of the daemon has cut off.
-    ///
-    /// ```
-    /// use microcluster::axum::response::IntoResponse;
-    /// use microcluster::{Response, action};
-    ///
-    /// async fn restart() -> Response {
-    ///     Response::empty()
-    /// }
-    ///
-    /// let action = action(restart).errors(|_, error| (error.status(), error.message().to_owned()).into_response());
-    /// # let _ = action;
-    /// ```
-    pub fn errors(
-        mut self,
-        form: impl Fn(&Method, &Error) -> axum::response::Response + Send + Sync + 'static,
-    ) -> Action {
-        self.errors = Some(Arc::new(form));
-        self
-    }
-
-    /// Adds what the description of the API says.
-    pub(super) fn described(mut self, operation: Operation) -> Action {
-        self.operation = Some(Arc::new(operation));
-        self
-    }
-
-    pub(super) fn of(handler: api::Handler) -> Action {
-        Action {
-            handler,
-            access: None,
-            target: false,
-            leader: false,
-            before_init: false,
-            during_shutdown: false,
-            body_max: BODY_MAX,
-            timeout: None,
-            errors: None,
-            operation: None,
-        }
-    }
-
-    fn route(&self, access: Access, method: Option<Method>, path: String, listeners: &[ListenerKind]) -> Route {
-        let (access, users, check) = access.into_parts();
-        Route {
-            detached: method.as_ref().is_some_and(|method| *method != Method::GET),
-            method,
-            path: Cow::Owned(path),
-            listeners: Cow::Owned(listeners.to_vec()),
-            access,
-            users,
-            check,
-            phase: if self.before_init { Phase::Always } else { Phase::Current },
-            since: None,
-            owner: Owner::Product,
-            bounded: true,
-            stop: if self.during_shutdown { WhileStopping::Allowed } else { WhileStopping::Refused },
-            leader: self.leader,
-            target: self.target,
-            body_max: self.body_max,
-            timeout: self.timeout,
-            traced: true,
-            handler: self.handler.clone(),
-            errors: self.errors.clone(),
-            operation: self.operation.clone(),
-        }
-    }
-}
-
-impl fmt::Debug for Action {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Action").field("access", &self.access).finish_non_exhaustive()
     }
 }
 

@@ -1,0 +1,87 @@
+//! Answers the requests that name no object: the version, discovery, and the documents of OpenAPI.
+
+use microcluster::axum::http::header::ACCEPT;
+use serde_json::{Value, json};
+
+use super::{Request, nothing};
+use crate::verb::catalog::Catalog;
+use crate::verb::openapi::Format;
+use crate::verb::{discovery, openapi, paths};
+use crate::wire::answer::{Answer, Content};
+use crate::wire::failure::Result;
+use crate::wire::request::{Form, Path};
+use crate::wire::worker;
+
+/// The version of Kubernetes whose API this is.
+const MINOR: &str = "37";
+/// About how much discovery says of a kind.
+const DISCOVERY_BYTES: usize = 400;
+
+impl Request<'_> {
+    pub(super) async fn discover(&self, path: &Path) -> Result<Answer> {
+        match path {
+            Path::Version => return Ok(Answer::ok(version())),
+            Path::Unknown => return Ok(nothing(self.parts.uri.path())),
+            _ => {}
+        }
+        let kinds = self.service.registry.all(&self.store).await?;
+        let listed = match path {
+            Path::Root | Path::Groups | Path::OpenApiV3 => kinds.len() * DISCOVERY_BYTES,
+            Path::GroupVersion(group, _) => kinds.of_group(group).len() * DISCOVERY_BYTES,
+            Path::OpenApiV2 | Path::OpenApiV3Group(..) => usize::MAX,
+            _ => 0,
+        };
+        worker::announce(listed).await;
+        let found = match (path, self.accept.form) {
+            (Path::Root, _) => Some(json!({"paths": paths::all(self.state, &kinds, &self.service.paths).await})),
+            (Path::CoreVersions, Form::Groups(meta)) => {
+                return Ok(aggregated(discovery::aggregated(&kinds, true, meta), meta));
+            }
+            (Path::Groups, Form::Groups(meta)) => {
+                return Ok(aggregated(discovery::aggregated(&kinds, false, meta), meta));
+            }
+            (Path::CoreVersions, _) => Some(discovery::core_versions()),
+            (Path::Groups, _) => Some(discovery::groups(&kinds)),
+            (Path::Group(group), _) => discovery::group(&kinds, group),
+            (Path::GroupVersion(group, version), _) => discovery::resources(&kinds, group, version),
+            (Path::OpenApiV2, _) => return Ok(self.openapi_v2(&kinds)),
+            (Path::OpenApiV3, _) => Some(openapi::index(&kinds)),
+            (Path::OpenApiV3Group(group, version), _) => openapi::document(&kinds, group, version),
+            _ => None,
+        };
+        Ok(found.map_or_else(|| nothing(self.parts.uri.path()), Answer::ok))
+    }
+
+    /// Clients in Go ask for protobuf.
+    fn openapi_v2(&self, kinds: &Catalog) -> Answer {
+        let accepted = self.parts.headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let (format, content_type) = match accepted.contains("proto-openapi") {
+            true => (Format::Protobuf, "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"),
+            false => (Format::Json, "application/json"),
+        };
+        Answer { content: Content::Compressed(content_type, openapi::version_2(kinds, format)), ..Answer::text("") }
+    }
+}
+
+/// Clients know this form by its type.
+fn aggregated(groups: Value, meta: &str) -> Answer {
+    let content_type = match meta {
+        "v2" => "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList",
+        _ => "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList",
+    };
+    Answer { content: Content::Text(content_type, groups.to_string()), ..Answer::text("") }
+}
+
+fn version() -> Value {
+    json!({
+        "major": "1",
+        "minor": MINOR,
+        "gitVersion": format!("v1.{MINOR}.0+microcluster-{}", env!("CARGO_PKG_VERSION")),
+        "gitCommit": "",
+        "gitTreeState": "clean",
+        "buildDate": "1970-01-01T00:00:00Z",
+        "goVersion": "",
+        "compiler": "rustc",
+        "platform": format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
+    })
+}
