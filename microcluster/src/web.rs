@@ -15,6 +15,7 @@ use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{self, Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use tokio::time::timeout;
@@ -139,7 +140,8 @@ fn advice(error: &(dyn Error + 'static)) -> Option<&'static str> {
         return advice(wrapper.get_ref()?);
     }
     match error.downcast_ref::<rustls::Error>()? {
-        rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer) => {
+        // `Other` for an unknown certificate that is its own authority.
+        rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_)) => {
             Some("add the authority of its certificate to those of the system, or name a file with it")
         }
         rustls::Error::InvalidMessage(_) => Some("if the server has no TLS, begin its address with http://"),
