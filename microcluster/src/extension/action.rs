@@ -55,8 +55,8 @@ pub struct Action {
         another one that takes the body comes last",
     note = "a parameter is a value and not a reference: `state: State`; an own type comes in an extractor: \
         `Json(host): Json<Host>`",
-    note = "a handler returns `Json`, `Response`, an answer of axum, or a `microcluster::Result` of one, and an own type \
-        as `Json<Host>`; its future must be `Send`"
+    note = "a handler returns `Json`, `Response`, an answer of axum, or a `microcluster::Result` of one, and an own \
+        type as `Json<Host>`; its future must be `Send`"
 )]
 pub trait IntoAction<Marker> {
     /// The action.

@@ -13,7 +13,7 @@ const MAP: u64 = 30;
 impl Node {
     /// The cost of a run with the largest values that the types allow.
     pub(crate) fn cost_estimate(&self) -> u64 {
-        let own = match &self.kind {
+        let node_cost = match &self.kind {
             NodeKind::Constant(_) | NodeKind::List(_) if matches!(self.result.kind, Kind::List(_)) => LIST,
             NodeKind::Map(_) => MAP,
             NodeKind::Constant(_) | NodeKind::Has { .. } | NodeKind::And(_) | NodeKind::Or(_) => 0,
@@ -30,7 +30,7 @@ impl Node {
             NodeKind::Loop(each) => return each.cost_estimate(),
             _ => 1,
         };
-        self.children().into_iter().map(Node::cost_estimate).fold(own, u64::saturating_add)
+        self.children().into_iter().map(Node::cost_estimate).fold(node_cost, u64::saturating_add)
     }
 
     /// The size of an argument. Kubernetes counts 1 for a number that the rule writes or computes, and 0 for a field.

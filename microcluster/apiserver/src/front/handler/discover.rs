@@ -25,14 +25,14 @@ impl Request<'_> {
             _ => {}
         }
         let kinds = self.service.registry.all(&self.store).await?;
-        let listed = match path {
+        let answer_bytes = match path {
             Path::Root | Path::Groups | Path::OpenApiV3 => kinds.len() * DISCOVERY_BYTES,
             Path::GroupVersion(group, _) => kinds.of_group(group).len() * DISCOVERY_BYTES,
             Path::OpenApiV2 | Path::OpenApiV3Group(..) => usize::MAX,
             _ => 0,
         };
-        worker::announce(listed).await;
-        let found = match (path, self.accept.form) {
+        worker::announce(answer_bytes).await;
+        let document = match (path, self.accept.form) {
             (Path::Root, _) => Some(json!({"paths": paths::all(self.state, &kinds, &self.service.paths).await})),
             (Path::CoreVersions, Form::Groups(meta)) => {
                 return Ok(aggregated(discovery::aggregated(&kinds, true, meta), meta));
@@ -49,7 +49,7 @@ impl Request<'_> {
             (Path::OpenApiV3Group(group, version), _) => openapi::document(&kinds, group, version),
             _ => None,
         };
-        Ok(found.map_or_else(|| nothing(self.parts.uri.path()), Answer::ok))
+        Ok(document.map_or_else(|| nothing(self.parts.uri.path()), Answer::ok))
     }
 
     /// Clients in Go ask for protobuf.

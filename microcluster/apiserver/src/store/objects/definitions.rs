@@ -40,9 +40,9 @@ impl Store {
             "SELECT version, body -> '$.status.acceptedNames' FROM apiserver_objects WHERE {OF_GROUP} AND name <> ?3"
         );
         let read = |row: &Row<'_>| Ok((row.get::<_, i64>(0)? as u64, row.get::<_, Option<String>>(1)?));
-        let others = self.database.query(consistency, &sql, [DEFINITIONS, group, except], read).await?;
-        let newest = others.iter().map(|(version, _)| *version).max().unwrap_or_default();
-        Ok((newest, others.iter().filter_map(|(_, names)| serde_json::from_str(names.as_ref()?).ok()).collect()))
+        let rows = self.database.query(consistency, &sql, [DEFINITIONS, group, except], read).await?;
+        let newest = rows.iter().map(|(version, _)| *version).max().unwrap_or_default();
+        Ok((newest, rows.iter().filter_map(|(_, names)| serde_json::from_str(names.as_ref()?).ok()).collect()))
     }
 
     /// The definitions of a group that may lack a name because another one has it.

@@ -72,7 +72,7 @@ pub(super) fn write_bytes(field: u32, value: &[u8], bytes: &mut Vec<u8>) {
     bytes.extend_from_slice(value);
 }
 
-/// What stands before so many bytes.
+/// Writes the key and the length of a field of bytes.
 pub(super) fn begin_bytes(field: u32, length: usize, bytes: &mut Vec<u8>) {
     push(u64::from(field) << 3 | 2, bytes);
     push(length as u64, bytes);
