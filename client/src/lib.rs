@@ -65,7 +65,9 @@ pub use names::{
 };
 pub use secret::Secret;
 pub use ticket::{Ticket, TicketError};
-pub use tls::{Identity, PinnedVerifier, ServerTrust, TlsError, client_config, client_config_with_verifier};
+pub use tls::{
+    Identity, PinnedVerifier, ServerTrust, TlsError, client_config, client_config_with_verifier, crypto_provider,
+};
 pub use types::{
     AddressRequest, BackupDescription, BackupGap, BackupStatus, BootstrapOptions, BucketStatus, CertificateExpiry,
     CertificateRenewal, Change, ChangeKind, ClosedServer, ClusterEvent, ClusterSettings, ClusterSettingsUpdate,

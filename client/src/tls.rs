@@ -107,6 +107,14 @@ impl ServerTrust {
     }
 }
 
+/// The algorithms of all TLS in clients and daemons: those of ring, which has no post-quantum key exchange.
+#[must_use]
+pub fn crypto_provider() -> Arc<CryptoProvider> {
+    // rustls warns of this lack since 0.23.48, and every build of a product would show that. `doc/security.md` says it.
+    #[allow(deprecated)]
+    Arc::new(ring::default_provider())
+}
+
 /// The rustls configuration of a client: TLS 1.3 alone, ring, the given identity and trust. ALPN is
 /// left empty.
 ///
@@ -128,7 +136,7 @@ pub fn client_config_with_verifier(
     identity: Option<&Identity>,
     verifier: Arc<dyn ServerCertVerifier>,
 ) -> Result<ClientConfig, TlsError> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(TlsError::Rustls)?
         .dangerous()
@@ -155,7 +163,7 @@ pub fn client_config_with_verifier(
 /// Accepts a server by the fingerprint of its certificate, and checks that it holds the key.
 pub struct PinnedVerifier {
     check: Box<dyn Fn(Fingerprint) -> Result<(), OtherError> + Send + Sync>,
-    provider: CryptoProvider,
+    provider: Arc<CryptoProvider>,
 }
 
 impl PinnedVerifier {
@@ -173,7 +181,7 @@ impl PinnedVerifier {
         E: std::error::Error + Send + Sync + 'static,
     {
         let check = Box::new(move |presented| check(presented).map_err(|e| OtherError(Arc::new(e))));
-        PinnedVerifier { check, provider: ring::default_provider() }
+        PinnedVerifier { check, provider: crypto_provider() }
     }
 }
 
@@ -240,8 +248,7 @@ impl AuthorityVerifier {
             return Err(pem("there is no certificate in it".into()));
         }
         let name = ServerName::try_from(name.to_owned()).map_err(|_| TlsError::Name { name: name.into() })?;
-        let provider = Arc::new(ring::default_provider());
-        let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
+        let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto_provider())
             .build()
             .map_err(|e| pem(e.to_string()))?;
         Ok(AuthorityVerifier { inner, name })

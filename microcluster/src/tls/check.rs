@@ -60,7 +60,7 @@ fn verify(pair: &KeyPair, authority: &str, now: Timestamp) -> Result<(), PairErr
     if roots.is_empty() {
         return Err(unusable(&"there is no certificate in the PEM text"));
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = microcluster_client::crypto_provider();
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
     let verifier = verifier.map_err(|e| unusable(&e))?;
     let seconds = u64::try_from(now.unix_seconds()).unwrap_or_default();

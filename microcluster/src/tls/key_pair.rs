@@ -134,7 +134,7 @@ impl KeyPair {
             .collect::<Result<Vec<_>, _>>()
             .map_err(|e| CertificateError::Pem(e.to_string()))?;
         let key = PrivateKeyDer::from_pem_slice(key_pem.expose().as_bytes()).map_err(|_| KeyPairError::Key)?;
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = microcluster_client::crypto_provider();
         let certified = CertifiedKey::from_der(chain, key, &provider).map_err(KeyPairError::Mismatch)?;
         Ok(KeyPair { certificate, key_pem: key_pem.clone(), certified: Arc::new(certified) })
     }

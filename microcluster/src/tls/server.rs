@@ -85,7 +85,7 @@ impl ResolvesServerCert for ClusterResolver {
 
 /// The TLS configuration of a listener that presents `certificate`.
 pub(crate) fn server_config(certificate: impl ResolvesServerCert + 'static) -> Result<ServerConfig, Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = microcluster_client::crypto_provider();
     let verifier = AnyClientCertificate::new(&provider);
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?

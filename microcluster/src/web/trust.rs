@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use microcluster_client::crypto_provider;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -26,7 +26,7 @@ pub(super) fn client_config(certificates: Vec<CertificateDer<'static>>) -> Resul
         true => rustls_native_certs::load_native_certs().certs,
         false => certificates.clone(),
     });
-    let provider = Arc::new(default_provider());
+    let provider = crypto_provider();
     let trusted = Trusted { certificates, roots, algorithms: provider.signature_verification_algorithms };
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(trusted)).with_no_client_auth())
@@ -84,7 +84,7 @@ mod tests {
     fn accepts(trusted: &CertificateDer<'static>, shown: &CertificateDer<'_>, name: &str) -> bool {
         let mut roots = RootCertStore::empty();
         roots.add(trusted.clone()).unwrap();
-        let algorithms = default_provider().signature_verification_algorithms;
+        let algorithms = crypto_provider().signature_verification_algorithms;
         let verifier = Trusted { certificates: vec![trusted.clone()], roots, algorithms };
         verifier.verify_server_cert(shown, &[], &name.try_into().unwrap(), &[], UnixTime::now()).is_ok()
     }

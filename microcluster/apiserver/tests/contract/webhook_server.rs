@@ -36,7 +36,7 @@ impl WebhookServer {
         let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let certificate = params.self_signed(&key).expect("a certificate");
-        let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let config = ServerConfig::builder_with_provider(microcluster::client::crypto_provider());
         let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         let tls =

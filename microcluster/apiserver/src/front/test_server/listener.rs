@@ -11,8 +11,8 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use microcluster::axum::body::Body;
 use microcluster::axum::http::Request;
+use microcluster::client::crypto_provider;
 use microcluster::{Caller, State};
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -31,7 +31,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// All texts are PEM.
 pub(super) fn tls((certificate, key): &(String, String), client_authorities: &str) -> Result<TlsAcceptor, Cause> {
-    let (provider, mut roots) = (Arc::new(default_provider()), RootCertStore::empty());
+    let (provider, mut roots) = (crypto_provider(), RootCertStore::empty());
     for authority in CertificateDer::pem_slice_iter(client_authorities.as_bytes()) {
         roots.add(authority?)?;
     }
