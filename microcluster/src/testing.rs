@@ -1,10 +1,10 @@
 //! Whole clusters in one process, for a product's own tests: on free ports of loopback, in temporary directories, with
 //! mutual TLS.
 //!
-//! A product enables the feature `test-util` for its tests:
+//! A product enables the feature `test-util` for its tests, with the path of its checkout of this project:
 //!
 //! ```text
-//! cargo add --dev microcluster --features test-util
+//! cargo add --dev --path ../microcluster/microcluster --features test-util
 //! ```
 //!
 //! A test, such as a `#[tokio::test]`, then starts a [`Cluster`] of the product's daemons. It can stop, kill or pause

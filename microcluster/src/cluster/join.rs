@@ -240,8 +240,8 @@ pub(crate) enum Refusal {
     )]
     TokenForOther { name: Name, token_name: Name },
     #[error(
-        "a remote with name \"{name}\" already exists; remove it first with `microctl cluster remove {name}`, or join \
-         under another name"
+        "a remote with name \"{name}\" already exists; it is a member: remove it first with `microctl cluster remove \
+         {name}`, or join under another name"
     )]
     NameTaken { name: Name },
     #[error("the address {address} belongs to the member {member}; use another one, or remove that member first")]

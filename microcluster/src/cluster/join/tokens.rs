@@ -31,8 +31,8 @@ pub(crate) enum AddError {
     )]
     NameTaken { name: Name },
     #[error(
-        "a remote with name \"{name}\" already exists; remove it first with `microctl cluster remove {name}`, or use \
-         another name"
+        "a remote with name \"{name}\" already exists; it is a member: remove it first with `microctl cluster remove \
+         {name}`, or use another name"
     )]
     MemberExists { name: Name },
     #[error("the token would expire after the year 9999; give a shorter time, or 0 for one that never expires")]
