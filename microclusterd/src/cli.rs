@@ -22,6 +22,7 @@ mod leading_format;
 mod lifecycle;
 mod log;
 mod output;
+mod program;
 mod remote;
 mod restore;
 mod sample;
@@ -90,7 +91,7 @@ pub enum Command {
     Init(init::Arguments),
     /// Say whether the cluster is fine, and if not, what to do
     Status(status::Arguments),
-    /// Wait until the daemon has started
+    /// Wait until the daemon takes requests
     Waitready(lifecycle::Waitready),
     // Two commands, `shutdown` and `reset`: products may match on this enum, so it gets no further variant.
     /// Stop the daemon, or make it forget its cluster

@@ -170,6 +170,14 @@ text_enum! {
     }
 }
 
+impl MemberStatus {
+    /// Whether the member answers as a member. During an upgrade it does, although no member is `ONLINE`.
+    #[must_use]
+    pub fn is_online(self) -> bool {
+        matches!(self, MemberStatus::Online | MemberStatus::Upgrading | MemberStatus::NeedsUpgrade)
+    }
+}
+
 /// A heartbeat: the leader's view of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -37,6 +37,10 @@ fn the_store_is_used_from_the_command_line() {
     let daemon = Command::new(env!("CARGO_BIN_EXE_kvd")).arg("--state-dir").arg(state_dir).spawn().unwrap();
     let mut daemon = Process(daemon);
     kvctl(state_dir, &["waitready", "-t", "60"]);
+    let advice = kvctl(state_dir, &["status"]);
+    assert!(advice.contains("run `kvctl init`"), "{advice}");
+    let advice = String::from_utf8(kvctl_command(state_dir, &["cluster", "list"]).output().unwrap().stderr).unwrap();
+    assert!(advice.contains("run `kvctl init`"), "{advice}");
     kvctl(state_dir, &["init", "k1", &address_free().to_string(), "--bootstrap", "--config", "owner=anna"]);
     kvctl(state_dir, &["waitready", "-t", "60"]);
 
@@ -85,6 +89,9 @@ fn help_completions_and_manual_are_complete() {
     }
     let manual = kvctl(Path::new("/nowhere"), &["man"]);
     assert!(manual.contains(".TH kvctl") && manual.contains("KVCTL TOKENS ADD"), "{manual}");
+    let examples = kvctl(Path::new("/nowhere"), &["init", "--help"]);
+    assert!(examples.contains("kvctl init c1"), "{examples}");
+    assert!(!manual.contains("microctl"), "{manual}");
     let daemon = Command::new(env!("CARGO_BIN_EXE_kvd")).arg("--help").output().unwrap();
     let help = String::from_utf8(daemon.stdout).unwrap();
     for option in ["--state-dir", "--metrics", "--heartbeat", "--pre-init-listen", "--log-file"] {

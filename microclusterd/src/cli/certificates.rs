@@ -10,7 +10,7 @@ use microcluster_client::{
     CertificateName, CertificateRenewal, Client, KeyPair, Name, RenewedCertificate, Secret, TokenRecord,
 };
 
-use super::output::{print, tell};
+use super::output::{advise, print, tell};
 
 /// The limit for the bytes of a certificate file.
 const FILE_BYTES_MAX: u64 = 128 << 10;
@@ -88,7 +88,7 @@ impl Renew {
         let renewed = client.renew_cluster_certificate(&renewal).await?;
         // Ignores an error, because the certificate is already replaced.
         let tokens = client.tokens().await.unwrap_or_default();
-        print(&consequences(&renewed, &tokens))
+        advise(&consequences(&renewed, &tokens))
     }
 }
 

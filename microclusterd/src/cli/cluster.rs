@@ -279,10 +279,7 @@ fn details(report: &MemberReport) -> Listing {
 }
 
 fn status(status: MemberStatus) -> Field {
-    match status {
-        MemberStatus::Online => Field::good(status.as_str()),
-        _ => Field::bad(status.as_str()),
-    }
+    Field::status(status, status.as_str())
 }
 
 fn fingerprint(member: &Member) -> String {

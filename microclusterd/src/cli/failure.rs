@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use microcluster_client::{Error, NOT_INITIALIZED, Server, TlsError};
 
 use super::output::{ClosedPipe, note};
+use super::program::named;
 
 /// A mistake in the command line that the parser of the arguments cannot find.
 #[derive(Debug, thiserror::Error)]
@@ -72,7 +73,7 @@ pub(super) fn one_line(error: &anyhow::Error) -> String {
             text.push_str("; if the cluster has renewed its certificate, run `microctl remote renew NAME`");
         }
     }
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
+    named(&text.split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
 /// What to do after an answer whose text cannot say so, because programs compare it.

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use super::backup::{LocalFile, Moment, checked};
 use super::certificates::read;
 use super::failure::{AlreadyMember, Usage};
-use super::output::{note, print, tell, whole_seconds};
+use super::output::{advise, note, tell, whole_seconds};
 use super::restore::{described, send, tell_rest};
 
 /// How long a member of the old cluster may take to answer.
@@ -245,7 +245,7 @@ impl Restored {
         let others = members.into_iter().filter(|(name, _)| *name != self.first);
         for (name, address) in others.filter(|_| self.keep.contains(&Kept::Members)) {
             let token = client.add_token(&TokenRequest { name: name.clone(), expire_after: None }).await?;
-            print(&format!("microctl init {name} {address} --token {}\n", token.expose()))?;
+            advise(&format!("microctl init {name} {address} --token {}\n", token.expose()))?;
         }
         Ok(())
     }

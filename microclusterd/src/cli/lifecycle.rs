@@ -1,6 +1,7 @@
 //! `microctl waitready`, `microctl shutdown` and `microctl reset`: the daemon's start and end, and the end of its
 //! membership.
 
+use std::convert::Infallible;
 use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -8,13 +9,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use microcluster::Forgotten;
-use microcluster_client::{Client, Error, ResetRequest, Server};
+use microcluster_client::{Client, Error, Name, ResetRequest, Server};
 use tokio::net::UnixStream;
 
 use super::Context;
 use super::duration::{DurationError, parse_duration};
-use super::output::print;
+use super::output::{advise, note};
 
+/// How often `waitready` checks whether the daemon waits for an upgrade.
+const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often `shutdown` checks whether the daemon has stopped.
 const STOPPED_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -28,7 +31,26 @@ pub struct Waitready {
 impl Waitready {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let waited = || format!("the daemon is not ready after {} s", self.timeout.as_secs_f32());
-        client.wait_ready(self.timeout).await.with_context(waited)
+        tokio::select! {
+            ready = client.wait_ready(self.timeout) => ready.with_context(waited),
+            never = tell_of_upgrade(client) => match never {},
+        }
+    }
+}
+
+/// Says once that the daemon waits for the upgrade of other members: to wait here does not help then.
+async fn tell_of_upgrade(client: &Client) -> Infallible {
+    loop {
+        tokio::time::sleep(UPGRADE_INTERVAL).await;
+        let upgrade = client.daemon_report().await.ok().and_then(|report| report.upgrade);
+        if let Some(upgrade) = upgrade.filter(|upgrade| !upgrade.members.is_empty()) {
+            let members = upgrade.members.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
+            note(&format!(
+                "The daemon has started, and is ready once these members are upgraded too: {members}. Between two \
+                 members, wait with `microctl cluster upgrade --wait 5m`. Still waiting …"
+            ));
+            return std::future::pending().await;
+        }
     }
 }
 
@@ -72,7 +94,7 @@ impl Reset {
     async fn run(self, context: &Context) -> anyhow::Result<()> {
         let Reset { delete_data, force } = self;
         let request = ResetRequest::default().delete_data(delete_data).force(force);
-        print(&forgotten(&context.app()?.reset(request).await?))
+        advise(&forgotten(&context.app()?.reset(request).await?))
     }
 }
 

@@ -10,6 +10,8 @@ use clap::{Args, ValueEnum};
 use microcluster_client::Timestamp;
 use serde::Serialize;
 
+use super::program::named;
+
 pub(super) use table::{Field, Listing, Look};
 
 /// A time for people.
@@ -83,6 +85,11 @@ pub fn print(text: &str) -> anyhow::Result<()> {
     print_bytes(text.as_bytes())
 }
 
+/// Like [`print`], for a text that names commands.
+pub(super) fn advise(text: &str) -> anyhow::Result<()> {
+    print(&named(text))
+}
+
 /// Like [`print`], for a part of a text that may end within a character.
 pub(super) fn print_bytes(bytes: &[u8]) -> anyhow::Result<()> {
     let mut stdout = io::stdout().lock();
@@ -97,14 +104,14 @@ pub(super) fn tell(message: &str) {
     let mut stderr = io::stderr().lock();
     if stderr.is_terminal() {
         // A command does not fail because of its progress.
-        let _ = writeln!(stderr, "{message}");
+        let _ = writeln!(stderr, "{}", named(message));
     }
 }
 
 /// Writes a line beside the result, such as a warning, to standard error.
 pub(super) fn note(message: &str) {
     // A command does not fail because of a note.
-    let _ = writeln!(io::stderr().lock(), "{message}");
+    let _ = writeln!(io::stderr().lock(), "{}", named(message));
 }
 
 impl Format {

@@ -28,6 +28,7 @@ pub(super) async fn samples(client: &Client, members: &[MemberReport]) -> BTreeM
 #[derive(Debug, Clone)]
 pub(super) struct Sample {
     at: Instant,
+    /// Whether it leads, and a majority follows.
     pub is_leader: bool,
     pub term: f64,
     pub last_index: f64,
@@ -83,7 +84,7 @@ impl Sample {
         };
         Sample {
             at: Instant::now(),
-            is_leader: sum("microcluster_raft_is_leader") > 0.0,
+            is_leader: sum("microcluster_raft_is_leader") > 0.0 && sum("microcluster_raft_has_quorum") > 0.0,
             term: sum("microcluster_raft_term"),
             last_index: sum("microcluster_raft_last_log_index"),
             applied_index: sum("microcluster_raft_applied_index"),
@@ -151,7 +152,7 @@ mod tests {
             microcluster_http_request_seconds_count{route=\"/b\"} 40\n\
             microcluster_http_request_seconds_sum{route=\"/a\"} 0.4\n\
             microcluster_http_request_seconds_count{route=\"/core/1.0/metrics\"} 1000\n\
-            microcluster_raft_is_leader 1.0\nmicrocluster_log_sync_seconds_sum 0.2\n\
+            microcluster_raft_is_leader 1.0\nmicrocluster_raft_has_quorum 1.0\nmicrocluster_log_sync_seconds_sum 0.2\n\
             microcluster_log_sync_seconds_count 100\nmicrocluster_log_sync_seconds_bucket{le=\"1.0\"} 100\n";
         let now = Sample::parse(text);
         assert!(now.is_leader);

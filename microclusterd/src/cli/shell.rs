@@ -6,6 +6,7 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 
 use super::output::print;
+use super::program::named_in_help;
 
 /// The commands that describe a command line. A product adds them to its own as follows.
 ///
@@ -32,7 +33,7 @@ use super::output::print;
 /// }
 ///
 /// fn main() -> std::process::ExitCode {
-///     let Fleetctl { context, command } = Fleetctl::parse();
+///     let Fleetctl { context, command } = cli::parse();
 ///     cli::block_on(async move {
 ///         match command {
 ///             FleetCommand::Cluster(command) => command.run(&context).await,
@@ -64,7 +65,7 @@ impl ShellCommand {
     pub fn run<C: CommandFactory>(self) -> anyhow::Result<()> {
         match self {
             ShellCommand::Completions(Completions { shell }) => completions(C::command(), shell),
-            ShellCommand::Man => man(C::command()),
+            ShellCommand::Man => man(named_in_help(C::command())),
         }
     }
 }

@@ -13,6 +13,7 @@ use microcluster_client::{Client, DaemonReport, Error, MemberReport, Name, Role,
 use self::problems::Problem;
 use super::failure::advice;
 use super::output::{Format, Look, print};
+use super::program::named;
 use super::sample::{Sample, samples};
 
 pub(super) use details::upgrade;
@@ -48,7 +49,7 @@ impl Arguments {
                     let text = match format {
                         Some(format) => format
                             .render(Look::of_stdout(), &report, |report| details::member(report, Timestamp::now()))?,
-                        None => verdict(&report, &members, &problems),
+                        None => named(&verdict(&report, &members, &problems)),
                     };
                     (text, problems.is_empty())
                 }
@@ -61,7 +62,7 @@ impl Arguments {
                     let text = match format {
                         Some(format) => format
                             .render(Look::of_stdout(), &status, |status| details::without_cluster(status, &error))?,
-                        None => without_cluster(&status, &error),
+                        None => named(&without_cluster(&status, &error)),
                     };
                     (text, false)
                 }
@@ -108,10 +109,12 @@ fn verdict(report: &DaemonReport, members: &[MemberReport], problems: &[Problem]
     if problems.len() > PROBLEMS_MAX {
         lines.push(format!("- … and {} more: microctl status --details", problems.len() - PROBLEMS_MAX));
     }
-    let is_online = |member: &&MemberReport| problems::answers(&member.member);
+    let is_online = |member: &&MemberReport| member.member.status.is_online();
     let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
-    let leader =
-        status.leader.as_ref().map_or_else(|| "no leader".to_owned(), |leader| format!("{} leads", leader.name));
+    // A leader without a majority keeps its title until another one takes it.
+    let has_quorum = !matches!(problems.first(), Some(Problem::NoQuorum { .. }));
+    let leader = status.leader.as_ref().filter(|_| has_quorum);
+    let leader = leader.map_or_else(|| "no leader".to_owned(), |leader| format!("{} leads", leader.name));
     let count = match status.members {
         1 => "1 member".to_owned(),
         members => format!("{members} members"),
@@ -160,6 +163,7 @@ mod tests {
     fn a_leader_that_reaches_no_majority_advises_no_removal() {
         let answer = answer(["ONLINE", "UNREACHABLE", "UNREACHABLE"]);
         assert!(answer.starts_with("The cluster has no quorum") && !answer.contains("remove"), "{answer}");
+        assert!(answer.ends_with("; no leader.\n"), "{answer}");
     }
 
     #[test]

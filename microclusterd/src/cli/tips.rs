@@ -1,10 +1,13 @@
 //! Tips for a command that does not exist. A similar spelling is no reason to name a command that destroys something.
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Parser};
+
+use super::program;
 
 /// Commands that stop, delete or replace something.
 const DESTRUCTIVE: [&str; 10] =
@@ -29,13 +32,24 @@ const SYNONYMS: [(&str, &str); 4] = [("create", "add"), ("new", "add"), ("ls", "
 
 /// Like [`Parser::parse`], with better tips for a command that does not exist: the command that people mean by
 /// `members` or `ui`, and never one such as `reset` only because its spelling is similar.
+///
+/// Help and advice then have the name of this program in place of `microctl`, for the commands that it has.
 #[must_use]
 pub fn parse<P: Parser>() -> P {
-    parse_from(std::env::args_os().collect())
+    let arguments: Vec<OsString> = std::env::args_os().collect();
+    if let Some(name) = arguments.first().and_then(|path| Path::new(path).file_name()) {
+        program::set(name.to_string_lossy().into_owned(), &P::command());
+    }
+    parse_from(arguments)
 }
 
 pub(super) fn parse_from<P: Parser>(arguments: Vec<OsString>) -> P {
-    P::try_parse_from(&arguments).unwrap_or_else(|error| with_tips(error, &P::command(), &arguments).exit())
+    P::try_parse_from(&arguments).unwrap_or_else(|error| {
+        let command = program::named_in_help(P::command());
+        // clap gives the help as an error.
+        let error = command.clone().try_get_matches_from(&arguments).err().unwrap_or(error);
+        with_tips(error, &command, &arguments).exit()
+    })
 }
 
 fn with_tips(error: clap::Error, program: &Command, arguments: &[OsString]) -> clap::Error {

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
-use microcluster_client::{Client, MemberReport, MemberStatus, Name, Timestamp};
+use microcluster_client::{Client, MemberReport, Name, Timestamp};
 
 use super::failure::one_line;
 use super::output::{Field, Listing, Look, print};
@@ -100,10 +100,7 @@ fn frame(members: &[MemberReport], before: &BTreeMap<Name, Sample>, now: &BTreeM
     for MemberReport { member, .. } in members {
         let sample = now.get(&member.name);
         let role = if sample.is_some_and(|sample| sample.is_leader) { "leader" } else { member.role.as_str() };
-        let status = match member.status {
-            MemberStatus::Online => Field::good("online"),
-            other => Field::bad(other.as_str().to_lowercase()),
-        };
+        let status = Field::status(member.status, member.status.as_str().to_lowercase());
         let mut row = vec![Field::new(member.name.as_str()), Field::new(role), status];
         let rates = before.get(&member.name).zip(sample).map(|(before, now)| now.since(before));
         let field = |text: Option<String>| Field::new(text.unwrap_or_else(|| "-".to_owned()));
@@ -119,7 +116,7 @@ fn frame(members: &[MemberReport], before: &BTreeMap<Name, Sample>, now: &BTreeM
     let time = time.split_once('.').map_or(&*time, |(seconds, _)| seconds);
     let leads = match leader {
         Some((name, sample)) => format!("{name} leads, term {:.0}", sample.term),
-        None => "no leader answers".to_owned(),
+        None => "no leader".to_owned(),
     };
     format!("{} members, {leads}, {}\n\n{}", members.len(), time.replace('T', " "), listing.compact(Look::of_stdout()))
 }

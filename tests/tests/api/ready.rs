@@ -59,7 +59,7 @@ async fn lose_the_others(cluster: &mut TestCluster, survivor: usize, loss: Loss)
     let said = microctl(member, &["waitready", "-t", "1"]).await.failed();
     assert!(said.contains("not ready after 1 s") && said.contains("quorum"), "{said}");
     let status = microctl(member, &["status"]).await.done();
-    assert!(status.to_lowercase().contains("quorum"), "{status}");
+    assert!(status.contains("has no quorum") && status.ends_with("; no leader.\n"), "{status}");
     // The public status and local reads need no quorum.
     let _ = target.send("GET /core/1.0", Payload::none()).await.metadata();
     member.sql_local("SELECT 1").await.unwrap();

@@ -243,3 +243,22 @@ async fn the_console_goes_on_through_other_members() {
     cluster.members[2].kill();
     with_key.shows("no member answers", |news| news["error"].is_string()).await;
 }
+
+#[tokio::test]
+async fn during_an_upgrade_all_members_are_online_and_one_that_serves_is_asked() {
+    let mut cluster = TestCluster::of(["c1", "c2", "c3"].map(Daemon::steppable).into()).await;
+    let upgraded = &mut cluster.members[0];
+    assert!(upgraded.stop().await.success());
+    upgraded.arguments(["--sqlite-version", "9001000"]);
+    upgraded.spawn();
+    microctl(upgraded, &["cluster", "upgrade", "--wait", "50s"]).await.done();
+
+    let console = Console::open(upgraded).await;
+    let goes_on = |news: &Value| {
+        let members = news["cluster"]["members"].as_array().map_or(&[][..], Vec::as_slice);
+        let online = members.iter().filter(|member| member["is_online"] == true && member["status"] != "ONLINE");
+        online.count() == 3 && news["cluster"]["contact"] != "c1"
+    };
+    console.shows("three members in an upgrade, through another member", goes_on).await;
+    console.done("POST", "query", json!({"text": "SELECT 1"})).await;
+}

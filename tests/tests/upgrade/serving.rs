@@ -127,6 +127,11 @@ async fn a_new_sqlite_serves_if_the_product_says_so_and_otherwise_the_pause_is_a
     };
     let printed = restart(&mut cluster.members[0], &[]).await;
     assert_has(&printed, &["SQLite 9.1.0", "Upgraded members wait.", "until the members have compared their rows"]);
+    eventually("waitready says for whom the member waits", async || {
+        let said = microctl(&cluster.members[0], &["waitready", "-t", "2"]).await.stderr;
+        if said.contains("ready once these members are upgraded too: c2, c3") { Ok(()) } else { Err(said) }
+    })
+    .await;
     for member in &mut cluster.members {
         let printed = restart(member, &["--serves-sqlite-since", "3000000"]).await;
         assert!(!printed.contains("Upgraded members wait"), "{printed}");

@@ -52,7 +52,7 @@ enum Claims {
 }
 
 fn main() -> ExitCode {
-    let Hypercloudctl { context, command } = Hypercloudctl::parse();
+    let Hypercloudctl { context, command } = cli::parse();
     cli::block_on(async move {
         match command {
             Command::Claims(command) => command.run(&context).await?,

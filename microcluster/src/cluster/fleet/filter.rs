@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use microcluster_client::{MemberReport, MemberStatus};
+use microcluster_client::MemberReport;
 use serde::Serialize;
 
 use crate::cluster::node::Node;
@@ -50,7 +50,7 @@ impl Node {
         let member = |report: MemberReport| {
             let since = match report.member.status {
                 // These members have answered this request, whatever the time of the stored heartbeat.
-                MemberStatus::Online | MemberStatus::Upgrading | MemberStatus::NeedsUpgrade => answered,
+                status if status.is_online() => answered,
                 _ => now.since(report.member.last_heartbeat).unwrap_or_default().min(NEVER),
             };
             FilteredMember { report, time_since_heartbeat: format!("{}ms", since.as_millis()) }

@@ -12,7 +12,7 @@ use microcluster::{App, PreparedRecovery, RaftMember, Recovery};
 use microcluster_client::Role;
 use tokio::task::spawn_blocking;
 
-use super::super::output::{note, print, tell};
+use super::super::output::{advise, note, tell};
 
 /// The help of the command.
 pub const ABOUT: &str = "\
@@ -44,7 +44,7 @@ pub async fn run(app: &App) -> anyhow::Result<()> {
     .context("cannot read the list of members")??;
     tell("Writing the backup and the archive …");
     let recovery = prepared.commit(members).await?;
-    print(&report(&recovery, &present))
+    advise(&report(&recovery, &present))
 }
 
 fn read(prepared: &PreparedRecovery) -> anyhow::Result<Vec<RaftMember>> {

@@ -7,7 +7,7 @@ use clap::Args;
 use microcluster_client::{Client, Error, Name, UpgradeMember, UpgradeReport};
 
 use crate::cli::duration::parse_duration;
-use crate::cli::output::{Field, Format, Listing, Look, Output, print};
+use crate::cli::output::{Field, Format, Listing, Look, Output, advise, print};
 
 /// Pause between two questions of `--wait`.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -42,7 +42,7 @@ impl Arguments {
         let format = self.output.format;
         print(&format.render(Look::of_stdout(), &report, listing)?)?;
         if matches!(format, Format::Table | Format::Compact) {
-            print(&sentences(&report))?;
+            advise(&sentences(&report))?;
         }
         if let (Some(error), Some(_)) = (&report.error, self.wait) {
             bail!("the upgrade fails: {error}");

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Console;
 use super::answer::Answer;
+use crate::cli::program::named;
 
 /// How long a new machine may take to join.
 const TOKEN_TIME: Duration = Duration::from_secs(3 * 3600);
@@ -54,6 +55,6 @@ pub(super) async fn token_add(
         }
         answer => answer?,
     };
-    let command = format!("microctl --state-dir DIR init {name} IP:PORT --token {}", token.expose());
+    let command = named(&format!("microctl --state-dir DIR init {name} IP:PORT --token {}", token.expose()));
     Ok(Json(Command { command: command.into() }))
 }

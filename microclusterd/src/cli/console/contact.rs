@@ -27,6 +27,15 @@ pub(super) struct View {
     pub members: Vec<MemberReport>,
 }
 
+/// What a member can do for the console, the least first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Ability {
+    Answers,
+    /// It starts, or waits for the upgrade of others.
+    HasQuorum,
+    Serves,
+}
+
 impl Contact {
     pub fn new(first: Client, credential: Credential) -> Contact {
         Contact { current: watch::Sender::new(first.clone()), first, members: Mutex::default(), credential }
@@ -42,12 +51,13 @@ impl Contact {
         self.current.subscribe()
     }
 
-    /// Asks the present member. If it does not answer or has no quorum, goes on with a member that does better.
+    /// Asks the present member. If it does not serve, goes on with a member that does better.
     pub async fn look(&self) -> Result<View, Error> {
         let mut view = View::of(&self.client()).await;
-        if !view.as_ref().is_ok_and(View::has_quorum)
+        let present = view.as_ref().ok().map(View::ability);
+        if present != Some(Ability::Serves)
             && let Some((client, other)) = self.best_member().await
-            && (view.is_err() || other.has_quorum())
+            && Some(other.ability()) > present
         {
             self.current.send_replace(client);
             view = Ok(other);
@@ -68,22 +78,22 @@ impl Contact {
         self.credential.give_up(&self.client().timeout(ANSWER_TIMEOUT)).await
     }
 
-    /// The first member to answer with a quorum, or else any that answers.
+    /// The first member to answer that serves, or else the best one that answers.
     async fn best_member(&self) -> Option<(Client, View)> {
         let others: Vec<_> = self.members.lock().iter().flat_map(|member| self.credential.client(member)).collect();
         let mut looks = JoinSet::new();
         for client in others.into_iter().chain([self.first.clone()]) {
             looks.spawn(async move { View::of(&client).await.map(|view| (client, view)) });
         }
-        let mut best = None;
+        let mut answers = Vec::new();
         while let Some(look) = looks.join_next().await {
             match look {
-                Ok(Ok((client, view))) if view.has_quorum() => return Some((client, view)),
-                Ok(Ok(answer)) => best = best.or(Some(answer)),
+                Ok(Ok((client, view))) if view.ability() == Ability::Serves => return Some((client, view)),
+                Ok(Ok(answer)) => answers.push(answer),
                 Ok(Err(_)) | Err(_) => {}
             }
         }
-        best
+        answers.into_iter().max_by_key(|(_, view)| view.ability())
     }
 
     /// A client of the present member with the newest token, from now on for all requests.
@@ -104,7 +114,11 @@ impl View {
         Ok(View { report, members })
     }
 
-    fn has_quorum(&self) -> bool {
-        self.report.status.quorum
+    fn ability(&self) -> Ability {
+        match (self.report.status.quorum, self.report.status.ready) {
+            (false, _) => Ability::Answers,
+            (true, false) => Ability::HasQuorum,
+            (true, true) => Ability::Serves,
+        }
     }
 }

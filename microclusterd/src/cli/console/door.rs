@@ -19,6 +19,8 @@ use microcluster::axum::response::{Html, IntoResponse, Response};
 use microcluster_client::Secret;
 use parking_lot::Mutex;
 
+use crate::cli::program::named;
+
 use super::peer;
 
 /// Everything comes from this program, and nothing may frame the page or send it elsewhere.
@@ -165,7 +167,7 @@ pub(super) async fn closed() -> Response {
 
 fn refuse(reason: &str) -> Response {
     let text = format!("{reason}\nThe command `microctl console` prints a link that works once.\n");
-    (StatusCode::FORBIDDEN, text).into_response()
+    (StatusCode::FORBIDDEN, named(&text)).into_response()
 }
 
 #[cfg(test)]

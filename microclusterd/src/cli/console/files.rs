@@ -4,6 +4,8 @@ use microcluster::axum::Router;
 use microcluster::axum::http::header::CONTENT_TYPE;
 use microcluster::axum::routing::get;
 
+use crate::cli::program::named;
+
 const SCRIPT: &str = "text/javascript";
 
 const FILES: &[(&str, &str, &str)] = &[
@@ -26,6 +28,6 @@ const FILES: &[(&str, &str, &str)] = &[
 /// The routes of the files below a folder.
 pub(super) fn routes(folder: &str) -> Router {
     FILES.iter().fold(Router::new(), |routes, (path, kind, text)| {
-        routes.route(&format!("{folder}{path}"), get(async move || ([(CONTENT_TYPE, *kind)], *text)))
+        routes.route(&format!("{folder}{path}"), get(async move || ([(CONTENT_TYPE, *kind)], named(text))))
     })
 }

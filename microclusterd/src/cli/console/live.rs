@@ -17,6 +17,7 @@ use super::Console;
 use super::answer::Answer;
 use super::contact::{Contact, View};
 use crate::cli::failure::one_line;
+use crate::cli::program::named;
 use crate::cli::sample::{Rates, Sample, samples};
 use crate::cli::status::headline;
 use crate::cli::status::problems::{self, Problem};
@@ -64,6 +65,7 @@ struct Member {
     address: String,
     role: &'static str,
     status: &'static str,
+    is_online: bool,
     labels: BTreeMap<String, String>,
     leads: bool,
     /// The log entries that it has yet to apply; none if it does not answer.
@@ -183,6 +185,7 @@ impl Seen {
                 address: member.address.to_string(),
                 role: member.role.as_str(),
                 status: member.status.as_str(),
+                is_online: member.status.is_online(),
                 labels: labels.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
                 leads: sample.is_some_and(|sample| sample.is_leader),
                 lag: sample.map(lag),
@@ -201,7 +204,7 @@ impl Seen {
                 problems.first(),
                 Some(Problem::NoQuorum { .. } | Problem::NotReached { .. } | Problem::NoRoom { .. })
             ),
-            problems: problems.iter().map(ToString::to_string).collect(),
+            problems: problems.iter().map(|problem| named(&problem.to_string())).collect(),
             members: members.into_iter().map(member).collect(),
             jobs: report.jobs.clone(),
         }));

@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal};
 
 use comfy_table::presets::{ASCII_FULL_CONDENSED, NOTHING};
 use comfy_table::{Cell, Color, ColumnConstraint, ContentArrangement, Table};
+use microcluster_client::MemberStatus;
 
 /// What standard output can show.
 #[derive(Debug, Clone, Copy)]
@@ -60,6 +61,15 @@ impl Field {
     /// A value that needs attention.
     pub fn bad(text: impl Into<String>) -> Self {
         Field { colour: Some(Color::Red), ..Field::new(text) }
+    }
+
+    /// A text in the colour of a member's status. An upgrade is no failure.
+    pub fn status(status: MemberStatus, text: impl Into<String>) -> Self {
+        match status {
+            MemberStatus::Online => Field::good(text),
+            _ if status.is_online() => Field { colour: Some(Color::Yellow), ..Field::new(text) },
+            _ => Field::bad(text),
+        }
     }
 
     /// A terminal shows the beginning, which tells fingerprints apart. Programs get the whole fingerprint.

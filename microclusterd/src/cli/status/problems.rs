@@ -304,11 +304,6 @@ fn of_bucket(report: &DaemonReport, samples: &BTreeMap<Name, Sample>, now: Times
     bucket.error.clone().map(|reason| Problem::Bucket { reason }).into_iter().chain(gap).collect()
 }
 
-/// Whether a member answers, also during an upgrade.
-pub(in crate::cli) fn answers(member: &Member) -> bool {
-    matches!(member.status, MemberStatus::Online | MemberStatus::Upgrading | MemberStatus::NeedsUpgrade)
-}
-
 /// Whether there is room for writes: on the disk of the leader, and for the log on those of a majority of the voters.
 fn has_room(members: &[MemberReport], samples: &BTreeMap<Name, Sample>) -> bool {
     if samples.values().any(|sample| sample.is_leader && sample.disk_full > 0.0) {

@@ -9,13 +9,14 @@ const COLUMNS = ["Member", "Role", "Status", { title: "Behind", number: true }, 
 export function live({ cluster, error }) {
   if (!cluster) return [];
   const row = (member, index) => {
-    const { name, role, status, leads, lag, processor, memory, disk_free, address, labels } = member;
+    const { name, role, status, is_online, leads, lag, processor, memory, disk_free, address, labels } = member;
+    const state = status === "ONLINE" ? "good" : is_online ? "warning" : "bad";
     const known = (value, text) => (error || value === null ? "–" : text(value));
     return [
       el("span", {}, el("span", { class: `dot ${colour(index)}` }, name), Object.entries(labels).map(label)),
       leads && !error ? el("b", {}, "leader") : role.toLowerCase(),
       error ? el("span", { class: "state" }, "unknown")
-        : el("span", { class: `state ${status === "ONLINE" ? "good" : "bad"}` }, status.toLowerCase()),
+        : el("span", { class: `state ${state}` }, status.toLowerCase()),
       known(lag, short),
       known(processor, (share) => `${Math.round(share * 100)}%`),
       known(memory, bytes),

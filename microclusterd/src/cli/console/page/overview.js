@@ -9,7 +9,7 @@ export function live(seen, redraw) {
   const { cluster, error, moments, now } = seen;
   if (!cluster) return [verdict("No answer:", [error], "bad")];
   const { members, problems, headline, takes_writes } = cluster;
-  const online = members.filter((member) => member.status === "ONLINE").length;
+  const online = members.filter((member) => member.is_online).length;
   const leader = members.find((member) => member.leads);
   const newest = Object.values(moments.at(-1)?.members ?? {});
   const rates = (name) => newest.map((figures) => figures[name]);
