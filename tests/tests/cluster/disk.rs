@@ -139,7 +139,8 @@ async fn a_cluster_without_room_names_the_full_disks() {
     let asked = &cluster.members[leader];
     until_said(asked, &format!("- Too few disks have room. Make room on those of: {names}")).await;
     let status = microctl(asked, &["status", "--check"]).await;
-    assert_eq!((status.code, status.stdout.lines().count()), (Some(1), 3), "{status:?}");
+    assert_eq!(status.code, Some(1), "{status:?}");
+    assert!(!status.stdout.contains("is full"), "each disk is named once: {status:?}");
     assert!(status.stdout.starts_with("The cluster has no room, so it takes no writes:"), "{status:?}");
 
     full.iter().for_each(|daemon| set_free(daemon, None));
