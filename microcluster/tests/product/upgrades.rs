@@ -408,12 +408,13 @@ async fn a_failed_update_changes_nothing_and_can_be_replaced() {
         member.begin().await;
     }
     for member in &members {
-        check_waiting(member).await;
         eventually(&format!("{} names the reason", member.name), async || {
             let (_, message) = refused(member.client().ready().await);
             message.contains("already exists") && message.contains("go back to the version before")
         })
         .await;
+        // The product waits. SQL does not, because it may mend the reason.
+        assert!(member.handle.as_ref().unwrap().state().database().is_err());
     }
     restart(&mut members[0], V1).await;
     restart(&mut members[1], V1).await;

@@ -346,6 +346,7 @@ async fn a_member_starts_without_a_server_that_cannot_open() {
     std::fs::write(folder.join("early.crt"), &given.cert).unwrap();
     cluster.member_mut(0).start().await;
     let member = cluster.member(0);
+    eventually("the member has a quorum and serves", async || member.client().ready().await).await;
     eventually("the member reports both servers", async || match closed(member).await {
         names if names == ["early", "shared"] => Ok(()),
         names => Err(format!("{names:?}")),
@@ -354,7 +355,6 @@ async fn a_member_starts_without_a_server_that_cannot_open() {
     let report = member.client().daemon_report().await.unwrap();
     let reason = &report.closed_servers[&"shared".parse().unwrap()];
     assert!(reason.address == addresses.shared && reason.reason.contains("in use"), "{reason:?}");
-    assert!(report.status.quorum, "the member has no quorum");
     assert_eq!(name(addresses.own, &file(member, "certificates/own.crt")).await.unwrap(), json!("n1"));
     drop(held);
     std::fs::write(folder.join("early.key"), given.key.expose()).unwrap();
