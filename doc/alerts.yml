@@ -72,7 +72,7 @@ groups:
           summary: The disk of {{ $labels.instance }} is slow
           description: One of a hundred syncs takes longer than {{ $value | humanizeDuration }}. Writes wait for them.
       - alert: MicroclusterDiskFull
-        expr: microcluster_disk_free_bytes < 1e9 or microcluster_disk_free_bytes / microcluster_disk_size_bytes < 0.05
+        expr: microcluster_disk_free_bytes < clamp(microcluster_disk_size_bytes * 0.05, 1e9, 5e9)
         for: 1m
         labels:
           severity: critical

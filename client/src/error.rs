@@ -84,8 +84,11 @@ pub enum Error {
         /// The limit of the client.
         limit: usize,
     },
-    /// The answer has an unexpected format.
-    #[error("the answer of {server} to {path} has an unexpected format; do client and daemon have the same version?")]
+    /// The daemon has answered with a success, in an unexpected format.
+    #[error(
+        "the answer of {server} to {path} has an unexpected format, but the request has succeeded; do client and \
+         daemon have the same version?"
+    )]
     Body {
         /// The called daemon.
         server: Server,

@@ -91,7 +91,7 @@ fn help_completions_and_manual_are_complete() {
     assert!(manual.contains(".TH kvctl") && manual.contains("KVCTL TOKENS ADD"), "{manual}");
     let examples = kvctl(Path::new("/nowhere"), &["init", "--help"]);
     assert!(examples.contains("kvctl init c1"), "{examples}");
-    assert!(!manual.contains("microctl"), "{manual}");
+    assert!(manual.contains("kvctl sql .dump"), "{manual}");
     let daemon = Command::new(env!("CARGO_BIN_EXE_kvd")).arg("--help").output().unwrap();
     let help = String::from_utf8(daemon.stdout).unwrap();
     for option in ["--state-dir", "--metrics", "--heartbeat", "--pre-init-listen", "--log-file"] {

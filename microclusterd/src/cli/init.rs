@@ -136,8 +136,8 @@ impl Arguments {
                 ControlRequest::bootstrap(name, address),
             ),
             Some(token) => (
-                format!("{name} joins the cluster at {address}"),
-                format!("{name} has joined the cluster at {address}"),
+                format!("{name} at {address} joins the cluster"),
+                format!("{name} at {address} has joined the cluster"),
                 ControlRequest::join(name, address, token),
             ),
         };

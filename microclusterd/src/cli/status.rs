@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use microcluster_client::{Client, DaemonReport, Error, MemberReport, Name, Role, ServerStatus, Timestamp, UserRecord};
 
-use self::problems::Problem;
+use self::problems::{Asked, Problem};
 use super::failure::advice;
 use super::output::{Format, Look, print};
 use super::program::named;
@@ -22,6 +22,8 @@ pub(super) use details::upgrade;
 const PROBLEMS_MAX: usize = 7;
 /// How long the list of users may take, which is only needed for their names.
 const USERS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a member may take to ask the others whether they serve.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -39,34 +41,36 @@ pub struct Arguments {
 impl Arguments {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let format = self.format.or(self.details.then_some(Format::Table));
-        let (text, is_fine) =
-            match client.daemon_report().await {
-                Ok(report) => {
-                    let members = client.cluster_report().await.unwrap_or_default();
-                    let samples = samples(client, &members).await;
-                    let ending = ending(client, &samples).await;
-                    let problems = problems::of(&report, &members, &samples, &ending, Timestamp::now());
-                    let text = match format {
-                        Some(format) => format
-                            .render(Look::of_stdout(), &report, |report| details::member(report, Timestamp::now()))?,
-                        None => named(&verdict(&report, &members, &problems)),
-                    };
-                    (text, problems.is_empty())
-                }
-                Err(error) => {
-                    // A daemon without a cluster has only its public status.
-                    let status = client.status().await?;
-                    if status.address.is_some() {
-                        return Err(error.into());
+        let (text, is_fine) = match client.daemon_report().await {
+            Ok(report) => {
+                let members = client.cluster_report().await.unwrap_or_default();
+                let samples = samples(client, &members).await;
+                let asked =
+                    Asked { ending: ending(client, &samples).await, none_serves: none_serves(client, &report).await };
+                let problems = problems::of(&report, &members, &samples, &asked, Timestamp::now());
+                let text = match format {
+                    Some(format) => {
+                        format.render(Look::of_stdout(), &report, |report| details::member(report, Timestamp::now()))?
                     }
-                    let text = match format {
-                        Some(format) => format
-                            .render(Look::of_stdout(), &status, |status| details::without_cluster(status, &error))?,
-                        None => named(&without_cluster(&status, &error)),
-                    };
-                    (text, false)
+                    None => named(&verdict(&report, &members, &problems)),
+                };
+                (text, problems.is_empty())
+            }
+            Err(error) => {
+                // A daemon without a cluster has only its public status.
+                let status = client.status().await?;
+                if status.address.is_some() {
+                    return Err(error.into());
                 }
-            };
+                let text = match format {
+                    Some(format) => {
+                        format.render(Look::of_stdout(), &status, |status| details::without_cluster(status, &error))?
+                    }
+                    None => named(&without_cluster(&status, &error)),
+                };
+                (text, false)
+            }
+        };
         print(&text)?;
         if self.check && !is_fine {
             // The result has said what is wrong.
@@ -77,7 +81,7 @@ impl Arguments {
 }
 
 /// The users whose access ends soon. None if the caller may not know the users.
-pub(super) async fn ending(client: &Client, samples: &BTreeMap<Name, Sample>) -> Vec<Name> {
+async fn ending(client: &Client, samples: &BTreeMap<Name, Sample>) -> Vec<Name> {
     if !samples.values().any(|sample| sample.credentials_ending > 0.0) {
         return Vec::new();
     }
@@ -88,6 +92,15 @@ pub(super) async fn ending(client: &Client, samples: &BTreeMap<Name, Sample>) ->
     users.into_iter().filter(ends).map(|user| user.name).collect()
 }
 
+/// Whether this member waits for an upgrade, and so do all others that answer.
+pub(super) async fn none_serves(client: &Client, report: &DaemonReport) -> bool {
+    if report.upgrade.is_none() || !report.status.quorum {
+        return false;
+    }
+    let upgrade = client.timeout(UPGRADE_TIMEOUT).upgrade_report().await;
+    upgrade.is_ok_and(|upgrade| upgrade.members.iter().all(|member| !member.serves))
+}
+
 /// The state of the cluster in one sentence.
 pub(super) fn headline(problems: &[Problem]) -> &'static str {
     // The worst is the first.
@@ -96,6 +109,7 @@ pub(super) fn headline(problems: &[Problem]) -> &'static str {
         Some(Problem::NoQuorum { .. }) => "The cluster has no quorum, so it takes no writes:",
         Some(Problem::NotReached { .. }) => "This member has no quorum, so it takes no writes:",
         Some(Problem::NoRoom { .. }) => "The cluster has no room, so it takes no writes:",
+        Some(Problem::NoneServes) => "No member serves until the upgrade is done:",
         Some(_) => "The cluster works, but something needs attention:",
     }
 }
@@ -151,7 +165,11 @@ mod tests {
                 "last_heartbeat": "2026-01-31T12:00:00Z"})
         };
         let members: Vec<MemberReport> = serde_json::from_value((1..).zip(statuses).map(member).collect()).unwrap();
-        verdict(&report, &members, &problems::of(&report, &members, &BTreeMap::new(), &[], Timestamp::now()))
+        verdict(
+            &report,
+            &members,
+            &problems::of(&report, &members, &BTreeMap::new(), &Asked::default(), Timestamp::now()),
+        )
     }
 
     #[test]

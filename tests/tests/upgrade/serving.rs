@@ -141,3 +141,25 @@ async fn a_new_sqlite_serves_if_the_product_says_so_and_otherwise_the_pause_is_a
     assert_eq!(cluster.any().sql("SELECT count(*) FROM t").await, [[json!(3)]]);
     cluster.all_same(3).await;
 }
+
+#[tokio::test]
+async fn the_status_says_when_no_member_serves() {
+    let mut cluster = TestCluster::of(["c1", "c2", "c3"].map(Daemon::steppable).into()).await;
+    for member in &mut cluster.members[..2] {
+        assert!(member.stop().await.success());
+        member.arguments(["--sqlite-version", "9001000"]);
+        member.spawn();
+        microctl(member, &["cluster", "upgrade", "--wait", "50s"]).await.done();
+    }
+    let says = async |member: &Daemon, parts: &[&str]| {
+        let status = microctl(member, &["status"]).await.done();
+        if parts.iter().all(|part| status.contains(part)) { Ok(status) } else { Err(status) }
+    };
+    let parts = ["The cluster works", "This member does not serve"];
+    eventually("c3 serves", async || says(&cluster.members[0], &parts).await).await;
+
+    assert!(cluster.members[2].stop().await.success());
+    let parts = ["No member serves", "c3 does not answer. Start it with the new version."];
+    let status = eventually("no member serves", async || says(&cluster.members[0], &parts).await).await;
+    assert!(!status.contains("remove"), "{status}");
+}

@@ -19,8 +19,8 @@ use super::contact::{Contact, View};
 use crate::cli::failure::one_line;
 use crate::cli::program::named;
 use crate::cli::sample::{Rates, Sample, samples};
-use crate::cli::status::headline;
-use crate::cli::status::problems::{self, Problem};
+use crate::cli::status::problems::{self, Asked, Problem};
+use crate::cli::status::{headline, none_serves};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Most moments in the graphs: ten minutes.
@@ -131,8 +131,10 @@ impl Live {
         loop {
             match contact.look().await {
                 Ok(View { report, members }) => {
-                    let now = samples(&contact.client(), &members).await;
-                    self.0.lock().note(&report, members, now);
+                    let client = contact.client();
+                    let now = samples(&client, &members).await;
+                    let asked = Asked { none_serves: none_serves(&client, &report).await, ..Asked::default() };
+                    self.0.lock().note(&report, members, now, &asked);
                 }
                 Err(error) => self.0.lock().note_error(one_line(&error.into())),
             }
@@ -169,7 +171,7 @@ impl Live {
 }
 
 impl Seen {
-    fn note(&mut self, report: &DaemonReport, members: Vec<MemberReport>, now: BTreeMap<Name, Sample>) {
+    fn note(&mut self, report: &DaemonReport, members: Vec<MemberReport>, now: BTreeMap<Name, Sample>, asked: &Asked) {
         let newest = now.values().map(|sample| sample.last_index).fold(0.0, f64::max);
         let lag = |sample: &Sample| newest - sample.applied_index;
         let figures = now.iter().filter_map(|(name, sample)| {
@@ -178,7 +180,7 @@ impl Seen {
         });
         let figures = figures.collect();
         self.push(figures);
-        let problems = problems::of(report, &members, &now, &[], Timestamp::now());
+        let problems = problems::of(report, &members, &now, asked, Timestamp::now());
         let member = |MemberReport { member, labels, .. }: MemberReport| {
             let sample = now.get(&member.name);
             Member {
@@ -200,10 +202,7 @@ impl Seen {
             contact: report.status.name.clone(),
             version: report.status.version.clone(),
             headline: headline(&problems),
-            takes_writes: !matches!(
-                problems.first(),
-                Some(Problem::NoQuorum { .. } | Problem::NotReached { .. } | Problem::NoRoom { .. })
-            ),
+            takes_writes: !problems.iter().any(Problem::stops_writes),
             problems: problems.iter().map(|problem| named(&problem.to_string())).collect(),
             members: members.into_iter().map(member).collect(),
             jobs: report.jobs.clone(),

@@ -13,9 +13,10 @@ use crate::cli::sample::{Sample, bytes};
 const MEMBERS_SAFE: usize = 3;
 /// How many log entries this member may have to apply yet.
 const BACKLOG_MAX: u64 = 10_000;
-/// A disk is nearly full with less free space, or with less than this share of it. `doc/alerts.yml` has the same.
-const DISK_FREE_MIN: f64 = 1e9;
+/// A disk is nearly full with less than this share of it free, within these bounds. `doc/alerts.yml` has the same.
 const DISK_SHARE_MIN: f64 = 0.05;
+const DISK_FREE_MIN: f64 = 1e9;
+const DISK_FREE_ENOUGH: f64 = 5e9;
 /// A gap in the backups cannot be mended, so it needs attention only for this time. `doc/alerts.yml` has the same.
 const GAP_TOLD_FOR: Duration = Duration::from_secs(3600);
 
@@ -28,8 +29,13 @@ pub(in crate::cli) enum Problem {
     NoRoom {
         full: String,
     },
+    NoneServes,
+    Waits,
     NotStarted,
     Silent {
+        member: String,
+    },
+    SilentInUpgrade {
         member: String,
     },
     NotTrusted {
@@ -104,6 +110,16 @@ pub(in crate::cli) enum Problem {
     },
 }
 
+impl Problem {
+    /// Whether writes fail because of it.
+    pub fn stops_writes(&self) -> bool {
+        matches!(
+            self,
+            Problem::NoQuorum { .. } | Problem::NotReached { .. } | Problem::NoRoom { .. } | Problem::NoneServes
+        )
+    }
+}
+
 /// One sentence that says what is wrong, and one with what to do.
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -113,9 +129,14 @@ impl fmt::Display for Problem {
             }
             Problem::NoQuorum { silent } => write!(f, "Too few voters answer. Start the daemons of: {silent}"),
             Problem::NoRoom { full } => write!(f, "Too few disks have room. Make room on those of: {full}"),
+            Problem::NoneServes => f.write_str("All members that answer wait for the upgrade."),
+            Problem::Waits => f.write_str("This member does not serve until the upgrade is done. Use another one."),
             Problem::NotStarted => f.write_str("This member has not started yet. Its log says what it waits for."),
             Problem::Silent { member } => {
                 write!(f, "{member} does not answer. Start it, or remove it: microctl cluster remove {member} --force")
+            }
+            Problem::SilentInUpgrade { member } => {
+                write!(f, "{member} does not answer. Start it with the new version.")
             }
             Problem::NotTrusted { member } => {
                 write!(f, "{member} does not trust this member. Look at its log.")
@@ -175,13 +196,21 @@ impl fmt::Display for Problem {
     }
 }
 
-/// What is wrong now, the worst first. `samples` are the metrics of the members that answer, and `ending` the users
-/// whose access ends soon, if the caller may know them.
+/// What takes requests of its own to find out.
+#[derive(Debug, Default)]
+pub(in crate::cli) struct Asked {
+    /// The users whose access ends soon, if the caller may know them.
+    pub ending: Vec<Name>,
+    /// Whether all members that answer wait for an upgrade.
+    pub none_serves: bool,
+}
+
+/// What is wrong now, the worst first. `samples` are the metrics of the members that answer.
 pub(in crate::cli) fn of(
     report: &DaemonReport,
     members: &[MemberReport],
     samples: &BTreeMap<Name, Sample>,
-    ending: &[Name],
+    asked: &Asked,
     now: Timestamp,
 ) -> Vec<Problem> {
     let status = &report.status;
@@ -209,6 +238,15 @@ pub(in crate::cli) fn of(
         let full = samples.iter().filter(|(_, sample)| sample.disk_full > 0.0).map(|(name, _)| name.as_str());
         problems.push(Problem::NoRoom { full: full.collect::<Vec<_>>().join(", ") });
     }
+    if has_quorum && report.upgrade.is_some() {
+        problems.push(if asked.none_serves { Problem::NoneServes } else { Problem::Waits });
+    }
+    // Otherwise it is about to be applied.
+    let waits = report.upgrade.as_ref().or(report.coming_upgrade.as_ref());
+    let waits = waits.filter(|waits| waits.error.is_some() || !waits.members.is_empty());
+    let waits = waits.map(upgrade).or_else(|| upgrade_in(members));
+    // Without a quorum this member cannot know which of the others are upgraded.
+    let waits = waits.filter(|_| has_quorum);
     for MemberReport { member, disk_hangs, reaches_others, .. } in members {
         let name = member.name.to_string();
         if *disk_hangs {
@@ -216,6 +254,8 @@ pub(in crate::cli) fn of(
         }
         match member.status {
             MemberStatus::Unreachable if *reaches_others => problems.push(Problem::OneWay { member: name }),
+            // It may only restart, and the upgrade has gentler ways than a removal.
+            MemberStatus::Unreachable if waits.is_some() => problems.push(Problem::SilentInUpgrade { member: name }),
             MemberStatus::Unreachable if has_quorum => problems.push(Problem::Silent { member: name }),
             MemberStatus::NotTrusted => problems.push(Problem::NotTrusted { member: name }),
             MemberStatus::NotFound => problems.push(Problem::OtherDaemon { member: name }),
@@ -225,12 +265,6 @@ pub(in crate::cli) fn of(
     let is_told = problems.iter().any(|problem| matches!(problem, Problem::NoRoom { .. }));
     let disks = samples.iter().filter(|(_, sample)| !is_told || sample.disk_full == 0.0);
     problems.extend(disks.filter_map(|(name, sample)| disk(name, sample)));
-    // Otherwise it is about to be applied.
-    let waits = report.upgrade.as_ref().or(report.coming_upgrade.as_ref());
-    let waits = waits.filter(|waits| waits.error.is_some() || !waits.members.is_empty());
-    let waits = waits.map(upgrade).or_else(|| upgrade_in(members));
-    // Without a quorum this member cannot know which of the others are upgraded.
-    let waits = waits.filter(|_| has_quorum);
     problems.extend(waits.map(|waits| Problem::Upgrade { waits }));
     if has_quorum && !status.ready && report.upgrade.is_none() {
         problems.push(Problem::NotStarted);
@@ -261,7 +295,7 @@ pub(in crate::cli) fn of(
         }
     }
     if samples.values().any(|sample| sample.credentials_ending > 0.0) {
-        let names: Vec<&str> = ending.iter().map(Name::as_str).collect();
+        let names: Vec<&str> = asked.ending.iter().map(Name::as_str).collect();
         let users = if names.is_empty() { "a user".to_owned() } else { names.join(", ") };
         problems.push(Problem::Access { users });
     }
@@ -324,7 +358,7 @@ fn disk(member: &Name, sample: &Sample) -> Option<Problem> {
     match sample.disk_free {
         _ if sample.disk_full > 0.0 => Some(Problem::DiskFull { member }),
         _ if size == 0.0 => None,
-        free if free < DISK_FREE_MIN || free < size * DISK_SHARE_MIN => {
+        free if free < (size * DISK_SHARE_MIN).clamp(DISK_FREE_MIN, DISK_FREE_ENOUGH) => {
             Some(Problem::DiskNearlyFull { member, free: bytes(free) })
         }
         _ => None,
@@ -343,8 +377,11 @@ mod tests {
             Problem::NoQuorum { silent: String::new() },
             Problem::NoQuorum { silent: text() },
             Problem::NoRoom { full: text() },
+            Problem::NoneServes,
+            Problem::Waits,
             Problem::NotStarted,
             Problem::Silent { member: text() },
+            Problem::SilentInUpgrade { member: text() },
             Problem::NotTrusted { member: text() },
             Problem::OtherDaemon { member: text() },
             Problem::DiskFull { member: text() },
@@ -381,6 +418,7 @@ mod tests {
             disk(&"k1".parse().unwrap(), &sample(free, size, full)).map(|problem| problem.to_string())
         };
         assert_eq!(problem(2e9, 10e9, 0), None);
+        assert_eq!(problem(8e9, 1000e9, 0), None);
         assert_eq!(problem(0.0, 0.0, 0), None, "an earlier version");
         assert!(problem(4e9, 100e9, 0).unwrap().contains("nearly full: 4.0 GB left"));
         assert!(problem(900e6, 10e9, 0).unwrap().contains("900 MB left"));
