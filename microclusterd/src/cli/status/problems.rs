@@ -321,9 +321,14 @@ pub(in crate::cli) fn of(
 
 /// What an upgrade waits for. A member with the old version knows that only from the list of members.
 fn upgrade_in(members: &[MemberReport]) -> Option<String> {
-    let old = members.iter().map(|report| &report.member).filter(|member| member.status == MemberStatus::NeedsUpgrade);
+    let members = members.iter().map(|report| &report.member);
+    let needs_upgrade = |member: &Member| member.status == MemberStatus::NeedsUpgrade;
+    let versions = |one: &Member| (one.schema_internal_version, one.schema_external_version, one.extensions.len());
+    let newest = members.clone().map(versions).max();
+    // The status of a silent member does not say whether it is old.
+    let old = members.clone().filter(|member| needs_upgrade(member) || Some(versions(member)) < newest);
     let names: Vec<_> = old.map(|member| member.name.as_str()).collect();
-    (!names.is_empty()).then(|| format!("waits for {}", names.join(", ")))
+    members.clone().any(needs_upgrade).then(|| format!("waits for {}", names.join(", ")))
 }
 
 /// What is wrong with the backups in S3. All members repeat what the leader says, so one sentence is enough.
@@ -406,6 +411,15 @@ mod tests {
         ]
     }
 
+    fn member(name: &str, status: &str) -> MemberReport {
+        serde_json::from_value(serde_json::json!({
+            "name": name, "address": "10.0.0.1:9000", "certificate": "", "role": "voter", "status": status,
+            "schema_internal_version": 1, "schema_external_version": 1, "last_heartbeat": "2026-01-31T12:00:00Z",
+            "extensions": [], "secret": "",
+        }))
+        .unwrap()
+    }
+
     fn sample(free: f64, size: f64, full: u8) -> Sample {
         Sample::parse(&format!(
             "microcluster_disk_free_bytes {free}\nmicrocluster_disk_size_bytes {size}\nmicrocluster_disk_full {full}\n"
@@ -426,15 +440,16 @@ mod tests {
     }
 
     #[test]
+    fn an_upgrade_also_waits_for_an_old_member_that_is_silent() {
+        let mut members = [member("k1", "UPGRADING"), member("k2", "UNREACHABLE"), member("k3", "NEEDS UPGRADE")];
+        members[0].member.schema_external_version = 2;
+        assert_eq!(upgrade_in(&members).unwrap(), "waits for k2, k3");
+        members[1].member.schema_external_version = 2;
+        assert_eq!(upgrade_in(&members).unwrap(), "waits for k3");
+    }
+
+    #[test]
     fn writes_need_room_on_the_leader_and_on_a_majority() {
-        let member = |name: &str, status: &str| -> MemberReport {
-            serde_json::from_value(serde_json::json!({
-                "name": name, "address": "10.0.0.1:9000", "certificate": "", "role": "voter", "status": status,
-                "schema_internal_version": 1, "schema_external_version": 1, "last_heartbeat": "2026-01-31T12:00:00Z",
-                "extensions": [], "secret": "",
-            }))
-            .unwrap()
-        };
         let room = |full: [u8; 3], third: &str| {
             let members = [member("k1", "ONLINE"), member("k2", "ONLINE"), member("k3", third)];
             let samples = members.iter().zip(full).map(|(report, full)| {
