@@ -355,12 +355,13 @@ impl Client {
         }
         // The Go daemon answers some requests with an empty body.
         let body = if body.is_empty() { br#"{"metadata":{}}"# } else { body };
-        let success = serde_json::from_slice::<Success<T>>(body).map_err(|source| Error::Body {
-            server: self.server().clone(),
-            path: path.into(),
-            source,
-        })?;
-        Ok(success.metadata)
+        let metadata = serde_json::from_slice::<Success<T>>(body).map(|success| success.metadata).or_else(|error| {
+            // An answer without content is an empty object, and serde takes only `null` for `()`.
+            let content = serde_json::from_slice::<Success<serde_json::Map<_, _>>>(body);
+            let is_empty = content.is_ok_and(|content| content.metadata.is_empty());
+            serde_json::from_str("null").ok().filter(|_| is_empty).ok_or(error)
+        });
+        metadata.map_err(|source| Error::Body { server: self.server().clone(), path: path.into(), source })
     }
 
     /// Turns an error of the HTTP library into that of the call.

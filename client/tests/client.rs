@@ -77,6 +77,18 @@ async fn target_and_notification_mark_the_request() {
 }
 
 #[tokio::test]
+async fn an_answer_without_content_can_be_read_as_nothing() {
+    let server = Server::unix(|request| match request.line.as_str() {
+        "DELETE /1.0/x" => answer(200, r#"{"metadata":{}}"#),
+        _ => answer(200, r#"{"metadata":{"name":"x"}}"#),
+    });
+    let client = server.unix_client();
+    client.query::<()>(Method::DELETE, "/1.0/x", ()).await.unwrap();
+    assert!(matches!(client.query::<u32>(Method::DELETE, "/1.0/x", ()).await, Err(Error::Body { .. })));
+    assert!(matches!(client.query::<Option<u32>>(Method::GET, "/1.0/x", ()).await, Err(Error::Body { .. })));
+}
+
+#[tokio::test]
 async fn forwards_a_request_unchanged() {
     let server = Server::unix(|_| answer(404, "unchanged"));
     let request =
