@@ -322,7 +322,7 @@ impl<A: Ask> LeaderCall for Asking<'_, A> {
                 Ok(Err(Failed::Refused(error))) if !maybe_done => Attempt::Answered(Err(error)),
                 Ok(Err(Failed::Refused(error) | Failed::NotDone(error))) => Attempt::NotDone(error),
                 Ok(Err(Failed::MaybeDone(error))) => Attempt::MaybeDone { error, deadline: *deadline },
-                Err(_) if matches!(leader, Leader::Here(_)) => unanswered(no_quorum("too few voters answer this member")),
+                Err(_) if matches!(leader, Leader::Here(_)) => unanswered(no_quorum("too few voters answer")),
                 Err(_) if is_sent.load(Ordering::Relaxed) => unanswered(no_quorum("the leader does not answer")),
                 Err(_) => Attempt::NotDone(BUSY),
             },

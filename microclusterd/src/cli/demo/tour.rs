@@ -29,7 +29,7 @@ pub(super) async fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// Bootstrap and joins.
 async fn form(cluster: &mut Cluster) -> anyhow::Result<()> {
-    say("The first member begins the cluster; the others join, each with a token of its own.")?;
+    say("The first member begins the cluster; each other one joins with its own token.")?;
     for index in 0..cluster.members().len() {
         cluster.start(index).await?;
         let name = cluster.members()[index].name.to_string();
@@ -54,7 +54,7 @@ async fn form(cluster: &mut Cluster) -> anyhow::Result<()> {
 async fn write_and_read(cluster: &mut Cluster) -> anyhow::Result<()> {
     let last = cluster.members().len() - 1;
     let second = last.min(1);
-    say("One SQLite database, the same on every member. Any of them takes reads and writes.")?;
+    say("All members have the same SQLite database, and each takes reads and writes.")?;
     let create = "CREATE TABLE note (id INTEGER PRIMARY KEY, author TEXT, text TEXT)";
     show(cluster, 0, &["sql", create]).await?;
     show(cluster, second, &["sql", &insert(cluster, second, "hello, cluster")]).await?;

@@ -132,9 +132,10 @@ impl fmt::Display for Problem {
             Problem::NoneServes => f.write_str("All members that answer wait for the upgrade."),
             Problem::Waits => f.write_str("This member does not serve until the upgrade is done. Use another one."),
             Problem::NotStarted => f.write_str("This member has not started yet. Its log says what it waits for."),
-            Problem::Silent { member } => {
-                write!(f, "{member} does not answer. Start it, or remove it: microctl cluster remove {member} --force")
-            }
+            Problem::Silent { member } => write!(
+                f,
+                "{member} does not answer. Start it. If it is gone for good: microctl cluster remove {member} --force"
+            ),
             Problem::SilentInUpgrade { member } => {
                 write!(f, "{member} does not answer. Start it with the new version.")
             }

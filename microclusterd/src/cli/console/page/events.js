@@ -10,7 +10,8 @@ const KINDS = {
 };
 
 export function live({ events }) {
-  return [el("h1", {}, "Events"), note("The newest first. They appear as they happen."), list(events)];
+  const hint = "The newest first. The leader notes a silence and its end with its heartbeats, so some seconds late.";
+  return [el("h1", {}, "Events"), note(hint), list(events)];
 }
 
 /** Events, the newest first. */
