@@ -110,7 +110,7 @@ impl ServerTrust {
 /// The algorithms of all TLS in clients and daemons: those of ring, which has no post-quantum key exchange.
 #[must_use]
 pub fn crypto_provider() -> Arc<CryptoProvider> {
-    // rustls warns of this lack since 0.23.48, and every build of a product would show that. `doc/security.md` says it.
+    // rustls 0.23.48 deprecates this provider for that reason. `doc/security.md` names the limit.
     #[allow(deprecated)]
     Arc::new(ring::default_provider())
 }

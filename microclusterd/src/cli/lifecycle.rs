@@ -38,7 +38,7 @@ impl Waitready {
     }
 }
 
-/// Says once that the daemon waits for the upgrade of other members: to wait here does not help then.
+/// Says once that the daemon waits for the upgrade of other members, because only the operator can end that wait.
 async fn tell_of_upgrade(client: &Client) -> Infallible {
     loop {
         tokio::time::sleep(UPGRADE_INTERVAL).await;

@@ -16,7 +16,7 @@ static PRODUCT: OnceLock<Product> = OnceLock::new();
 /// The command line of a product.
 struct Product {
     name: String,
-    /// The commands of `microctl` that it has.
+    /// The commands that the product shares with `microctl`.
     commands: Vec<String>,
 }
 
@@ -47,7 +47,9 @@ impl Product {
         let microctl = Microctl::command();
         // A product may have a command `users` that does something else.
         let is_shared = |command: &&Command| {
-            microctl.find_subcommand(command.get_name()).is_some_and(|ours| ours.get_about() == command.get_about())
+            microctl
+                .find_subcommand(command.get_name())
+                .is_some_and(|builtin| builtin.get_about() == command.get_about())
         };
         let commands = command_line.get_subcommands().filter(is_shared);
         Product { name, commands: commands.map(|command| command.get_name().to_owned()).collect() }

@@ -28,7 +28,7 @@ pub(super) async fn samples(client: &Client, members: &[MemberReport]) -> BTreeM
 #[derive(Debug, Clone)]
 pub(super) struct Sample {
     at: Instant,
-    /// Whether it leads, and a majority follows.
+    /// Whether the member leads and has a quorum.
     pub is_leader: bool,
     pub term: f64,
     pub last_index: f64,

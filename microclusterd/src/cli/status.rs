@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use microcluster_client::{Client, DaemonReport, Error, MemberReport, Name, Role, ServerStatus, Timestamp, UserRecord};
 
-use self::problems::{Asked, Problem};
+use self::problems::{Lookups, Problem};
 use super::failure::advice;
 use super::output::{Format, Look, print};
 use super::program::named;
@@ -45,9 +45,9 @@ impl Arguments {
             Ok(report) => {
                 let members = client.cluster_report().await.unwrap_or_default();
                 let samples = samples(client, &members).await;
-                let asked =
-                    Asked { ending: ending(client, &samples).await, none_serves: none_serves(client, &report).await };
-                let problems = problems::of(&report, &members, &samples, &asked, Timestamp::now());
+                let lookups =
+                    Lookups { ending: ending(client, &samples).await, none_serves: none_serves(client, &report).await };
+                let problems = problems::of(&report, &members, &samples, &lookups, Timestamp::now());
                 let text = match format {
                     Some(format) => {
                         format.render(Look::of_stdout(), &report, |report| details::member(report, Timestamp::now()))?
@@ -125,7 +125,7 @@ fn verdict(report: &DaemonReport, members: &[MemberReport], problems: &[Problem]
     }
     let is_online = |member: &&MemberReport| member.member.status.is_online();
     let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
-    // A leader without a majority keeps its title until another one takes it.
+    // The daemon still names the last leader after the quorum is lost.
     let has_quorum = !matches!(problems.first(), Some(Problem::NoQuorum { .. }));
     let leader = status.leader.as_ref().filter(|_| has_quorum);
     let leader = leader.map_or_else(|| "no leader".to_owned(), |leader| format!("{} leads", leader.name));
@@ -168,7 +168,7 @@ mod tests {
         verdict(
             &report,
             &members,
-            &problems::of(&report, &members, &BTreeMap::new(), &Asked::default(), Timestamp::now()),
+            &problems::of(&report, &members, &BTreeMap::new(), &Lookups::default(), Timestamp::now()),
         )
     }
 

@@ -31,7 +31,7 @@ pub(super) struct View {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Ability {
     Answers,
-    /// It starts, or waits for the upgrade of others.
+    /// The member starts, or waits for the upgrade of other members.
     HasQuorum,
     Serves,
 }
@@ -54,10 +54,10 @@ impl Contact {
     /// Asks the present member. If it does not serve, goes on with a member that does better.
     pub async fn look(&self) -> Result<View, Error> {
         let mut view = View::of(&self.client()).await;
-        let present = view.as_ref().ok().map(View::ability);
-        if present != Some(Ability::Serves)
+        let ability = view.as_ref().ok().map(View::ability);
+        if ability != Some(Ability::Serves)
             && let Some((client, other)) = self.best_member().await
-            && Some(other.ability()) > present
+            && Some(other.ability()) > ability
         {
             self.current.send_replace(client);
             view = Ok(other);

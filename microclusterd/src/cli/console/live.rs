@@ -19,7 +19,7 @@ use super::contact::{Contact, View};
 use crate::cli::failure::one_line;
 use crate::cli::program::named;
 use crate::cli::sample::{Rates, Sample, samples};
-use crate::cli::status::problems::{self, Asked, Problem};
+use crate::cli::status::problems::{self, Lookups, Problem};
 use crate::cli::status::{headline, none_serves};
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -133,8 +133,8 @@ impl Live {
                 Ok(View { report, members }) => {
                     let client = contact.client();
                     let now = samples(&client, &members).await;
-                    let asked = Asked { none_serves: none_serves(&client, &report).await, ..Asked::default() };
-                    self.0.lock().note(&report, members, now, &asked);
+                    let lookups = Lookups { none_serves: none_serves(&client, &report).await, ..Lookups::default() };
+                    self.0.lock().note(&report, members, now, &lookups);
                 }
                 Err(error) => self.0.lock().note_error(one_line(&error.into())),
             }
@@ -171,7 +171,13 @@ impl Live {
 }
 
 impl Seen {
-    fn note(&mut self, report: &DaemonReport, members: Vec<MemberReport>, now: BTreeMap<Name, Sample>, asked: &Asked) {
+    fn note(
+        &mut self,
+        report: &DaemonReport,
+        members: Vec<MemberReport>,
+        now: BTreeMap<Name, Sample>,
+        lookups: &Lookups,
+    ) {
         let newest = now.values().map(|sample| sample.last_index).fold(0.0, f64::max);
         let lag = |sample: &Sample| newest - sample.applied_index;
         let figures = now.iter().filter_map(|(name, sample)| {
@@ -180,7 +186,7 @@ impl Seen {
         });
         let figures = figures.collect();
         self.push(figures);
-        let problems = problems::of(report, &members, &now, asked, Timestamp::now());
+        let problems = problems::of(report, &members, &now, lookups, Timestamp::now());
         let member = |MemberReport { member, labels, .. }: MemberReport| {
             let sample = now.get(&member.name);
             Member {

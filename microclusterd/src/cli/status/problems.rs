@@ -111,7 +111,7 @@ pub(in crate::cli) enum Problem {
 }
 
 impl Problem {
-    /// Whether writes fail because of it.
+    /// Whether writes fail because of this problem.
     pub fn stops_writes(&self) -> bool {
         matches!(
             self,
@@ -197,9 +197,9 @@ impl fmt::Display for Problem {
     }
 }
 
-/// What takes requests of its own to find out.
+/// Facts for which the caller sends further requests.
 #[derive(Debug, Default)]
-pub(in crate::cli) struct Asked {
+pub(in crate::cli) struct Lookups {
     /// The users whose access ends soon, if the caller may know them.
     pub ending: Vec<Name>,
     /// Whether all members that answer wait for an upgrade.
@@ -211,7 +211,7 @@ pub(in crate::cli) fn of(
     report: &DaemonReport,
     members: &[MemberReport],
     samples: &BTreeMap<Name, Sample>,
-    asked: &Asked,
+    lookups: &Lookups,
     now: Timestamp,
 ) -> Vec<Problem> {
     let status = &report.status;
@@ -240,9 +240,9 @@ pub(in crate::cli) fn of(
         problems.push(Problem::NoRoom { full: full.collect::<Vec<_>>().join(", ") });
     }
     if has_quorum && report.upgrade.is_some() {
-        problems.push(if asked.none_serves { Problem::NoneServes } else { Problem::Waits });
+        problems.push(if lookups.none_serves { Problem::NoneServes } else { Problem::Waits });
     }
-    // Otherwise it is about to be applied.
+    // An upgrade without old members and without an error is about to be applied.
     let waits = report.upgrade.as_ref().or(report.coming_upgrade.as_ref());
     let waits = waits.filter(|waits| waits.error.is_some() || !waits.members.is_empty());
     let waits = waits.map(upgrade).or_else(|| upgrade_in(members));
@@ -255,7 +255,7 @@ pub(in crate::cli) fn of(
         }
         match member.status {
             MemberStatus::Unreachable if *reaches_others => problems.push(Problem::OneWay { member: name }),
-            // It may only restart, and the upgrade has gentler ways than a removal.
+            // The member may be restarting, and `cluster upgrade --without` needs no removal.
             MemberStatus::Unreachable if waits.is_some() => problems.push(Problem::SilentInUpgrade { member: name }),
             MemberStatus::Unreachable if has_quorum => problems.push(Problem::Silent { member: name }),
             MemberStatus::NotTrusted => problems.push(Problem::NotTrusted { member: name }),
@@ -296,7 +296,7 @@ pub(in crate::cli) fn of(
         }
     }
     if samples.values().any(|sample| sample.credentials_ending > 0.0) {
-        let names: Vec<&str> = asked.ending.iter().map(Name::as_str).collect();
+        let names: Vec<&str> = lookups.ending.iter().map(Name::as_str).collect();
         let users = if names.is_empty() { "a user".to_owned() } else { names.join(", ") };
         problems.push(Problem::Access { users });
     }
