@@ -1,4 +1,4 @@
-//! `notesd STATE_DIR`: runs the product's daemon until a signal ends it.
+//! `notesd STATE_DIR`: runs the daemon until it receives a termination signal.
 
 use anyhow::Context;
 

@@ -1,23 +1,30 @@
-//! The product's daemon, used over its control socket.
+//! Tests the example daemon through its control socket.
 #![allow(clippy::unwrap_used)]
 
 use std::net::TcpListener;
 
+use microcluster::axum::http::Method;
 use microcluster_client::{Client, ControlRequest, SqlRequest};
 
 #[tokio::test]
-async fn a_bootstrapped_daemon_has_the_products_table() {
+async fn the_route_stores_notes_up_to_the_limit() {
     let dir = tempfile::tempdir().unwrap();
     let daemon = notes::daemon(dir.path().to_owned()).start().await.unwrap();
     let client = Client::unix(dir.path().join("control.socket"));
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     client.control(&ControlRequest::bootstrap("n1".parse().unwrap(), address.parse().unwrap())).await.unwrap();
 
-    client.sql(&SqlRequest::new("INSERT INTO notes (text) VALUES ('buy milk')")).await.unwrap();
-    let read = SqlRequest::new("SELECT id || ' ' || text FROM notes WHERE at > '2026'");
+    assert_eq!(client.query::<i64>(Method::POST, "/1.0/notes", "buy milk").await.unwrap(), 1);
+    let read = SqlRequest::new("SELECT id || ' ' || text FROM notes");
     let found = client.sql(&read).await.unwrap().results.unwrap();
     assert_eq!(found[0].rows, Some(vec![vec!["1 buy milk".into()]]));
-    assert!(client.status().await.unwrap().extensions.contains(&"notes".to_owned()));
+
+    let fill = "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 98)
+                INSERT INTO notes (text) SELECT 'note ' || x FROM n";
+    client.sql(&SqlRequest::new(fill)).await.unwrap();
+    assert_eq!(client.query::<i64>(Method::POST, "/1.0/notes", "the last one").await.unwrap(), 100);
+    let rejected = client.query::<i64>(Method::POST, "/1.0/notes", "one too many").await.unwrap_err();
+    assert_eq!((rejected.code(), rejected.to_string().as_str()), (Some(409), "the notebook is full"));
 
     daemon.shutdown().await;
     daemon.wait().await.unwrap();
