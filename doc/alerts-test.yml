@@ -32,8 +32,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db, instance: a }
             exp_annotations:
-              summary: "Members whose disks hang: 1"
-              description: They answer, but store nothing. `microctl status` names them.
+              summary: "Members with a stalled disk: 1"
+              description: They respond, but cannot write to disk. `microctl status` lists them.
       - eval_time: 4m
         alertname: MicroclusterMemberDown
       - eval_time: 10m
@@ -41,7 +41,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db, instance: b }
             exp_annotations:
-              summary: b does not answer
+              summary: b is down
               description: Start the daemon, or remove the member with `microctl cluster remove NAME --force`.
       - eval_time: 10m
         alertname: MicroclusterNoQuorum
@@ -50,13 +50,13 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: db }
             exp_annotations:
-              summary: The cluster db takes no writes
-              description: No member reaches a majority of the voters. Start the members that are down.
+              summary: The cluster db has no quorum and rejects writes
+              description: A majority of the voters is unreachable. Start the members that are down.
       - eval_time: 15m
         alertname: MicroclusterDiskFull
       - eval_time: 15m
         alertname: MicroclusterCertificateEnds
-  # All members are down, or refuse Prometheus: a failed scrape ends their series.
+  # All members are down, or reject Prometheus: a failed scrape marks their series as stale.
   - interval: 30s
     input_series:
       - series: up{job="db", instance="a"}
@@ -79,20 +79,20 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: db }
             exp_annotations:
-              summary: No member of the cluster db answers Prometheus
+              summary: Prometheus cannot scrape any member of the cluster db
               description: >-
-                All members are down, or they refuse Prometheus: its token has ended, or it has an old cluster.crt. The
-                page Targets of Prometheus says which.
+                All members are down, or Prometheus has an expired token or an outdated cluster.crt. Its Targets page
+                shows the cause.
       - eval_time: 30m
         alertname: MicroclusterMemberDown
         exp_alerts:
           - exp_labels: { severity: warning, job: db, instance: a }
             exp_annotations:
-              summary: a does not answer
+              summary: a is down
               description: Start the daemon, or remove the member with `microctl cluster remove NAME --force`.
           - exp_labels: { severity: warning, job: db, instance: b }
             exp_annotations:
-              summary: b does not answer
+              summary: b is down
               description: Start the daemon, or remove the member with `microctl cluster remove NAME --force`.
   - interval: 5m
     input_series:
@@ -110,15 +110,15 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db, instance: b }
             exp_annotations:
-              summary: b has no new backup
-              description: "`microctl status` says why."
+              summary: b has a failed or overdue backup
+              description: "`microctl status` shows the cause."
       - eval_time: 150m
         alertname: MicroclusterAccessEnds
         exp_alerts:
           - exp_labels: { severity: warning, job: db }
             exp_annotations:
-              summary: "Users of db whose access ends soon, or has ended: 2"
-              description: "`microctl status` names them. One of them may be Prometheus."
+              summary: "Users of db with expiring or expired credentials: 2"
+              description: "`microctl status` lists them. Prometheus's own token may be affected."
   - interval: 5m
     input_series:
       - series: microcluster_bucket_failed{job="db", instance="a"}
@@ -133,15 +133,15 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: db }
             exp_annotations:
-              summary: The backups of db do not reach S3
-              description: "`microctl status` says why."
+              summary: Backup uploads of db to S3 are failing
+              description: "`microctl status` shows the cause."
       - eval_time: 30m
         alertname: MicroclusterIssuerFails
         exp_alerts:
           - exp_labels: { severity: warning, job: db, instance: a, issuer: corp }
             exp_annotations:
-              summary: a cannot read the keys of the issuer corp
-              description: "`microctl status` says why."
+              summary: a cannot fetch the keys of the OIDC issuer corp
+              description: "`microctl status` shows the cause."
       - eval_time: 30m
         alertname: MicroclusterBucketHasGap
       - eval_time: 50m
@@ -150,6 +150,6 @@ tests:
           - exp_labels: { severity: warning, job: db }
             exp_annotations:
               summary: The log of db in S3 has a gap
-              description: "`microctl backup list` shows the moments that can be restored."
+              description: "`microctl backup list` shows the restorable time ranges."
       - eval_time: 110m
         alertname: MicroclusterBucketHasGap
