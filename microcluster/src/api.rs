@@ -1,4 +1,4 @@
-//! The Core API: its routes, who may use them, and their handlers.
+//! The Core API: routes, access control and handlers.
 
 mod audited;
 mod body;

@@ -1,4 +1,4 @@
-//! Controls a daemon from outside: for a product's command line and its tests.
+//! Controls a daemon from another process, such as an application's CLI or its tests.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -18,8 +18,8 @@ use crate::tls::Certificate;
 /// How long a member may take to forget its cluster. It finishes the requests of its clients first.
 const RESET_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A daemon on this machine. Its methods call the daemon through the control socket in the state directory; some also
-/// work on the files of a stopped daemon.
+/// A handle to a daemon on this machine. Its methods call the daemon through the control socket in the state directory;
+/// some also work on the files of a stopped daemon.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -27,7 +27,7 @@ const RESET_TIMEOUT: Duration = Duration::from_secs(120);
 /// use microcluster::App;
 ///
 /// # async fn example() -> Result<(), microcluster::AppError> {
-/// let app = App::new("/var/lib/product");
+/// let app = App::new("/var/lib/myapp");
 /// app.ready(Duration::from_secs(30)).await?;
 /// app.bootstrap("n1".parse().unwrap(), "10.0.0.1:8443".parse().unwrap(), Default::default()).await?;
 /// let token = app.new_join_token("n2".parse().unwrap(), Some(Duration::from_secs(3600))).await?;
@@ -39,36 +39,36 @@ pub struct App {
     state_dir: PathBuf,
 }
 
-/// Why a method of [`App`] failed.
+/// The error type of [`App`] methods.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AppError {
-    /// The daemon refused, or did not answer.
+    /// The daemon rejected the request or did not respond.
     #[error(transparent)]
     Client(#[from] Error),
     /// The files of a stopped daemon cannot be changed.
     #[error(transparent)]
     Offline(#[from] RecoverError),
-    /// A file of the state directory is missing, or cannot be read or used.
+    /// A file in the state directory is missing, unreadable or invalid.
     #[error("cannot use {}: {reason}", .path.display())]
     File {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why it cannot be used.
         reason: String,
     },
 }
 
 impl App {
-    /// The daemon with this state directory. Does not connect yet.
+    /// Creates a handle to the daemon with this state directory. Does not connect yet.
     pub fn new(state_dir: impl Into<PathBuf>) -> App {
         App { state_dir: state_dir.into() }
     }
 
-    /// The daemon's name, address, version and state.
+    /// Returns the daemon's name, address, version and state.
     ///
     /// # Errors
-    /// When the daemon does not answer.
+    /// Fails if the daemon does not respond.
     pub async fn status(&self) -> Result<ServerStatus, AppError> {
         Ok(self.local_client().status().await?)
     }
@@ -76,41 +76,41 @@ impl App {
     /// Waits until the daemon has started and, if it is a member, has a quorum.
     ///
     /// # Errors
-    /// After the timeout, the last reason why the daemon is not ready.
+    /// On timeout, returns the last reason why the daemon was not ready.
     pub async fn ready(&self, timeout: Duration) -> Result<(), AppError> {
         Ok(self.local_client().wait_ready(timeout).await?)
     }
 
-    /// Bootstraps a new cluster with this daemon as its first member. `config` is for the product's hooks.
+    /// Bootstraps a new cluster with this daemon as its first member. `config` is passed to the application's hooks.
     ///
     /// # Errors
-    /// When the daemon refuses or the bootstrap fails. The daemon is then uninitialised, as before.
+    /// Fails if the daemon rejects the request or the bootstrap fails. The daemon then remains uninitialised.
     pub async fn bootstrap(&self, name: Name, address: Address, config: InitConfig) -> Result<(), AppError> {
         let request = ControlRequest::bootstrap(name, address).with_config(config);
         Ok(self.local_client().control(&request).await?)
     }
 
-    /// Joins the cluster that made the token. `config` is for the product's hooks.
+    /// Joins the cluster that issued the token. `config` is passed to the application's hooks.
     ///
     /// # Errors
-    /// When the daemon or the cluster refuses. The daemon is then uninitialised, as before.
+    /// Fails if the daemon or the cluster rejects the request. The daemon then remains uninitialised.
     pub async fn join(&self, name: Name, address: Address, token: Secret, config: InitConfig) -> Result<(), AppError> {
         let request = ControlRequest::join(name, address, token).with_config(config);
         Ok(self.local_client().control(&request).await?)
     }
 
-    /// Makes a join token for a daemon with that name. Without `expire_after` the token does not expire.
+    /// Creates a join token for a daemon with this name. Without `expire_after`, the token never expires.
     ///
     /// # Errors
-    /// When the daemon refuses: 409 if there is already a token or a member with that name.
+    /// Fails if the daemon rejects the request: 409 if a token or member with this name already exists.
     pub async fn new_join_token(&self, name: Name, expire_after: Option<Duration>) -> Result<Secret, AppError> {
         Ok(self.local_client().add_token(&TokenRequest { name, expire_after }).await?)
     }
 
-    /// The unused join tokens.
+    /// Lists the unused join tokens.
     ///
     /// # Errors
-    /// When the daemon refuses.
+    /// Fails if the daemon rejects the request.
     pub async fn list_join_tokens(&self) -> Result<Vec<TokenRecord>, AppError> {
         Ok(self.local_client().tokens().await?)
     }
@@ -118,60 +118,60 @@ impl App {
     /// Revokes the join token for a name.
     ///
     /// # Errors
-    /// 404 when there is no token for that name.
+    /// 404 if there is no token for this name.
     pub async fn revoke_join_token(&self, name: &Name) -> Result<(), AppError> {
         Ok(self.local_client().revoke_token(name).await?)
     }
 
-    /// The members of the cluster, with their live status.
+    /// Lists the cluster members with their live status.
     ///
     /// # Errors
-    /// When the daemon refuses.
+    /// Fails if the daemon rejects the request.
     pub async fn members(&self) -> Result<Vec<Member>, AppError> {
         Ok(self.local_client().cluster_members().await?)
     }
 
-    /// Removes a member, which may be this one or the leader. With `force` the member need not answer.
+    /// Removes a member, which may be this one or the leader. With `force`, an unreachable member is removed too.
     ///
     /// # Errors
-    /// When the daemon refuses.
+    /// Fails if the daemon rejects the request.
     pub async fn remove_member(&self, name: &Name, force: bool) -> Result<(), AppError> {
         Ok(self.local_client().remove_cluster_member(name, force).await?)
     }
 
-    /// Runs SQL on the cluster's database: all statements are one transaction.
+    /// Runs SQL on the replicated database. All statements run in one transaction.
     ///
     /// # Errors
-    /// When the daemon refuses; 400 for wrong SQL.
+    /// Fails if the daemon rejects the request: 400 for invalid SQL.
     pub async fn sql(&self, sql: &str) -> Result<SqlResults, AppError> {
         Ok(self.local_client().sql(&SqlRequest::new(sql)).await?)
     }
 
-    /// Replaces a certificate. The name is `cluster`, that of an additional server, or `server` while the daemon is not
-    /// a member.
+    /// Replaces a certificate. `name` is `cluster`, the name of an additional server, or `server` while the daemon is
+    /// not a member.
     ///
     /// # Errors
-    /// When the pair cannot be used, or the daemon refuses.
+    /// Fails if the key pair is invalid or the daemon rejects the request.
     pub async fn update_certificate(&self, name: &Name, pair: &KeyPair) -> Result<(), AppError> {
         Ok(self.local_client().set_certificate(name, pair).await?)
     }
 
-    /// Sets the addresses of the additional servers. Those not in the list go back to the product's addresses.
+    /// Sets the addresses of the additional servers. Omitted servers revert to the application's default addresses.
     ///
     /// # Errors
-    /// When an address cannot be used.
+    /// Fails if an address cannot be used.
     pub async fn update_servers(&self, servers: impl IntoIterator<Item = (Name, Address)>) -> Result<(), AppError> {
         let servers = servers.into_iter().map(|(name, address)| (name, ServerConfig { address })).collect();
         Ok(self.local_client().set_daemon_servers(&servers).await?)
     }
 
-    /// Makes the daemon forget its cluster, so that it can join or bootstrap again. Works on a stopped daemon, too.
+    /// Resets the daemon's cluster state, so that it can join or bootstrap again. Also works on a stopped daemon.
     ///
-    /// The cluster does not learn of this: remove the member there as well. The database stays in `database.removed`,
+    /// The cluster is not notified, so also remove the member from it. The database is kept in `database.removed`,
     /// unless the request deletes it.
     ///
     /// # Errors
-    /// When the files cannot be changed. When the cluster of the daemon still works and the request does not set
+    /// Fails if the files cannot be changed, or if the daemon's cluster still works and the request does not set
     /// `force`.
     pub async fn reset(&self, request: ResetRequest) -> Result<Forgotten, AppError> {
         if !self.is_running().await? {
@@ -185,10 +185,11 @@ impl App {
         Ok(Forgotten::new(name, Some(place).filter(|place| place.exists())))
     }
 
-    /// Gives the member another cluster address. A stopped daemon tells the cluster at its next start.
+    /// Changes the member's cluster address. A stopped daemon notifies the cluster at its next start.
     ///
     /// # Errors
-    /// When the address cannot be used. The member then keeps its old address.
+    /// Fails if the address cannot be used. The member then keeps its old address.
+    #[doc(alias = "change_address")]
     pub async fn readdress(&self, address: Address) -> Result<Readdressed, AppError> {
         if !self.is_running().await? {
             return Ok(self.offline(move |path| recovery::readdress(path, address)).await?);
@@ -208,19 +209,19 @@ impl App {
         }
     }
 
-    /// A client for the daemon's control socket.
+    /// Returns a client for the daemon's control socket.
     #[must_use]
     pub fn local_client(&self) -> Client {
         Client::unix(self.state_dir.join("control.socket"))
     }
 
-    /// A client for the member at an address, with this daemon's certificate as its identity.
+    /// Returns a client for the member at `address`, which authenticates with this daemon's certificate.
     ///
-    /// It pins the cluster's certificate. If the cluster has an authority (`cluster.ca`), it trusts that instead, and
-    /// still works after the cluster's certificate was replaced.
+    /// The client pins the cluster certificate. If the cluster has a CA (`cluster.ca`), it trusts the CA instead, and
+    /// so keeps working after the cluster certificate is rotated.
     ///
     /// # Errors
-    /// When this daemon is not a member, or this user cannot read its files.
+    /// Fails if this daemon is not a member, or the current user cannot read its files.
     pub fn remote_client(&self, address: Address) -> Result<Client, AppError> {
         let identity = Identity { cert_pem: self.file("server.crt")?, key_pem: Secret::new(self.file("server.key")?) };
         let cluster = self.file("cluster.crt")?;
@@ -238,10 +239,10 @@ impl App {
         }
     }
 
-    /// A client for the server at an address. It accepts only this certificate, in PEM.
+    /// Returns a client for the server at `address` that trusts only the given PEM certificate.
     ///
     /// # Errors
-    /// When the certificate or the identity cannot be used.
+    /// Fails if the certificate or the client identity cannot be used.
     pub fn remote_client_with_certificate(
         &self,
         address: Address,
@@ -253,35 +254,36 @@ impl App {
         Ok(Client::tls(address, identity, &ServerTrust::Pinned(fingerprint))?)
     }
 
-    /// The members and the end of the log, read from this disk; the daemon may be stopped.
-    /// [`App::recover_from_quorum_loss`] takes this list.
+    /// Reads the member list and the last log position from the local disk. The daemon may be stopped. Pass the list to
+    /// [`App::recover_from_quorum_loss`].
     ///
     /// # Errors
-    /// [`RecoverError::NotMember`], and when the files cannot be read.
+    /// Fails with [`RecoverError::NotMember`], or if the files cannot be read.
     pub async fn local_members(&self) -> Result<LocalMembers, RecoverError> {
         self.offline(recovery::local).await
     }
 
-    /// Recovers a cluster that has lost most of its voters for good: it goes on with these members and the data on this
-    /// disk.
+    /// Recovers a cluster that has permanently lost a majority of its voters. The cluster continues with the given
+    /// members and the data on this disk.
     ///
-    /// Stop the daemons of all members first. Use the member with the newest log ([`App::local_members`]), because
-    /// writes that its log lacks are lost. `members` must list all present members, and at least one as a voter; only
-    /// roles and addresses may change. The old database is kept in a backup.
+    /// Stop the daemons of all members first. Run this on the member with the newest log ([`App::local_members`]),
+    /// because writes missing from its log are lost. `members` must list all current members, at least one of them as a
+    /// voter; only roles and addresses may change. The old database is kept in a backup.
     ///
-    /// Afterwards copy [`Recovery::archive`] into the state directories of the other members that are left, and start
-    /// them. After a crash this can be called again.
+    /// Then copy [`Recovery::archive`] into the state directories of the other surviving members, and start them. It is
+    /// safe to call this again after a crash.
     ///
     /// # Errors
-    /// [`RecoverError::Held`] while the daemon runs, and the other cases of [`RecoverError`].
+    /// Fails with [`RecoverError::Held`] while the daemon is running. See [`RecoverError`] for the other cases.
+    #[doc(alias = "disaster_recovery")]
     pub async fn recover_from_quorum_loss(&self, members: Vec<RaftMember>) -> Result<Recovery, RecoverError> {
         self.offline(move |path| PreparedRecovery::new(path)?.commit_blocking(members)).await
     }
 
-    /// Prepares a recovery, so that an operator can review it. [`PreparedRecovery::commit`] carries it out.
+    /// Prepares a recovery for an operator to review. [`PreparedRecovery::commit`] applies it.
     ///
     /// # Errors
-    /// As [`App::recover_from_quorum_loss`].
+    /// Same as [`App::recover_from_quorum_loss`].
     pub async fn prepare_recovery(&self) -> Result<PreparedRecovery, RecoverError> {
         self.offline(PreparedRecovery::new).await
     }

@@ -1,4 +1,4 @@
-//! The audit log: who changed what, as a file of JSON lines with a bounded size.
+//! The audit log: a size-bounded JSON Lines file that records who changed what.
 
 mod file;
 
@@ -66,7 +66,7 @@ impl AuditLog {
         if let Err(TrySendError::Full(_)) = self.0.lines.try_send(Message::Line(json))
             && self.0.lost.fetch_add(1, Ordering::Relaxed) == 0
         {
-            tracing::error!("the audit log loses lines: its disk is too slow");
+            tracing::error!("dropping audit log entries: the disk is too slow");
         }
     }
 
@@ -96,7 +96,7 @@ impl AuditLog {
         if let Some(thread) = self.0.thread.lock().take()
             && thread.join().is_err()
         {
-            tracing::error!("the thread that writes the audit log panicked");
+            tracing::error!("the audit log writer thread panicked");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a product calls to describe its daemon.
+//! The builder with which an application configures and starts its daemon.
 
 mod jobs;
 mod observe;
@@ -31,7 +31,7 @@ const VERIFY_INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Longest time that a hook may take. The limit keeps sums of timeouts from overflowing.
 const HOOK_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// A clustered daemon.
+/// The entry point for running a cluster member. Start with [`Daemon::builder`].
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -39,7 +39,7 @@ const HOOK_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// use microcluster::Daemon;
 ///
 /// # async fn example() -> Result<(), microcluster::RunError> {
-/// Daemon::builder("/var/lib/product")
+/// Daemon::builder("/var/lib/myapp")
 ///     .version(env!("CARGO_PKG_VERSION"))
 ///     .heartbeat_interval(Duration::from_secs(10))
 ///     .run()
@@ -49,7 +49,7 @@ const HOOK_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 #[derive(Debug)]
 pub struct Daemon;
 
-/// Describes a daemon and starts it; made with [`Daemon::builder`].
+/// Configures and starts a daemon. Created by [`Daemon::builder`].
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Builder {
@@ -57,94 +57,95 @@ pub struct Builder {
 }
 
 impl Daemon {
-    /// Describes a daemon with this state directory. The start creates the directory if it is missing. Only one daemon
-    /// can use it at a time.
+    /// Returns a builder for a daemon with this state directory. The directory is created at startup if it is missing.
+    /// Only one daemon can use it at a time.
     pub fn builder(state_dir: impl Into<PathBuf>) -> Builder {
         Builder { product: Product::new(Settings::new(state_dir.into())) }
     }
 }
 
 impl Builder {
-    /// The version of the product, as the API shows it. Default: the version of this crate.
+    /// Sets the application version that the API reports. Default: the version of this crate.
     pub fn version(mut self, version: impl Into<String>) -> Self {
         self.product.settings.version = version.into();
         self
     }
 
-    /// How often the leader checks whether the members are alive: default 10 s, at least 100 ms. It does not affect how
-    /// soon a new leader is elected.
+    /// Sets how often the leader checks that the members are alive. Default: 10 s; minimum: 100 ms. This does not
+    /// affect the failover time.
     pub fn heartbeat_interval(mut self, interval: Duration) -> Self {
         self.product.settings.heartbeat_interval = interval.max(HEARTBEAT_INTERVAL_MIN);
         self
     }
 
-    /// How often the leader compares the databases of all members, and rebuilds those that differ from most: default
-    /// once a day, at least 1 s, at most a year. For each comparison every member reads its whole database. The first
-    /// one is ten minutes after the start, or after one interval if that is shorter.
+    /// Sets how often the leader compares all replicas and rebuilds those that differ from the majority. Default: once
+    /// a day; range: 1 s to a year. Every member reads its whole database for each comparison. The first comparison
+    /// runs ten minutes after startup, or after one interval if that is shorter.
     pub fn verify_interval(mut self, interval: Duration) -> Self {
         self.product.settings.verify_interval = interval.clamp(VERIFY_INTERVAL_MIN, VERIFY_INTERVAL_MAX);
         self
     }
 
-    /// How many members vote: an odd number, default 3. Every write needs a majority of them, so 3 voters survive the
-    /// loss of one, and 5 the loss of two.
+    /// Sets the number of voters, which must be odd. Default: 3. Every write needs a majority of them, so 3 voters
+    /// tolerate the loss of one, and 5 the loss of two.
     ///
-    /// This applies when the daemon bootstraps a cluster. From then on the number is a setting of the cluster, which
-    /// [`Client::change_cluster_settings`](microcluster_client::Client::change_cluster_settings) changes. A daemon that
-    /// is started with another number logs the difference.
+    /// This applies only when the daemon bootstraps a cluster. After that, the number is a cluster setting, which
+    /// [`Client::change_cluster_settings`](microcluster_client::Client::change_cluster_settings) changes. A daemon
+    /// started with a different number logs the mismatch.
     pub fn voters(mut self, count: usize) -> Self {
         self.product.settings.role_flags.voters = Some(count);
         self
     }
 
-    /// How many members stand by to replace a voter that does not answer: default 3. Further members are spare; they
-    /// replace a voter if there is no stand-by. Like [`Builder::voters`], this applies to a bootstrap.
+    /// Sets the number of stand-by members, which replace an unresponsive voter. Default: 3. Any further members are
+    /// spares, which replace a voter if there is no stand-by. Like [`Builder::voters`], this applies only at bootstrap.
     pub fn stand_bys(mut self, count: usize) -> Self {
         self.product.settings.role_flags.stand_bys = Some(count);
         self
     }
 
-    /// Where the daemon listens as a member, `ip:port`, if the other members reach it at a different address: behind
-    /// NAT, or in a container with a published port. `0.0.0.0:9000` is every address of the machine. Default: the
-    /// cluster address. The start refuses an invalid address.
+    /// Sets the bind address (`ip:port`), if other members reach this one at a different address: behind NAT, or in a
+    /// container with a published port. `0.0.0.0:9000` binds all interfaces. Default: the cluster address. Startup
+    /// fails if the address is invalid.
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.product.listen = Some(address.into());
         self
     }
 
-    /// The group, by name or number, that may use the control socket beside the daemon's own user.
+    /// Sets the Unix group, by name or ID, that may use the control socket in addition to the daemon's own user.
     pub fn socket_group(mut self, group: impl Into<String>) -> Self {
         self.product.settings.socket_group = Some(group.into());
         self
     }
 
-    /// An address, `ip:port`, where the daemon listens until it bootstraps or joins, with its own certificate. It
-    /// serves the routes of the Core API and of the product that exist before that
-    /// ([`CoreApiServer::pre_init`](crate::CoreApiServer::pre_init)). The start refuses an invalid address, and one
-    /// that overlaps with a server's.
+    /// Sets an address (`ip:port`) on which the daemon listens, with its own certificate, until it bootstraps or joins.
+    /// It serves the Core API and application routes that are available before initialisation
+    /// ([`CoreApiServer::pre_init`](crate::CoreApiServer::pre_init)). Startup fails if the address is invalid or
+    /// overlaps with a server's.
     pub fn pre_init_listen(mut self, address: impl Into<String>) -> Self {
         self.product.pre_init_listen = Some(address.into());
         self
     }
 
-    /// Whether servers [without TLS](crate::AdditionalServer::without_tls) may listen beyond loopback. This is for the
-    /// operator to decide, because everything on such connections can be read and changed on the way: `microclusterd`
-    /// and its products have the option `--allow-plain-http`. Default: no.
+    /// Sets whether servers [without TLS](crate::AdditionalServer::without_tls) may listen on addresses other than
+    /// loopback. Default: `false`. Leave this decision to the operator, because such traffic can be read and modified
+    /// in transit: `microclusterd` and applications built on it have the option `--allow-plain-http`.
     pub fn allow_plain_http(mut self, allow: bool) -> Self {
         self.product.settings.allow_plain_http = allow;
         self
     }
 
-    /// The product's schema updates, oldest first. Each is one or more SQL statements, or a
+    /// Sets the application's schema migrations, oldest first. Each is one or more SQL statements, or a
     /// [function](SchemaUpdate::function).
     ///
-    /// Append only: never change an entry that was released. The cluster applies a new update once, when all members
-    /// have it. Until then the members that have it wait (`Database is waiting for an upgrade`) and the others serve,
-    /// unless the release [serves the older schema](Builder::serves_schema_since) too.
-    /// An update runs on every member, so its result may depend only on the database.
+    /// The list is append-only: never change a released entry. The cluster applies a new migration once, when all
+    /// members have it. Until then, upgraded members wait (`Database is waiting for an upgrade`) while the others serve
+    /// requests, unless the release also [supports the older schema](Builder::serves_schema_since). A migration runs on
+    /// every member, so its result must depend only on the database.
     ///
-    /// Call this once. With two lists, an update added to the first would renumber those of the second, so the daemon
-    /// does not start.
+    /// Call this only once; otherwise startup fails. With two lists, adding a migration to the first would renumber the
+    /// second.
+    #[doc(alias("migrations", "migrate"))]
     pub fn schema<S: Into<SchemaUpdate>>(mut self, updates: impl IntoIterator<Item = S>) -> Self {
         self.product.note_list("schema");
         self.product.schema = updates.into_iter().map(Into::into).collect();
@@ -152,158 +153,164 @@ impl Builder {
         self
     }
 
-    /// Names of the additions to the product's API since its first version, oldest first. Append only, and one list,
-    /// like the schema. A member with new entries serves at once, and has them
-    /// ([`State::has_extension`](crate::State::has_extension)) when all members do.
+    /// Sets the names of the features added to the application's API since its first version, oldest first. Like the
+    /// schema, this is a single append-only list. A member with new entries serves requests immediately, but reports
+    /// them ([`State::has_extension`](crate::State::has_extension)) only once all members have them.
     pub fn api_extensions<S: Into<String>>(mut self, extensions: impl IntoIterator<Item = S>) -> Self {
         self.product.note_list("api_extensions");
         self.product.settings.api_extensions = extensions.into_iter().map(Into::into).collect();
         self
     }
 
-    /// Records each change of the rows of some tables, made by any SQL: see [`changes`](crate::changes). Handlers and
-    /// tasks follow it with [`State::feed`](crate::State::feed), and clients with [`feed`](crate::feed) as an action.
+    /// Adds a change feed, which records every row change in the given tables, whichever SQL makes it. See
+    /// [`changes`](crate::changes). Handlers and tasks subscribe with [`State::feed`](crate::State::feed), and clients
+    /// through the [`feed`](crate::feed) action.
     ///
-    /// A daemon does not start if a feed cannot follow one of its tables. A table that joins or leaves a feed does so
-    /// with the next schema update.
+    /// Startup fails if a feed cannot track one of its tables. Adding a table to a feed, or removing one, takes effect
+    /// with the next schema migration.
+    #[doc(alias("cdc", "change_data_capture"))]
     pub fn feed(mut self, name: impl Into<String>, feed: impl Into<Feed>) -> Self {
         self.product.feeds.push((name.into(), feed.into()));
         self
     }
 
-    /// Numbers that the cluster must not give twice, also not after a restore from a backup: see [`Counter`]. Feeds and
-    /// histories need no counter.
+    /// Registers a sequence whose numbers must never be reused, even after a restore from a backup. See [`Counter`].
+    /// Feeds and histories do not need this.
     pub fn counter(mut self, counter: Counter) -> Self {
         self.product.counters.push(counter);
         self
     }
 
-    /// Keeps backups of the cluster on this member: see [`BackupSchedule`]. Default: none.
+    /// Enables scheduled backups of the cluster on this member. See [`BackupSchedule`]. Default: no backups.
     pub fn backups(mut self, schedule: BackupSchedule) -> Self {
         self.product.settings.backups = Some(schedule);
         self
     }
 
-    /// Keeps backups of the cluster in S3, and the log between them, so that the state of any moment can be restored:
-    /// see [`BackupBucket`]. The leader does the work, so all members need this. The folder of the schedule has no
-    /// meaning here.
+    /// Enables scheduled backups to S3, with log archiving between them for point-in-time recovery. See
+    /// [`BackupBucket`]. The leader uploads them, so configure this on all members. The schedule's directory is
+    /// ignored.
+    #[doc(alias("pitr", "s3"))]
     pub fn backups_to(self, bucket: BackupBucket, schedule: BackupSchedule) -> Self {
         self.shared(Arc::new(Shipping::new(bucket, schedule)))
     }
 
-    /// Lets the users of these issuers of OpenID Connect in: see [`Issuers`]. All members need the same.
+    /// Enables single sign-on for the users of these OpenID Connect (OIDC) issuers. See [`Issuers`]. Configure the same
+    /// issuers on all members.
+    #[doc(alias("oidc", "sso"))]
     pub fn issuers(self, issuers: Issuers) -> Self {
         self.shared(Arc::new(issuers))
     }
 
-    /// Runs a history: a table of changes that the product itself writes, see [`History`]. Each member reads the
-    /// changes for its followers, and the leader removes old ones.
+    /// Runs a [`History`]: a change log table that the application writes itself. Each member reads the changes for its
+    /// subscribers, and the leader deletes old ones.
     pub fn history<T: Send + Sync + 'static>(mut self, history: &History<T>) -> Self {
         self.product.histories.add(history);
         self.product.counters.push(history.counter());
         self
     }
 
-    /// How long a stopping daemon lets requests go on: default 5 s.
+    /// Sets how long in-flight requests may continue during a graceful shutdown. Default: 5 s.
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
         self.product.settings.drain_timeout = timeout;
         self
     }
 
-    /// Adds code that runs when the daemon or its cluster changes. This can be called several times: the hooks of an
-    /// event run one after the other, see [`Hooks`].
+    /// Adds lifecycle [`Hooks`], which run when the daemon or its cluster changes. If this is called several times, the
+    /// hooks for an event run sequentially.
     pub fn hooks(mut self, hooks: impl Hooks) -> Self {
         self.product.hooks.add(hooks);
         self
     }
 
-    /// Whether a member that is removed runs `on_stop` before it leaves the cluster, and `on_start` afterwards, as if
-    /// the daemon was restarted. For a product that starts its services in `on_start`. Default: no.
+    /// Sets whether a removed member runs `on_stop` before it leaves the cluster and `on_start` afterwards, as if the
+    /// daemon had restarted. Use this if the application starts its services in `on_start`. Default: `false`.
     pub fn restart_hooks(mut self, restart: bool) -> Self {
         self.product.restart_hooks = restart;
         self
     }
 
-    /// The failure domain of this machine: members of one domain, such as a rack, are expected to fail together. The
-    /// voters are spread over the domains. It applies when the daemon bootstraps or joins, unless the request names
-    /// another one. Default: 0, no domain.
+    /// Sets this machine's failure domain. Members in one domain, such as a rack, are expected to fail together, so the
+    /// cluster spreads its voters across domains. This applies when the daemon bootstraps or joins, unless that request
+    /// names another domain. Default: 0, no domain.
     pub fn failure_domain(mut self, domain: u64) -> Self {
         self.product.failure_domain = domain;
         self
     }
 
-    /// The signals that stop the daemon in [`Builder::run`]: default TERM, INT, QUIT and PWR. Without any, the product
-    /// handles signals itself, and stops the daemon with `/core/control/shutdown`.
+    /// Sets the signals that stop the daemon in [`Builder::run`]. Default: TERM, INT, QUIT and PWR. With an empty list,
+    /// the application handles signals itself and stops the daemon through `/core/control/shutdown`.
     ///
     /// ```
     /// use microcluster::{Daemon, SignalKind};
     ///
     /// let signals = [SignalKind::terminate(), SignalKind::user_defined1()];
-    /// let daemon = Daemon::builder("/var/lib/product").stop_signals(signals);
+    /// let daemon = Daemon::builder("/var/lib/myapp").stop_signals(signals);
     /// ```
     ///
-    /// The second of these signals ends the process at once, except PWR. The daemon does not start with a signal that
-    /// cannot be handled, such as KILL.
+    /// A second signal, other than PWR, makes the process exit immediately. Startup fails if a signal cannot be
+    /// handled, such as KILL.
     pub fn stop_signals(mut self, signals: impl IntoIterator<Item = SignalKind>) -> Self {
         self.product.stop_signals = signals.into_iter().collect();
         self
     }
 
-    /// How long a hook may take, including the wait for its turn: default 60 s. The daemon's own timeouts include this
-    /// time. A client waits ten minutes for a bootstrap, a join, a removal or a change of the configuration, unless it
-    /// has a timeout of its own.
+    /// Sets the timeout for a hook, including the time it waits for other hooks. Default: 60 s. The daemon's own
+    /// timeouts allow for this time. A client without its own timeout waits ten minutes for a bootstrap, join, removal
+    /// or configuration change.
     pub fn hook_timeout(mut self, timeout: Duration) -> Self {
         self.product.settings.hook_timeout = timeout.min(HOOK_TIMEOUT_MAX);
         self
     }
 
-    /// For tests: how long this member, as the leader, waits for an admitted joiner to ask for its confirmation.
-    /// Default 60 s.
+    /// For tests: sets how long this member, as the leader, waits for an admitted daemon to confirm its join. Default:
+    /// 60 s.
     #[cfg(feature = "test-util")]
     pub fn pending_timeout(mut self, timeout: Duration) -> Self {
         self.product.settings.pending_timeout = timeout;
         self
     }
 
-    /// For tests: pretends that the SQLite of this daemon has another version number.
+    /// For tests: makes this daemon report a different SQLite version number.
     #[cfg(feature = "test-util")]
     pub fn sqlite_version(mut self, number: u64) -> Self {
         self.product.settings.sqlite = number;
         self
     }
 
-    /// Adds a server: [`Server::core_api`](crate::Server::core_api) or [`Server::listen`](crate::Server::listen). Its
-    /// name has the form of a member's name: labels of letters, digits and hyphens, with dots between them. The start
-    /// refuses servers that contradict each other, before anything listens.
+    /// Adds a server, created with [`Server::core_api`](crate::Server::core_api) or
+    /// [`Server::listen`](crate::Server::listen). Its name follows the rules for member names: dot-separated labels of
+    /// letters, digits and hyphens. If servers conflict, startup fails before any listener opens.
     pub fn server(mut self, name: impl Into<String>, server: impl Into<Server>) -> Self {
         self.product.servers.push((name.into(), server.into()));
         self
     }
 
-    /// Shares a value with all handlers, which take it as [`Shared`](crate::Shared), and with the hooks, which call
-    /// [`State::shared`](crate::State::shared). There is one value of each type; a second one replaces the first.
+    /// Shares a value with all handlers, which extract it as [`Shared`](crate::Shared), and with hooks, which call
+    /// [`State::shared`](crate::State::shared). Values are keyed by type, so a second value of the same type replaces
+    /// the first.
     pub fn shared<T: Send + Sync + 'static>(mut self, value: Arc<T>) -> Self {
         self.product.values.insert(value);
         self
     }
 
-    /// Adds a part that a library brings along: see [`Module`]. The order of the modules does not matter. The start
-    /// refuses two modules of one name.
+    /// Adds a [`Module`], typically provided by a library. The order of modules does not matter. Startup fails if two
+    /// modules have the same name.
     pub fn module(mut self, module: impl Into<Module>) -> Self {
         self.product.modules.push(module.into());
         self
     }
 
-    /// Names a module that an earlier release of the product had, and this one has given up. Without this the daemon
-    /// does not start in a cluster with the module's tables, because it could be an older release.
+    /// Declares that this release has dropped a module that an earlier release had. Without this, the daemon does not
+    /// start in a cluster that has the module's tables, because it could be an older release.
     ///
-    /// The tables stay; a schema update of the product can delete them. Keep this call in later releases.
+    /// The tables remain until an application schema migration drops them. Keep this call in later releases.
     pub fn without_module(mut self, name: impl Into<String>) -> Self {
         self.product.given_up.push(name.into());
         self
     }
 
-    /// Starts the daemon in this process, and returns when it is up.
+    /// Starts the daemon in this process and returns once it is running.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -312,11 +319,11 @@ impl Builder {
     }
 
     /// Runs the daemon until a [signal](Builder::stop_signals) or `/core/control/shutdown` stops it. A second TERM, INT
-    /// or QUIT ends the process at once, with exit code 1. HUP makes the daemon read its certificates again. Tells
-    /// systemd when the daemon is ready.
+    /// or QUIT makes the process exit immediately with code 1. HUP reloads the certificates. Notifies systemd when the
+    /// daemon is ready.
     ///
     /// # Errors
-    /// When the daemon cannot start, or an error stops it.
+    /// Fails if the daemon cannot start, or if a fatal error stops it.
     pub async fn run(self) -> Result<(), RunError> {
         daemon::run(self.product).await
     }

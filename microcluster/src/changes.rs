@@ -1,15 +1,15 @@
-//! Changes: histories in the database, and their followers on every member.
+//! Change feeds (change data capture, CDC): ordered change logs in the database, with subscribers on any member.
 //!
-//! A history is a table with a number for each change, the same on all members. On each member, one task reads each
-//! change once into memory, and hands it to any number of followers. A follower that stops goes on from its last
-//! number, on any member.
+//! A history is a table that gives each change a sequence number, which is the same on all members. On each member, one
+//! task reads each change into memory once and delivers it to any number of subscribers ([`Follower`]). A subscriber
+//! can resume from its last number on any member.
 //!
-//! Most products need no more than a [`Feed`], which records the changes of the product's own tables:
+//! Most applications need only a [`Feed`], which records the changes to their tables:
 //!
 //! ```
 //! use microcluster::{Builder, Endpoint, Resources, Server, State, feed};
 //!
-//! fn product(builder: Builder) -> Builder {
+//! fn application(builder: Builder) -> Builder {
 //!     // GET /1.0/watch sends server-sent events.
 //!     let watch = Endpoint::new("watch").get(feed("inventory"));
 //!     builder
@@ -25,10 +25,10 @@
 //!         println!("{} {} {}", change.number, change.table, change.key);
 //!     }
 //! }
-//! # let _ = (product, follow);
+//! # let _ = (application, follow);
 //! ```
 //!
-//! A [`History`] is the mechanism below it, for a table that its owner writes.
+//! [`History`] is the underlying mechanism. Use it directly for a change log table that you write yourself.
 
 mod feed;
 mod follower;

@@ -1,4 +1,4 @@
-//! Typed configuration of a daemon: what the product sets, and the content of `daemon.yaml`.
+//! Typed daemon configuration: the application's settings and the contents of `daemon.yaml`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -48,15 +48,15 @@ impl RoleFlags {
     }
 }
 
-/// The backups that a member makes by itself.
+/// The schedule and retention of automatic backups.
 ///
 /// ```
 /// use std::time::Duration;
 ///
 /// use microcluster::{BackupSchedule, Daemon};
 ///
-/// let daily = BackupSchedule::every(Duration::from_secs(24 * 3600)).kept(7).dir("/backup/product");
-/// let daemon = Daemon::builder("/var/lib/product").backups(daily);
+/// let daily = BackupSchedule::every(Duration::from_secs(24 * 3600)).kept(7).dir("/backup/myapp");
+/// let daemon = Daemon::builder("/var/lib/myapp").backups(daily);
 /// # let _ = daemon;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,8 +70,8 @@ pub struct BackupSchedule {
 }
 
 impl BackupSchedule {
-    /// A backup after each interval, of which at least one second must pass. A restart of the daemon does not change
-    /// when the next one is due.
+    /// Takes a backup once per interval, which must be at least one second. Restarting the daemon does not change when
+    /// the next backup is due.
     pub fn every(interval: Duration) -> Self {
         BackupSchedule {
             interval: interval.max(Duration::from_secs(1)),
@@ -81,20 +81,22 @@ impl BackupSchedule {
         }
     }
 
-    /// How many backups stay, the newest ones: default 7, at least one.
+    /// Sets how many of the newest backups are retained. Default: 7; minimum: 1.
+    #[doc(alias = "retention")]
     pub fn kept(mut self, count: usize) -> Self {
         self.kept = count.max(1);
         self
     }
 
-    /// Where the backups are. Default: the folder `backups` of the state directory.
+    /// Sets the backup directory. Default: `backups` in the state directory.
     pub fn dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.dir = Some(dir.into());
         self
     }
 
-    /// How often a [bucket](crate::BackupBucket) gets the new entries of the log: default 5 s, from 100 ms to an hour.
-    /// The loss of all members loses the writes of this time.
+    /// Sets how often new log entries are uploaded to the [bucket](crate::BackupBucket). Default: 5 s; range: 100 ms to
+    /// an hour. If all members are lost, you lose up to this interval of writes (the RPO).
+    #[doc(alias = "rpo")]
     pub fn log_every(mut self, interval: Duration) -> Self {
         self.log_interval = interval.clamp(Duration::from_millis(100), Duration::from_secs(3600));
         self

@@ -1,4 +1,4 @@
-//! The errors a product sees: [`Error`] answers one request, [`Fatal`] stops the daemon.
+//! Errors for applications: [`Error`] fails one request, and [`Fatal`] stops the daemon.
 
 mod or_not_found;
 
@@ -9,9 +9,9 @@ use http::StatusCode;
 
 pub use or_not_found::OrNotFound;
 
-/// The error of one request or hook. The API sends its status and its message to the caller.
+/// The error of a request or hook. The API sends its status and message to the caller.
 ///
-/// Put private details into the source, with [`Error::caused_by`]: only the log shows it.
+/// Attach private details with [`Error::caused_by`]; they appear only in the log.
 ///
 /// ```
 /// use microcluster::Error;
@@ -31,59 +31,59 @@ pub struct Error {
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
-    /// An error with any HTTP status.
+    /// Creates an error with any HTTP status.
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
         Error { status, message: message.into(), retry_after_seconds: None, source: None }
     }
 
-    /// 400: the request itself is wrong.
+    /// 400: the request is invalid.
     pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
-    /// 403: the caller may not do this.
+    /// 403: the caller lacks permission.
     pub fn forbidden(message: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, message)
     }
 
-    /// 404: what the request names does not exist.
+    /// 404: the requested object does not exist.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, message)
     }
 
-    /// 409: the request contradicts the present state.
+    /// 409: the request conflicts with the current state.
     pub fn conflict(message: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, message)
     }
 
-    /// 413: the request or its result is over a limit.
+    /// 413: the request or its result exceeds a limit.
     pub fn too_large(message: impl Into<String>) -> Self {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, message)
     }
 
-    /// 503: the daemon cannot do this at the moment. Add [`Error::retry_after`] if a retry can succeed.
+    /// 503: the daemon is temporarily unable to do this. Add [`Error::retry_after`] if a retry can succeed.
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
 
-    /// 504: the daemon stopped waiting, and the outcome is unknown.
+    /// 504: the operation timed out, and its outcome is unknown.
     pub fn timeout(message: impl Into<String>) -> Self {
         Self::new(StatusCode::GATEWAY_TIMEOUT, message)
     }
 
-    /// 500: a fault of the daemon.
+    /// 500: an internal error.
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }
 
-    /// The same error with the `Retry-After` header, in seconds.
+    /// Sets the `Retry-After` header, in seconds.
     #[must_use]
     pub fn retry_after(mut self, seconds: u32) -> Self {
         self.retry_after_seconds = Some(seconds);
         self
     }
 
-    /// The same error with its cause, which only the log shows.
+    /// Attaches a cause, which appears only in the log.
     #[must_use]
     pub fn caused_by(mut self, source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         self.source = Some(source.into());
@@ -137,12 +137,12 @@ pub struct Fatal {
 }
 
 impl Fatal {
-    /// An error without a cause. `what` says what failed.
+    /// Creates an error without a cause. `what` describes what failed.
     pub fn new(what: impl Into<String>) -> Self {
         Fatal { what: what.into(), source: None }
     }
 
-    /// The same error with its cause.
+    /// Attaches a cause.
     #[must_use]
     pub fn caused_by(mut self, source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         self.source = Some(source.into());

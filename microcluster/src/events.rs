@@ -1,7 +1,7 @@
-//! The events of a cluster: a history of what happened to its members, its leader, its certificates and its schema.
+//! Cluster events: a history of changes to members, leadership, certificates and the schema.
 //!
-//! Triggers of the cluster's own tables write most of them (`cluster/schema.rs`), in the transaction that makes the
-//! change. `cluster/events.rs` writes those that are no change of a row.
+//! Triggers on the system tables (`cluster/schema.rs`) write most events, in the transaction that makes the change.
+//! `cluster/events.rs` writes those that do not correspond to a row change.
 
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,4 @@
-//! The product's part of the API: servers, and on them resources with endpoints and actions.
+//! The application's HTTP API: servers, resources, endpoints and actions.
 
 mod access;
 mod action;

@@ -1,4 +1,4 @@
-//! Health: named checks that say whether this daemon can take requests.
+//! Named readiness checks, which determine whether this daemon can accept requests.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -70,10 +70,10 @@ impl Health {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         for (place, Check { name, .. }) in checks.iter().enumerate() {
             if name.is_empty() || !name.chars().all(is_allowed) {
-                return Err(format!("{name:?} cannot be the name of a check: use letters, digits, '-', '_' and '.'"));
+                return Err(format!("{name:?} is not a valid check name: use letters, digits, '-', '_' and '.'"));
             }
             if OWN.contains(&name.as_str()) || checks[..place].iter().any(|other| other.name == *name) {
-                return Err(format!("there are two checks named {name:?}; give one of them another name"));
+                return Err(format!("there are two checks named {name:?}; rename one of them"));
             }
         }
         Ok(Health { checks, last: Mutex::default() })
@@ -105,8 +105,8 @@ impl Health {
 }
 
 impl State {
-    /// The checks of `/readyz` by name, each with a reason if it fails: for a product that answers load balancers in a
-    /// form of its own. The outcomes are up to a second old.
+    /// Returns the name of each `/readyz` check, with the reason if it fails. Use this to respond to load balancers in
+    /// a custom format. The results are cached for up to a second.
     pub async fn checks(&self) -> Vec<(String, Option<String>)> {
         let Some(health) = self.shared::<Health>() else { return Vec::new() };
         health.outcomes(self).await.into_iter().map(|outcome| (outcome.name, outcome.failure)).collect()
@@ -148,8 +148,8 @@ mod tests {
         for (checks, expected) in [
             (vec![check("disk"), check("disk")], "two checks named \"disk\""),
             (vec![check("quorum")], "two checks named \"quorum\""),
-            (vec![check("a b")], "\"a b\" cannot be"),
-            (vec![check("")], "\"\" cannot be"),
+            (vec![check("a b")], "\"a b\" is not a valid"),
+            (vec![check("")], "\"\" is not a valid"),
         ] {
             let refused = Health::new(checks).unwrap_err();
             assert!(refused.contains(expected), "{refused}");

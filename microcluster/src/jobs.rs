@@ -1,9 +1,9 @@
-//! Jobs: work of a product that one member of the cluster runs at a time.
+//! Jobs: application work that runs on one cluster member at a time.
 //!
-//! A row of the replicated state says which member runs the jobs. The leader takes them over, if it serves; otherwise
-//! another member that serves does (`part`). Each takeover is a log entry with a new generation. The writes of a job
-//! carry its generation, and every member refuses those of an older one where it applies them (`db::Fence`). So a
-//! member that does not know of its successor yet can do no harm.
+//! A replicated row records which member is the job runner. The leader takes that role if it is serving requests;
+//! otherwise another serving member does (`part`). Each takeover is a log entry with a new generation. A job's writes
+//! carry its generation as a fencing token, and every member rejects writes from an older generation when it applies
+//! them (`db::Fence`). A former runner that has not yet learned of its successor therefore cannot write.
 
 mod description;
 mod keeper;

@@ -1,103 +1,62 @@
-//! microcluster turns a program into a clustered daemon.
+//! An embedded, highly available SQLite database and clustering SDK for Rust services: Raft replication, automatic
+//! failover, mTLS and join tokens, without an external etcd or PostgreSQL. The API follows Canonical's microcluster
+//! (Go); this is an independent implementation.
 //!
-//! A product links this crate and gets a control API on a unix socket, a REST API over mutual TLS,
-//! bootstrap and join by token, and a SQLite database replicated through Raft.
+//! This is a complete clustered service, with a table, a transaction and a route:
 //!
 //! ```no_run
-//! use std::sync::Arc;
-//! use std::time::Duration;
+//! use microcluster::{Daemon, Endpoint, Error, Json, Resources, Result, RunError, Server, State};
 //!
-//! use microcluster::client::MemberLocal;
-//! use microcluster::db::Consistency;
-//! use microcluster::{
-//!     Access, Daemon, Endpoint, Error, Hooks, InitConfig, Json, Path, Resources, Response, Result, RunError, Server,
-//!     Shared, State, action,
-//! };
-//! use serde::{Deserialize, Serialize};
-//!
-//! /// What the handlers and the hooks of the product share.
-//! struct Product {
-//!     started: std::time::Instant,
-//! }
-//!
-//! impl Hooks for Product {
-//!     // Every method has a default that does nothing.
-//!     async fn post_bootstrap(&self, state: &State, config: &InitConfig) -> Result<()> {
-//!         let zone = config.get("zone").map_or("default", String::as_str);
-//!         state.database()?.execute("INSERT INTO kv VALUES ('zone', ?1)", (zone,)).await?;
-//!         Ok(())
-//!     }
-//!
-//!     async fn on_new_member(&self, _state: &State, member: &MemberLocal) -> Result<()> {
-//!         println!("{} joins", member.name);
-//!         Ok(())
-//!     }
-//! }
-//!
-//! #[derive(Serialize, Deserialize)]
-//! struct Value {
-//!     text: String,
-//! }
-//!
-//! /// GET /1.0/kv/{key}
-//! async fn read_key(state: State, Path(key): Path<String>) -> Result<Json<Value>> {
-//!     let sql = "SELECT value FROM kv WHERE key = ?1";
-//!     let text = state.database()?.query_row(Consistency::Linearizable, sql, (&key,), |row| row.get(0)).await?;
-//!     Ok(Json(Value { text: text.ok_or_else(|| Error::not_found(format!("there is no key {key:?}")))? }))
-//! }
-//!
-//! /// PUT /1.0/kv/{key}
-//! async fn write_key(state: State, Path(key): Path<String>, Json(value): Json<Value>) -> Result<Response> {
-//!     let sql = "INSERT INTO kv VALUES (?1, ?2) ON CONFLICT DO UPDATE SET value = excluded.value";
-//!     state.database()?.execute(sql, (key, value.text)).await?;
-//!     Ok(Response::empty())
-//! }
-//!
-//! /// GET /metrics
-//! async fn metrics(Shared(product): Shared<Product>) -> Response {
-//!     Response::raw(format!("up_seconds {}\n", product.started.elapsed().as_secs()))
+//! /// POST /1.0/notes: stores a note and returns its ID. The limit holds across the whole cluster.
+//! async fn note_add(state: State, Json(text): Json<String>) -> Result<Json<i64>> {
+//!     let database = state.database()?;
+//!     let id = database.transaction(move |tx| {
+//!         let count: i64 = tx.query_row("SELECT count(*) FROM notes", (), |row| row.get(0))?;
+//!         if count >= 100 {
+//!             return Err(Error::conflict("the notebook is full").into());
+//!         }
+//!         tx.execute("INSERT INTO notes (text) VALUES (?1)", (&text,))?;
+//!         Ok(tx.last_insert_rowid())
+//!     });
+//!     Ok(Json(id.await?))
 //! }
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), RunError> {
-//!     let product = Arc::new(Product { started: std::time::Instant::now() });
-//!     let kv = Resources::at("1.0").endpoint(
-//!         Endpoint::new("kv/{key}")
-//!             .get(read_key)
-//!             .put(action(write_key).access(Access::Member).proxy_target().body_limit(64 << 10)),
-//!     );
-//!     let metrics = Resources::at("").endpoint(Endpoint::new("metrics").get(action(metrics).access(Access::Open)));
-//!     Daemon::builder("/var/lib/product")
+//!     let routes = Resources::at("1.0").endpoint(Endpoint::new("notes").post(note_add));
+//!     Daemon::builder("/tmp/notes")
 //!         .version(env!("CARGO_PKG_VERSION"))
-//!         .heartbeat_interval(Duration::from_secs(10))
-//!         .socket_group("adm")
-//!         // Append only: a second release adds to the end.
-//!         .schema(["CREATE TABLE kv (key TEXT PRIMARY KEY, value TEXT NOT NULL) STRICT"])
-//!         .api_extensions(["kv_history"])
-//!         .hooks(product.clone())
-//!         .shared(product)
-//!         .server("kv", Server::core_api().serve_unix().pre_init(false).resources(kv))
-//!         .server(
-//!             "metrics.internal",
-//!             Server::listen("127.0.0.1:9443")
-//!                 .dedicated_certificate()
-//!                 .drain_timeout(Duration::from_secs(5))
-//!                 .resources(metrics),
-//!         )
-//!         .pre_init_listen("10.0.0.100:8000")
-//!         // Returns after a signal or `/core/control/shutdown`.
+//!         .schema(["CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT NOT NULL) STRICT"])
+//!         .server("notes", Server::core_api().serve_unix().resources(routes))
 //!         .run()
 //!         .await
 //! }
 //! ```
 //!
-//! Where to begin:
+//! Bootstrap the cluster and add members with `microctl`, from the crate `microclusterd`. Every member serves the route
+//! and holds a full replica of the database. The handbook is in the repository's `doc/` directory; start with
+//! `doc/tutorial.md`.
 //!
-//! - [`Daemon`] describes a daemon and runs it.
-//! - [`State`] is the daemon as its handlers and [`Hooks`] see it.
-//! - [`db`] is the replicated database.
-//! - [`App`] controls a daemon from outside, and [`client`] is the client of its API.
-//! - [`testing`] runs whole clusters in one process, for a product's own tests. It needs the feature `test-util`.
+//! # Where to look
+//!
+//! | To | See |
+//! |---|---|
+//! | configure and run a daemon | [`Daemon`], [`Builder`] |
+//! | run queries and transactions | [`State::database`], [`db`] |
+//! | migrate the schema | [`Builder::schema`] |
+//! | add HTTP routes with access control | [`Server`], [`Resources`], [`Endpoint`], [`Access`] |
+//! | subscribe to row changes (CDC) | [`changes`] |
+//! | run background jobs on one member | [`Builder::job`], [`Builder::leader_task`] |
+//! | react to bootstrap, join and removal | [`Hooks`] |
+//! | package tables, routes and jobs as a library | [`Module`] |
+//! | schedule backups | [`Builder::backups`], [`Builder::backups_to`] |
+//! | control a daemon from another process | [`App`], [`client`] |
+//! | test with in-process clusters | [`testing`] |
+//!
+//! # Features
+//!
+//! - `test-util`: the [`testing`] module.
+//! - `filters`: CEL filters on the lists of members and registered machines.
 
 // The layers, lowest first (doc/architecture.md). A module uses lower layers, its own children, and siblings without a
 // loop. `tests/layers.rs` checks that.
@@ -151,9 +110,9 @@ mod daemon;
 mod listener;
 #[cfg(feature = "test-util")]
 pub mod testing;
-/// Whole clusters in one process, for a product's own tests.
+/// In-process clusters for an application's tests.
 ///
-/// This page is empty because the documentation was built without the feature `test-util`.
+/// This page is empty because the documentation was built without the `test-util` feature.
 #[cfg(all(doc, not(feature = "test-util")))]
 pub mod testing {}
 
@@ -192,7 +151,7 @@ pub use tokio_util::sync::CancellationToken;
 #[doc(hidden)]
 pub use web::{Web, WebError};
 
-// Runs the program in the README as a doctest. The crate `cluster-tests` runs those of the handbook, because the
+// Runs the example in the README as a doctest. The crate `cluster-tests` runs those of the handbook, because the
 // package does not contain the handbook.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -1,4 +1,4 @@
-//! Listeners: accept loops with limits, and connections that finish their requests when the listener is closed.
+//! Listeners: accept loops with limits, and connections that drain their requests when the listener closes.
 
 mod accept;
 mod busy_poll;
@@ -67,7 +67,7 @@ impl Listener {
         if let Some(socket) = &self.socket {
             // Removed first, so that new clients see at once that the daemon is not running.
             if let Err(e) = std::fs::remove_file(socket) {
-                tracing::debug!(error = %e, "the control socket was gone already");
+                tracing::debug!(error = %e, "the control socket was already removed");
             }
         }
         self.tasks.shutdown(drain.saturating_add(ANSWER_TIMEOUT)).await;
@@ -107,8 +107,8 @@ pub(crate) fn raise_files_max() {
         return;
     }
     match setrlimit(Resource::Nofile, Rlimit { current: limits.maximum, ..limits }) {
-        Ok(()) => tracing::debug!(files = limits.maximum, "raised the limit of open files"),
-        Err(e) => tracing::warn!(error = %e, files = limits.current, "cannot raise the limit of open files"),
+        Ok(()) => tracing::debug!(files = limits.maximum, "raised the open file limit"),
+        Err(e) => tracing::warn!(error = %e, files = limits.current, "cannot raise the open file limit"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Metrics in the text format of Prometheus: gauges, counters and histograms, with a bounded number of series.
+//! Prometheus metrics: gauges, counters and histograms, with a bounded number of series.
 
 mod family;
 pub(crate) mod process;
@@ -29,8 +29,8 @@ const FAMILIES_MAX: usize = 1_000;
 const SECONDS: [f64; 15] =
     [0.0001, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
-/// The metrics of a daemon, which `/core/1.0/metrics` shows beside its own. [`State::metrics`](crate::State::metrics)
-/// returns them. Cheap to clone.
+/// A registry of application metrics, which `/core/1.0/metrics` exports alongside the daemon's own. Returned by
+/// [`State::metrics`](crate::State::metrics). Cheap to clone.
 ///
 /// ```
 /// use std::time::Instant;
@@ -40,20 +40,22 @@ const SECONDS: [f64; 15] =
 /// async fn host_reserve(state: State) -> Result<()> {
 ///     let begun = Instant::now();
 ///     // …
-///     state.metrics().counter("inventory_reservations_total", "Reservations by their outcome").with("outcome", "new").inc();
+///     let reservations = state.metrics().counter("inventory_reservations_total", "Reservations by outcome");
+///     reservations.with("outcome", "new").inc();
 ///     state.metrics().histogram("inventory_reservation_seconds", "Time for a reservation").observe_since(begun);
 ///     Ok(())
 /// }
 /// ```
 ///
-/// - **Names** have letters, digits and `_`. Begin with the name of the product or the module, and end with the unit:
-///   `_seconds`, `_bytes`, `_total` for a counter. The first call with a name makes the metric, and further calls find
-///   it.
-/// - **Values that are read**, such as the number of rows, belong into [`Builder::measure`](crate::Builder::measure).
-/// - **Bounds.** A metric has up to 1,000 combinations of labels. All further ones share a series whose labels have the
-///   value `other`.
-/// - **Mistakes**, such as an invalid name, or a counter with the name of a gauge, are errors in the log. Then the metric
-///   works, but is not shown.
+/// - **Names** consist of letters, digits and `_`. Start with the name of the application or module, and end with the
+///   unit, such as `_seconds` or `_bytes`, or with `_total` for a counter. The first call with a name registers the
+///   metric, and later calls return it.
+/// - **Values computed at scrape time**, such as row counts, belong in [`Builder::measure`](crate::Builder::measure).
+/// - **Cardinality.** A metric has up to 1,000 label combinations. Any further combinations share one series whose
+///   labels have the value `other`.
+/// - **Mistakes**, such as an invalid name or a counter with the name of a gauge, are logged as errors. The metric can
+///   still be updated, but is not exported.
+#[doc(alias = "prometheus")]
 #[derive(Clone, Debug, Default)]
 pub struct Metrics(Arc<Mutex<BTreeMap<String, Entry>>>);
 
@@ -65,11 +67,11 @@ impl RefUnwindSafe for Metrics {}
 #[derive(Clone, Debug)]
 pub struct Gauge(Series<RawGauge>);
 
-/// A number that only grows, from 0 at the start of the daemon.
+/// A value that only increases, starting from 0 when the daemon starts.
 #[derive(Clone, Debug)]
 pub struct Counter(Series<RawCounter>);
 
-/// Counts values in ranges, for quantiles such as the median of a latency.
+/// Counts observations in buckets, for quantiles such as the median latency.
 #[derive(Clone, Debug)]
 pub struct Histogram(Series<RawHistogram>);
 
@@ -88,24 +90,24 @@ trait Kind: Sized {
 }
 
 impl Metrics {
-    /// A gauge.
+    /// Returns the gauge with this name.
     pub fn gauge(&self, name: &str, help: &str) -> Gauge {
         Gauge(Series::of(self.family(name, || Family::new(help, RawGauge::default))))
     }
 
-    /// A counter. Its name ends with `_total`, which is added if it is missing.
+    /// Returns the counter with this name. The suffix `_total` is added if it is missing.
     pub fn counter(&self, name: &str, help: &str) -> Counter {
         // The encoder adds the ending.
         let name = name.strip_suffix("_total").unwrap_or(name);
         Counter(Series::of(self.family(name, || Family::new(help, RawCounter::default))))
     }
 
-    /// A histogram of times in seconds, with bounds from 0.1 ms to 10 s.
+    /// Returns a histogram of durations in seconds, with buckets from 0.1 ms to 10 s.
     pub fn histogram(&self, name: &str, help: &str) -> Histogram {
         self.histogram_with(name, help, SECONDS)
     }
 
-    /// A histogram with these upper bounds of its ranges, in ascending order.
+    /// Returns a histogram with these upper bucket bounds, which must be in ascending order.
     pub fn histogram_with(&self, name: &str, help: &str, bounds: impl IntoIterator<Item = f64>) -> Histogram {
         let family = self.family(name, || {
             let bounds: Vec<f64> = bounds.into_iter().collect();
@@ -146,17 +148,18 @@ impl Metrics {
         let mut families = self.0.lock();
         if let Some(entry) = families.get(name) {
             return M::of(entry).cloned().unwrap_or_else(|| {
-                tracing::error!(name, "a metric is not shown: there is one of another kind with its name");
+                tracing::error!(name, "metric is not exported: a metric of another type has the same name");
                 Arc::new(make())
             });
         }
         let family = Arc::new(make());
         if !family::is_name(name) {
-            tracing::error!(name, "a metric is not shown: its name may have only letters, digits and '_'");
+            tracing::error!(name, "metric is not exported: its name may contain only letters, digits and '_'");
         } else if families.len() >= FAMILIES_MAX {
             tracing::error!(
                 name,
-                "a metric is not shown: there are {FAMILIES_MAX} already; use labels instead of names"
+                "metric is not exported: the limit of {FAMILIES_MAX} metrics is reached; use labels instead of \
+                 separate names"
             );
         } else {
             families.insert(name.to_owned(), M::entry(family.clone()));
@@ -166,7 +169,7 @@ impl Metrics {
 }
 
 impl Gauge {
-    /// The series with this label. Labels have few values, such as a status, and never a user's input.
+    /// Returns the series with this label. Use labels with few distinct values, such as a status, and never user input.
     #[must_use]
     pub fn with(self, label: &str, value: impl fmt::Display) -> Gauge {
         Gauge(self.0.with(label, value.to_string()))
@@ -177,14 +180,14 @@ impl Gauge {
         self.0.raw().set(value);
     }
 
-    /// Adds to the value, or takes from it.
+    /// Adds `difference`, which may be negative, to the value.
     pub fn add(&self, difference: f64) {
         self.0.raw().inc_by(difference);
     }
 }
 
 impl Counter {
-    /// The series with this label: see [`Gauge::with`].
+    /// Returns the series with this label. See [`Gauge::with`].
     #[must_use]
     pub fn with(self, label: &str, value: impl fmt::Display) -> Counter {
         Counter(self.0.with(label, value.to_string()))
@@ -204,18 +207,18 @@ impl Counter {
 }
 
 impl Histogram {
-    /// The series with this label: see [`Gauge::with`].
+    /// Returns the series with this label. See [`Gauge::with`].
     #[must_use]
     pub fn with(self, label: &str, value: impl fmt::Display) -> Histogram {
         Histogram(self.0.with(label, value.to_string()))
     }
 
-    /// Counts a value.
+    /// Records an observation.
     pub fn observe(&self, value: f64) {
         self.0.raw().observe(value);
     }
 
-    /// Counts the time since `begun`, in seconds.
+    /// Records the time elapsed since `begun`, in seconds.
     pub fn observe_since(&self, begun: Instant) {
         self.observe(begun.elapsed().as_secs_f64());
     }

@@ -1,5 +1,4 @@
-//! A part of a product that a library brings along: tables, servers, feeds, jobs, hooks and shared values under one
-//! name.
+//! Modules: named bundles of tables, servers, feeds, jobs, hooks and shared values, typically provided by a library.
 
 mod jobs;
 
@@ -16,11 +15,11 @@ use crate::jobs::Job;
 use crate::metrics::Metrics;
 use crate::state::{Measurement, SharedValues, State};
 
-/// A part of a daemon with a schema of its own, such as a library for several products.
-/// [`Builder::module`](crate::Builder::module) adds it to a daemon.
+/// A reusable component of a daemon with its own schema, such as a library shared by several applications. Add it with
+/// [`Builder::module`](crate::Builder::module).
 ///
-/// The methods are those of [`Builder`](crate::Builder). A library usually has a type with its settings, which becomes
-/// a module:
+/// Its methods mirror those of [`Builder`](crate::Builder). A library usually has a settings type that converts into a
+/// module:
 ///
 /// ```
 /// use microcluster::db::Consistency;
@@ -43,9 +42,10 @@ use crate::state::{Measurement, SharedValues, State};
 ///     Ok(Json(state.database()?.query(Consistency::Local, sql, (), |row| row.get(0)).await?))
 /// }
 ///
-/// let daemon = Daemon::builder("/var/lib/product").module(Inventory);
+/// let daemon = Daemon::builder("/var/lib/myapp").module(Inventory);
 /// # let _ = daemon;
 /// ```
+#[doc(alias = "plugin")]
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Module {
@@ -66,9 +66,8 @@ pub struct Module {
 }
 
 impl Module {
-    /// A module without content. The name has the form of a member's name: labels of letters, digits and hyphens, with
-    /// dots between them. The cluster stores the version of the schema under this name, so a released name must not
-    /// change.
+    /// Creates an empty module. The name follows the rules for member names: dot-separated labels of letters, digits
+    /// and hyphens. The cluster stores the schema version under this name, so never change a released name.
     pub fn new(name: impl Into<String>) -> Module {
         Module {
             name: name.into(),
@@ -87,40 +86,40 @@ impl Module {
         }
     }
 
-    /// The schema updates of this module, oldest first. They are append only, like those of the product
-    /// ([`Builder::schema`](crate::Builder::schema)), but have a version of their own: a new release of the product may
-    /// add updates to any of its modules.
+    /// Sets the module's schema migrations, oldest first. They are append-only, like the application's
+    /// ([`Builder::schema`](crate::Builder::schema)), but are versioned separately, so a new release may add migrations
+    /// to any of its modules.
     ///
-    /// An update may use only the tables of its own module. Let the names of the tables begin with that of the module,
-    /// because all modules share one database.
+    /// A migration may use only the tables of its own module. Prefix table names with the module's name, because all
+    /// modules share one database.
+    #[doc(alias = "migrations")]
     pub fn schema<S: Into<SchemaUpdate>>(mut self, updates: impl IntoIterator<Item = S>) -> Module {
         self.schemas += 1;
         self.schema = updates.into_iter().map(Into::into).collect();
         self
     }
 
-    /// Says that this release works with the module's tables from `version` on, like
-    /// [`Builder::serves_schema_since`](crate::Builder::serves_schema_since); 0 if it works without them. Its code asks
-    /// [`State::module_schema_version`].
+    /// Declares that this release works with the module's schema from `version` onwards, like
+    /// [`Builder::serves_schema_since`](crate::Builder::serves_schema_since). Use 0 if it works without its tables. The
+    /// module's code gets the current version from [`State::module_schema_version`].
     pub fn serves_schema_since(mut self, version: u64) -> Module {
         self.serves_since = Some(version);
         self
     }
 
-    /// Numbers that the cluster must not give twice, like [`Builder::counter`](crate::Builder::counter).
+    /// Registers a sequence whose numbers must never be reused, like [`Builder::counter`](crate::Builder::counter).
     pub fn counter(mut self, counter: Counter) -> Module {
         self.counters.push(counter);
         self
     }
 
-    /// Adds a server, like [`Builder::server`](crate::Builder::server). All servers of a daemon need different names.
+    /// Adds a server, like [`Builder::server`](crate::Builder::server). Server names must be unique within a daemon.
     pub fn server(mut self, name: impl Into<String>, server: impl Into<Server>) -> Module {
         self.servers.push((name.into(), server.into()));
         self
     }
 
-    /// Records the changes of some tables, like [`Builder::feed`](crate::Builder::feed). All feeds of a daemon need
-    /// different names.
+    /// Adds a change feed, like [`Builder::feed`](crate::Builder::feed). Feed names must be unique within a daemon.
     pub fn feed(mut self, name: impl Into<String>, feed: impl Into<Feed>) -> Module {
         self.feeds.push((name.into(), feed.into()));
         self
@@ -133,22 +132,22 @@ impl Module {
         self
     }
 
-    /// Adds hooks, like [`Builder::hooks`](crate::Builder::hooks). The hooks of modules run before those of the
-    /// product, in the order of the modules' names; for a stop or a removal, in reverse order.
+    /// Adds hooks, like [`Builder::hooks`](crate::Builder::hooks). Module hooks run before the application's, ordered
+    /// by module name. For a shutdown or removal, the order is reversed.
     pub fn hooks(mut self, hooks: impl Hooks) -> Module {
         self.hooks.add(hooks);
         self
     }
 
-    /// Shares a value with all handlers and hooks of the daemon, like [`Builder::shared`](crate::Builder::shared). The
-    /// start refuses two values of one type, so share a type of the module.
+    /// Shares a value with all handlers and hooks of the daemon, like [`Builder::shared`](crate::Builder::shared).
+    /// Startup fails if two values have the same type, so use a type that the module defines.
     pub fn shared<T: Send + Sync + 'static>(mut self, value: Arc<T>) -> Module {
         self.values.insert(value);
         self
     }
 
-    /// Gives a value to another module of the daemon, which [takes](Module::take_parts) the parts of all modules. The
-    /// start refuses a part that no module takes.
+    /// Contributes a value, called a part, to another module, which [collects](Module::take_parts) the parts of all
+    /// modules. Startup fails if no module collects the part.
     ///
     /// ```
     /// use std::sync::Arc;
@@ -163,7 +162,7 @@ impl Module {
     ///     _ => Ok(()),
     /// });
     /// let hosts = Module::new("hosts").part(Arc::new(Page("Hosts")));
-    /// let daemon = Daemon::builder("/var/lib/product").module(menu).module(hosts);
+    /// let daemon = Daemon::builder("/var/lib/myapp").module(menu).module(hosts);
     /// # let _ = daemon;
     ///
     /// fn titles(state: &State) -> Vec<&'static str> {
@@ -175,9 +174,9 @@ impl Module {
         self
     }
 
-    /// Takes the parts of this type that modules give with [`Module::part`], and checks them before the daemon starts.
-    /// Each part comes with the name of its module. The error says what is wrong, and the daemon does not start.
-    /// [`State::parts`] has the parts.
+    /// Collects the parts of this type that modules contribute with [`Module::part`], and validates them before the
+    /// daemon starts. Each part comes with its module's name. If validation returns an error, startup fails with that
+    /// message. [`State::parts`] returns the parts at runtime.
     pub fn take_parts<T: Send + Sync + 'static>(
         mut self,
         check: impl Fn(&[(Arc<str>, Arc<T>)]) -> std::result::Result<(), String> + Send + Sync + 'static,
@@ -186,8 +185,8 @@ impl Module {
         self
     }
 
-    /// Adds a check to `/readyz`, like [`Builder::check`](crate::Builder::check). Let its name begin with that of the
-    /// module.
+    /// Adds a readiness check to `/readyz`, like [`Builder::check`](crate::Builder::check). Prefix its name with the
+    /// module's name.
     pub fn check<F, R>(mut self, name: &str, check: F) -> Module
     where
         F: Fn(State) -> R + Send + Sync + 'static,
@@ -197,7 +196,7 @@ impl Module {
         self
     }
 
-    /// Measures something for each answer with metrics, like [`Builder::measure`](crate::Builder::measure).
+    /// Adds a collector that runs on each metrics scrape, like [`Builder::measure`](crate::Builder::measure).
     pub fn measure<F, R>(mut self, measure: F) -> Module
     where
         F: Fn(State, Metrics) -> R + Send + Sync + 'static,

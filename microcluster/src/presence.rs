@@ -1,8 +1,8 @@
-//! Presence: which machines, agents or sessions of a product are there now.
+//! Presence: heartbeat-based liveness tracking for an application's machines, agents or sessions.
 //!
-//! A beat is kept in the memory of the member that receives it. The log has two entries for a name, when it comes and
-//! when it goes, so every member knows the present names, also after a change of the leader. One member, that which
-//! runs the jobs, asks the memories of all members before it calls a name absent (`watcher`).
+//! A heartbeat is kept in memory on the member that receives it. Only a name's arrival and departure are written to the
+//! log, so every member knows the present names, even after a leader change. The job runner queries all members for
+//! recent heartbeats before it declares a name absent (`watcher`).
 
 mod memory;
 mod watcher;
@@ -26,8 +26,8 @@ const NAME_BYTES_MAX: usize = 255;
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 const PERIOD_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// A group of names that are present as long as they beat; from [`State::presence`]. The product declares the group
-/// with [`Builder::on_absent`](crate::Builder::on_absent) or [`Builder::presence`](crate::Builder::presence).
+/// A group of names, each of which is present as long as it sends heartbeats. Returned by [`State::presence`]. Declare
+/// the group with [`Builder::on_absent`](crate::Builder::on_absent) or [`Builder::presence`](crate::Builder::presence).
 ///
 /// ```
 /// use std::time::Duration;
@@ -45,6 +45,7 @@ const PERIOD_MAX: Duration = Duration::from_secs(24 * 3600);
 ///     Ok(Json(state.presence("agents").list().await?))
 /// }
 /// ```
+#[doc(alias = "liveness")]
 #[derive(Clone, Debug)]
 pub struct Presence {
     state: State,
@@ -66,7 +67,7 @@ where
 }
 
 impl State {
-    /// The names that are present in a group of the product.
+    /// Returns one of the application's presence groups.
     #[must_use]
     pub fn presence(&self, group: impl Into<String>) -> Presence {
         Presence { state: self.clone(), group: group.into() }
@@ -74,17 +75,18 @@ impl State {
 }
 
 impl Presence {
-    /// Says that `name` is there, and that its next beat comes within `period`. Any member takes any beat. Only the
-    /// first beat of a name is written to the log, and one with a longer period than before.
+    /// Records a heartbeat for `name`, whose next heartbeat is due within `period`. Any member accepts any heartbeat. A
+    /// heartbeat is written to the log only if it is the name's first or has a longer period than before.
     ///
     /// # Errors
-    /// 400 for a name that is empty or longer than 255 bytes, and for a period under 1 s or over a day; 409 when 10,000
-    /// names are present; 503 while this member has no contact with the cluster: beat on another member then.
+    /// 400 if the name is empty or longer than 255 bytes, or the period is under 1 s or over a day. 409 if 10,000 names
+    /// are already present. 503 while this member has no contact with the cluster; retry on another member.
+    #[doc(alias = "heartbeat")]
     pub async fn beat(&self, name: &str, period: Duration) -> Result<()> {
         let (memory, db) = (self.memory()?, self.state.database()?.core());
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return Err(Error::bad_request(format!(
-                "a name in the group {} has 1 to {NAME_BYTES_MAX} bytes; this one has {}",
+                "a name in the group {} must have 1 to {NAME_BYTES_MAX} bytes; this one has {}",
                 self.group,
                 name.len()
             )));
@@ -96,7 +98,7 @@ impl Presence {
             )));
         }
         if !db.status().has_quorum {
-            let message = "this member has no contact with its cluster; send the beat to another member";
+            let message = "this member has no contact with its cluster; send the heartbeat to another member";
             return Err(Error::unavailable(message).retry_after(1));
         }
         let period_ms = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
@@ -107,10 +109,10 @@ impl Presence {
         Ok(())
     }
 
-    /// The present names in their order, as far as this member's replica is.
+    /// Returns the present names in sorted order, according to the local replica.
     ///
     /// # Errors
-    /// 503 while the daemon is not a member of a cluster, or waits for an upgrade.
+    /// 503 while the daemon is not a cluster member or is waiting for an upgrade.
     pub async fn list(&self) -> Result<Vec<String>> {
         self.memory()?;
         let sql = "SELECT name FROM core_cluster_presence WHERE group_name = ?1 ORDER BY name";
@@ -138,7 +140,7 @@ impl Presence {
             ON CONFLICT (group_name, name) DO UPDATE SET period_ms = max(period_ms, excluded.period_ms)";
         match db.execute(sql, (&self.group, name, period_ms, NAMES_MAX as i64)).await? {
             0 => Err(Error::conflict(format!(
-                "{NAMES_MAX} names are present in the group {}, which is the most; use several groups",
+                "{NAMES_MAX} names are present in the group {}, which is the maximum; use several groups",
                 self.group
             ))),
             _ => Ok(()),

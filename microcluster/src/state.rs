@@ -1,4 +1,4 @@
-//! The daemon as handlers and hooks see it: its settings, its lifecycle, and the commands that change that.
+//! The daemon state available to handlers and hooks: settings, lifecycle, and the commands that change them.
 
 mod commands;
 mod connect;
@@ -36,8 +36,8 @@ pub(crate) use log_levels::LogLevels;
 pub(crate) use measure::{Measurement, Measurements};
 pub(crate) use shared_values::{PartError, SharedValues};
 
-/// The daemon as handlers and hooks see it: an extractor for handlers, the first argument of every hook, and for tests
-/// [`Handle::state`](crate::Handle::state). Cheap to clone.
+/// A handle to the running daemon. Handlers use it as an extractor, every hook receives it as its first argument, and
+/// tests get it from [`Handle::state`](crate::Handle::state). Cheap to clone.
 ///
 /// ```
 /// use microcluster::{Json, Result, State};
@@ -138,14 +138,14 @@ impl State {
         self.node().ok().map(|node| node.address)
     }
 
-    /// The name that this daemon is about to have. Only the hooks `pre_init` and `pre_join` get it.
+    /// The name that this daemon is about to get. Set only in the `pre_init` and `pre_join` hooks.
     ///
     /// ```
     /// use microcluster::{Hooks, InitConfig, Result, State};
     ///
-    /// struct Product;
+    /// struct MyHooks;
     ///
-    /// impl Hooks for Product {
+    /// impl Hooks for MyHooks {
     ///     async fn pre_init(&self, state: &State, _bootstrap: bool, _config: &InitConfig) -> Result<()> {
     ///         println!("this machine becomes {:?} at {:?}", state.new_name(), state.new_address());
     ///         Ok(())
@@ -157,20 +157,20 @@ impl State {
         Some(self.1.as_ref()?.new_identity.as_ref()?.name.clone())
     }
 
-    /// The cluster address that this daemon is about to have. Only the hooks `pre_init` and `pre_join` get it.
+    /// The cluster address that this daemon is about to get. Set only in the `pre_init` and `pre_join` hooks.
     #[must_use]
     pub fn new_address(&self) -> Option<Address> {
         Some(self.1.as_ref()?.new_identity.as_ref()?.address)
     }
 
-    /// The version of the product.
+    /// The application version.
     #[must_use]
     pub fn version(&self) -> &str {
         &self.settings().version
     }
 
-    /// Completes when the daemon stops, in a hook also when its timeout is over, and in a job also when another member
-    /// is to run it. Work with this state should end then.
+    /// Completes when work that uses this state should stop: on daemon shutdown, when a hook's timeout expires, or when
+    /// a job has to move to another member.
     ///
     /// ```
     /// # async fn poll(state: &microcluster::State, mut ticks: tokio::time::Interval) -> microcluster::Result<()> {
@@ -186,7 +186,8 @@ impl State {
         self.cancellation().cancelled().await;
     }
 
-    /// A token that is cancelled when [`State::cancelled`] completes. Cancelling it affects nothing else.
+    /// Returns a token that is cancelled when [`State::cancelled`] completes. Cancelling the token affects nothing
+    /// else.
     #[must_use]
     pub fn cancellation(&self) -> CancellationToken {
         self.1.as_ref().map_or(&self.0.stopping, |call| &call.cancelled).child_token()
@@ -195,7 +196,7 @@ impl State {
     /// The replicated database.
     ///
     /// # Errors
-    /// 503 while the daemon is not a member of a cluster, or waits for an upgrade.
+    /// 503 while the daemon is not a cluster member or is waiting for an upgrade.
     pub fn database(&self) -> Result<Database, Error> {
         let node = self.node()?;
         node.is_current()?;
@@ -203,7 +204,7 @@ impl State {
         Ok(fence.map_or_else(|| node.database.clone(), |fence| node.database.fenced(fence)))
     }
 
-    /// Follows a feed of the product: all changes after this call.
+    /// Subscribes to one of the application's change feeds, starting with the first change after this call.
     ///
     /// ```
     /// # async fn example(state: microcluster::State) -> microcluster::Result<()> {
@@ -216,15 +217,16 @@ impl State {
     /// ```
     ///
     /// # Errors
-    /// 503 while the daemon is not a member of a cluster, waits for an upgrade, or has no quorum.
+    /// 503 while the daemon is not a cluster member, is waiting for an upgrade, or has no quorum.
+    #[doc(alias = "subscribe")]
     pub async fn feed(&self, name: &str) -> Result<Follower<FeedChange>, Error> {
         self.follow(name, None).await
     }
 
-    /// Follows a feed of the product from the last number that the caller has seen, on any member.
+    /// Resumes a change feed after the last sequence number that the caller has seen. Works on any member.
     ///
     /// # Errors
-    /// As [`State::feed`]; 410 if some of the changes after that number are not kept any more.
+    /// Same as [`State::feed`], or 410 if some changes after that number are no longer retained.
     pub async fn feed_after(&self, name: &str, number: i64) -> Result<Follower<FeedChange>, Error> {
         self.follow(name, Some(number)).await
     }
@@ -242,25 +244,26 @@ impl State {
         Ok(feed.follow(&node.database, after).await?)
     }
 
-    /// Clients of the members of the cluster, also while this member waits for an upgrade.
+    /// Returns a source of clients for the cluster members. Also works while this member is waiting for an upgrade.
     ///
     /// # Errors
-    /// 503 while the daemon is not a member of a cluster.
+    /// 503 while the daemon is not a cluster member.
     pub fn connect(&self) -> Result<Connect, Error> {
         Ok(Connect { node: self.node()? })
     }
 
-    /// The members of the cluster with their roles, and whether they answer now. It asks all of them, which takes up to
-    /// a few seconds if some do not answer.
+    /// Lists the cluster members with their roles and whether they are reachable. This probes all members, which can
+    /// take a few seconds if some are unresponsive.
     ///
     /// # Errors
-    /// 503 while the daemon is not a member of a cluster.
+    /// 503 while the daemon is not a cluster member.
     pub async fn members(&self) -> Result<Vec<MemberReport>, Error> {
         Ok(self.node()?.members().await?)
     }
 
-    /// The user with this bearer token, as far as this member knows; `None` if the token is unknown, revoked or
-    /// expired. A token that was made a moment ago may be unknown: [`State::find_user_of_token`] asks the cluster.
+    /// Looks up the user with this bearer token on this member only. Returns `None` if the token is unknown, revoked or
+    /// expired. A newly created token may not have replicated yet; [`State::find_user_of_token`] also checks with the
+    /// cluster.
     #[must_use]
     pub fn user_of_token(&self, token: &str) -> Option<User> {
         let node = self.node().ok()?;
@@ -268,11 +271,12 @@ impl State {
         Some(node.users.find(kind, &fingerprint, node.now())?.user.clone())
     }
 
-    /// The user with this bearer token; `None` if the token is unknown, revoked or expired. For programs that ask whose
-    /// token they got. It also knows the tokens of [`Issuers`](crate::Issuers).
+    /// Looks up the user with this bearer token, checking with the cluster if this member does not know it. Returns
+    /// `None` if the token is unknown, revoked or expired. Use this for services that validate the tokens they receive.
+    /// Also accepts tokens from OIDC [`Issuers`](crate::Issuers).
     ///
     /// # Errors
-    /// 503 while the daemon is not a member of a cluster, or if it does not know the token and has no quorum.
+    /// 503 while the daemon is not a cluster member, or if it does not know the token and has no quorum.
     pub async fn find_user_of_token(&self, token: &str) -> Result<Option<User>, Error> {
         if let Some(user) = self.user_of_token(token) {
             return Ok(Some(user));
@@ -287,33 +291,32 @@ impl State {
         Ok(node.look_up(kind, fingerprint).await?.map(|credential| credential.user.clone()))
     }
 
-    /// The value of this type that the product gave to [`crate::Builder::shared`].
+    /// Returns the value of this type that the application passed to [`crate::Builder::shared`].
     #[must_use]
     pub fn shared<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
         self.0.values.find()
     }
 
-    /// The parts of this type that the modules of the daemon give with [`crate::Module::part`], in the order of the
-    /// modules' names.
+    /// Returns the parts of this type that modules contributed with [`crate::Module::part`], ordered by module name.
     #[must_use]
     pub fn parts<T: Send + Sync + 'static>(&self) -> Vec<Arc<T>> {
         self.0.values.parts().into_iter().map(|(_, part)| part).collect()
     }
 
-    /// The metrics that the daemon counts until it ends.
+    /// The metrics registry, which lives as long as the daemon.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
     }
 
-    /// The state directory. A product can keep local files in it under its own names; data for all members belongs into
-    /// the database.
+    /// The state directory. An application can keep local files in it under its own names. Data that all members need
+    /// belongs in the database.
     #[must_use]
     pub fn state_dir(&self) -> &Path {
         self.0.dir.path()
     }
 
-    /// The present addresses of the additional servers, by name. Servers that have none are left out.
+    /// Returns the current addresses of the additional servers by name. Servers without an address are omitted.
     #[must_use]
     pub fn servers(&self) -> BTreeMap<Name, Address> {
         let usual = self.settings().servers.iter().filter_map(|(name, address)| Some((name.clone(), (*address)?)));
@@ -324,8 +327,8 @@ impl State {
         servers
     }
 
-    /// The members that this one trusts, with their certificates, by name. This member is among them. Empty before
-    /// initialisation.
+    /// Returns the members that this one trusts, including itself, with their certificates, sorted by name. Empty
+    /// before initialisation.
     ///
     /// ```
     /// use microcluster::State;
@@ -342,7 +345,7 @@ impl State {
         members
     }
 
-    /// The certificate of the cluster, in PEM; `None` before initialisation.
+    /// The cluster certificate, in PEM; `None` before initialisation.
     #[must_use]
     pub fn cluster_certificate(&self) -> Option<String> {
         self.node().ok().map(|node| node.certificates.cluster.current().certificate.pem)
@@ -360,9 +363,9 @@ impl State {
         self.0.audit.is_some()
     }
 
-    /// Writes a line of the product into the audit log, as JSON. It does not wait for the disk, and does nothing
-    /// without an audit log. A handler whose line takes the place of the daemon's own puts
-    /// [`OwnAuditLine`](crate::OwnAuditLine) into the extensions of its answer.
+    /// Appends an application-defined JSON entry to the audit log. Does not wait for the disk, and does nothing if
+    /// there is no audit log. To replace the daemon's own entry for a request, a handler inserts
+    /// [`OwnAuditLine`](crate::OwnAuditLine) into its response's extensions.
     pub fn write_audit_line(&self, line: &impl serde::Serialize) {
         if let Some(log) = self.audit() {
             log.write(line);

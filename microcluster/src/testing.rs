@@ -1,14 +1,13 @@
-//! Whole clusters in one process, for a product's own tests: on free ports of loopback, in temporary directories, with
-//! mutual TLS.
+//! In-process clusters for an application's tests. They use free loopback ports, temporary directories and mutual TLS.
 //!
-//! A product enables the feature `test-util` for its tests, with the path of its checkout of this project:
+//! Enable the `test-util` feature for your tests, using the path to your checkout of this project:
 //!
 //! ```text
 //! cargo add --dev --path ../microcluster/microcluster --features test-util
 //! ```
 //!
-//! A test, such as a `#[tokio::test]`, then starts a [`Cluster`] of the product's daemons. It can stop, kill or pause
-//! its members and divide the network. Errors panic, so that the test fails.
+//! A test, such as a `#[tokio::test]`, can then start a [`Cluster`] of the application's daemons, stop, kill or pause
+//! its members, and partition the network. Errors panic, which fails the test.
 //!
 //! ```no_run
 //! use microcluster::testing::Cluster;
@@ -52,7 +51,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Describe = Arc<dyn Fn(Builder) -> Builder + Send + Sync>;
 
-/// Several daemons of a product, `n1`, `n2` and so on.
+/// A test cluster of daemons named `n1`, `n2` and so on.
 pub struct Cluster {
     members: Vec<Member>,
     describe: Describe,
@@ -72,7 +71,7 @@ pub struct Member {
 }
 
 impl Cluster {
-    /// Starts a cluster of `size` members. `describe` turns the given builder into the product's daemon.
+    /// Starts a cluster of `size` members. `describe` configures each member's builder.
     pub async fn start(size: usize, describe: impl Fn(Builder) -> Builder + Send + Sync + 'static) -> Cluster {
         let mut cluster = Cluster { members: Vec::new(), describe: Arc::new(describe), divided: Vec::new() };
         for _ in 0..size {
@@ -81,13 +80,13 @@ impl Cluster {
         cluster
     }
 
-    /// A member, counted from 0.
+    /// Returns the member at a zero-based index.
     #[must_use]
     pub fn member(&self, index: usize) -> &Member {
         &self.members[index]
     }
 
-    /// A member to stop, kill and start, counted from 0.
+    /// Returns the member at a zero-based index, to stop, kill or start it.
     pub fn member_mut(&mut self, index: usize) -> &mut Member {
         &mut self.members[index]
     }
@@ -97,7 +96,7 @@ impl Cluster {
         self.members.iter()
     }
 
-    /// Adds a member. It joins through a member that runs; the first one bootstraps the cluster.
+    /// Adds a member, which joins through a running member. The first member bootstraps the cluster.
     pub async fn add(&mut self) -> &mut Member {
         let member = self.begin_member().await;
         match self.members.iter().find(|other| other.running.is_some()) {
@@ -117,7 +116,7 @@ impl Cluster {
         self.members.last_mut().expect("it was added")
     }
 
-    /// Adds a running daemon that is not a member yet, at the end.
+    /// Appends a running daemon that is not a member yet.
     pub async fn add_uninitialised(&mut self) -> &mut Member {
         let member = self.begin_member().await;
         self.members.push(member);
@@ -130,8 +129,9 @@ impl Cluster {
         member
     }
 
-    /// Divides the network between these members, counted from 0, and all others. They lose contact without an error,
-    /// as behind a switch that drops packets. Control sockets still work. An earlier partition is healed first.
+    /// Partitions the network between the members at these zero-based indices and all others. They lose contact without
+    /// an error, as if a switch dropped their packets. Control sockets still work. Any earlier partition is healed
+    /// first.
     pub fn partition(&mut self, side: &[usize]) {
         self.heal();
         let (one, other): (Vec<_>, Vec<_>) = self.members.iter().enumerate().partition(|(at, _)| side.contains(at));
@@ -143,14 +143,14 @@ impl Cluster {
         partition::divide(self.divided.iter().copied());
     }
 
-    /// Ends the partition. Data that was sent meanwhile arrives, unless its sender has given up.
+    /// Heals the partition. Data sent during the partition is delivered, unless its sender has given up.
     pub fn heal(&mut self) {
         partition::heal(self.divided.drain(..));
     }
 
-    /// Waits until a running member leads with a quorum, and returns its index.
+    /// Waits until a running member is the leader and has a quorum, and returns its index.
     pub async fn leader(&self) -> usize {
-        eventually("a member leads", async || {
+        eventually("a leader is elected", async || {
             let leads = |member: &Member| {
                 // A paused member shows its old status.
                 let running = member.running.as_ref().filter(|_| member.paused.is_none())?;
@@ -177,45 +177,45 @@ impl Member {
         }
     }
 
-    /// Its name.
+    /// The member's name.
     #[must_use]
     pub fn name(&self) -> &Name {
         &self.name
     }
 
-    /// Its cluster address.
+    /// The member's cluster address.
     #[must_use]
     pub fn address(&self) -> Address {
         self.address
     }
 
-    /// Its state directory.
+    /// The member's state directory.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// The daemon as its handlers and hooks see it.
+    /// The [`State`] that the member's handlers and hooks receive.
     #[must_use]
     pub fn state(&self) -> &State {
-        self.running.as_ref().expect("the member runs").1.state()
+        self.running.as_ref().expect("the member must be running").1.state()
     }
 
-    /// Controls the daemon from outside.
+    /// Returns an [`App`] that controls the daemon.
     #[must_use]
     pub fn app(&self) -> App {
         App::new(self.dir())
     }
 
-    /// A client for its control socket.
+    /// Returns a client for the member's control socket.
     #[must_use]
     pub fn client(&self) -> Client {
         self.app().local_client()
     }
 
-    /// Starts the daemon, for the first time or again.
+    /// Starts or restarts the daemon.
     pub async fn start(&mut self) {
-        assert!(self.running.is_none(), "{} runs already", self.name);
+        assert!(self.running.is_none(), "{} is already running", self.name);
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
         let handle = eventually("the daemon starts", async || {
@@ -223,7 +223,7 @@ impl Member {
             match runtime.spawn(builder.start()).await.expect("the start does not panic") {
                 // A daemon that was killed a moment ago may still hold the directory.
                 Err(held @ StartError::Held { .. }) => Err(held),
-                Err(e) => panic!("{} does not start: {}", self.name, crate::error::Chain(&e)),
+                Err(e) => panic!("{} failed to start: {}", self.name, crate::error::Chain(&e)),
                 Ok(handle) => Ok(handle),
             }
         })
@@ -231,10 +231,10 @@ impl Member {
         self.running = Some((runtime, handle));
     }
 
-    /// Stops the daemon as a signal does, and waits until it has stopped.
+    /// Shuts the daemon down gracefully, as a signal does, and waits until it has stopped.
     pub async fn stop(&mut self) {
         self.paused = None;
-        let (runtime, handle) = self.running.take().expect("the member runs");
+        let (runtime, handle) = self.running.take().expect("the member must be running");
         handle.shutdown().await;
         handle.wait().await.expect("the daemon stops without an error");
         runtime.shutdown_background();
@@ -242,7 +242,7 @@ impl Member {
 
     /// Pauses the daemon. To the other members it looks like a machine whose packets are dropped.
     pub fn pause(&mut self) {
-        let (runtime, _) = self.running.as_ref().expect("the member runs");
+        let (runtime, _) = self.running.as_ref().expect("the member must be running");
         let ((hold, held), (blocks, is_blocked)) = (mpsc::channel::<()>(), mpsc::channel::<()>());
         // Blocks the only worker of the runtime.
         runtime.spawn(async move {
@@ -256,7 +256,7 @@ impl Member {
 
     /// Resumes a paused daemon.
     pub fn resume(&mut self) {
-        self.paused.take().expect("the member is paused");
+        self.paused.take().expect("the member must be paused");
     }
 
     fn way_to(&self, other: &Member) -> Way {
@@ -264,10 +264,10 @@ impl Member {
         (Fingerprint::of_pem(&certificate).expect("a certificate"), other.address.socket_addr())
     }
 
-    /// Kills the daemon: its tasks end wherever they are.
+    /// Kills the daemon: its tasks are aborted without cleanup, as in a crash.
     pub fn kill(&mut self) {
         self.paused = None;
-        let (runtime, handle) = self.running.take().expect("the member runs");
+        let (runtime, handle) = self.running.take().expect("the member must be running");
         end(runtime, handle);
     }
 }
@@ -305,21 +305,21 @@ impl fmt::Debug for Member {
 /// Waits until `condition` returns `Ok`, and returns its value.
 ///
 /// # Panics
-/// After a minute, with `what` and the last error.
+/// Panics after a minute, with `what` and the last error.
 pub async fn eventually<T, E: fmt::Display, F: AsyncFnMut() -> Result<T, E>>(what: &str, mut condition: F) -> T {
     let deadline = Instant::now() + DEADLINE;
     loop {
         match condition().await {
             Ok(held) => return held,
             Err(reason) if Instant::now() >= deadline => {
-                panic!("{what}: not within {} s; the last time: {reason}", DEADLINE.as_secs())
+                panic!("{what}: timed out after {} s; last error: {reason}", DEADLINE.as_secs())
             }
             Err(_) => tokio::time::sleep(PAUSE).await,
         }
     }
 }
 
-/// Method and path of every route of the Core API, including those between members.
+/// Returns the method and path of every Core API route, including the internal ones.
 #[must_use]
 pub fn core_routes() -> Vec<(String, String)> {
     let method = |route: &Route| route.method.as_ref().map_or_else(String::new, ToString::to_string);

@@ -1,4 +1,4 @@
-//! The lines of the audit log: each request that changes something, and each refused one, with its caller and outcome.
+//! Audit log entries: one for each mutating or rejected request, with its caller and outcome.
 
 use std::time::Instant;
 
@@ -13,8 +13,8 @@ use super::context::RequestContext;
 use super::routes::{Peer, Route};
 use crate::audit::AuditLog;
 
-/// In the extensions of an answer: the product has an audit log in a form of its own, so the daemon writes no line
-/// about the request. See [`State::write_audit_line`](crate::State::write_audit_line).
+/// A response extension that suppresses the daemon's audit log entry for the request. Use it if the application writes
+/// an entry in its own format with [`State::write_audit_line`](crate::State::write_audit_line).
 #[derive(Clone, Copy, Debug)]
 pub struct OwnAuditLine;
 

@@ -1,7 +1,7 @@
-//! The body of a request: its bounds, and what a handler leaves unread.
+//! Request bodies: size and time limits, and draining what a handler leaves unread.
 //!
-//! Over HTTP/1.1 many clients send a whole request before they read the answer. If the daemon closes the connection
-//! meanwhile, they see a broken pipe and lose the answer. So the daemon reads the rest and throws it away.
+//! Many HTTP/1.1 clients send the whole request before they read the response. If the daemon closes the connection
+//! first, they see a broken pipe and lose the response. The daemon therefore reads and discards the rest of the body.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -27,7 +27,7 @@ const SHORT_BODY_BYTES: u64 = 64 << 10;
 /// What a handler leaves unread of a body.
 pub(super) struct Unread(Option<oneshot::Receiver<Body>>);
 
-/// A body that goes back to its owner when it is dropped before its end.
+/// A body that returns to its owner if it is dropped before it is fully read.
 struct Lent {
     body: Body,
     owner: Option<oneshot::Sender<Body>>,
@@ -47,8 +47,7 @@ pub(super) fn bound(request: &mut Request, bytes_max: usize) -> Unread {
     Unread(Some(unread))
 }
 
-/// Reads the whole body, up to the bound of its route. The future has no room for the head of the request, so that it
-/// is small.
+/// Reads the whole body, up to its route's limit. The future does not hold the request head, which keeps it small.
 pub(crate) fn read_body(request: Request) -> impl Future<Output = Result<Bytes, Error>> + Send {
     let bounds = RequestContext::of(request.extensions()).map(bounds);
     let body = request.into_body();
@@ -68,9 +67,9 @@ async fn read_within((timeout, bytes_max): (Duration, usize), body: Body) -> Res
     match tokio::time::timeout(timeout, body.collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(e)) if is_over_limit(&e) => Err(too_large(bytes_max)),
-        Ok(Err(e)) => Err(Error::bad_request("the body of the request ended early").caused_by(e)),
+        Ok(Err(e)) => Err(Error::bad_request("the request body is truncated").caused_by(e)),
         Err(_) => {
-            let late = format!("the body of the request did not come within {timeout:?}");
+            let late = format!("the request body did not arrive within {timeout:?}");
             Err(Error::new(StatusCode::REQUEST_TIMEOUT, late))
         }
     }
@@ -78,7 +77,7 @@ async fn read_within((timeout, bytes_max): (Duration, usize), body: Body) -> Res
 
 /// The answer to a body over its bound.
 pub(super) fn too_large(max: usize) -> Error {
-    Error::too_large(format!("the body of the request is larger than {max} bytes"))
+    Error::too_large(format!("the request body is larger than {max} bytes"))
 }
 
 /// Throws away the body of a request that is refused before its handler runs.

@@ -1,4 +1,4 @@
-//! The caller of a request, as far as its connection proves the identity.
+//! The authenticated identity of a request's caller.
 
 use std::net::SocketAddr;
 
@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::state::State;
 use crate::trust::{TrustedAs, TrustedMember};
 
-/// The client that sent a request. An extractor for handlers, and an argument of a product's own access check.
+/// The client that sent a request. Handlers use it as an extractor, and custom access checks receive it as an argument.
 ///
 /// ```
 /// use microcluster::{Caller, Json};
@@ -34,21 +34,21 @@ use crate::trust::{TrustedAs, TrustedMember};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Caller {
-    /// A user of the control socket on this machine, who may do everything.
+    /// A local user of the control socket, who has all permissions.
     Socket,
     /// A member of the cluster.
     Member(Name),
-    /// A user of the cluster: a person or a program that is no member.
+    /// An authenticated user: a person or service that is not a member.
     User(User),
-    /// A client with a certificate that belongs to no member and no user. The client has proven that it owns the key,
-    /// and nothing else.
+    /// A client whose certificate belongs to neither a member nor a user. It has proven only that it holds the private
+    /// key.
     Certificate(Fingerprint),
     /// A client without a certificate.
     Anonymous,
 }
 
-/// Whether the request is a notification: part of a fan-out to all members, which its receivers do not repeat. An
-/// extractor for handlers.
+/// An extractor that tells whether the request is a notification: part of a fan-out to all members, which the receiver
+/// must not repeat.
 ///
 /// ```
 /// use microcluster::{Notification, Response};
@@ -63,9 +63,9 @@ pub enum Caller {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Notification(pub bool);
 
-/// The address of the client at the other end of the connection. An extractor for handlers.
+/// An extractor for the remote address of the connection.
 ///
-/// `None` at the control socket, where clients have no address.
+/// `None` on the control socket, where clients have no address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientAddress(pub Option<SocketAddr>);
 

@@ -1,5 +1,5 @@
-//! What a request must pass before its body is read: the rights of its caller, the phase of the daemon, the version of
-//! the cluster, and the size that it announces.
+//! Checks that run before a request body is read: the caller's permissions, the daemon's lifecycle phase, the cluster
+//! version and the announced body size.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -83,7 +83,7 @@ pub(super) async fn check(route: &Route, context: &RequestContext, head: Head<'_
         let checked = AssertUnwindSafe(check(context.state.clone(), caller, head)).catch_unwind();
         checked.await.unwrap_or_else(|panic| {
             tracing::error!(path = &*route.path, panic = panic_message(&*panic), "an access check panicked");
-            Err(Error::internal("the request failed inside the daemon; its log says why"))
+            Err(Error::internal("internal error; see the daemon's log for details"))
         })?;
     }
     let length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
@@ -145,8 +145,8 @@ fn check_recovery(context: &RequestContext, header: Option<&HeaderValue>) -> Res
         return Ok(());
     }
     let message = format!(
-        "{} refuses requests of a member whose database stems from another recovery of the cluster; the logs of \
-         both say what to do",
+        "{} rejects requests from a member whose database comes from another recovery of the cluster; see the logs of \
+         both members for what to do",
         node.name
     );
     Err(Error::new(StatusCode::PRECONDITION_FAILED, message))

@@ -1,5 +1,5 @@
-//! Ends every websocket with a close frame, even if its handler is cancelled. The handler owns the websocket, so the
-//! stream below it returns to the daemon when the handler drops it, and the daemon sends the frame.
+//! Sends a close frame on every WebSocket, even if its handler is cancelled. The handler owns the WebSocket; when it
+//! drops it, the underlying stream returns to the daemon, which sends the frame.
 
 use std::fmt;
 use std::io;
@@ -23,7 +23,7 @@ pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for S {}
 
-/// Why a websocket ends.
+/// Why a WebSocket is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     /// The handler returned.
@@ -65,7 +65,7 @@ struct Returned {
     frames: Frames,
 }
 
-/// Ends a websocket that its handler has dropped.
+/// Closes a WebSocket that its handler has dropped.
 pub(crate) struct Closing(oneshot::Receiver<Returned>);
 
 impl End {
@@ -73,10 +73,10 @@ impl End {
     fn code(self) -> (u16, &'static str) {
         match self {
             End::Done | End::BrokenOff => (1000, ""),
-            End::Stop => (1001, "the daemon stops"),
+            End::Stop => (1001, "the daemon is shutting down"),
             End::Removed => (1008, "the member was removed from the cluster"),
             End::Revoked => (1008, "the credential was revoked or has expired"),
-            End::Failed => (1011, "the daemon failed; its log says why"),
+            End::Failed => (1011, "internal error; see the daemon's log for details"),
         }
     }
 }
@@ -125,8 +125,8 @@ impl Closing {
         };
         match tokio::time::timeout(ANSWER_TIMEOUT, close).await {
             Ok(Ok(())) => {}
-            Ok(Err(e)) => tracing::debug!(error = %e, "a websocket ended without a close frame"),
-            Err(_) => tracing::debug!("the client of a websocket did not answer the close frame"),
+            Ok(Err(e)) => tracing::debug!(error = %e, "WebSocket closed without a close frame"),
+            Err(_) => tracing::debug!("WebSocket client did not respond to the close frame"),
         }
     }
 }

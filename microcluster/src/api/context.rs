@@ -1,4 +1,4 @@
-//! What the daemon knows of a request, beside what the client sent. It travels in the extensions of the request.
+//! Per-request context that the daemon adds to the request's extensions.
 
 use std::fmt;
 use std::sync::Arc;
@@ -69,8 +69,8 @@ impl RequestContext {
         }
     }
 
-    /// Done when the calling member is removed from the cluster, or the credential of the calling user ends: the open
-    /// streams end then. Never done for other callers.
+    /// Completes when the calling member is removed from the cluster, or the calling user's credential is revoked or
+    /// expires. Open streams are then closed. Never completes for other callers.
     pub fn removal(&self) -> BoxFuture<'static, End> {
         if let Some(credential) = &self.user {
             return Box::pin(credential.ended().map(|()| End::Revoked));

@@ -1,5 +1,5 @@
-//! Takes each request to its handler: finds the route, checks the caller, the phase and the size of the body, and
-//! forwards the request if another member has to answer it.
+//! Dispatches requests: finds the route, checks the caller, lifecycle phase and body size, and forwards the request if
+//! another member has to handle it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -148,7 +148,7 @@ impl Api {
 
     /// Counts an open connection until the guard is dropped.
     pub fn connected(&self, listener: ListenerKind) -> OpenConnection {
-        let open = self.state.metrics().gauge("microcluster_connections", "Open connections of clients and members");
+        let open = self.state.metrics().gauge("microcluster_connections", "Open client and member connections");
         let open = open.with("listener", listener.name());
         open.add(1.0);
         OpenConnection(open)
@@ -268,7 +268,7 @@ impl PathRoutes {
         let changes = *request.method() != Method::GET && *request.method() != Method::HEAD;
         if route.access == Access::Socket && changes && route.traced {
             // The span names the user and the process.
-            tracing::info!("asked to change the daemon or its cluster over the control socket");
+            tracing::info!("received a control socket request to change the daemon or its cluster");
         }
         context.body_max = route.body_max;
         context.forward_timeout = forward::timeout(route, context.state.settings().hook_timeout);
@@ -314,7 +314,7 @@ impl PathRoutes {
         self.token_slots
             .clone()
             .try_acquire_owned()
-            .map_err(|_| Error::unavailable("too many machines ask to join at the same time; try again").retry_after(1))
+            .map_err(|_| Error::unavailable("too many concurrent join requests; try again").retry_after(1))
     }
 
     /// Answers a method that has no route: OPTIONS with the methods of the path, all others with an error.
@@ -325,7 +325,7 @@ impl PathRoutes {
         } else {
             let (method, path) = (request.method(), request.uri().path());
             let allow = self.allow.to_str().unwrap_or_default();
-            let message = format!("{method} is not possible on {path}; possible are {allow}");
+            let message = format!("{method} is not allowed on {path}; allowed methods: {allow}");
             Error::new(StatusCode::METHOD_NOT_ALLOWED, message).into_response()
         };
         response.headers_mut().insert(ALLOW, self.allow.clone());
@@ -333,8 +333,8 @@ impl PathRoutes {
     }
 }
 
-/// The span of a request. Its level is error, so that every log filter keeps it. The texts are displayed, because
-/// looking for what to escape in them takes longer than the rest.
+/// The tracing span of a request. Its level is error, so that every log filter keeps it. Strings are recorded with
+/// `Display`, because scanning them for characters to escape would dominate the cost.
 fn span(context: &RequestContext, request: &Request) -> Span {
     tracing::error_span!(
         "request",
@@ -376,7 +376,7 @@ async fn run(
     };
     done.unwrap_or_else(|panic| {
         tracing::error!(path = &*route.path, panic = panic_message(&*panic), "a handler panicked");
-        Error::internal("the request failed inside the daemon; its log says why").into_response()
+        Error::internal("internal error; see the daemon's log for details").into_response()
     })
 }
 
@@ -397,14 +397,14 @@ async fn forward(route: &Route, state: &State, request: Request) -> Result<Outco
 }
 
 fn too_many() -> Error {
-    let message = "this member handles too many requests at the same time; try again, or ask another member";
+    let message = "this member is handling too many concurrent requests; try again, or use another member";
     Error::new(StatusCode::TOO_MANY_REQUESTS, message).retry_after(1)
 }
 
 async fn within(timeout: Option<Duration>, run: impl Future<Output = Response>) -> Response {
     let Some(timeout) = timeout else { return run.await };
     tokio::time::timeout(timeout, run).await.unwrap_or_else(|_| {
-        let message = format!("the request was cancelled after {timeout:?}; what it changed is unknown");
+        let message = format!("the request timed out after {timeout:?} and was cancelled; its outcome is unknown");
         Error::timeout(message).into_response()
     })
 }
@@ -413,7 +413,7 @@ async fn unknown_path(meter: Arc<Meter>, mut request: Request) -> Response {
     let begun = Instant::now();
     let is_known = RequestContext::of(request.extensions()).is_ok_and(is_on_socket);
     drain_refused(&mut request, is_known).await;
-    let response = Error::not_found(format!("there is nothing at {}", request.uri().path())).into_response();
+    let response = Error::not_found(format!("no route matches {}", request.uri().path())).into_response();
     meter.note(request.method(), response.status(), begun);
     response
 }

@@ -1,5 +1,5 @@
-//! Answers without an end of their own, such as a watch or server-sent events. The daemon ends them between two pieces
-//! when it stops. Otherwise they would delay the stop for the whole drain timeout, and then look broken to their
+//! Long-lived streaming responses, such as watches and server-sent events. On shutdown the daemon closes them between
+//! two chunks. Otherwise they would delay shutdown for the whole drain timeout and then look truncated to their
 //! clients.
 
 use std::pin::Pin;
@@ -32,7 +32,7 @@ pub(super) fn is_endless(response: &Response) -> bool {
     has_events || response.headers().contains_key(ENDLESS)
 }
 
-/// Ends an answer when `over` is done. To the client the answer looks complete.
+/// Closes a streaming response when `over` completes. To the client, the response looks complete.
 pub(super) fn end_when(response: Response, over: impl Future<Output = ()> + Send + 'static) -> Response {
     response.map(|body| Body::new(Ended { body, over: over.boxed() }))
 }

@@ -1,4 +1,4 @@
-//! The envelope around every result and every error.
+//! The JSON envelope that wraps every result and error.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ impl<T: Serialize> IntoResponse for Answer<T> {
     fn into_response(self) -> Response {
         match serde_json::to_vec(&Envelope::success(self.0)) {
             Ok(json) => json_response(StatusCode::OK, json),
-            Err(e) => Error::internal("the answer cannot be written").caused_by(e).into_response(),
+            Err(e) => Error::internal("cannot serialize the response").caused_by(e).into_response(),
         }
     }
 }
@@ -58,8 +58,8 @@ pub(super) fn json_response(status: StatusCode, json: impl Into<Body>) -> Respon
 pub(super) fn log_error(error: &Error) {
     let status = error.status().as_u16();
     if error.status() == StatusCode::INTERNAL_SERVER_ERROR {
-        tracing::error!(status, error = %Chain(error), "a request failed");
+        tracing::error!(status, error = %Chain(error), "request failed");
     } else {
-        tracing::debug!(status, error = %Chain(error), "a request was refused");
+        tracing::debug!(status, error = %Chain(error), "request rejected");
     }
 }

@@ -1,4 +1,4 @@
-//! The one place that maps errors to HTTP: status and public message.
+//! Maps internal errors to an HTTP status and a public message.
 
 use http::StatusCode;
 use microcluster_client as client;
@@ -38,7 +38,7 @@ impl From<db::Error> for Error {
             }
             // The text of SQLite names tables, and only the author of the product can mend the statement.
             db::Error::Sql { .. } | db::Error::Refused { .. } => {
-                Error::internal("the daemon ran invalid SQL; its log says more").caused_by(error)
+                Error::internal("the daemon ran invalid SQL; see its log for details").caused_by(error)
             }
             db::Error::Constraint { unique: false, .. }
             | db::Error::TooLong { .. }
@@ -47,7 +47,7 @@ impl From<db::Error> for Error {
             db::Error::NoRoom { .. } => Error::new(StatusCode::INSUFFICIENT_STORAGE, message),
             db::Error::OutcomeUnknown { .. } => Error::timeout(message),
             db::Error::ResultLost => Error::internal(message),
-            error => Error::internal("the database failed; the daemon's log says why").caused_by(error),
+            error => Error::internal("database error; see the daemon's log for details").caused_by(error),
         }
     }
 }
@@ -434,10 +434,10 @@ impl From<TaskLost> for Error {
     fn from(lost: TaskLost) -> Error {
         match lost {
             TaskLost::Panicked { .. } => {
-                Error::internal("the request failed inside the daemon; its log says why").caused_by(lost)
+                Error::internal("internal error; see the daemon's log for details").caused_by(lost)
             }
             TaskLost::CutOff { .. } => {
-                Error::timeout("the daemon stopped before the request was done; whether it was is unknown")
+                Error::timeout("the daemon stopped before the request completed; its outcome is unknown")
                     .caused_by(lost)
             }
         }

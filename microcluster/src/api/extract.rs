@@ -1,4 +1,4 @@
-//! Extractors for handlers: the state, a JSON body, a name in the path, values in the query.
+//! Extractors for Core API handlers: the state, a JSON body, path parameters and query parameters.
 
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use futures_util::FutureExt;
@@ -95,14 +95,14 @@ impl Flags {
             None | Some("") => Ok(None),
             Some("1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(Some(true)),
             Some("0" | "f" | "F" | "false" | "FALSE" | "False") => Ok(Some(false)),
-            Some(_) => Err(Error::bad_request(format!("{name} in the query is neither true nor false"))),
+            Some(_) => Err(Error::bad_request(format!("query parameter {name} is neither true nor false"))),
         }
     }
 
     /// The number of this name, if there is one.
     pub fn number(&self, name: &str) -> Result<Option<u64>, Error> {
         let number = self.values(name).next().map(str::parse).transpose();
-        number.map_err(|_| Error::bad_request(format!("{name} in the query is not a number")))
+        number.map_err(|_| Error::bad_request(format!("query parameter {name} is not a number")))
     }
 
     /// The address of this name, if there is one. Its colons and brackets may be percent-encoded.
@@ -126,21 +126,19 @@ impl Flags {
 }
 
 fn unreadable(name: &str, reason: &str) -> Error {
-    Error::bad_request(format!("{name} in the query: {reason}"))
+    Error::bad_request(format!("query parameter {name}: {reason}"))
 }
 
 pub(crate) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     if bytes.iter().all(u8::is_ascii_whitespace) {
-        return Err(Error::bad_request("the request has no body; a JSON value is needed"));
+        return Err(Error::bad_request("the request has no body; expected a JSON value"));
     }
     if let Ok(parsed) = serde_json::from_slice(bytes) {
         return Ok(parsed);
     }
     // Parses a second time to find the path of the error, because keeping the path makes parsing slower.
     let mut json = serde_json::Deserializer::from_slice(bytes);
-    let unexpected = |what: String| {
-        Error::bad_request(format!("the body of the request is not as expected: {}", without_long_texts(&what)))
-    };
+    let unexpected = |what: String| Error::bad_request(format!("invalid request body: {}", without_long_texts(&what)));
     let parsed = serde_path_to_error::deserialize(&mut json).map_err(|e| {
         let field = e.path().to_string();
         // The path of the whole value is a dot.
@@ -175,8 +173,8 @@ fn without_long_texts(message: &str) -> String {
 fn parse_object<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     match bytes.iter().find(|byte| !byte.is_ascii_whitespace()) {
         Some(b'{') => parse_json(bytes),
-        Some(_) => Err(Error::bad_request("the body of the request must be a JSON object")),
-        None => Err(Error::bad_request("the request has no body; a JSON object is needed")),
+        Some(_) => Err(Error::bad_request("the request body must be a JSON object")),
+        None => Err(Error::bad_request("the request has no body; expected a JSON object")),
     }
 }
 

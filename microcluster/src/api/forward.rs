@@ -1,4 +1,4 @@
-//! Requests that only the leader can serve: run here, or forwarded to the leader once.
+//! Leader-only requests: runs them locally on the leader, or forwards them to it once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -246,7 +246,7 @@ impl<F> Forwarded<'_, F> {
     }
 }
 
-/// Done when the leader of this status does not answer any more.
+/// Completes when the leader in this status stops responding.
 async fn gone(node: &Node, status: &Status) {
     match status.leader.zip(status.leader_peer()) {
         Some((id, peer)) => node.db.gone(id, &peer.address, LOST).await,
@@ -309,11 +309,11 @@ fn keep_end_to_end(headers: &mut HeaderMap) {
 }
 
 fn unknown() -> Error {
-    Error::timeout("the leader was lost while it had the request; whether it was done is unknown")
+    Error::timeout("lost contact with the leader while it was handling the request; the outcome is unknown")
 }
 
 fn misdirected() -> Error {
-    Error::new(StatusCode::MISDIRECTED_REQUEST, "this member does not lead")
+    Error::new(StatusCode::MISDIRECTED_REQUEST, "this member is not the leader")
 }
 
 fn no_leader() -> Error {

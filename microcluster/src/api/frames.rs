@@ -1,4 +1,4 @@
-//! Frames of a websocket, by RFC 6455, as far as the daemon needs them to end one.
+//! The minimal WebSocket framing (RFC 6455) that the daemon needs to close a connection.
 
 /// The first byte of a close frame: the flag for the end of a message, and operation 8.
 const CLOSE: u8 = 0x88;
@@ -65,7 +65,7 @@ pub(super) fn close_frame(code: u16, reason: &'static str) -> Vec<u8> {
     [&[CLOSE, length], content.as_slice()].concat()
 }
 
-/// Whether the last bytes of a client look like a close frame. A mistake only ends the connection a moment earlier.
+/// Whether a client's last bytes look like a close frame. A false positive only closes the connection slightly earlier.
 pub(super) fn ends_with_close_frame(bytes: &[u8]) -> bool {
     (0..=CONTENT_MAX).any(|length| {
         let begin = bytes.len().checked_sub(length + 6);

@@ -1,4 +1,4 @@
-//! The groups that have rights on the Core API. The route table says which routes their users may use.
+//! The built-in groups for role-based access control (RBAC) of the Core API. The route table assigns routes to them.
 
 /// The users that may use a route, beside the callers that its [`Access`](super::routes::Access) lets in.
 #[derive(Clone, Debug, PartialEq, Eq)]

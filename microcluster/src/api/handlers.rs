@@ -1,5 +1,5 @@
-//! The handlers of the routes, one file for each resource. A handler parses the request, makes one call of `cluster` or
-//! `db`, and maps the result.
+//! Route handlers, one file per resource. A handler parses the request, makes one call into `cluster` or `db`, and maps
+//! the result.
 
 pub(super) mod backup;
 pub(super) mod certificates;

@@ -1,4 +1,4 @@
-//! Counts the requests of a path, and how long their answers took.
+//! Request count and latency metrics for each route.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -32,7 +32,10 @@ impl Meter {
         let (count, times) = known.entry((method, code)).or_insert_with(|| {
             let count =
                 self.metrics.counter("microcluster_http_requests_total", "Requests by route, method and status");
-            let times = self.metrics.histogram("microcluster_http_request_seconds", "Time until the answer began");
+            let times = self.metrics.histogram(
+                "microcluster_http_request_seconds",
+                "Request latency in seconds, until the response headers are ready",
+            );
             let count = count.with("route", &self.route).with("method", method).with("code", code);
             (count, times.with("route", &self.route).with("method", method))
         });

@@ -1,5 +1,5 @@
-//! The description of the API in OpenAPI 3.1, from the routes of the Core API and of the product. A test makes the
-//! reference in the handbook from it.
+//! The OpenAPI 3.1 description, generated from the routes of the Core API and the application. A test generates the
+//! REST reference, `doc/rest.md`, from it.
 
 mod describe;
 mod document;
@@ -23,7 +23,7 @@ pub(crate) use operation::{Operation, Parameter, Success};
 
 /// GET `/core/1.0/openapi.json`: without an envelope, as tools expect it.
 pub(super) async fn description_show(state: State) -> Result<Response> {
-    let missing = || Error::internal("the daemon has no description of its API");
+    let missing = || Error::internal("the daemon has no OpenAPI description");
     let description = state.shared::<Description>().ok_or_else(missing)?;
     Ok(json_response(StatusCode::OK, description.text()))
 }

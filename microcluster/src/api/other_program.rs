@@ -1,4 +1,5 @@
-//! Refuses joiners that run the Go implementation. They send the same request, but their log and database differ.
+//! Rejects joining daemons that run the Go implementation. They send the same request, but their log and database
+//! formats differ.
 
 use http::HeaderMap;
 use http::header::USER_AGENT;
@@ -23,7 +24,7 @@ pub(super) async fn refuse(state: &State, headers: &HeaderMap, secret: &Secret) 
         return Ok(());
     }
     Err(Error::conflict(
-        "the joining daemon is another program than the members of this cluster, with another log and another database; \
-         install the program of the members on that machine, then join",
+        "the joining daemon is a different implementation, with incompatible log and database formats; install the \
+         binary that the members run on that machine, then join",
     ))
 }

@@ -1,4 +1,5 @@
-//! Requests for one member, by `?target=NAME`: run here, or forwarded to that member, upgrades too.
+//! Requests addressed to one member with `?target=NAME`: runs them locally or proxies them, including protocol
+//! upgrades.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ use crate::error::Error;
 use crate::state::State;
 use crate::tasks::Tasks;
 
-/// When a silent member counts as lost. A request may take longer, because the member answers pings meanwhile.
+/// When an unresponsive member counts as lost. A request may take longer, as long as the member responds to pings.
 const LOST: SilenceTimeout =
     SilenceTimeout { silence: Duration::from_millis(1_000), least: Duration::from_millis(500) };
 
@@ -46,16 +47,16 @@ pub(super) async fn to_target(state: &State, request: Request) -> Result<Outcome
         biased;
         answer = pass_on(&node, &name, address, request) => answer.map(Outcome::Answered),
         () = gone(&node, &name, address) => {
-            let silent = format!("the member {name} does not answer");
+            let silent = format!("the member {name} does not respond");
             Err(match method.is_safe() {
                 true => Error::unavailable(silent).retry_after(1),
-                false => Error::timeout(format!("{silent}; whether the request was done is unknown")),
+                false => Error::timeout(format!("{silent}; the outcome of the request is unknown")),
             })
         }
     }
 }
 
-/// Done when the member does not answer any more.
+/// Completes when the member stops responding.
 async fn gone(node: &Node, name: &Name, address: Address) {
     let id = node.db.status().nodes.iter().find(|(_, peer)| peer.name == name.as_str()).map(|(id, _)| *id);
     match id {
@@ -84,7 +85,7 @@ fn target(uri: &Uri) -> Result<Option<Name>, Error> {
     let pairs = uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
     let mut values = pairs.filter(|(key, value)| *key == "target" && !value.is_empty()).map(|(_, value)| value);
     let name = values.next().map(str::parse).transpose();
-    name.map_err(|e: microcluster_client::NameError| Error::bad_request(format!("the target of the request: {e}")))
+    name.map_err(|e: microcluster_client::NameError| Error::bad_request(format!("invalid target: {e}")))
 }
 
 async fn address(node: &Arc<Node>, name: &Name) -> Result<Address, Error> {
@@ -95,7 +96,7 @@ async fn address(node: &Arc<Node>, name: &Name) -> Result<Address, Error> {
     // The member may be new.
     node.db.linearize().await?;
     node.refresh_trust().await?;
-    let unknown = || format!("there is no member named {name}; `microctl cluster list` shows those there are");
+    let unknown = || format!("there is no member named {name}; see `microctl cluster list`");
     find().ok_or_else(|| Error::not_found(unknown()))
 }
 
@@ -115,11 +116,12 @@ where
     let request_protocol = request.headers().get(UPGRADE).cloned();
     let ours = request.extensions_mut().remove::<OnUpgrade>();
     let ours = ours.ok_or_else(|| Error::bad_request("this connection cannot be upgraded"))?;
-    let lost = |e: hyper::Error| Error::timeout(format!("the connection to {address} ended early")).caused_by(e);
+    let lost =
+        |e: hyper::Error| Error::timeout(format!("the connection to {address} closed unexpectedly")).caused_by(e);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(lost)?;
     tasks.spawn("proxied connection", async move {
         if let Err(e) = connection.with_upgrades().await {
-            tracing::debug!(error = %e, "a proxied connection ended early");
+            tracing::debug!(error = %e, "proxied connection closed unexpectedly");
         }
     });
     // All headers stay, also those of the upgrade. Only the host and the mark of a forwarded request are set anew.
@@ -143,14 +145,14 @@ where
     tasks.spawn("proxied upgrade", async move {
         let (ours, theirs) = match tokio::try_join!(ours, theirs) {
             Ok(both) => both,
-            Err(e) => return tracing::debug!(error = %e, "a proxied upgrade was not finished"),
+            Err(e) => return tracing::debug!(error = %e, "proxied upgrade did not complete"),
         };
         let closing = is_websocket.then(|| stream_owner.begin_websocket());
         let (mut ours, mut theirs) = (TokioIo::new(ours), TokioIo::new(theirs));
         let end = tokio::select! {
             copied = tokio::io::copy_bidirectional(&mut ours, &mut theirs) => {
                 if let Err(e) = copied {
-                    tracing::debug!(error = %e, "a proxied upgrade ended early");
+                    tracing::debug!(error = %e, "upgraded proxy connection closed unexpectedly");
                 }
                 // The other member has sent its own close frame, unless the connection broke.
                 End::Stop

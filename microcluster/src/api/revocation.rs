@@ -1,4 +1,4 @@
-//! Ends the open requests and streams of a user when the credential is revoked or expires.
+//! Cancels a user's open requests and streams when the credential is revoked or expires.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -12,10 +12,10 @@ use hyper::body::{Frame, SizeHint};
 use super::sign_in::invalid;
 use crate::cluster::Credential;
 
-/// An answer up to this size is sent whole, although its credential has ended meanwhile.
+/// A response up to this size is sent in full, even if its credential has become invalid in the meantime.
 const WHOLE_BYTES_MAX: u64 = 64 << 10;
 
-/// Runs a request while the credential of its user is valid. A request that changes something goes on.
+/// Runs a request while its user's credential is valid. A mutating request is not cancelled.
 pub(super) async fn while_valid(
     credential: &Credential,
     is_detached: bool,
@@ -24,7 +24,7 @@ pub(super) async fn while_valid(
     let response = tokio::select! {
         biased;
         () = credential.ended(), if !is_detached => {
-            return invalid("the credential of the user was revoked or has expired").into_response();
+            return invalid("the user's credential was revoked or has expired").into_response();
         }
         response = run => response,
     };
@@ -35,7 +35,7 @@ pub(super) async fn while_valid(
     response.map(|body| Body::new(CutOff { body, ended }))
 }
 
-/// A body that breaks off when the credential of its user ends.
+/// A body that is aborted when its user's credential is revoked or expires.
 struct CutOff {
     body: Body,
     ended: BoxFuture<'static, ()>,
@@ -52,7 +52,7 @@ impl HttpBody for CutOff {
         // Checked first, because the next piece may always be ready.
         if self.ended.poll_unpin(context).is_ready() {
             (self.body, self.ended) = (Body::empty(), std::future::pending().boxed());
-            return Poll::Ready(Some(Err(axum::Error::new("the credential of the user has ended"))));
+            return Poll::Ready(Some(Err(axum::Error::new("the user's credential was revoked or has expired"))));
         }
         Pin::new(&mut self.body).poll_frame(context)
     }

@@ -1,4 +1,4 @@
-//! A route: path and method, listeners, access, and handler.
+//! The route type: path, method, listeners, access rules and handler.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Answers with server-sent events: a history, from the number that the client has seen.
+//! Streams a history as server-sent events, resuming after the last sequence number that the client has seen.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use crate::error::{Error, Result};
 /// How often a quiet stream has a comment, so that proxies keep the connection.
 const COMMENT_INTERVAL: Duration = Duration::from_secs(15);
 const COMMENT: &[u8] = b":\n\n";
-/// Where a client goes on, and where an answer begins.
+/// The position from which a client resumes, and at which the response starts.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-/// Has a proxy pass each event on at once.
+/// Tells a proxy not to buffer events.
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// A change of a history that has a form for followers.
@@ -35,11 +35,11 @@ pub(crate) fn begins_after(headers: &HeaderMap, after: Option<u64>) -> Result<Op
         return Ok(after.map(|after| i64::try_from(after).unwrap_or(i64::MAX)));
     };
     let parsed = number.to_str().ok().and_then(|number| number.parse().ok()).filter(|number| *number >= 0);
-    let refused = || Error::bad_request(format!("Last-Event-ID is the number of an event, not {number:?}"));
+    let refused = || Error::bad_request(format!("Last-Event-ID must be an event number, not {number:?}"));
     parsed.map(Some).ok_or_else(refused)
 }
 
-/// An answer that goes on until the client or the daemon ends it.
+/// A response that streams until the client or the daemon closes it.
 pub(crate) fn answer_events<T: ServerSent>(follower: Follower<T>) -> Response {
     let begin = follower.number();
     // The number comes first, so that a client that loses the connection before the first change goes on from here.
@@ -60,12 +60,13 @@ pub(crate) fn answer_events<T: ServerSent>(follower: Follower<T>) -> Response {
     response
 }
 
-/// The next event or comment. The answer ends if the follower cannot go on: the client connects again, and is told why.
+/// The next event or comment. The stream closes if the subscriber cannot continue; the client then reconnects and
+/// receives the reason.
 async fn next<T: ServerSent>(follower: &mut Follower<T>) -> Option<Bytes> {
     match select(pin!(follower.next()), pin!(tokio::time::sleep(COMMENT_INTERVAL))).await {
         Either::Left((Ok(change), _)) => Some(change.event()),
         Either::Left((Err(error), _)) => {
-            tracing::debug!(%error, "the answer to a follower ends");
+            tracing::debug!(%error, "closing a subscriber's event stream");
             None
         }
         Either::Right(_) => Some(Bytes::from_static(COMMENT)),

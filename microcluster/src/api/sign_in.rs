@@ -1,4 +1,4 @@
-//! Finds the user of a request, by a certificate, a bearer token, the token of an issuer, or the cookie of a browser.
+//! Authenticates the user of a request by client certificate, bearer token, OIDC token or session cookie.
 
 use std::fmt;
 use std::sync::Arc;
@@ -33,13 +33,13 @@ impl ConnectionUser {
         }
     }
 
-    /// Done when there is a user.
+    /// Completes when a user has authenticated.
     pub async fn arrived(&self) {
         // The sender lives as long as this does.
         self.0.subscribe().wait_for(Option::is_some).await.ok();
     }
 
-    /// Done when the credential of the user is not valid any more.
+    /// Completes when the user's credential is no longer valid.
     pub async fn ended(&self) {
         self.arrived().await;
         let credential = self.0.borrow().clone();
@@ -166,8 +166,8 @@ pub(super) fn check(users: &Users, credential: &Credential) -> Result<(), Error>
     let user = &credential.user;
     match users {
         Users::None => Err(Error::forbidden(
-            "only members of the cluster may do this, not users: use the control socket of a member; a product lets \
-             users in with `Access::User` or `Access::group`",
+            "only members of the cluster may do this, not users: use a member's control socket; an application admits \
+             users with `Access::User` or `Access::group`",
         )),
         Users::All => Ok(()),
         Users::In(groups) if groups.iter().any(|group| user.is_in(group)) => Ok(()),
@@ -187,23 +187,27 @@ pub(super) fn unknown(users: &Users, headers: &HeaderMap, certificate: Option<Fi
     let is_for_users = *users != Users::None;
     if is_for_users && bearer_token(headers).is_some() {
         return invalid(
-            "the token is wrong or revoked, or it has expired; an admin makes one with `microctl users token`",
+            "the token is invalid, revoked or expired; an admin can create one with `microctl users token`",
         );
     }
     if is_for_users && certificate.is_none() && any_bearer_token(headers).is_some_and(is_jwt) {
-        return invalid("the token is from no issuer that this member trusts; `GET /core/1.0/issuers` lists those");
+        return invalid(
+            "this member does not trust the token's issuer; `GET /core/1.0/issuers` lists the trusted issuers",
+        );
     }
     if is_for_users && session_cookie(headers).is_some() {
         return invalid("the session has expired, or the page belongs to another server; sign in again");
     }
     Error::forbidden(match (certificate, is_for_users) {
         (Some(certificate), true) => {
-            format!("no member and no user of this cluster has the certificate {certificate}")
+            format!("the certificate {certificate} belongs to no member or user of this cluster")
         }
         (Some(certificate), false) => format!("no member of this cluster has the certificate {certificate}"),
-        (None, true) => "only members and users of the cluster may do this: connect with the certificate of one of \
-                         them, or send the token of a user"
-            .to_owned(),
+        (None, true) => {
+            "only members and users of the cluster may do this: connect with a member's or user's certificate, or \
+             send a user's token"
+                .to_owned()
+        }
         (None, false) => "only members of the cluster may do this: connect with the certificate of a member".to_owned(),
     })
 }

@@ -1,5 +1,5 @@
-//! The route table of the Core API. A row says all about its route: path and method, who may use it and when, how large
-//! its body may be, and its words for the description of the API. The types come from the handler.
+//! The route table of the Core API. Each row defines a route's path, method, access rules, lifecycle phase, body limit
+//! and OpenAPI text. The types come from the handler.
 
 mod certificates;
 mod cluster;
@@ -23,8 +23,10 @@ use super::routes::{Access, EVERYWHERE, Phase, Route};
 const CONTROL_BODY_MAX: usize = 64 << 10;
 
 /// The errors of a list with `?filter=`.
-const FILTER_ERRORS: &[(u16, &str)] =
-    &[(400, "The filter is wrong; the message lists the fields."), (501, "The daemon was built without filters.")];
+const FILTER_ERRORS: &[(u16, &str)] = &[
+    (400, "The filter is invalid; the message lists the available fields."),
+    (501, "The daemon was built without filter support."),
+];
 
 /// A part of the API for clients: a tag in OpenAPI, and a chapter of the reference.
 pub(super) struct Chapter {
@@ -35,12 +37,8 @@ pub(super) struct Chapter {
 
 /// In the order of the reference.
 pub(super) const CHAPTERS: &[Chapter] = &[
-    Chapter {
-        name: "daemon",
-        about: "One daemon: its state, whether it is ready, its configuration.",
-        routes: daemon::routes,
-    },
-    Chapter { name: "cluster", about: "The members of the cluster.", routes: cluster::routes },
+    Chapter { name: "daemon", about: "Status, readiness and configuration of one daemon.", routes: daemon::routes },
+    Chapter { name: "cluster", about: "Cluster membership, settings, events and upgrades.", routes: cluster::routes },
     Chapter {
         name: "certificates",
         about: "The certificates of the cluster and of additional servers.",
@@ -49,20 +47,24 @@ pub(super) const CHAPTERS: &[Chapter] = &[
     Chapter { name: "tokens", about: "Join tokens, which let a machine join the cluster.", routes: tokens::routes },
     Chapter {
         name: "fleet",
-        about: "Tickets, and the machines that have registered with them.",
+        about: "Provisioning: tickets and the machines that have registered with them.",
         routes: fleet::routes,
     },
     Chapter {
         name: "users",
-        about: "People and programs that are no members, and their credentials.",
+        about: "Authentication: users (people and services that are not members) and their credentials.",
         routes: users::routes,
     },
     Chapter {
         name: "control",
-        about: "Bootstrap, join, shutdown and repair of a daemon, over its control socket alone.",
+        about: "Bootstrap, join, shutdown and repair of a daemon. Available only on its control socket.",
         routes: control::routes,
     },
-    Chapter { name: "database", about: "The replicated database.", routes: database::routes },
+    Chapter {
+        name: "database",
+        about: "The replicated database: SQL, backup, restore and verification.",
+        routes: database::routes,
+    },
 ];
 
 /// All routes of the Core API.

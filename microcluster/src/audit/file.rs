@@ -1,4 +1,4 @@
-//! A file that begins anew when it is large. A few older ones stay beside it. Devices and pipes never begin anew.
+//! A log file that is rotated by size, keeping a few old files. Devices and pipes are never rotated.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 /// The daemon's user and its group can read the file.
 const MODE: u32 = 0o640;
-/// The size after which the file begins anew.
+/// The size at which the file is rotated.
 const BYTES_MAX: u64 = 16 << 20;
 /// How many older files stay: `audit.log.1` is the newest.
 const OLDER_MAX: u32 = 4;

@@ -1,4 +1,4 @@
-//! What a product calls to describe its jobs and presence groups.
+//! Builder methods for jobs and presence groups.
 
 use std::future::Future;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::presence::absence_job;
 use crate::state::State;
 
 impl Builder {
-    /// Runs a job once per interval, on one member of the cluster at a time.
+    /// Adds a periodic job, which runs on one cluster member at a time.
     ///
     /// ```
     /// use std::time::Duration;
@@ -22,26 +22,25 @@ impl Builder {
     ///     Ok(())
     /// }
     ///
-    /// let daemon = Daemon::builder("/var/lib/product").job("expire", Duration::from_secs(1), expire);
+    /// let daemon = Daemon::builder("/var/lib/myapp").job("expire", Duration::from_secs(1), expire);
     /// ```
     ///
-    /// - **Where.** The leader runs the jobs. While it waits for an upgrade, another member does.
-    /// - **When.** At once when a member begins to run the jobs, and then at multiples of the interval. Two runs never
-    ///   overlap. The interval is 10 ms to 365 days.
-    /// - **Time.** A run may take as long as its interval, and at least [`Builder::hook_timeout`].
-    /// - **Failure.** A job fails if it returns an error, panics, or takes too long. It runs again after a pause of 1 s
-    ///   (or its interval, if that is longer), which doubles with each further failure up to a minute.
-    ///   `microctl status` shows the error.
-    /// - **Takeover.** [`State::cancelled`] completes when the member has to end its jobs. The job has half a second to
-    ///   return, and the [`drain timeout`](Builder::drain_timeout) when the daemon stops. The next member waits for
-    ///   that unless this one does not answer. A member without a quorum ends its jobs after 1.2 s.
-    /// - **Fence.** A write through the job's own [`State::database`] fails with
-    ///   [`db::Error::Fenced`](crate::db::Error::Fenced) once another member has taken over, also if the job does not
-    ///   know of that yet.
+    /// - **Placement.** The leader runs the jobs. While it waits for an upgrade, another member runs them.
+    /// - **Schedule.** A job runs immediately when a member becomes the job runner, then at multiples of the interval.
+    ///   Runs never overlap. The interval must be between 10 ms and 365 days.
+    /// - **Timeout.** A run times out after its interval or [`Builder::hook_timeout`], whichever is longer.
+    /// - **Failure.** A job fails if it returns an error, panics or times out. It is retried with exponential backoff,
+    ///   which starts at 1 s (or the interval, if longer) and doubles up to a minute. `microctl status` shows the
+    ///   error.
+    /// - **Failover.** [`State::cancelled`] completes when the member has to stop its jobs. The job then has half a
+    ///   second to return, or the [`drain timeout`](Builder::drain_timeout) during shutdown. The next runner waits for
+    ///   that, unless this member is unresponsive. A member without a quorum cancels its jobs after 1.2 s.
+    /// - **Fencing.** Once another member has taken over, a write through the job's own [`State::database`] fails with
+    ///   [`db::Error::Fenced`](crate::db::Error::Fenced), even if the job has not been cancelled yet.
     ///
-    /// An async closure without captured variables works too: `async |state| …`. Take what the job needs from
-    /// [`State::shared`]. Names have up to 64 letters, digits, `-`, `_` and `.`; a daemon with two jobs of one name
-    /// does not start.
+    /// An async closure that captures no variables also works: `async |state| …`. Get the job's dependencies from
+    /// [`State::shared`]. A name has up to 64 letters, digits, `-`, `_` and `.`. Startup fails if two jobs have the
+    /// same name.
     pub fn job<F, R>(self, name: &str, interval: Duration, work: F) -> Self
     where
         F: Fn(State) -> R + Send + Sync + 'static,
@@ -50,7 +49,7 @@ impl Builder {
         self.add_job(Job::new(name, Kind::Interval(interval), work))
     }
 
-    /// Runs a task on one member of the cluster for as long as that member runs the jobs.
+    /// Adds a long-running task, which runs on one member for as long as that member is the job runner.
     ///
     /// ```
     /// use microcluster::{Daemon, Result, State};
@@ -66,11 +65,11 @@ impl Builder {
     ///     }
     /// }
     ///
-    /// let daemon = Daemon::builder("/var/lib/product").leader_task("reconcile", reconcile);
+    /// let daemon = Daemon::builder("/var/lib/myapp").leader_task("reconcile", reconcile);
     /// ```
     ///
-    /// The task has no time limit. After an error or a panic it begins again, after a pause. If it returns `Ok`, its
-    /// work is done until another member takes over. Everything else is as for [`Builder::job`].
+    /// The task has no timeout. After an error or panic, it restarts with backoff. If it returns `Ok`, it does not run
+    /// again until another member takes over. Otherwise it behaves like a [`Builder::job`].
     pub fn leader_task<F, R>(self, name: &str, work: F) -> Self
     where
         F: Fn(State) -> R + Send + Sync + 'static,
@@ -79,7 +78,8 @@ impl Builder {
         self.add_job(Job::new(name, Kind::Continuous, work))
     }
 
-    /// Declares a presence group, and what to do for each name that is absent: see [`State::presence`].
+    /// Declares a presence group, with a handler that is called for each name that misses its heartbeat. See
+    /// [`State::presence`].
     ///
     /// ```
     /// use microcluster::{Daemon, Result, State};
@@ -89,12 +89,12 @@ impl Builder {
     ///     Ok(())
     /// }
     ///
-    /// let daemon = Daemon::builder("/var/lib/product").on_absent("agents", agent_absent);
+    /// let daemon = Daemon::builder("/var/lib/myapp").on_absent("agents", agent_absent);
     /// ```
     ///
-    /// The handler is a job, so one member runs it at a time. After a failure it runs again, after a pause, and it may
-    /// run again after a change of the leader. The name leaves [`Presence::list`](crate::Presence::list) when the
-    /// handler has succeeded.
+    /// The handler is a job, so it runs on one member at a time. It is retried with backoff after a failure, and may
+    /// run again after a leader change. The name is removed from [`Presence::list`](crate::Presence::list) once the
+    /// handler succeeds.
     pub fn on_absent<F, R>(self, group: &str, handler: F) -> Self
     where
         F: Fn(State, String) -> R + Send + Sync + 'static,
@@ -103,7 +103,7 @@ impl Builder {
         self.add_job(absence_job(group, handler))
     }
 
-    /// Declares a presence group of which the product only reads the list.
+    /// Declares a presence group without a handler, for an application that only lists the present names.
     pub fn presence(self, group: &str) -> Self {
         self.on_absent(group, |_, _| std::future::ready(Ok(())))
     }

@@ -1,4 +1,4 @@
-//! What a product calls to describe how operators observe and bound its daemon.
+//! Builder methods for observability and request limits.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use crate::metrics::Metrics;
 use crate::state::{LogLevels, Measurement, State};
 
 impl Builder {
-    /// Adds a check to `/readyz`, which load balancers ask. While one fails, the daemon counts as not ready.
+    /// Adds a readiness check to `/readyz`, which load balancers poll. The daemon is not ready while any check fails.
     ///
     /// ```
     /// use microcluster::{Daemon, Error};
     ///
-    /// let daemon = Daemon::builder("/var/lib/product").check("disk", async |state| {
+    /// let daemon = Daemon::builder("/var/lib/myapp").check("disk", async |state| {
     ///     match std::fs::exists(state.state_dir().join("images")) {
     ///         Ok(true) => Ok(()),
     ///         _ => Err(Error::unavailable("the images are not mounted")),
@@ -26,8 +26,9 @@ impl Builder {
     /// });
     /// ```
     ///
-    /// A check may take two seconds. It runs when `/readyz` is asked, and once a second at most. Members, users and the
-    /// control socket see the message of its error, and other clients its name.
+    /// A check times out after two seconds. It runs when `/readyz` is requested, at most once per second. Members,
+    /// users and control socket clients see its error message; other clients see only its name.
+    #[doc(alias("health_check", "readiness"))]
     pub fn check<F, R>(mut self, name: &str, check: F) -> Self
     where
         F: Fn(State) -> R + Send + Sync + 'static,
@@ -37,7 +38,7 @@ impl Builder {
         self
     }
 
-    /// Measures something for each answer of `/core/1.0/metrics`, such as the number of rows of a table.
+    /// Adds a collector that runs on each scrape of `/core/1.0/metrics`, for values such as a table's row count.
     ///
     /// ```
     /// use microcluster::db::Consistency;
@@ -45,18 +46,20 @@ impl Builder {
     ///
     /// async fn measure(state: State, metrics: Metrics) -> Result<()> {
     ///     let sql = "SELECT status, count(*) FROM hosts GROUP BY status";
+    ///     let database = state.database()?;
     ///     let row = |row: &microcluster::db::rusqlite::Row| Ok((row.get(0)?, row.get(1)?));
-    ///     for (status, count) in state.database()?.query::<(String, f64), _>(Consistency::Local, sql, (), row).await? {
+    ///     for (status, count) in database.query::<(String, f64), _>(Consistency::Local, sql, (), row).await? {
     ///         metrics.gauge("inventory_hosts", "Hosts by their status").with("status", status).set(count);
     ///     }
     ///     Ok(())
     /// }
     ///
-    /// let daemon = Daemon::builder("/var/lib/product").measure(measure);
+    /// let daemon = Daemon::builder("/var/lib/myapp").measure(measure);
     /// ```
     ///
-    /// The metrics are new for each answer. For counters that go on, see [`State::metrics`]. All measurements together
-    /// may take five seconds.
+    /// Each scrape starts with empty metrics. For counters that persist between scrapes, see [`State::metrics`]. All
+    /// collectors together have a timeout of five seconds.
+    #[doc(alias = "collector")]
     pub fn measure<F, R>(mut self, measure: F) -> Self
     where
         F: Fn(State, Metrics) -> R + Send + Sync + 'static,
@@ -66,23 +69,24 @@ impl Builder {
         self
     }
 
-    /// An address, `ip:port`, that serves `/livez` and `/readyz` over plain HTTP and nothing else, for load balancers.
-    /// It is open from the start of the daemon to its end, and other machines may reach it. The start refuses an
-    /// invalid address.
+    /// Sets an address (`ip:port`) that serves only `/livez` and `/readyz`, over plain HTTP, for load balancers. It is
+    /// open for the daemon's whole lifetime and need not be a loopback address. Startup fails if the address is
+    /// invalid.
     pub fn health_listen(mut self, address: impl Into<String>) -> Self {
         self.product.health_listen = Some(address.into());
         self
     }
 
-    /// Writes a line of JSON into this file for each request that changes something, and for each refused one: when,
-    /// who, what, and the outcome. The file begins anew at 16 MiB, and four older ones stay. Default: no audit log.
+    /// Enables the audit log. For each mutating or rejected request, the daemon appends a JSON line to this file with
+    /// the time, caller, request and outcome. The file is rotated at 16 MiB, and four old files are kept. Default: no
+    /// audit log.
     pub fn audit_log(mut self, path: impl Into<PathBuf>) -> Self {
         self.product.audit_log = Some(path.into());
         self
     }
 
-    /// Lets operators change the levels of the product's log while the daemon runs: `microctl log debug`. `change` sets
-    /// the levels if some are given, and returns those in force, or why the new ones are wrong.
+    /// Lets operators change the application's log levels at runtime, as in `microctl log debug`. `change` applies the
+    /// new levels, if any are given. It returns the levels in effect, or the reason why the new ones are invalid.
     pub fn log_levels(
         mut self,
         change: impl Fn(Option<&str>) -> std::result::Result<String, String> + Send + Sync + 'static,
@@ -91,15 +95,16 @@ impl Builder {
         self
     }
 
-    /// How many requests to the product and of SQL the daemon handles at the same time: default 4,096. It refuses more
-    /// with 429 and `Retry-After`. Streams and websockets count until their answer begins.
+    /// Limits the number of concurrent application and SQL requests. Default: 4,096. The daemon rejects further
+    /// requests with 429 and `Retry-After`. Streams and WebSockets count only until their response starts.
+    #[doc(alias = "concurrency_limit")]
     pub fn requests_max(mut self, count: usize) -> Self {
         self.product.settings.requests_max = count.clamp(1, Semaphore::MAX_PERMITS);
         self
     }
 
-    /// How long a request to the product may take until its answer begins, unless its action has a
-    /// [timeout](crate::Action::timeout) of its own. Then the handler is cancelled, and the answer is a 504. Default:
+    /// Sets how long an application request may take until its response starts, unless its action has its own
+    /// [timeout](crate::Action::timeout). On timeout, the handler is cancelled and the client receives a 504. Default:
     /// no limit.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.product.settings.request_timeout = Some(timeout);

@@ -1,22 +1,22 @@
-//! How a daemon becomes a member without `microctl init`.
+//! Builder methods for unattended bootstrap and join, without `microctl init`.
 
 use std::path::PathBuf;
 
 use super::Builder;
 
 impl Builder {
-    /// Registers with the ticket in this file, waits for the approval, and joins. For machines of one image: see the
-    /// page *Forty machines from one image* of the handbook. A member ignores this.
+    /// Registers with the ticket in this file, waits for approval, and joins. Use this to provision machines from one
+    /// image; see `doc/fleet.md` in the handbook. A daemon that is already a member ignores this.
     ///
-    /// The cluster address is the address by which the machine reaches the cluster, with this port.
+    /// The cluster address is the local IP address from which the machine reaches the cluster, with the given port.
     pub fn register(mut self, ticket: impl Into<PathBuf>, port: u16) -> Self {
         self.product.settings.unattended.register = Some((ticket.into(), port));
         self
     }
 
-    /// Begins a new cluster, as this YAML file describes it: `name`, `address`, and optionally `owner` (the certificate
-    /// of the first admin, PEM), `cert-names` and `config`. For the first machine alone. A daemon that has been a
-    /// member ignores this, so that a removed member does not begin a second cluster.
+    /// Bootstraps a new cluster from this YAML file, which has `name`, `address`, and optionally `owner` (the first
+    /// admin's certificate, in PEM), `cert-names` and `config`. Use this only on the first machine. A daemon that has
+    /// ever been a member ignores it, so that a removed member does not bootstrap a second cluster.
     pub fn bootstrap(mut self, file: impl Into<PathBuf>) -> Self {
         self.product.settings.unattended.bootstrap = Some(file.into());
         self

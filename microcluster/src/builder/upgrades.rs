@@ -1,11 +1,12 @@
-//! The older versions of a cluster with which a release of the product serves during an upgrade.
+//! Builder methods that declare which older cluster versions a release supports during a rolling upgrade.
 
 use super::Builder;
 
 impl Builder {
-    /// Says that this release works with the product's tables from `version` on, which is a number of
-    /// [schema updates](Builder::schema). An upgraded member then serves at once, with the tables that the cluster has,
-    /// and clients notice no upgrade. Default: only with all updates, so an upgraded member waits for the others.
+    /// Declares that this release works with the application's schema from `version` onwards, where `version` is a
+    /// number of [schema migrations](Builder::schema). An upgraded member then serves requests immediately with the
+    /// cluster's current schema, so the rolling upgrade causes no downtime. By default a release needs all its
+    /// migrations, so an upgraded member waits for the others.
     ///
     /// ```
     /// use microcluster::{Daemon, Response, Result, State};
@@ -19,24 +20,25 @@ impl Builder {
     ///     Ok(Response::empty())
     /// }
     ///
-    /// let daemon = Daemon::builder("/var/lib/product")
+    /// let daemon = Daemon::builder("/var/lib/myapp")
     ///     .schema(["CREATE TABLE hosts (name TEXT)", "ALTER TABLE hosts ADD COLUMN zone TEXT"])
     ///     .serves_schema_since(1);
     /// ```
     ///
-    /// This holds for handlers, hooks and jobs. The cluster applies the updates between any two statements, so what the
-    /// release sends for the older tables has to work with the newer ones too. The start refuses a version above the
-    /// number of updates.
+    /// The declaration covers handlers, hooks and jobs. The cluster can apply the migrations between any two
+    /// statements, so SQL written for the older schema must also work with the newer one. Startup fails if `version`
+    /// exceeds the number of migrations.
     pub fn serves_schema_since(mut self, version: u64) -> Self {
         self.product.settings.serves_since.schema = Some(version);
         self
     }
 
-    /// Says that the product's statements store the same rows with each SQLite from `number` on, up to that of this
-    /// release: 3_054_001 is 3.54.1. An upgraded member then serves at once beside members with such a version.
-    /// Default: a member with a newer SQLite waits for the others.
+    /// Declares that the application's statements store the same rows with every SQLite version from `number` up to
+    /// this release's (3_054_001 means 3.54.1). An upgraded member then serves requests immediately alongside members
+    /// with such a version. By default a member with a newer SQLite waits for the others.
     ///
-    /// The members still compare their rows before the cluster changes its version, and those that differ are rebuilt.
+    /// The members still compare their replicas before the cluster changes its version, and those that differ are
+    /// rebuilt.
     pub fn serves_sqlite_since(mut self, number: u64) -> Self {
         self.product.settings.serves_since.sqlite = Some(number);
         self

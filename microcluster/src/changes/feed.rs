@@ -1,4 +1,4 @@
-//! A feed: the history of all changes of some tables of the product, which triggers write.
+//! Change feeds: histories that triggers fill with every change to a set of application tables.
 
 mod plan;
 mod table;
@@ -28,10 +28,10 @@ use plan::{FeedError, plan};
 const NAME_BYTES_MAX: usize = 40;
 /// The last millisecond of the year 9999, in milliseconds since 1970.
 const YEAR_9999_MS: i64 = 253_402_300_799_999;
-/// How often a plan is made anew because the schema changed in the meantime.
+/// How many times a plan is recomputed because the schema changed in the meantime.
 const ATTEMPTS_MAX: usize = 10;
 
-/// The tables whose changes a feed records, and how long it keeps them: for [`Builder::feed`](crate::Builder::feed).
+/// The tables and retention limits of a change feed, for [`Builder::feed`](crate::Builder::feed).
 ///
 /// ```
 /// use std::time::Duration;
@@ -40,11 +40,12 @@ const ATTEMPTS_MAX: usize = 10;
 /// use microcluster::changes::Kept;
 ///
 /// let hour = Kept { age: Duration::from_secs(3600), ..Kept::default() };
-/// let daemon = microcluster::Daemon::builder("/var/lib/product")
+/// let daemon = microcluster::Daemon::builder("/var/lib/myapp")
 ///     .feed("inventory", ["hosts", "racks"])
 ///     .feed("jobs", Feed::of(["jobs"]).kept(hour));
 /// # let _ = daemon;
 /// ```
+#[doc(alias("cdc", "ChangeFeed"))]
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Feed {
@@ -53,12 +54,13 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// A feed of these tables.
+    /// Creates a feed of these tables.
     pub fn of<S: Into<String>>(tables: impl IntoIterator<Item = S>) -> Feed {
         Feed { tables: tables.into_iter().map(Into::into).collect(), kept: Kept::default() }
     }
 
-    /// How much the cluster keeps of it: see [`Kept`] for the usual values.
+    /// Sets the retention limits. See [`Kept`] for the defaults.
+    #[doc(alias = "retention")]
     pub fn kept(mut self, kept: Kept) -> Feed {
         self.kept = kept;
         self
@@ -77,11 +79,11 @@ impl<S: Into<String>> From<Vec<S>> for Feed {
     }
 }
 
-/// The SQL that creates the table of a feed's changes, for a schema update that fills it: a product that kept changes
-/// in a table of its own goes on with its numbers.
+/// Returns the SQL that creates a feed's change table, for a schema migration that populates it. This lets an
+/// application that kept changes in its own table preserve their sequence numbers.
 ///
-/// The table is `feed_` and the name of the feed. Its columns are `number`, `at` in milliseconds since 1970, `kind`
-/// (`put` or `delete`), `table_name`, `key` as JSON, and `row` as a JSON object.
+/// The table's name is `feed_` followed by the feed's name. Its columns are `number`, `at` (Unix time in milliseconds),
+/// `kind` (`put` or `delete`), `table_name`, `key` (JSON) and `row` (a JSON object).
 ///
 /// ```
 /// use microcluster::changes::feed_table;
@@ -98,7 +100,7 @@ pub fn feed_table(feed: &str) -> String {
     plan::changes_table(feed)
 }
 
-/// A change in a feed: a [`Change`], kept once for all followers.
+/// A [`Change`] in a feed. One copy is shared by all subscribers.
 #[derive(Debug)]
 pub struct FeedChange {
     change: Change,
@@ -148,9 +150,7 @@ impl FeedChange {
 /// Why the feeds of a product cannot be.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FeedDescriptionError {
-    #[error(
-        "{name:?} cannot be the name of a feed: it has 1 to {NAME_BYTES_MAX} small letters, digits and underscores"
-    )]
+    #[error("{name:?} is not a valid feed name: use 1 to {NAME_BYTES_MAX} lowercase letters, digits and underscores")]
     Name { name: String },
     #[error("there are two feeds named {name}")]
     Twice { name: String },
@@ -214,7 +214,8 @@ impl Feeds {
 
     /// The history of a feed.
     pub fn find(&self, name: &str) -> Result<&History<FeedChange>, Error> {
-        let missing = || Error::internal(format!("the product has no feed {name:?}; describe it with Builder::feed"));
+        let missing =
+            || Error::internal(format!("the application has no feed {name:?}; declare it with Builder::feed"));
         self.0.get(name).map(|feed| &feed.history).ok_or_else(missing)
     }
 
@@ -278,8 +279,8 @@ impl Feeds {
         Err(db::Error::Conflict { attempts: ATTEMPTS_MAX as u32 })
     }
 
-    /// The statements that make the triggers for the tables after these texts; `None` if there are none to make, or if
-    /// the texts alone do not show them.
+    /// The statements that create the triggers for the tables as these SQL scripts leave them; `None` if no triggers
+    /// are needed, or if the scripts alone do not determine them.
     pub async fn triggers_after(
         &self,
         database: &Database,
@@ -324,8 +325,8 @@ pub(crate) fn schema_alone(schema: &[SchemaUpdate]) -> Option<Connection> {
     Some(connection)
 }
 
-/// The statements that remove the triggers of a table, if a schema update failed because of them: a column cannot be
-/// dropped while a trigger names it. With the next triggers, the history begins anew.
+/// The statements that drop a table's triggers, if they made a schema migration fail: SQLite cannot drop a column that
+/// a trigger names. The history restarts when the triggers are recreated.
 pub(crate) async fn removal_of_triggers(database: &Database, error: &db::Error) -> Result<Option<String>, db::Error> {
     let Some(prefix) = triggers_in_the_way(error) else { return Ok(None) };
     let sql = "SELECT 'DROP TRIGGER IF EXISTS \"' || replace(name, '\"', '\"\"') || '\";' FROM sqlite_schema

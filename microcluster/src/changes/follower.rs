@@ -1,4 +1,4 @@
-//! A follower of a history: it takes the changes from memory, and from the table if it is behind.
+//! A subscriber to a history. It reads changes from memory, or from the table if it has fallen behind.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -12,39 +12,41 @@ use super::ring::{Head, Place};
 use super::topics::Subscription;
 use crate::db::{Database, Error};
 
-/// Why a follower cannot go on.
+/// The reason why a subscriber cannot continue.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FollowError {
-    /// Some of the next changes are gone.
+    /// Some of the next changes are no longer retained.
     #[error(
-        "the changes after {after} are not kept any more, the oldest one is {oldest}; read the data again, and follow \
-         from the number that it has"
+        "the changes after {after} are no longer retained, the oldest one is {oldest}; read the data again, and \
+         resume from its sequence number"
     )]
     TooLate {
-        /// The last number that the follower has seen.
+        /// The last number that the subscriber has seen.
         after: i64,
         /// The number of the oldest change.
         oldest: i64,
     },
-    /// The cluster never gave that number: it was restored from an older backup, or the number is from another cluster.
+    /// The cluster never issued this number: it was restored from an older backup, or the number comes from another
+    /// cluster.
     #[error(
-        "the cluster has no change {after}, the newest one is {newest}; read the data again, and follow from the number \
-         that it has"
+        "the cluster has no change {after}, the newest one is {newest}; read the data again, and resume from its \
+         sequence number"
     )]
     NeverGiven {
-        /// The last number that the follower has seen.
+        /// The last number that the subscriber has seen.
         after: i64,
         /// The number of the newest change.
         newest: i64,
     },
-    /// The database has no answer now. The follower can go on later.
+    /// The database is unavailable. The subscriber can resume later.
     #[error(transparent)]
     Database(#[from] Error),
 }
 
-/// Follows a history: gives each change once, in order. From [`History::follow`] or
-/// [`State::feed`](crate::State::feed).
+/// A subscriber to a history, which yields each change once, in order. Returned by [`History::follow`] and
+/// [`State::feed`](crate::State::feed). It is unrelated to a Raft follower.
+#[doc(alias("Subscriber", "Subscription"))]
 pub struct Follower<T> {
     history: History<T>,
     database: Database,
@@ -80,7 +82,7 @@ impl<T: Send + Sync + 'static> Follower<T> {
         topics: Option<Vec<String>>,
     ) -> Result<Self, FollowError> {
         let place = Arc::clone(&history.inner().followers).try_acquire_owned();
-        let place = place.map_err(|_| Error::Busy { detail: "this member has too many followers" })?;
+        let place = place.map_err(|_| Error::Busy { detail: "this member has too many subscribers" })?;
         let alarm = match topics {
             None => Alarm::All(history.inner().ring.subscribe()),
             Some(topics) => Alarm::Topics(Subscription::new(history.clone(), topics)),
@@ -91,11 +93,11 @@ impl<T: Send + Sync + 'static> Follower<T> {
         Ok(follower)
     }
 
-    /// The next change, as soon as there is one. Dropping the future loses nothing.
+    /// Waits for the next change. This method is cancel safe: dropping the future loses no change.
     ///
     /// # Errors
-    /// [`FollowError::TooLate`] if the follower was so slow that changes are gone. After [`FollowError::Database`] the
-    /// next call goes on.
+    /// [`FollowError::TooLate`] if the subscriber fell so far behind that changes were deleted. After
+    /// [`FollowError::Database`], the next call resumes.
     pub async fn next(&mut self) -> Result<Arc<T>, FollowError> {
         loop {
             if let Some((number, change)) = self.next.pop_front() {
@@ -112,14 +114,14 @@ impl<T: Send + Sync + 'static> Follower<T> {
         }
     }
 
-    /// The number of the last change that [`Follower::next`] has returned; before that, the one to follow from. A
-    /// follower of topics also counts the changes of others that it has passed.
+    /// Returns the number of the last change that [`Follower::next`] returned or, before the first one, the starting
+    /// number. For a topic subscriber, it also advances past skipped changes of other topics.
     #[must_use]
     pub fn number(&self) -> i64 {
         self.after
     }
 
-    /// The changes as a stream. It ends after an error.
+    /// Converts the subscriber into a stream, which terminates after the first error.
     pub fn into_stream(self) -> impl Stream<Item = Result<Arc<T>, FollowError>> + Send {
         stream::unfold(Some(self), |follower| async {
             let mut follower = follower?;

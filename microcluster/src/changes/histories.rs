@@ -1,4 +1,4 @@
-//! The histories of a product and its modules, which the daemon runs whatever their changes are.
+//! The type-erased histories of an application and its modules, which the daemon runs.
 
 use std::fmt;
 use std::sync::Arc;

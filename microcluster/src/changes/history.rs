@@ -1,4 +1,4 @@
-//! A history: a table with a number for each change, and the one task of a member that reads it.
+//! Histories: tables of numbered changes, each read by one task per member.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::ring::{CHANGES_MAX, Ring};
 use super::shorten::shorten;
 use crate::db::{Consistency, Counter, Database, Error, Statement};
 
-/// The most changes that are read at once, and about how many bytes.
+/// The maximum number of changes in one read, and its approximate size in bytes.
 const PAGE: PageSize = PageSize { changes: 500, bytes: 4 << 20, skips_gaps: true };
 /// The same for a follower that is behind what is in memory. Each such follower keeps a page.
 const PAGE_BEHIND: PageSize = PageSize { changes: 100, bytes: 64 << 10, skips_gaps: false };
@@ -30,30 +30,31 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Pause after a read that failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The table of a history, and those of its columns that the history needs.
+/// The names of a history's table and of the columns that it uses.
 ///
-/// A row without a time is no change: it only holds a number, after [`History::jump`]. All columns but the number must
-/// therefore be able to be NULL.
+/// A row with a NULL time is not a change but a placeholder that holds the sequence number after [`History::jump`]. All
+/// columns except the number must therefore be nullable.
 #[derive(Clone, Copy, Debug)]
 pub struct Columns<'a> {
     /// The table.
     pub table: &'a str,
-    /// The column with the numbers, an `INTEGER PRIMARY KEY`. SQLite gives each new row the next number.
+    /// The sequence number column, an `INTEGER PRIMARY KEY`. SQLite assigns the next number to each new row.
     pub number: &'a str,
-    /// The column with the time of a change, in milliseconds since 1970.
+    /// The column with the time of a change, as Unix time in milliseconds.
     pub time: &'a str,
-    /// What a change carries.
+    /// The payload columns.
     pub carried: &'a [&'a str],
 }
 
-/// How much of a history the cluster keeps: the leader removes the oldest changes as soon as one of these is exceeded.
+/// The retention limits of a history. The leader deletes the oldest changes as soon as any limit is exceeded.
+#[doc(alias = "Retention")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kept {
-    /// The age of a change, a day at first.
+    /// The maximum age of a change. Default: one day.
     pub age: Duration,
-    /// The number of changes, 100,000 at first.
+    /// The maximum number of changes. Default: 100,000.
     pub changes: u64,
-    /// The bytes of all changes, 64 MiB at first.
+    /// The maximum total size of the changes, in bytes. Default: 64 MiB.
     pub bytes: u64,
 }
 
@@ -63,10 +64,10 @@ impl Default for Kept {
     }
 }
 
-/// A table with a number for each change, and its followers on this member. Cheap to clone.
+/// A table of numbered changes, and its subscribers on this member. Cheap to clone.
 ///
-/// The owner of the table writes the changes, in the same transaction as what they tell of. The numbers are the same on
-/// all members and have no gaps, so a write can store the number of its change in its own row.
+/// The table's owner inserts each change in the same transaction as the write that it describes. The sequence numbers
+/// are the same on all members and have no gaps, so a write can store the number of its change in its own row.
 ///
 /// ```
 /// use microcluster::changes::{Columns, History, Kept};
@@ -79,7 +80,7 @@ impl Default for Kept {
 ///     History::new(columns, Kept::default(), |row| row.get("text"))
 /// }
 ///
-/// fn product(builder: Builder, events: &History<String>) -> Builder {
+/// fn application(builder: Builder, events: &History<String>) -> Builder {
 ///     builder.schema(SCHEMA).history(events)
 /// }
 ///
@@ -160,7 +161,7 @@ impl<T> History<T> {
 }
 
 impl<T: Send + Sync + 'static> History<T> {
-    /// Describes a history. `decode` makes a change from a row with the columns that were named.
+    /// Defines a history. `decode` builds a change from a row with the named columns.
     pub fn new(
         columns: Columns<'_>,
         kept: Kept,
@@ -193,16 +194,17 @@ impl<T: Send + Sync + 'static> History<T> {
         }))
     }
 
-    /// Gives each change topics, for [`History::follow_topics`]. Describe them before anything follows the history.
+    /// Assigns topics to each change, for [`History::follow_topics`]. Call this before anything subscribes to the
+    /// history.
     #[must_use]
     pub fn with_topics(self, topics: impl Fn(&T) -> Vec<String> + Send + Sync + 'static) -> History<T> {
         self.0.ring.describe_topics(Box::new(topics));
         self
     }
 
-    /// Reads the changes for the followers of this member, and shortens the history while this member leads. It begins
-    /// to read with the first follower, and returns when the database is closed. Without it, followers wait, so run it
-    /// once on each member: [`Builder::history`](crate::Builder::history) does that.
+    /// Reads changes for this member's subscribers and, while this member is the leader, enforces the retention limits.
+    /// It starts reading with the first subscriber and returns when the database is closed. Subscribers wait until it
+    /// runs, so run it once on each member; [`Builder::history`](crate::Builder::history) does that.
     ///
     /// # Errors
     /// [`Error::ShuttingDown`] when the database is closed.
@@ -215,19 +217,21 @@ impl<T: Send + Sync + 'static> History<T> {
         }
     }
 
-    /// Follows the changes after a number; `None` for all that come after this call.
+    /// Subscribes to the changes after a sequence number or, with `None`, to all changes after this call.
     ///
     /// # Errors
-    /// [`FollowError::TooLate`] and [`FollowError::NeverGiven`] for a number that cannot be followed.
+    /// [`FollowError::TooLate`] or [`FollowError::NeverGiven`] if the history cannot resume from that number.
+    #[doc(alias = "subscribe")]
     pub async fn follow(&self, database: &Database, after: Option<i64>) -> Result<Follower<T>, FollowError> {
         self.begin(database, after, None).await
     }
 
-    /// Follows only the changes that have one of these topics. All others cost the follower nothing, so a member can
-    /// have thousands of them. [`History::with_topics`] says what the topics are.
+    /// Subscribes only to changes with one of these topics. Other changes cost the subscriber nothing, so a member can
+    /// have thousands of such subscribers. [`History::with_topics`] defines the topics.
     ///
     /// # Errors
-    /// As [`History::follow`].
+    /// Same as [`History::follow`].
+    #[doc(alias = "subscribe_topics")]
     pub async fn follow_topics(
         &self,
         database: &Database,
@@ -254,26 +258,27 @@ impl<T: Send + Sync + 'static> History<T> {
         Follower::begin(self.clone(), database.clone(), after, topics).await
     }
 
-    /// The number of the newest change, as far as this replica is; 0 if there is none.
+    /// Returns the number of the newest change in the local replica, or 0 if there is none.
     ///
     /// # Errors
-    /// As [`Database::read`].
+    /// Same as [`Database::read`].
     pub async fn newest(&self, database: &Database) -> Result<i64, Error> {
         self.0.bounds(database).await.map(|(_, newest)| newest)
     }
 
-    /// Has the numbers jump ahead: the next change gets a number above `least`. Followers from before it are told to
-    /// read anew. A cluster that was restored from an older backup needs this, because it would give some numbers
-    /// twice.
+    /// Advances the sequence, so that the next change gets a number above `least`. Subscribers at an earlier number are
+    /// told to read the data again. A cluster restored from an older backup needs this, because it would otherwise
+    /// reuse numbers.
     ///
     /// # Errors
-    /// As [`Database::execute`].
+    /// Same as [`Database::execute`].
+    #[doc(alias = "advance")]
     pub async fn jump(&self, database: &Database, least: i64) -> Result<(), Error> {
         let Statement { sql, parameters } = self.jump_statement(least);
         database.execute(&sql, parameters).await.map(|_| ())
     }
 
-    /// What [`History::jump`] does, as a statement for a larger transaction.
+    /// Returns the statement that [`History::jump`] runs, for use in a larger transaction.
     #[must_use]
     pub fn jump_statement(&self, least: i64) -> Statement {
         let (table, number) = (self.0.table.replace('"', "\"\""), self.0.number.replace('"', "\"\""));
@@ -283,19 +288,20 @@ impl<T: Send + Sync + 'static> History<T> {
         Statement::new(sql).bind(least)
     }
 
-    /// The numbers of this history, for [`Builder::counter`](crate::Builder::counter).
+    /// Returns this history's sequence, for [`Builder::counter`](crate::Builder::counter).
     pub fn counter(&self) -> Counter {
         let (table, number) = (self.0.table.replace('"', "\"\""), self.0.number.replace('"', "\"\""));
         Counter::new(format!("SELECT max(\"{number}\") FROM \"{table}\""), [self.jump_statement(0).sql])
     }
 
-    /// How many changes this member has read from the table, for all its followers together.
+    /// Returns how many changes this member has read from the table for all its subscribers combined.
     #[must_use]
     pub fn changes_read(&self) -> u64 {
         self.0.read.load(Ordering::Relaxed)
     }
 
-    /// How many followers this member has.
+    /// Returns the number of subscribers on this member.
+    #[doc(alias = "subscribers")]
     #[must_use]
     pub fn followers(&self) -> usize {
         FOLLOWERS_MAX - self.0.followers.available_permits()
@@ -329,7 +335,7 @@ impl<T: Send + Sync + 'static> Inner<T> {
                 }
                 Err(Error::ShuttingDown) => return Err(Error::ShuttingDown),
                 Err(error) => {
-                    tracing::warn!(table = self.table, %error, "the changes cannot be read now");
+                    tracing::warn!(table = self.table, %error, "cannot read changes");
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
             }
@@ -352,12 +358,7 @@ impl<T: Send + Sync + 'static> Inner<T> {
         let page = self.page(database, position, PAGE).await?;
         if page.after != position {
             if after.is_some() {
-                tracing::info!(
-                    table = self.table,
-                    from = position,
-                    to = page.after,
-                    "the numbers of the changes jumped"
-                );
+                tracing::info!(table = self.table, from = position, to = page.after, "change sequence numbers jumped");
             }
             self.ring.restart(page.after);
         }
@@ -426,7 +427,7 @@ fn row_bytes(row: &Row<'_>) -> rusqlite::Result<usize> {
     Ok(bytes)
 }
 
-/// Tells the followers when the reader ends, however that happens.
+/// Notifies the subscribers when the reader stops, for whatever reason.
 struct Closing<'a, T>(&'a Ring<T>);
 
 impl<T> Drop for Closing<'_, T> {

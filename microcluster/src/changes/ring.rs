@@ -1,4 +1,4 @@
-//! The newest changes of a history in memory, for all followers on this member.
+//! A ring buffer of a history's newest changes, shared by all subscribers on this member.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -31,7 +31,7 @@ pub(super) enum Head {
     Unknown,
     /// The number of the newest change that was read.
     At(i64),
-    /// The reader has ended.
+    /// The reader has stopped.
     Closed,
 }
 
@@ -77,7 +77,7 @@ impl<T> Ring<T> {
         self.topics_of.get().map(|topics_of| topics_of(change)).unwrap_or_default()
     }
 
-    /// Has followers wait for the reader, also after an earlier one has ended.
+    /// Makes subscribers wait for the reader, even if an earlier reader has stopped.
     pub fn open(&self) {
         self.head.send_if_modified(|head| {
             let was_closed = *head == Head::Closed;

@@ -1,7 +1,7 @@
-//! The leader shortens a history: by the age of its changes, their number and their bytes.
+//! Retention: the leader trims a history by age, number of changes and size.
 //!
-//! A new leader reads the sizes of all changes once, and then those of new ones. It keeps a sum for each piece of the
-//! history, and removes whole pieces, each with one small statement.
+//! A new leader reads the sizes of all changes once, and after that only those of new changes. It keeps a total for
+//! each chunk of the history and deletes whole chunks, each with one small statement.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use std::time::Duration;
 use super::history::{Inner, Kept};
 use crate::db::{Consistency, Database, Error};
 
-/// The most changes of a piece.
+/// The maximum number of changes in a chunk.
 const PIECE_CHANGES_MAX: u64 = 1000;
-/// The most bytes of a piece, unless one change has more.
+/// The maximum size of a chunk in bytes, unless a single change is larger.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
-/// A piece is at most that part of what is kept, so that the bounds are exceeded by little.
+/// A chunk is at most this fraction of the retention limits, so that they are exceeded only slightly.
 const PIECES_MIN: u64 = 20;
 /// Pause between two looks at a busy history.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub(super) async fn shorten<T>(history: &Inner<T>, database: &Database) -> Resul
                 Ok(()) => pieces.due_in(database.now_ms()).clamp(PAUSE, AGE_WAIT_MAX),
                 Err(Error::ShuttingDown) => return Err(Error::ShuttingDown),
                 Err(error) => {
-                    tracing::debug!(table = history.table, %error, "the history cannot be shortened now");
+                    tracing::debug!(table = history.table, %error, "cannot trim the history");
                     pieces = Pieces::new(history.kept);
                     RETRY_PAUSE
                 }
@@ -80,7 +80,7 @@ struct Change {
 struct Pieces {
     kept: Kept,
     pieces: VecDeque<Piece>,
-    /// The sums of all pieces.
+    /// The totals of all chunks.
     changes: u64,
     bytes: u64,
     /// The number of the last change that was added.
@@ -116,8 +116,8 @@ impl Pieces {
         (self.changes, self.bytes, self.newest) = (self.changes + 1, self.bytes + bytes, number);
     }
 
-    /// Takes the oldest piece if it has to go, and returns the number of the last change to remove. The newest change
-    /// stays, because the next number follows from it.
+    /// Removes the oldest chunk if it exceeds the retention limits, and returns the number of the last change to
+    /// delete. The newest change is always kept, because the next number is derived from it.
     fn take_due(&mut self, now_ms: i64) -> Option<i64> {
         let oldest = *self.pieces.front()?;
         let is_old = oldest.time_ms.saturating_add(age_ms(self.kept)) <= now_ms;
@@ -137,7 +137,7 @@ impl Pieces {
         Some(oldest.last - 1)
     }
 
-    /// How long it takes until the oldest piece is too old.
+    /// The time until the oldest chunk expires.
     fn due_in(&self, now_ms: i64) -> Duration {
         match self.pieces.front() {
             Some(oldest) if self.pieces.len() > 1 || oldest.changes > 1 => {

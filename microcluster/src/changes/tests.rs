@@ -1,4 +1,4 @@
-//! Histories on clusters in one process: their readers, followers and shortening.
+//! Tests of histories on in-process clusters: readers, subscribers and retention.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

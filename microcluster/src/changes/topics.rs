@@ -1,7 +1,7 @@
-//! Topics: a follower that wants only some of the changes sleeps while the others come.
+//! Topics: a subscriber that wants only some changes is not woken for the others.
 //!
-//! Each topic that has followers knows the numbers of its changes in memory. So a follower goes from one of its changes
-//! to the next, however many others there are between them.
+//! Each topic with subscribers keeps the numbers of its in-memory changes. A subscriber therefore skips directly to its
+//! next change, however many others lie in between.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

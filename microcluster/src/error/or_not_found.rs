@@ -1,10 +1,10 @@
-//! Makes a 404 of a missing row.
+//! Converts a missing row into a 404 error.
 
 use std::fmt::Display;
 
 use super::{Error, Result};
 
-/// Makes a 404 of `None`, for a row that the request names.
+/// Converts `None` into a 404 error, for a requested row that does not exist.
 ///
 /// ```
 /// use microcluster::db::Consistency;
@@ -26,7 +26,7 @@ use super::{Error, Result};
 /// }
 /// ```
 pub trait OrNotFound<T> {
-    /// The value, or a 404 that says what there is not.
+    /// Returns the value, or a 404 error that names the missing object.
     ///
     /// # Errors
     /// [`Error::not_found`] for `None`.

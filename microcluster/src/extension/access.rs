@@ -1,4 +1,4 @@
-//! Who may use an action of a product.
+//! Access control for an application's actions.
 
 use std::fmt;
 use std::future::Future;
@@ -11,21 +11,22 @@ use crate::api::{AccessCheck, Caller, CoreAccess, Head, Users};
 use crate::error::Error;
 use crate::state::State;
 
-/// The callers that may use an action. Users of the control socket may use every action that is served there, unless a
-/// check refuses them.
+/// The callers that are authorized to use an action. Control socket users may use every action served on the socket,
+/// unless a custom check rejects them.
+#[doc(alias("authorization", "permissions", "rbac"))]
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub enum Access {
-    /// Members of the cluster, by their certificates. The default.
+    /// Cluster members, authenticated by their certificates. This is the default.
     #[default]
     Member,
-    /// All clients.
+    /// All clients, including unauthenticated ones.
     Open,
-    /// Users of the cluster, in any group or none, and members.
+    /// Members and all authenticated users, regardless of group.
     User,
-    /// Users of the cluster in one group, and members; made with [`Access::group`].
+    /// Members and the users in one group. Created by [`Access::group`].
     Group(Group),
-    /// Callers that the product's own check accepts; made with [`Access::check`].
+    /// Callers that a custom check accepts. Created by [`Access::check`].
     Check(Check),
 }
 
@@ -33,7 +34,7 @@ pub enum Access {
 #[derive(Clone, Debug)]
 pub struct Group(String);
 
-/// A product's own check.
+/// A custom access check.
 #[derive(Clone)]
 pub struct Check(AccessCheck);
 
@@ -56,8 +57,8 @@ impl From<Head<'_>> for RequestHead {
 }
 
 impl Access {
-    /// Lets users in a group use the action. The product gives the group its meaning, and an admin puts users into it
-    /// with `microctl users add NAME --group GROUP`.
+    /// Allows the users in a group to use the action. The application defines what the group means, and an admin adds
+    /// users to it with `microctl users add NAME --group GROUP`.
     ///
     /// ```
     /// use microcluster::{Access, Response, action};
@@ -73,7 +74,8 @@ impl Access {
         Access::Group(Group(name.into()))
     }
 
-    /// Lets the product decide by the caller. An error of the check, usually [`Error::forbidden`], answers the request.
+    /// Authorizes callers with a custom check. If the check returns an error, usually [`Error::forbidden`], that error
+    /// is the response.
     ///
     /// ```
     /// use microcluster::{Access, Caller, Error};
@@ -94,7 +96,7 @@ impl Access {
         Access::Check(Check(Arc::new(move |state, caller, _| Box::pin(check(state, caller)))))
     }
 
-    /// Like [`Access::check`], for a check that also needs the request, without its body.
+    /// Like [`Access::check`], but the check also receives the request's method, URI and headers.
     ///
     /// ```
     /// use microcluster::axum::http::Method;

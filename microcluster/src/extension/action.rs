@@ -1,4 +1,4 @@
-//! An action of a product: a handler with its access and its other options.
+//! Actions: an application's handlers with their access rules and options.
 
 use std::borrow::Cow;
 use std::convert::Infallible;
@@ -17,7 +17,8 @@ use crate::api::{self, BODY_MAX, ErrorForm, ListenerKind, Operation, Owner, Phas
 use crate::error::Error;
 use crate::state::State;
 
-/// A handler with its access and other options. Made with [`action`], or of a whole service with [`service`].
+/// A handler with its access rule and other options. Create one with [`action`], or from a whole service with
+/// [`service`].
 ///
 /// ```
 /// use std::time::Duration;
@@ -49,21 +50,21 @@ pub struct Action {
 
 /// A handler, or an [`Action`] with options.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is neither a handler of a microcluster product nor an action",
-    label = "this must be an async function that takes extractors and returns an answer, or `action(..)` of one",
-    note = "the extractors of a handler are `State`, `Path`, `Query`, `Caller`, `Shared` and those of axum; `Json` or \
-        another one that takes the body comes last",
-    note = "a parameter is a value and not a reference: `state: State`; an own type comes in an extractor: \
-        `Json(host): Json<Host>`",
-    note = "a handler returns `Json`, `Response`, an answer of axum, or a `microcluster::Result` of one, and an own \
-        type as `Json<Host>`; its future must be `Send`"
+    message = "`{Self}` is neither a microcluster handler nor an action",
+    label = "this must be an async function that takes extractors and returns a response, or `action(..)` of one",
+    note = "a handler's extractors are `State`, `Path`, `Query`, `Caller`, `Shared` and those of axum; `Json`, or any \
+            other extractor that consumes the body, must come last",
+    note = "pass parameters by value, not by reference: `state: State`; wrap a custom type in an extractor: \
+            `Json(host): Json<Host>`",
+    note = "a handler returns `Json`, `Response`, an axum response, or a `microcluster::Result` of one; return a \
+            custom type as `Json<Host>`; the handler's future must be `Send`"
 )]
 pub trait IntoAction<Marker> {
-    /// The action.
+    /// Converts this value into an action.
     fn into_action(self) -> Action;
 }
 
-/// Marks the implementation for handlers, because the compiler cannot tell them from actions.
+/// Marks the implementation for handlers, which the compiler could not otherwise distinguish from that for actions.
 #[derive(Debug)]
 pub struct IsHandler;
 
@@ -83,17 +84,18 @@ impl IntoAction<()> for Action {
     }
 }
 
-/// Makes an action of a handler. By default only members may use it, only while the daemon is a member; it runs on the
-/// member that gets the request, with a body of at most 1 MiB.
+/// Creates an action from a handler. By default, only members may call it, and only while the daemon is a member. It
+/// runs on the member that receives the request and accepts a body of up to 1 MiB.
 pub fn action<M>(handler: impl IntoAction<M>) -> Action {
     // The same trait as for an endpoint, so that the compiler reports the same errors.
     handler.into_action()
 }
 
-/// Makes an action of a whole service, such as an [`axum::Router`], for [`Resources::mount`](crate::Resources::mount).
+/// Creates an action from a whole service, such as an [`axum::Router`], for
+/// [`Resources::mount`](crate::Resources::mount).
 ///
-/// The extractors of this crate work in its handlers too, with any router state: [`State`], [`Caller`](crate::Caller),
-/// [`Shared`](crate::Shared), [`WebSocketUpgrade`](crate::WebSocketUpgrade) and the others.
+/// This crate's extractors also work in the service's handlers, with any router state: [`State`],
+/// [`Caller`](crate::Caller), [`Shared`](crate::Shared), [`WebSocketUpgrade`](crate::WebSocketUpgrade) and the others.
 pub fn service<S>(service: S) -> Action
 where
     S: Service<Request, Error = Infallible> + Clone + Send + Sync + 'static,
@@ -112,54 +114,55 @@ where
 }
 
 impl Action {
-    /// The callers that may use the action: [`Access::Member`] by default.
+    /// Sets who may use the action. Default: [`Access::Member`].
     pub fn access(mut self, access: Access) -> Action {
         self.access = Some(access);
         self
     }
 
-    /// With `?target=NAME` the action runs on that member. Other members forward the request, websockets too.
+    /// Lets clients choose the member that runs the action with `?target=NAME`. Other members forward the request,
+    /// including WebSockets.
     pub fn proxy_target(mut self) -> Action {
         (self.target, self.leader) = (true, false);
         self
     }
 
-    /// The action runs on the leader. Other members forward the request.
+    /// Runs the action on the leader. Other members forward the request.
     pub fn leader_only(mut self) -> Action {
         (self.target, self.leader) = (false, true);
         self
     }
 
-    /// The action also runs before the daemon is a member. By default such a request is answered with 503.
+    /// Allows the action to run before the daemon is a member. By default such requests receive a 503.
     pub fn allowed_before_init(mut self) -> Action {
         self.before_init = true;
         self
     }
 
-    /// The action also runs while the daemon stops, until the listener is closed: during
-    /// [`Hooks::on_stop`](crate::Hooks::on_stop), and while running requests finish. By default requests are answered
-    /// with 503 as soon as the stop begins. A [`leader_only`](Action::leader_only) action still runs for other members
-    /// until there is another leader.
+    /// Allows the action to run during shutdown, until the listener closes: during
+    /// [`Hooks::on_stop`](crate::Hooks::on_stop), and while in-flight requests drain. By default requests receive a 503
+    /// as soon as shutdown starts. A [`leader_only`](Action::leader_only) action still runs for other members until
+    /// there is a new leader.
     pub fn allowed_during_shutdown(mut self) -> Action {
         self.during_shutdown = true;
         self
     }
 
-    /// Most bytes of a body, 1 MiB by default. A larger body is answered with 413.
+    /// Sets the maximum body size in bytes. Default: 1 MiB. A request with a larger body receives a 413.
     pub fn body_limit(mut self, bytes: usize) -> Action {
         self.body_max = bytes;
         self
     }
 
-    /// How long the action may take. Then the handler is cancelled, and the answer is a 504. No timeout by default, but
-    /// a member that forwarded the request waits for ten minutes at most.
+    /// Sets a timeout, after which the handler is cancelled and the client receives a 504. By default there is none,
+    /// but a member that forwards the request waits at most ten minutes.
     pub fn timeout(mut self, timeout: Duration) -> Action {
         self.timeout = Some(timeout);
         self
     }
 
-    /// Answers each [`Error`] in a form of the product, for clients that read no other one: the errors of the handler,
-    /// and those of the daemon, such as a refused caller or a request that the end of the daemon has cut off.
+    /// Renders every [`Error`] in a custom format, for clients that expect one. This covers the handler's errors and
+    /// the daemon's, such as a rejected caller or a request interrupted by shutdown.
     ///
     /// ```
     /// use microcluster::axum::response::IntoResponse;

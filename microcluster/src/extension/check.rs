@@ -1,4 +1,4 @@
-//! Checks the names, addresses and paths of a product's servers before the daemon opens a listener.
+//! Validates the names, addresses and paths of an application's servers before the daemon opens a listener.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -42,9 +42,9 @@ pub(crate) struct Additional {
 /// A mistake in a product's description of its servers.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DescriptionError {
-    #[error("{name:?} cannot be the name of a server: {source}")]
+    #[error("{name:?} is not a valid server name: {source}")]
     Name { name: String, source: NameError },
-    #[error("{name} cannot be the name of a server: {} are reserved for the daemon", RESERVED.join(", "))]
+    #[error("{name} is not a valid server name: {} are reserved for the daemon", RESERVED.join(", "))]
     Reserved { name: Name },
     #[error("there are two servers named {name}")]
     NameTwice { name: Name },
@@ -57,27 +57,30 @@ pub(crate) enum DescriptionError {
          overlap"
     )]
     AddressTwice { one: Name, one_address: Address, other: Name, address: Address },
-    #[error("the pre-init address cannot be {address:?}: {source}")]
+    #[error("invalid pre-init address {address:?}: {source}")]
     PreInit { address: String, source: AddressError },
     #[error("the server {name} cannot listen on {address}: the pre-init address is {pre_init}")]
     PreInitTwice { name: Name, address: Address, pre_init: Address },
-    #[error("the server {name} has a dedicated certificate, which it cannot use without TLS: leave out one of the two")]
+    #[error(
+        "the server {name} has a dedicated certificate, which it cannot use without TLS: remove one of the two options"
+    )]
     UnusedCertificate { name: Name },
     #[error(
-        "the endpoint {path} of the server {name} is for members, which a server without TLS cannot recognise: give its \
-         action Access::Open or a check"
+        "the endpoint {path} of the server {name} is for members, which a server without TLS cannot authenticate: \
+         give its action Access::Open or a check"
     )]
     Unrecognised { name: Name, path: String },
     #[error("the server {name} has no resources")]
     Empty { name: Name },
     #[error("the endpoint {path} of the server {name} has no action: give it one with get, post, put, patch or delete")]
     NoAction { name: Name, path: String },
-    #[error("no user can be in the group {group:?}, which the server {name} needs: {source}")]
+    #[error("the server {name} requires the group {group:?}, which is not a valid group name: {source}")]
     Group { name: Name, group: String, source: NameError },
     #[error("the path {path} of the server {name} is reserved: everything below /core belongs to the daemon")]
     Core { name: Name, path: String },
     #[error(
-        "the path {path} of the server {name} must begin with a fixed segment, because the Core API is served beside it"
+        "the path {path} of the server {name} must begin with a fixed segment, because it shares a listener with the \
+         Core API"
     )]
     Vague { name: Name, path: String },
     #[error("the path {path} of the server {name} is invalid: {reason}")]
@@ -153,7 +156,7 @@ fn check_resources(name: &Name, server: &Server) -> Result<(), DescriptionError>
             return Err(DescriptionError::Group { name: name.clone(), group: group.to_owned(), source });
         }
         if let Some(path) = resources.mounted_at_variable() {
-            let reason = "a service is mounted at a path without variables".into();
+            let reason = "a service cannot be mounted at a path with variables".into();
             return Err(DescriptionError::Path { name: name.clone(), path, reason });
         }
         if let Place::Own(own) = &server.place

@@ -1,4 +1,4 @@
-//! Extractors for a product's handlers. A value that cannot be read is answered with 400 and the reason.
+//! Extractors for an application's handlers. A value that cannot be parsed results in a 400 with the reason.
 
 use std::sync::Arc;
 
@@ -11,19 +11,20 @@ use serde::de::DeserializeOwned;
 use crate::api::{Answer, RequestContext, parse_json, read_body};
 use crate::error::Error;
 
-/// A JSON value: the body of a request with any content type, or the content of an answer in the envelope.
+/// A JSON value. As an extractor, it parses the request body regardless of its content type. As a response, it wraps
+/// the value in the envelope.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Json<T>(pub T);
 
-/// The `{names}` in the path: one value, a tuple in the order of the path, or a struct with fields of these names.
+/// Extracts the `{name}` path parameters: as one value, a tuple in path order, or a struct with matching field names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Path<T>(pub T);
 
-/// The query of the address, as a struct.
+/// Extracts the query string into a struct.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Query<T>(pub T);
 
-/// The value that the product gave to [`crate::Builder::shared`].
+/// Extracts the value that the application passed to [`crate::Builder::shared`].
 #[derive(Debug)]
 pub struct Shared<T>(pub Arc<T>);
 
@@ -63,7 +64,8 @@ impl<T: Send + Sync + 'static, S: Sync> FromRequestParts<S> for Shared<T> {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Error> {
-        let missing = || Error::internal(format!("the product shares no {}", std::any::type_name::<T>()));
+        let missing =
+            || Error::internal(format!("the application has no shared value of type {}", std::any::type_name::<T>()));
         RequestContext::of(&parts.extensions)?.state.shared::<T>().map(Shared).ok_or_else(missing)
     }
 }

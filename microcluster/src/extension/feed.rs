@@ -1,4 +1,4 @@
-//! A feed over HTTP, as server-sent events.
+//! Serves a change feed over HTTP as server-sent events.
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -20,12 +20,13 @@ struct Begin {
     after: Option<u64>,
 }
 
-/// An action for GET that sends the changes of a [feed](crate::Builder::feed) as server-sent events. The `id` of an
-/// event is the number of the change, and its `data` a [`Change`](microcluster_client::Change) as JSON.
+/// Returns a GET action that streams a [change feed](crate::Builder::feed) as server-sent events. An event's `id` is
+/// the sequence number of the change, and its `data` is a [`Change`](microcluster_client::Change) as JSON.
 ///
-/// The answer begins after the number in the header `Last-Event-ID`, which browsers send when they connect again, or in
-/// `?after=`. Without a number, it has all changes after the request. It is a 410 if changes after the number are not
-/// kept any more. [`Client::follow`](microcluster_client::Client::follow) is the other side.
+/// The stream resumes after the number in `?after=` or in the `Last-Event-ID` header, which browsers send when they
+/// reconnect. Without a number, it starts with the first change after the request. The response is a 410 if changes
+/// after the number are no longer retained. Rust clients subscribe with
+/// [`Client::follow`](microcluster_client::Client::follow).
 ///
 /// ```
 /// use microcluster::{Access, Endpoint, Resources, feed};
@@ -38,7 +39,7 @@ pub fn feed(name: impl Into<String>) -> Action {
     let name = name.into();
     let operation = Operation {
         id: format!("{name}_follow"),
-        summary: format!("Follow the changes of the feed {name}"),
+        summary: format!("Stream the changes of the feed {name}"),
         query: vec![Begin::json_schema],
         success: Success::Events(|generator| generator.subschema_for::<Change>()),
         ..Operation::default()

@@ -1,4 +1,4 @@
-//! Layers of `tower` around the actions of a product.
+//! `tower` middleware layers around an application's actions.
 
 use std::convert::Infallible;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Lists with filters and pages, from one `SELECT`.
+//! Filtering and pagination for a list that comes from one `SELECT`.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ const AFTER: &str = "after";
 const LIMIT_NAME: &str = "limit";
 const TARGET: &str = "target";
 
-/// The query of a request for a list: `?status=up&after=h7&limit=50`. An extractor for handlers.
+/// An extractor for the filter and pagination parameters of a list request: `?status=up&after=h7&limit=50`.
 ///
 /// ```
 /// use microcluster::{Json, List, Page, Result, State};
@@ -44,13 +44,14 @@ const TARGET: &str = "target";
 /// }
 /// ```
 ///
-/// - Each column of the `SELECT` is a filter: `?status=up` shows the rows with this value, `?status=up&status=new` those
-///   with one of the two. Another name is a 400 that lists the filters.
-/// - `limit` is the number of rows on a page: 100 by default, 1000 at most.
-/// - `after` continues behind the row with this key. [`Page::next`] has the whole address of the next page.
+/// - Each column of the `SELECT` is a filter: `?status=up` returns the rows with that value, and
+///   `?status=up&status=new` those with either value. An unknown name results in a 400 that lists the filters.
+/// - `limit` is the page size: 100 by default, 1000 at most.
+/// - `after` continues after the row with this key. [`Page::next`] has the path and query of the next page.
 ///
-/// Any member can answer each page. A row that exists all the while is shown once, also when other rows are added or
-/// deleted between two pages.
+/// Any member can serve any page. A row that exists throughout the listing is returned exactly once, even if other rows
+/// are inserted or deleted between pages.
+#[doc(alias = "pagination")]
 #[derive(Clone, Debug)]
 pub struct List {
     path: String,
@@ -61,10 +62,10 @@ pub struct List {
     limit: usize,
 }
 
-/// A part of a list.
+/// One page of a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Page<T> {
-    /// The rows, in the order of their keys.
+    /// The rows, in key order.
     pub items: Vec<T>,
     /// Path and query of the next page; absent on the last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -81,14 +82,14 @@ impl<S: Send + Sync> FromRequestParts<S> for List {
 }
 
 impl List {
-    /// The rows of a `SELECT` that the request asks for, in the order of `key`: a column of the result with a different
-    /// value in each row, such as the primary key. The fields of `T` have the names of the columns, like those of
+    /// Returns the requested page of a `SELECT`, ordered by `key`. `key` must be a result column with unique values,
+    /// such as the primary key. Columns map to the fields of `T` by name, as in
     /// [`Database::query_as`](crate::db::Database::query_as).
     ///
-    /// An index on the key keeps long lists quick.
+    /// Index the key to keep long lists fast.
     ///
     /// # Errors
-    /// 400 for an unknown filter; and the errors of [`Database::read`](crate::db::Database::read).
+    /// 400 for an unknown filter, or any error of [`Database::read`](crate::db::Database::read).
     pub async fn page<T>(&self, state: &State, select: &str, key: &str) -> Result<Json<Page<T>>>
     where
         T: DeserializeOwned + Send + 'static,
@@ -96,10 +97,10 @@ impl List {
         self.page_with(state, select, (), key).await
     }
 
-    /// Like [`List::page`], for a `SELECT` with parameters, such as a part of the path.
+    /// Like [`List::page`], for a `SELECT` with parameters, such as a value from the path.
     ///
     /// # Errors
-    /// As [`List::page`].
+    /// Same as [`List::page`].
     pub async fn page_with<T>(
         &self,
         state: &State,
@@ -126,14 +127,17 @@ impl List {
             limit: LIMIT,
         };
         if pairs.len() > VALUES_MAX {
-            return Err(Error::bad_request(format!("the query has {} values; at most {VALUES_MAX} work", pairs.len())));
+            return Err(Error::bad_request(format!(
+                "the query has {} values; at most {VALUES_MAX} are allowed",
+                pairs.len()
+            )));
         }
         for (name, value) in pairs {
             match name.as_str() {
                 AFTER => list.after = Some(value),
                 LIMIT_NAME => {
                     let limit = value.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit));
-                    let wrong = || Error::bad_request(format!("limit is {value:?}; give 1 to {LIMIT_MAX} rows"));
+                    let wrong = || Error::bad_request(format!("invalid limit {value:?}; use 1 to {LIMIT_MAX} rows"));
                     list.limit = limit.ok_or_else(wrong)?;
                 }
                 TARGET => {}
@@ -217,7 +221,7 @@ fn columns(connection: &Connection, select: &str) -> rusqlite::Result<BTreeMap<S
 fn unknown_filter(name: &str, columns: &BTreeMap<String, String>) -> Error {
     let known: Vec<&str> = columns.keys().map(String::as_str).collect();
     Error::bad_request(format!(
-        "this list has no filter {name:?}; it has {}, and {AFTER} and {LIMIT_NAME} for pages",
+        "this list has no filter {name:?}; it has {}, and {AFTER} and {LIMIT_NAME} for pagination",
         known.join(", ")
     ))
 }

@@ -1,4 +1,4 @@
-//! Actions that the description of the API has, from the types of their handlers.
+//! Actions that appear in the OpenAPI description, which is derived from their handlers' types.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
@@ -9,8 +9,8 @@ use super::response::Response;
 use super::websocket::WebSocketUpgrade;
 use crate::api::{Describe, IntoOperation, Success, Types};
 
-/// Makes an action that `GET /core/1.0/openapi.json` describes, beside the Core API. The summary is for people; the
-/// rest comes from the types of the handler, so it is always true.
+/// Creates an action that appears in `GET /core/1.0/openapi.json`, alongside the Core API. You write the summary; the
+/// rest is derived from the handler's types, so it cannot go out of date.
 ///
 /// ```
 /// use microcluster::{Access, Endpoint, Json, List, Page, Resources, Result, State, operation};
@@ -32,10 +32,11 @@ use crate::api::{Describe, IntoOperation, Success, Types};
 /// # let _ = Resources::at("1.0").endpoint(hosts);
 /// ```
 ///
-/// The name of the handler is the `operationId`. Types in [`Json`] and [`Query`] derive
-/// [`JsonSchema`](schemars::JsonSchema), and their comments become descriptions. A [`Response`] can be anything, so
-/// return `Json` where clients need the type. The description has the operations of
-/// [`Server::core_api`](crate::Server::core_api), because it is served there.
+/// The handler's name becomes the `operationId`. Types in [`Json`] and [`Query`] must derive
+/// [`JsonSchema`](schemars::JsonSchema), and their doc comments become descriptions. A [`Response`] is untyped, so
+/// return `Json` where clients need the type. The description covers only operations of
+/// [`Server::core_api`](crate::Server::core_api), where it is served.
+#[doc(alias = "openapi")]
 pub fn operation<M>(summary: impl Into<String>, handler: impl IntoOperation<M>) -> Action {
     let described = handler.into_operation(summary.into());
     Action::of(described.handler).described(described.operation)
@@ -67,10 +68,10 @@ impl Describe for List {
 fn list_query(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "properties": {
-            "after": { "type": "string", "description": "The page begins behind the item with this key." },
-            "limit": { "type": "integer", "description": "The number of items on a page." },
+            "after": { "type": "string", "description": "Start the page after the item with this key." },
+            "limit": { "type": "integer", "description": "The maximum number of items per page." },
         },
-        "additionalProperties": { "type": "string", "description": "Filters: items with this value in this field." },
+        "additionalProperties": { "type": "string", "description": "Filters items by the value of this field." },
     })
 }
 

@@ -1,4 +1,4 @@
-//! Resources of a product: endpoints below a prefix, and mounted services.
+//! An application's resources: endpoints under a path prefix, and mounted services.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -17,7 +17,7 @@ use super::layers::Layers;
 use crate::api::{self, ListenerKind, Route, WhileStopping};
 use crate::error::Error;
 
-/// Endpoints below a common prefix.
+/// A group of endpoints under a common path prefix.
 ///
 /// ```
 /// use microcluster::{Access, Endpoint, Json, Path, Resources, Response, Result, State, action};
@@ -34,6 +34,7 @@ use crate::error::Error;
 ///     .endpoint(Endpoint::new("kv/{key}").get(read_key).put(action(write_key).access(Access::Member).proxy_target()));
 /// # let _ = resources;
 /// ```
+#[doc(alias = "Router")]
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct Resources {
@@ -73,7 +74,7 @@ struct Mount {
 }
 
 impl Resources {
-    /// Resources below a prefix such as `1.0`. Paths below `core` are reserved for the daemon.
+    /// Creates resources under a prefix such as `1.0`. Paths under `core` are reserved for the daemon.
     pub fn at(prefix: impl Into<String>) -> Resources {
         Resources { prefix: prefix.into(), ..Resources::default() }
     }
@@ -84,9 +85,9 @@ impl Resources {
         self
     }
 
-    /// Lets one action, usually a whole [`service`](crate::service), answer all methods at a path and below it.
-    /// The service sees the path without the part where it is mounted. Its answers are not in the envelope, and it is
-    /// cancelled when the client hangs up.
+    /// Mounts one action, usually a whole [`service`](crate::service), for all methods at and under a path. The service
+    /// sees the request path without the mount prefix. Its responses are not wrapped in the envelope, and it is
+    /// cancelled when the client disconnects.
     ///
     /// ```
     /// use microcluster::axum::{Router, routing::get};
@@ -106,22 +107,22 @@ impl Resources {
         self
     }
 
-    /// The callers that may use the actions that have no [`access`](Action::access) yet: members by default. So a
-    /// second call changes nothing.
+    /// Sets who may use the actions that have no [`access`](Action::access) rule yet; the default is members. A second
+    /// call therefore has no effect.
     pub fn access(mut self, access: Access) -> Resources {
         self.access.get_or_insert(access);
         self
     }
 
-    /// All actions of these resources are [`allowed_during_shutdown`](Action::allowed_during_shutdown), so that a
-    /// restart refuses no request.
+    /// Marks all actions of these resources as [`allowed_during_shutdown`](Action::allowed_during_shutdown), so that a
+    /// restart rejects no requests.
     pub fn allowed_during_shutdown(mut self) -> Resources {
         self.during_shutdown = true;
         self
     }
 
-    /// Puts a layer of `tower` around all actions of these resources, as `layer` of an [`axum::Router`] does. Of
-    /// several layers, the last one gets a request first.
+    /// Wraps all actions of these resources in a `tower` middleware layer, like `layer` on an [`axum::Router`]. The
+    /// layer added last sees a request first.
     ///
     /// ```
     /// use microcluster::axum::extract::Request;
@@ -141,10 +142,11 @@ impl Resources {
     /// # let _ = resources;
     /// ```
     ///
-    /// - The daemon first checks the access and the size of the body, and forwards a request that another member has to
-    ///   answer. So a layer sees no request that was refused before.
-    /// - Requests with the method OPTIONS pass the layers too, for CORS. They need no access.
-    /// - Handlers can take what a layer puts into the extensions of the request.
+    /// - The daemon first checks access and body size, and forwards requests that another member has to handle. A layer
+    ///   therefore never sees a request that the daemon rejected.
+    /// - OPTIONS requests also pass through the layers, for CORS. They skip the access check.
+    /// - Handlers can extract values that a layer inserts into the request's extensions.
+    #[doc(alias = "middleware")]
     pub fn layer<L>(mut self, layer: L) -> Resources
     where
         L: Layer<axum::routing::Route> + Clone + Send + Sync + 'static,
@@ -166,7 +168,7 @@ impl Resources {
         full_path(&self.prefix, "")
     }
 
-    /// The paths of all endpoints and mounted services, as clients see them: `/1.0/hosts/{name}`.
+    /// Returns the full paths of all endpoints and mounted services, such as `/1.0/hosts/{name}`.
     pub fn paths(&self) -> impl Iterator<Item = String> {
         let endpoints = self.endpoints.iter().flat_map(|endpoint| &endpoint.paths);
         let endpoints = endpoints.map(|path| full_path(&self.prefix, path));
@@ -250,39 +252,39 @@ impl Resources {
 }
 
 impl Endpoint {
-    /// An endpoint at a path below the prefix of its resources. `{name}` matches one segment, `{*name}` the rest of the
-    /// path.
+    /// Creates an endpoint at a path relative to the prefix of its resources. `{name}` matches one segment, and
+    /// `{*name}` the rest of the path.
     pub fn new(path: impl Into<String>) -> Endpoint {
         Endpoint { paths: vec![path.into()], actions: Vec::new() }
     }
 
-    /// Another path for the same endpoint, with the same names in it.
+    /// Adds another path for this endpoint. It must have the same path parameters.
     pub fn alias(mut self, path: impl Into<String>) -> Endpoint {
         self.paths.push(path.into());
         self
     }
 
-    /// The action for GET and HEAD. It is cancelled when the client hangs up.
+    /// Sets the action for GET and HEAD. It is cancelled when the client disconnects.
     pub fn get<M>(self, action: impl IntoAction<M>) -> Endpoint {
         self.on(Method::GET, action)
     }
 
-    /// The action for POST. Like those for PUT, PATCH and DELETE, it continues when the client hangs up.
+    /// Sets the action for POST. Like those for PUT, PATCH and DELETE, it keeps running if the client disconnects.
     pub fn post<M>(self, action: impl IntoAction<M>) -> Endpoint {
         self.on(Method::POST, action)
     }
 
-    /// The action for PUT.
+    /// Sets the action for PUT.
     pub fn put<M>(self, action: impl IntoAction<M>) -> Endpoint {
         self.on(Method::PUT, action)
     }
 
-    /// The action for PATCH.
+    /// Sets the action for PATCH.
     pub fn patch<M>(self, action: impl IntoAction<M>) -> Endpoint {
         self.on(Method::PATCH, action)
     }
 
-    /// The action for DELETE.
+    /// Sets the action for DELETE.
     pub fn delete<M>(self, action: impl IntoAction<M>) -> Endpoint {
         self.on(Method::DELETE, action)
     }

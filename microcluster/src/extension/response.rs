@@ -1,4 +1,4 @@
-//! The answers of a product's handlers.
+//! The response type of an application's handlers.
 
 use std::path::Path;
 
@@ -15,8 +15,8 @@ use tokio_util::io::ReaderStream;
 use crate::api::{Answer, ENDLESS};
 use crate::error::{Error, Result};
 
-/// The answer of a handler: JSON in the envelope, a stream, a file, or any response of axum. A handler can also return
-/// [`crate::Json`], which is in the envelope, or a type of axum, which is not.
+/// A handler's response: JSON in the envelope, a stream, a file, or any axum response. A handler can also return
+/// [`crate::Json`], which is wrapped in the envelope, or an axum type, which is not.
 ///
 /// ```
 /// use microcluster::axum::http::StatusCode;
@@ -34,26 +34,25 @@ use crate::error::{Error, Result};
 pub struct Response(axum::response::Response);
 
 impl Response {
-    /// Success without content, in the envelope.
+    /// Returns a successful response with an empty envelope.
     #[must_use]
     pub fn empty() -> Response {
         Response(Answer(Empty {}).into_response())
     }
 
-    /// Success with content, in the envelope.
+    /// Returns a successful response with `metadata` in the envelope.
     #[must_use]
     pub fn json(metadata: impl Serialize) -> Response {
         Response(Answer(metadata).into_response())
     }
 
-    /// A response of axum, without the envelope.
+    /// Returns an axum response as is, without the envelope.
     #[must_use]
     pub fn raw(response: impl IntoResponse) -> Response {
         Response(response.into_response())
     }
 
-    /// A stream of bytes, without the envelope. An error aborts the answer, so that the client sees that it is
-    /// incomplete.
+    /// Streams bytes, without the envelope. An error aborts the response, so the client can tell that it is incomplete.
     #[must_use]
     pub fn stream<S, E>(content_type: &'static str, stream: S) -> Response
     where
@@ -65,10 +64,10 @@ impl Response {
         Response(response)
     }
 
-    /// A stream of bytes without an end of its own, such as a watch. Like [`Response::stream`], but when the daemon
-    /// stops it ends the stream at once between two pieces, and to the client the answer looks complete. So each piece
-    /// must make sense as the last one, for example a line. Server-sent events, which axum's `Sse` makes, end in the
-    /// same way.
+    /// Streams bytes indefinitely, for example for a watch. This is like [`Response::stream`], except that on shutdown
+    /// the daemon immediately closes the stream between two chunks, and the response looks complete to the client. Each
+    /// chunk must therefore be valid as the last one, such as a whole line. Server-sent events from axum's `Sse` are
+    /// closed in the same way.
     ///
     /// ```
     /// use std::time::Duration;
@@ -95,20 +94,20 @@ impl Response {
         Response(response)
     }
 
-    /// The content of a file as a stream, without the envelope.
+    /// Streams the contents of a file, without the envelope.
     ///
     /// # Errors
-    /// 404 if there is no such file, 500 if it cannot be opened. A later read error aborts the answer.
+    /// 404 if the file does not exist, 500 if it cannot be opened. A later read error aborts the response.
     pub async fn file(content_type: &'static str, path: impl AsRef<Path>) -> Result<Response> {
         let path = path.as_ref();
         let file = tokio::fs::File::open(path).await.map_err(|e| match e.kind() {
             std::io::ErrorKind::NotFound => Error::not_found("there is no such file").caused_by(e),
-            _ => Error::internal("the file cannot be opened; the daemon's log says why").caused_by(e),
+            _ => Error::internal("cannot open the file; see the daemon's log for details").caused_by(e),
         })?;
         Ok(Response::stream(content_type, ReaderStream::new(file)))
     }
 
-    /// The same answer with another status.
+    /// Sets the HTTP status.
     #[must_use]
     pub fn status(mut self, status: StatusCode) -> Response {
         *self.0.status_mut() = status;

@@ -1,11 +1,11 @@
-//! The servers of a product: an extension of the Core API, or a server with its own listener.
+//! An application's servers: extensions of the Core API, and servers with their own listener.
 
 use std::time::Duration;
 
 use super::resources::Resources;
 use crate::api::{ListenerKind, Route};
 
-/// A server of a product: [`Server::core_api`] or [`Server::listen`].
+/// An application's HTTP server. Create one with [`Server::core_api`] or [`Server::listen`].
 ///
 /// ```
 /// use microcluster::{Access, Endpoint, Resources, Response, Server, action};
@@ -15,7 +15,7 @@ use crate::api::{ListenerKind, Route};
 /// }
 ///
 /// let pages = |access| Resources::at("1.0").endpoint(Endpoint::new("pages").get(action(pages_list).access(access)));
-/// let daemon = microcluster::Daemon::builder("/var/lib/product")
+/// let daemon = microcluster::Daemon::builder("/var/lib/myapp")
 ///     .server("pages", Server::core_api().serve_unix().resources(pages(Access::Member)))
 ///     .server("public", Server::listen("0.0.0.0:8443").resources(pages(Access::Open)));
 /// # let _ = daemon;
@@ -48,8 +48,8 @@ pub(crate) struct OwnListener {
     pub drain_timeout: Option<Duration>,
 }
 
-/// A server beside the Core API: on the cluster address, and with [`serve_unix`](CoreApiServer::serve_unix) on the
-/// control socket.
+/// A server that shares the Core API's listeners: the cluster address and, with
+/// [`serve_unix`](CoreApiServer::serve_unix), the control socket.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct CoreApiServer {
@@ -75,12 +75,12 @@ pub struct CoreApiServer {
 ///     .pre_init(true)
 ///     .drain_timeout(Duration::from_secs(1))
 ///     .resources(Resources::at("").endpoint(open));
-/// # let _ = microcluster::Daemon::builder("/var/lib/product").server("metrics.internal", server);
+/// # let _ = microcluster::Daemon::builder("/var/lib/myapp").server("metrics.internal", server);
 /// ```
 ///
-/// The server uses the first of these certificates that exists: its dedicated certificate; the key pair with its name
-/// in `certificates/`, which may be added while the daemon runs; the cluster's certificate; the daemon's own
-/// certificate, before bootstrap or join.
+/// The server uses the first of these certificates that exists: its dedicated certificate; a key pair with its name in
+/// `certificates/`, which may be added at runtime; the cluster certificate; and, before bootstrap or join, the daemon's
+/// own certificate.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct AdditionalServer {
@@ -90,7 +90,7 @@ pub struct AdditionalServer {
 }
 
 impl Server {
-    /// A server that extends the Core API, and uses its addresses and certificates.
+    /// Creates a server that extends the Core API and uses its addresses and certificates.
     ///
     /// ```compile_fail
     /// # use microcluster::Server;
@@ -100,10 +100,10 @@ impl Server {
         CoreApiServer { unix: false, pre_init: false, resources: Vec::new() }
     }
 
-    /// A server on its own address, `ip:port`. An operator can change the address through `/core/1.0/daemon/servers`,
-    /// or with `microctl servers set NAME=ADDRESS`.
+    /// Creates a server with its own address (`ip:port`). An operator can change the address through
+    /// `/core/1.0/daemon/servers`, or with `microctl servers set NAME=ADDRESS`.
     ///
-    /// With an empty address the server is closed until an operator gives it one, and again after
+    /// With an empty address, the server stays closed until an operator sets one, and closes again after
     /// `microctl servers set NAME=`.
     ///
     /// ```compile_fail
@@ -131,15 +131,16 @@ impl Server {
 }
 
 impl CoreApiServer {
-    /// Serves the resources on the control socket too.
+    /// Also serves the resources on the control socket.
     pub fn serve_unix(mut self) -> CoreApiServer {
         self.unix = true;
         self
     }
 
-    /// Whether the resources are served on the pre-init address too, until bootstrap or join. Before that there are no
-    /// members, so clients can only use actions that are [`allowed_before_init`](crate::Action::allowed_before_init)
-    /// and have [`Access::Open`](crate::Access) or a check.
+    /// Sets whether the resources are also served on the pre-init address, until bootstrap or join. There are no
+    /// members at that point, so clients can use only actions that are
+    /// [`allowed_before_init`](crate::Action::allowed_before_init) and have [`Access::Open`](crate::Access) or a custom
+    /// check.
     pub fn pre_init(mut self, pre_init: bool) -> CoreApiServer {
         self.pre_init = pre_init;
         self
@@ -153,17 +154,18 @@ impl CoreApiServer {
 }
 
 impl AdditionalServer {
-    /// Makes a self-signed certificate for this server in `certificates/` at the first start.
+    /// Generates a self-signed certificate for this server in `certificates/` at the first start.
     pub fn dedicated_certificate(mut self) -> AdditionalServer {
         self.listener.dedicated = true;
         self
     }
 
-    /// Serves plain HTTP, for a proxy or a load balancer in front of the daemon, and for clients without TLS 1.3.
+    /// Serves plain HTTP, for a proxy or load balancer in front of the daemon, or for clients without TLS 1.3.
     ///
-    /// Without certificates the server cannot recognise members, so each action needs
-    /// [`Access::Open`](crate::Access) or a check. The server listens on loopback only, such as `127.0.0.1:8090`,
-    /// unless the operator allows more ([`Builder::allow_plain_http`](crate::Builder::allow_plain_http)).
+    /// Without certificates the server cannot authenticate members, so each action needs
+    /// [`Access::Open`](crate::Access) or a custom check. The server may listen only on loopback, such as
+    /// `127.0.0.1:8090`, unless the operator allows other addresses
+    /// ([`Builder::allow_plain_http`](crate::Builder::allow_plain_http)).
     ///
     /// ```
     /// use microcluster::{Access, Endpoint, Resources, Response, Server, action};
@@ -174,23 +176,23 @@ impl AdditionalServer {
     ///
     /// let open = Endpoint::new("health").get(action(health).access(Access::Open));
     /// let server = Server::listen("127.0.0.1:8090").without_tls().resources(Resources::at("").endpoint(open));
-    /// # let _ = microcluster::Daemon::builder("/var/lib/product").server("health", server);
+    /// # let _ = microcluster::Daemon::builder("/var/lib/myapp").server("health", server);
     /// ```
     pub fn without_tls(mut self) -> AdditionalServer {
         self.listener.without_tls = true;
         self
     }
 
-    /// How long requests may continue when the server is closed or gets another address. The default is the drain
-    /// timeout of the daemon. Websockets end at once.
+    /// Sets how long in-flight requests may continue when the server closes or moves to another address. Default: the
+    /// daemon's drain timeout. WebSockets are closed immediately.
     pub fn drain_timeout(mut self, timeout: Duration) -> AdditionalServer {
         self.listener.drain_timeout = Some(timeout);
         self
     }
 
-    /// Whether the server is open before bootstrap or join too. Before that there are no members, so clients can only
-    /// use actions that are [`allowed_before_init`](crate::Action::allowed_before_init) and have
-    /// [`Access::Open`](crate::Access) or a check.
+    /// Sets whether the server also listens before bootstrap or join. There are no members at that point, so clients
+    /// can use only actions that are [`allowed_before_init`](crate::Action::allowed_before_init) and have
+    /// [`Access::Open`](crate::Access) or a custom check.
     pub fn pre_init(mut self, pre_init: bool) -> AdditionalServer {
         self.pre_init = pre_init;
         self

@@ -1,4 +1,4 @@
-//! Actions that are new in a release, and answer 503 until the cluster is upgraded.
+//! Actions that are new in a release and return 503 until the cluster is upgraded.
 
 use std::sync::Arc;
 
@@ -8,9 +8,9 @@ use super::Action;
 use crate::state::State;
 
 impl Action {
-    /// The action needs so many of the product's schema updates. While a member
-    /// [serves an older schema](crate::Builder::serves_schema_since), it answers 503, and names the members that the
-    /// upgrade waits for.
+    /// Requires that this many of the application's schema migrations have been applied. While a member [serves an
+    /// older schema](crate::Builder::serves_schema_since), the action returns a 503 that names the members that the
+    /// upgrade is waiting for.
     ///
     /// ```
     /// use microcluster::{Endpoint, Response, action};
@@ -26,7 +26,7 @@ impl Action {
         self.needs(format!("version {version} of the schema"), move |state| state.schema_version() >= version)
     }
 
-    /// The action answers 503 until all members have this [API extension](crate::Builder::api_extensions).
+    /// Makes the action return 503 until all members have this [API extension](crate::Builder::api_extensions).
     pub fn needs_extension(self, name: impl Into<String>) -> Action {
         let name = name.into();
         self.needs(format!("the API extension {name}"), move |state| state.has_extension(&name))

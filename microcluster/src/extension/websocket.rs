@@ -1,4 +1,4 @@
-//! Websockets in handlers: those of axum, run as tasks of the daemon, so that a stop of the daemon ends them.
+//! WebSocket support for handlers. Runs axum's WebSockets as daemon tasks, so that shutdown closes them.
 
 use std::fmt;
 use std::future::Future;
@@ -16,7 +16,7 @@ use crate::api::{End, RequestContext, StreamOwner};
 use crate::error::{Chain, Error, Result};
 use crate::tasks::{Tasks, panic_message};
 
-/// A request to become a websocket. An extractor for handlers of GET.
+/// An extractor that upgrades a GET request to a WebSocket.
 ///
 /// ```
 /// use microcluster::{Response, WebSocketUpgrade};
@@ -38,7 +38,8 @@ pub struct WebSocketUpgrade {
     breaks_off: bool,
 }
 
-/// Done when the calling member is removed from the cluster, or the credential of the calling user ends.
+/// Completes when the calling member is removed from the cluster, or the calling user's credential is revoked or
+/// expires.
 struct Removal(BoxFuture<'static, End>);
 
 impl fmt::Debug for Removal {
@@ -48,11 +49,11 @@ impl fmt::Debug for Removal {
 }
 
 impl WebSocketUpgrade {
-    /// Answers the request, then runs `run` with the websocket. `run` is cancelled when the daemon stops, when its
-    /// additional server is closed or gets another address, and when the calling member is removed from the cluster.
+    /// Completes the upgrade, then calls `run` with the WebSocket. `run` is cancelled when the daemon stops, when its
+    /// additional server closes or moves to another address, or when the calling member is removed from the cluster.
     ///
-    /// The client always gets a close frame: the one that `run` sends, or 1000 when `run` returns, 1001 when the daemon
-    /// stops, 1008 after a removal, and 1011 when `run` panics.
+    /// The client always receives a close frame: the one that `run` sends, or code 1000 when `run` returns, 1001 on
+    /// shutdown, 1008 after a removal, and 1011 if `run` panics.
     pub fn on_upgrade<F, R>(self, run: F) -> Response
     where
         F: FnOnce(WebSocket) -> R + Send + 'static,
@@ -61,8 +62,8 @@ impl WebSocketUpgrade {
         self.try_on_upgrade(|socket| run(socket).map(Ok))
     }
 
-    /// Like [`on_upgrade`](WebSocketUpgrade::on_upgrade), for a handler that can fail: the error is logged, and the
-    /// client gets a close frame with the code 1011.
+    /// Like [`on_upgrade`](WebSocketUpgrade::on_upgrade), for a fallible handler. An error is logged, and the client
+    /// receives a close frame with code 1011.
     ///
     /// ```
     /// use microcluster::{Response, State, WebSocketUpgrade};
@@ -95,11 +96,11 @@ impl WebSocketUpgrade {
                     Ok(Ok(())) if breaks_off => End::BrokenOff,
                     Ok(Ok(())) => End::Done,
                     Ok(Err(e)) => {
-                        tracing::error!(error = %Chain(&e), "the handler of a websocket failed");
+                        tracing::error!(error = %Chain(&e), "WebSocket handler failed");
                         End::Failed
                     }
                     Err(panic) => {
-                        tracing::error!(panic = panic_message(&*panic), "the handler of a websocket panicked");
+                        tracing::error!(panic = panic_message(&*panic), "WebSocket handler panicked");
                         End::Failed
                     }
                 },
@@ -111,15 +112,16 @@ impl WebSocketUpgrade {
         }))
     }
 
-    /// Ends the connection without a close frame when the handler returns. For protocols in which that tells the client
-    /// to begin anew, while a close frame tells it that all is well.
+    /// Drops the connection without a close frame when the handler returns. Use this for protocols in which a dropped
+    /// connection tells the client to start again, whereas a close frame means success.
+    #[doc(alias = "abort")]
     #[must_use]
     pub fn break_off(mut self) -> WebSocketUpgrade {
         self.breaks_off = true;
         self
     }
 
-    /// Most bytes of a message from the client, 64 MiB by default.
+    /// Sets the maximum size in bytes of a message from the client. Default: 64 MiB.
     #[must_use]
     pub fn message_limit(mut self, bytes: usize) -> WebSocketUpgrade {
         self.upgrade = self.upgrade.max_message_size(bytes);

@@ -1,4 +1,4 @@
-//! The object-safe form of a product's hooks: one call that takes an event.
+//! The object-safe form of an application's hooks: a single method that takes an event.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -115,7 +115,7 @@ impl ProductHooks {
                 match hooks.call(state, event).await {
                     Err(error) if event.is_undone() => return Err(error),
                     Err(error) if ended.is_err() => {
-                        tracing::warn!(hook = event.hook(), error = %Chain(&error), "another hook failed too");
+                        tracing::warn!(hook = event.hook(), error = %Chain(&error), "a subsequent hook also failed");
                     }
                     Err(error) => ended = Err(error),
                     Ok(()) => {}

@@ -1,4 +1,4 @@
-//! Runs the hooks of this member one at a time, with a timeout. A panic is a failure like any other.
+//! Runs this member's hooks one at a time, with a timeout. A panic counts as an ordinary failure.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

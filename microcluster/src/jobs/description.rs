@@ -1,4 +1,4 @@
-//! The jobs as a product describes them.
+//! Job definitions and their validation.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -71,7 +71,10 @@ impl fmt::Debug for Job {
 /// Checks the jobs of a product before its daemon starts. The error says what is wrong with which job.
 pub(crate) fn check(jobs: &[Job]) -> Result<(), String> {
     if jobs.len() > JOBS_MAX {
-        return Err(format!("it has {} jobs, and {JOBS_MAX} are allowed; put several into one", jobs.len()));
+        return Err(format!(
+            "it has {} jobs, but at most {JOBS_MAX} are allowed; combine several into one",
+            jobs.len()
+        ));
     }
     let mut names = BTreeSet::new();
     for job in jobs {
@@ -80,12 +83,11 @@ pub(crate) fn check(jobs: &[Job]) -> Result<(), String> {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         if own_name.is_empty() || own_name.len() > NAME_BYTES_MAX || !own_name.chars().all(is_allowed) {
             return Err(format!(
-                "{own_name:?} cannot be the name of a {what}: use 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' \
-                 and '.'"
+                "{own_name:?} is not a valid {what} name: use 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' and '.'"
             ));
         }
         if !names.insert(name) {
-            return Err(format!("there are two of the {what} {own_name:?}; give one of them another name"));
+            return Err(format!("duplicate {what} {own_name:?}; rename one of them"));
         }
         if let Kind::Interval(interval) = kind
             && !(INTERVAL_MIN..=INTERVAL_MAX).contains(interval)
@@ -114,13 +116,13 @@ mod tests {
         assert_eq!(check(&[job("a", second), job("b.1", Kind::Continuous), job("on_absent a", Kind::Absence)]), Ok(()));
         let long = "x".repeat(65);
         for (jobs, expected) in [
-            (vec![job("a", second), job("a", Kind::Continuous)], "two of the job \"a\""),
+            (vec![job("a", second), job("a", Kind::Continuous)], "duplicate job \"a\""),
             (
                 vec![job("on_absent a", Kind::Absence), job("on_absent a", Kind::Absence)],
-                "two of the presence group \"a\"",
+                "duplicate presence group \"a\"",
             ),
             (vec![job("", second)], "1 to 64 letters"),
-            (vec![job("a b", second)], "\"a b\" cannot be the name of a job"),
+            (vec![job("a b", second)], "\"a b\" is not a valid job name"),
             (vec![job(&long, second)], "1 to 64 letters"),
             (vec![job("a", Kind::Interval(Duration::ZERO))], "interval of 0ns; use 10ms to 365 days"),
             (vec![job("a", Kind::Interval(Duration::MAX))], "to 365 days"),

@@ -1,4 +1,4 @@
-//! The task of a member with jobs: takes the part of running them, and ends them when another member has it.
+//! The background task that makes this member the job runner, and cancels its jobs when another member takes over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,16 +16,16 @@ use crate::db;
 use crate::state::{Lifecycle, State};
 use crate::tasks::Tasks;
 
-/// How long the other members leave the part to a new leader, and how often they look whether another member runs the
-/// jobs while the leader does not.
+/// How long other members wait for a new leader to become the job runner, and how often they check that some member
+/// runs the jobs while the leader does not.
 const LOOK: Duration = Duration::from_millis(300);
-/// How often a member that does not lead confirms that the cluster still has a quorum with it, and the timeout.
-/// Together they are as long as a leader without a quorum goes on.
+/// How often a runner that is not the leader confirms that it still reaches a quorum, and the timeout for that. Their
+/// sum equals the time for which a leader continues without a quorum.
 const CONFIRM: Duration = Duration::from_millis(500);
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);
 /// Pause after a failure.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long the last member may take to end its jobs: the grace of a run, and some time for the news.
+/// How long the previous runner may take to stop its jobs: a run's grace period, plus time to learn of the takeover.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 const END_LOOK: Duration = Duration::from_millis(20);
 
@@ -41,14 +41,14 @@ struct Keeper {
 /// The part, while this member has it.
 struct Held {
     generation: u64,
-    /// Ends the jobs.
+    /// Cancels the jobs.
     cancelled: CancellationToken,
     runs: TaskTracker,
     /// When a quorum was last known to follow the same leader as this member.
     confirmed: Instant,
 }
 
-/// Runs the jobs whenever this member has the part, until the tasks are stopped.
+/// Runs the jobs whenever this member is the job runner, until the tasks are stopped.
 pub(crate) async fn keep_jobs(jobs: Vec<Job>, state: State, node: Arc<Node>, tasks: Tasks) {
     let stopping = state.stopping().clone();
     let is_ready = async {
@@ -84,7 +84,7 @@ impl Keeper {
             let pause = match self.go_on(&status, is_due).await {
                 Ok(pause) => pause,
                 Err(e) => {
-                    tracing::debug!(error = %e, "the part of running the jobs cannot be looked at or taken now");
+                    tracing::debug!(error = %e, "cannot read or acquire the job runner role");
                     Some(RETRY)
                 }
             };
@@ -117,7 +117,7 @@ impl Keeper {
         }
     }
 
-    /// Takes the part, waits until the jobs of the last member have ended, and begins.
+    /// Becomes the job runner, waits until the previous runner's jobs have stopped, and starts the jobs.
     async fn take(&mut self, part: Part, term: u64) -> Result<Option<Duration>, db::Error> {
         let Some(generation) = part.take(&self.node.db, self.node.id, term).await? else {
             // The row of the faster member wakes this one.
@@ -129,7 +129,10 @@ impl Keeper {
             }
         };
         if tokio::time::timeout(END_TIMEOUT, has_ended).await.is_err() {
-            tracing::warn!(member = part.member, "a member does not end its jobs; what they write is refused");
+            tracing::warn!(
+                member = part.member,
+                "the previous job runner has not stopped its jobs; their writes are rejected"
+            );
         }
         self.begin(generation);
         // The state may have changed meanwhile.
@@ -146,7 +149,7 @@ impl Keeper {
 
     fn begin(&mut self, generation: u64) {
         let (cancelled, runs) = (CancellationToken::new(), TaskTracker::new());
-        tracing::info!(generation, jobs = self.jobs.len(), "this member runs the jobs of the cluster");
+        tracing::info!(generation, jobs = self.jobs.len(), "this member is now the job runner");
         self.progress.begin(generation);
         for job in &self.jobs {
             let run = Runs {
@@ -162,7 +165,7 @@ impl Keeper {
         self.held = Some(Held { generation, cancelled, runs, confirmed: Instant::now() });
     }
 
-    /// Ends the jobs, if this member runs them, and waits for that.
+    /// Cancels the jobs, if this member runs them, and waits for them to stop.
     async fn end(&mut self) {
         let Some(held) = &self.held else { return };
         held.cancelled.cancel();
@@ -170,15 +173,18 @@ impl Keeper {
         let drain = if self.state.stopping().is_cancelled() { self.state.settings().drain_timeout } else { GRACE };
         // A job that blocks its thread cannot be dropped.
         if tokio::time::timeout(drain + GRACE, held.runs.wait()).await.is_err() {
-            tracing::error!(jobs = held.runs.len(), "jobs do not end; a thread is blocked. What they write is refused");
+            tracing::error!(
+                jobs = held.runs.len(),
+                "jobs did not stop because a thread is blocked; their writes are rejected"
+            );
         }
-        tracing::info!(generation = held.generation, "this member has ended the jobs of the cluster");
+        tracing::info!(generation = held.generation, "this member is no longer the job runner");
         self.held = None;
         self.progress.end();
     }
 
-    /// Ends the jobs unless a quorum answers. A follower hears from its leader also when that has lost its quorum.
-    /// Returns when this is due again.
+    /// Cancels the jobs unless a quorum responds. Heartbeats are not enough, because a follower also receives them from
+    /// a leader that has lost its quorum. Returns when the next check is due.
     async fn confirm(&mut self) -> Duration {
         let Some(held) = &mut self.held else { return CONFIRM };
         if held.confirmed.elapsed() >= CONFIRM {

@@ -1,8 +1,8 @@
-//! The part of running the jobs: which member has it, and when another one takes it over.
+//! The job runner role: which member holds it, and when another member takes over.
 
 use crate::db::{Consistency, Database, Error, Fence, NodeId, Status};
 
-/// The table of the part.
+/// The table that records the job runner.
 pub(super) const TABLE: &str = "core_cluster_runner";
 /// The job for the absent names of a presence group: this, and the name of the group.
 pub(super) const ABSENCE_PREFIX: &str = "on_absent ";
@@ -10,9 +10,9 @@ pub(super) const ABSENCE_PREFIX: &str = "on_absent ";
 /// The row that says which member runs the jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Part {
-    /// The member that took the part last; 0 before the first one.
+    /// The most recent job runner; 0 before the first one.
     pub member: NodeId,
-    /// The term in which it took the part as the leader, or 0.
+    /// The term in which it became the runner as the leader, or 0.
     pub term: u64,
     /// Grows with each takeover.
     pub generation: u64,
@@ -25,9 +25,9 @@ pub(super) enum Step {
     Run,
     /// Run the jobs, and record that the leader does.
     Record,
-    /// Take the part over: this member leads.
+    /// Become the job runner, because this member is the leader.
     Take,
-    /// The leader has not taken the part. Take it over unless another member runs the jobs.
+    /// The leader is not the job runner. Take over unless another member runs the jobs.
     TakeIfFree,
     /// Run nothing.
     Leave,
@@ -61,7 +61,8 @@ impl Part {
         Ok(row.await?.unwrap_or_default())
     }
 
-    /// Gives the part to a member under the next generation. Returns that, or `None` if another member was faster.
+    /// Makes a member the job runner, with the next generation. Returns that generation, or `None` if another member
+    /// was faster.
     pub async fn take(self, db: &Database, member: NodeId, term: u64) -> Result<Option<u64>, Error> {
         let next = self.generation + 1;
         let sql = "UPDATE core_cluster_runner SET member = ?1, term = ?2, generation = ?3 WHERE generation = ?4";
@@ -76,7 +77,7 @@ impl Part {
     }
 }
 
-/// Open while no other member has taken the part.
+/// Open until another member becomes the job runner.
 pub(super) fn fence_of_part(generation: u64) -> Fence {
     Fence::new(
         "(SELECT generation FROM core_cluster_runner) = ?1",

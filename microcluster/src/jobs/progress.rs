@@ -1,4 +1,4 @@
-//! What this member runs now: for the next runner, which waits for its end, and for the status of all members.
+//! Tracks the jobs running on this member, for status reports and for the next runner, which waits for them to stop.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const SILENCE: SilenceTimeout =
 /// The jobs that run on one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Running {
-    /// The generation of the part that the member has; none if it runs no jobs.
+    /// This member's generation as the job runner; `None` if it runs no jobs.
     pub generation: Option<u64>,
     #[serde(default)]
     pub jobs: BTreeMap<String, JobStatus>,
@@ -61,7 +61,7 @@ impl Progress {
         self.generation.send_replace(Some(generation));
     }
 
-    /// All jobs here have ended.
+    /// All jobs on this member have stopped.
     pub(super) fn end(&self) {
         self.generation.send_replace(None);
     }

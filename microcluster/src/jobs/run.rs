@@ -1,4 +1,4 @@
-//! The runs of one job on the member that has the part: when they begin, how long they may take, and what came of them.
+//! Runs one job on the job runner: scheduling, timeouts and recording the outcome.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -21,28 +21,28 @@ use crate::tasks::panic_message;
 
 /// How long a cancelled run may take to return before it is dropped. When the daemon stops, it has the drain timeout.
 pub(super) const GRACE: Duration = Duration::from_millis(500);
-/// The pause after the first failure, which doubles with each further one, and the longest.
+/// The initial backoff, which doubles with each further failure, and its maximum.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The most bytes of an error that are kept.
 const ERROR_BYTES_MAX: usize = 1_000;
 
-/// One job on the member that has the part.
+/// One job on the job runner.
 pub(super) struct Runs {
     pub job: Job,
     pub state: State,
     pub node: Arc<Node>,
     pub generation: u64,
-    /// Cancelled when the member has to end its jobs.
+    /// Cancelled when the member has to stop its jobs.
     pub cancelled: CancellationToken,
     pub progress: Arc<Progress>,
 }
 
-/// How a run ended.
+/// The outcome of a run.
 struct Ended {
     /// Why it failed.
     error: Option<String>,
-    /// It was dropped before its end, so that a write of it may still be on its way.
+    /// It was dropped before it finished, so one of its writes may still be in flight.
     is_cut_off: bool,
 }
 
@@ -54,13 +54,13 @@ struct Record {
 }
 
 impl Runs {
-    /// Runs the job until the member has to end it.
+    /// Runs the job until the member has to stop it.
     pub async fn keep(self) {
         let span = tracing::info_span!("job", job = &*self.job.name, member = self.node.name.as_str());
         self.repeat().instrument(span).await;
     }
 
-    /// Returns `None` when the member has to end the job.
+    /// Returns `None` when the member has to stop the job.
     async fn repeat(&self) -> Option<()> {
         let mut record = self.retry(|| Record::read(&self.node.db, &self.job.name)).await?;
         let mut failures = 0;
@@ -71,10 +71,7 @@ impl Runs {
             let Ended { error, is_cut_off } = self.once(record.cut_off).await;
             if self.cancelled.is_cancelled() {
                 if is_cut_off {
-                    tracing::warn!(
-                        job = &*self.job.name,
-                        "a job did not return after it was cancelled, and was dropped"
-                    );
+                    tracing::warn!(job = &*self.job.name, "job did not return after cancellation and was dropped");
                 }
                 return None;
             }
@@ -170,13 +167,13 @@ impl Runs {
         }
     }
 
-    /// Tries until it works. Returns `None` when the member has to end the job.
+    /// Retries until it succeeds. Returns `None` when the member has to stop the job.
     async fn retry<T, R: Future<Output = Result<T, Error>>>(&self, work: impl Fn() -> R) -> Option<T> {
         loop {
             match self.unless_cancelled(work()).await? {
                 Ok(done) => return Some(done),
                 Err(Error::Fenced { .. }) => return None,
-                Err(e) => tracing::debug!(error = %e, "the record of a job cannot be read or written now"),
+                Err(e) => tracing::debug!(error = %e, "cannot read or write the job's status record"),
             }
             self.unless_cancelled(tokio::time::sleep(PAUSE_MIN)).await?;
         }
@@ -214,7 +211,7 @@ fn now() -> Timestamp {
     Timestamp::from_unix_seconds(Timestamp::now().unix_seconds()).unwrap_or_default()
 }
 
-/// The pause after so many failures in a row.
+/// The backoff after this many consecutive failures.
 fn pause(interval: Duration, failures: u32) -> Duration {
     let first = interval.max(PAUSE_MIN);
     first.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(PAUSE_MAX.max(interval))

@@ -1,4 +1,4 @@
-//! Accept loops and connections: HTTP/1.1 and HTTP/2 over a socket or TLS, with limits on number and time.
+//! Accept loops and connections: HTTP/1.1 and HTTP/2 over a socket or TLS, with connection limits and timeouts.
 
 use std::future::Future;
 use std::io;
@@ -62,7 +62,7 @@ pub(super) async fn unix_loop(listener: UnixListener, limits: Limits, api: Api, 
         let peer = match stream.peer_cred() {
             Ok(peer) => Peer::Process { user: peer.uid(), process: peer.pid() },
             Err(e) => {
-                tracing::debug!(error = %e, "cannot read the user and the process of a control connection");
+                tracing::debug!(error = %e, "cannot read the peer credentials of a control connection");
                 Peer::Unknown
             }
         };
@@ -116,7 +116,7 @@ pub(super) async fn tls_loop(
                 && user.is_none()
                 && !certificate.is_some_and(|certificate| api.is_member(&certificate));
             let Some(slot) = slots.take(is_stranger) else {
-                return tracing::debug!(peer = %address, is_stranger, "refused a connection: too many are open");
+                return tracing::debug!(peer = %address, is_stranger, "rejected a connection: too many are open");
             };
             let connection_user = ConnectionUser::default();
             if let Some(user) = user {
@@ -153,7 +153,7 @@ pub(super) async fn plain_loop(listener: TcpListener, limits: Limits, api: Api, 
         let (api, owner) = (api.clone(), tasks.clone());
         tasks.spawn("plain connection", async move {
             if let Err(e) = tcp.set_nodelay(true) {
-                return tracing::debug!(peer = %address, error = %e, "a connection ended at once");
+                return tracing::debug!(peer = %address, error = %e, "connection closed immediately");
             }
             let connection = Connection {
                 listener: ListenerKind::Additional,
@@ -205,7 +205,7 @@ async fn accept_with_spare(listener: &UnixListener, spare: &mut SpareFiles) -> i
     spare.refill();
     let accepted = match listener.accept().await {
         Err(e) if spare.release() => {
-            tracing::warn!(error = %e, "the control socket uses its spare files; raise LimitNOFILE");
+            tracing::warn!(error = %e, "the control socket is using its reserved file descriptors; raise LimitNOFILE");
             listener.accept().await
         }
         accepted => accepted,
@@ -306,7 +306,7 @@ async fn serve(
         }
     };
     if let Err(e) = ended {
-        tracing::debug!(%peer, error = e, "a connection ended early");
+        tracing::debug!(%peer, error = e, "connection closed unexpectedly");
     }
 }
 

@@ -1,8 +1,8 @@
-//! Busy polling: keeps a thread awake for a moment after an answer, because the client may send the next request at
-//! once.
+//! Busy polling: keeps a thread awake briefly after a response, because the client may send its next request
+//! immediately.
 //!
-//! Waking an idle processor can take longer than the answer itself, above all on virtual machines. Linux does the same
-//! with an idle processor (its `haltpoll` governor). If no request comes in time, the daemon polls less and less often.
+//! Waking an idle CPU can take longer than handling the request, especially on virtual machines. Linux's `haltpoll`
+//! governor polls for the same reason. If no request arrives in time, the daemon polls less and less often.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

@@ -1,5 +1,5 @@
-//! The slots for connections and TLS handshakes. Strangers cannot take the slots of members, and stalled handshakes do
-//! not block new ones.
+//! Slots that limit connections and TLS handshakes. Unauthenticated clients cannot use the members' slots, and stalled
+//! handshakes do not block new ones.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl Handshakes {
         Arc::new(Handshakes { max: limits.handshakes, running: Mutex::default() })
     }
 
-    /// Begins a handshake, and ends the oldest one if there are too many.
+    /// Starts a handshake, and aborts the oldest one if there are too many.
     pub fn begin(self: &Arc<Self>) -> Handshake {
         let mut running = self.running.lock();
         while running.tokens.len() >= self.max {
@@ -78,7 +78,7 @@ impl Handshakes {
 }
 
 impl Handshake {
-    /// Done when a newer handshake needs the slot.
+    /// Completes when a newer handshake needs the slot.
     pub async fn crowded_out(&self) {
         self.ended.cancelled().await;
     }

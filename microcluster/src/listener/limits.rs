@@ -1,4 +1,4 @@
-//! The limits of a listener: how many clients it has at the same time, and how long they may take for each step.
+//! A listener's limits: the number of concurrent clients, and the timeout for each step.
 
 use std::time::Duration;
 
@@ -9,26 +9,26 @@ const SHARE: u64 = 8;
 pub(super) struct Limits {
     /// Connections at the same time.
     pub connections: usize,
-    /// Further connections on the cluster address and the pre-init address, for strangers: clients without the
-    /// certificate of a member.
+    /// Additional connections on the cluster and pre-init addresses for unauthenticated clients (`strangers`), which
+    /// have no member certificate.
     pub strangers: usize,
-    /// TLS handshakes at the same time. Past the limit a new handshake ends the oldest one.
+    /// Concurrent TLS handshakes. At the limit, a new handshake aborts the oldest one.
     pub handshakes: usize,
     /// How long a TLS handshake may take.
     pub handshake: Duration,
     /// How long the head of a request may take, and how long a connection may be idle.
     pub head: Duration,
-    /// The same for strangers.
+    /// The same for unauthenticated clients.
     pub stranger_head: Duration,
     /// How long a body may take.
     pub body: Duration,
     /// How long a write may wait for the client to read.
     pub stall: Duration,
-    /// After this time the connection of a stranger accepts no more requests.
+    /// After this time, an unauthenticated connection accepts no more requests.
     pub stranger_age: Duration,
     /// Requests at the same time on one HTTP/2 connection.
     pub streams: u32,
-    /// The same for strangers.
+    /// The same for unauthenticated clients.
     pub stranger_streams: u32,
 }
 

@@ -1,5 +1,5 @@
-//! The connections of the control socket. Idle ones make room for a new one, so that forgotten clients do not lock
-//! operators out.
+//! Tracks control socket connections. Idle ones are evicted for new ones, so that leaked clients cannot lock operators
+//! out.
 
 use std::sync::Arc;
 
@@ -13,19 +13,19 @@ use super::running::Running;
 pub(super) struct OpenConnections(Arc<Mutex<Vec<(Running, CancellationToken)>>>);
 
 impl OpenConnections {
-    /// Adds a connection, and returns a token that is cancelled when it has to make room.
+    /// Adds a connection, and returns a token that is cancelled when the connection is evicted.
     pub fn add(&self, running: Running) -> CancellationToken {
         let (ended, mut open) = (CancellationToken::new(), self.0.lock());
         open.push((running, ended.clone()));
         ended
     }
 
-    /// Removes a connection that has ended.
+    /// Removes a closed connection.
     pub fn remove(&self, running: &Running) {
         self.0.lock().retain(|(open, _)| !open.is_same(running));
     }
 
-    /// Ends the oldest connection without a request.
+    /// Evicts the oldest idle connection.
     pub fn end_oldest_idle(&self) {
         let open = self.0.lock();
         let idle = open.iter().find(|(running, ended)| !running.is_busy() && !ended.is_cancelled());

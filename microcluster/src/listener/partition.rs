@@ -1,4 +1,4 @@
-//! Network partitions for the test kit: bytes between divided members wait until the partition heals.
+//! Network partitions for the test kit: traffic between partitioned members is held until the partition heals.
 
 use std::collections::HashSet;
 use std::io;
@@ -28,7 +28,7 @@ pub(crate) fn divide(ways: impl IntoIterator<Item = Way>) {
     divided().ways.extend(ways);
 }
 
-/// Ends the partition. Waiting bytes continue.
+/// Heals the partition and delivers the held data.
 pub(crate) fn heal(ways: impl IntoIterator<Item = Way>) {
     let held = {
         let mut divided = divided();

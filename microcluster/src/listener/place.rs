@@ -1,4 +1,4 @@
-//! The place of a connection: the slot that it has, and the end of its time.
+//! A connection's slot, and the conditions under which it stops accepting requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +13,9 @@ pub(super) struct Place {
     /// Held for its drop, which frees the slot.
     slot: OwnedSemaphorePermit,
     user: ConnectionUser,
-    /// For a stranger.
+    /// For an unauthenticated client.
     stranger: Option<Stranger>,
-    /// Cancelled when the connection has to make room for another one.
+    /// Cancelled when the connection is evicted for another one.
     crowded_out: CancellationToken,
 }
 
@@ -36,8 +36,8 @@ impl Place {
         Place { crowded_out, ..self }
     }
 
-    /// Done when the connection accepts no more requests: after its age, when the credential of its user ends, or when
-    /// it has to make room.
+    /// Completes when the connection stops accepting requests: it has reached its maximum age, its user's credential is
+    /// no longer valid, or it is evicted.
     pub async fn over(&mut self) {
         let crowded_out = self.crowded_out.clone();
         tokio::select! {
@@ -46,8 +46,8 @@ impl Place {
         }
     }
 
-    /// With the first request of a user, the connection of a stranger takes the slot of a known client, and has no age
-    /// any more.
+    /// On a user's first request, an unauthenticated connection moves to an authenticated slot and loses its maximum
+    /// age.
     async fn is_spent(&mut self) {
         let Some(Stranger { slots, age }) = &self.stranger else {
             return self.user.ended().await;

@@ -1,5 +1,5 @@
-//! Counts the running requests, unsent answers and moving bytes of a connection. A closed listener keeps the connection
-//! as long as there are any.
+//! Tracks a connection's in-flight requests, unsent responses and I/O activity. A closed listener keeps the connection
+//! open until it is idle.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ struct Counts {
 #[derive(Debug)]
 pub(super) struct Request(Running);
 
-/// Most bytes of a piece of an answer. Small, because a piece counts as sent when hyper takes it.
+/// The maximum size of a response chunk. It is small, because a chunk counts as sent as soon as hyper accepts it.
 const PIECE: usize = 16 << 10;
 
 /// The body of an answer. The request counts as running until this is dropped.

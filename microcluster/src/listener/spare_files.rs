@@ -1,5 +1,5 @@
-//! Files that the control socket keeps open, and closes to accept a connection when the process may open no more. An
-//! operator needs the daemon most when a leak or too many clients have used up its files.
+//! File descriptors that the control socket reserves, and releases to accept a connection when the process is at its
+//! limit. An operator can then still reach a daemon whose descriptors a leak or too many clients have exhausted.
 
 use std::fs::File;
 

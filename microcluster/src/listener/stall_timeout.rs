@@ -1,4 +1,4 @@
-//! A stream with timeouts for a client that sends no first request, or does not read.
+//! A stream that times out if the client sends no first request or stops reading.
 
 use std::future::Future;
 use std::io;
@@ -53,7 +53,7 @@ impl<S> StallTimeout<S> {
         let limit = self.limit;
         let waiting = self.waiting.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
         ready!(waiting.as_mut().poll(context));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client does not read")))
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading")))
     }
 }
 
@@ -68,7 +68,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for StallTimeout<S> {
         };
         if read.is_pending() {
             ready!(beginning.as_mut().poll(cx));
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client sends nothing")));
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client sent no request")));
         }
         let new = &buffer.filled()[filled..];
         let rest = &PREFACE[this.begun..];

@@ -1,4 +1,4 @@
-//! The control socket: its file, its mode, its group.
+//! The control socket's file, mode and group.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -35,7 +35,8 @@ pub(super) fn bind(path: &Path, group: Option<u32>) -> io::Result<UnixListener> 
     let temporary = path.with_extension("new");
     if temporary.as_os_str().len().max(path.as_os_str().len()) > PATH_MAX {
         let long = format!(
-            "the path has more than {PATH_MAX} bytes, which is the most for a socket; use a shorter state directory"
+            "the path has more than {PATH_MAX} bytes, which is the maximum for a Unix socket; use a shorter state \
+             directory path"
         );
         return Err(io::Error::new(io::ErrorKind::InvalidInput, long));
     }
@@ -53,7 +54,7 @@ pub(super) fn bind(path: &Path, group: Option<u32>) -> io::Result<UnixListener> 
         tracing::warn!(
             folder = %folder.display(),
             mode = format!("{mode:o}"),
-            "the group of the control socket cannot reach it through this folder; `chmod o+x` on the folder allows it"
+            "the control socket's group cannot traverse this directory; run `chmod o+x` on it to allow access"
         );
     }
     Ok(listener)

@@ -78,7 +78,7 @@ impl<M: Clone> Series<M> {
         let Series { family, mut labels, .. } = self;
         // `le` is the bound of a histogram's range.
         if !is_name(label) || label.starts_with("__") || label == "le" {
-            tracing::error!(label, "a label of a metric is not shown: its name may have only letters, digits and '_'");
+            tracing::error!(label, "metric label is not exported: its name may contain only letters, digits and '_'");
         } else {
             match labels.binary_search_by(|(name, _)| name.as_str().cmp(label)) {
                 Ok(place) => labels[place].1 = value,

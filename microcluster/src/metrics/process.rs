@@ -1,4 +1,4 @@
-//! The metrics of the process, with the names that all clients of Prometheus use.
+//! Process metrics, with the standard Prometheus names.
 
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -13,24 +13,25 @@ use super::{Metrics, number, seconds};
 pub(crate) fn measure(into: &Metrics) {
     let used = clock_gettime(ClockId::ProcessCPUTime);
     let used = std::time::Duration::new(used.tv_sec.cast_unsigned(), u32::try_from(used.tv_nsec).unwrap_or(0));
-    into.counter("process_cpu_seconds_total", "Processor time of the daemon").add(seconds(used));
+    into.counter("process_cpu_seconds_total", "CPU time used by the daemon, in seconds").add(seconds(used));
     if let Some(limit) = getrlimit(Resource::Nofile).current {
-        into.gauge("process_max_fds", "Files that the daemon may open").set(number(limit));
+        into.gauge("process_max_fds", "Maximum number of open file descriptors").set(number(limit));
     }
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
         // Without the one that reads the folder.
         let count = open.count().saturating_sub(1) as u64;
-        into.gauge("process_open_fds", "Files that the daemon has open").set(number(count));
+        into.gauge("process_open_fds", "Number of open file descriptors").set(number(count));
     }
     let Ok(stat) = fs::read_to_string("/proc/self/stat") else { return };
     let Some(Stat { threads, started_ticks, virtual_bytes, resident_pages }) = Stat::parse(&stat) else { return };
-    into.gauge("process_threads", "Threads of the daemon").set(number(threads));
-    into.gauge("process_virtual_memory_bytes", "Address space of the daemon").set(number(virtual_bytes));
+    into.gauge("process_threads", "Number of OS threads").set(number(threads));
+    into.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes").set(number(virtual_bytes));
     let resident = resident_pages * page_size() as u64;
-    into.gauge("process_resident_memory_bytes", "Memory of the daemon").set(number(resident));
+    into.gauge("process_resident_memory_bytes", "Resident memory size (RSS) in bytes").set(number(resident));
     if let Some(since_boot) = boot_time_seconds() {
         let started = since_boot + started_ticks / clock_ticks_per_second().max(1);
-        into.gauge("process_start_time_seconds", "When the daemon started, in seconds since 1970").set(number(started));
+        into.gauge("process_start_time_seconds", "Start time of the daemon, as Unix time in seconds")
+            .set(number(started));
     }
 }
 

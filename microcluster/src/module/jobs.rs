@@ -11,7 +11,7 @@ use crate::state::State;
 
 /// All jobs of a daemon need different names, and so do its presence groups.
 impl Module {
-    /// Runs a job once per interval, on one member at a time, like [`Builder::job`](crate::Builder::job).
+    /// Adds a periodic job that runs on one member at a time, like [`Builder::job`](crate::Builder::job).
     pub fn job<F, R>(self, name: &str, interval: Duration, work: F) -> Module
     where
         F: Fn(State) -> R + Send + Sync + 'static,
@@ -20,8 +20,7 @@ impl Module {
         self.add_job(Job::new(name, Kind::Interval(interval), work))
     }
 
-    /// Runs a task for as long as its member runs the jobs, like
-    /// [`Builder::leader_task`](crate::Builder::leader_task).
+    /// Adds a long-running task on the job runner, like [`Builder::leader_task`](crate::Builder::leader_task).
     pub fn leader_task<F, R>(self, name: &str, work: F) -> Module
     where
         F: Fn(State) -> R + Send + Sync + 'static,
@@ -40,7 +39,7 @@ impl Module {
         self.add_job(absence_job(group, handler))
     }
 
-    /// Declares a presence group of which the module only reads the list.
+    /// Declares a presence group without a handler, for a module that only lists the present names.
     pub fn presence(self, group: &str) -> Module {
         self.on_absent(group, |_, _| std::future::ready(Ok(())))
     }

@@ -1,4 +1,4 @@
-//! The beats that this member has received.
+//! The in-memory record of the heartbeats that this member has received.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};

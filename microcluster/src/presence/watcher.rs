@@ -1,8 +1,8 @@
-//! Finds the absent names of a group, on the member that runs the jobs.
+//! Detects a group's absent names. Runs on the job runner.
 //!
-//! A name is absent when no member has heard of it for a whole period. A member that does not answer, or that has
-//! started lately, may have received a beat and forgotten it. So the name has one more period from the moment at which
-//! such a member was first noticed; after a change of the leader, that is the start of this task.
+//! A name is absent when no member has received its heartbeat for a whole period. A member that is unresponsive or has
+//! recently restarted may have received a heartbeat and lost it. The name therefore gets one more period, counted from
+//! when such a member was first noticed or, after a leader change, from the start of this task.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -25,7 +25,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const QUESTION_MAX: usize = 1_000;
 /// How many handlers run at the same time.
 const HANDLERS_MAX: usize = 16;
-/// Deadlines are looked at once in this time, all of them together.
+/// The interval at which all deadlines are checked together.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// The product's handler for one absent name.
@@ -141,7 +141,7 @@ impl Watcher<'_> {
                     testimonies.push(testimony);
                 }
                 Err(error) => {
-                    tracing::debug!(member = id, %error, "a member does not say which names are present");
+                    tracing::debug!(member = id, %error, "cannot query a member for present names");
                     let since = *self.silent.entry(id).or_insert(now);
                     let known_ms = u64::try_from(now.duration_since(since).as_millis()).unwrap_or(u64::MAX);
                     testimonies.push(Testimony { known_ms, ..Testimony::default() });

@@ -1,4 +1,4 @@
-//! The commands that change what the daemon is: a bootstrap, a join, a reset, a new address, a stop.
+//! Commands that change the daemon's lifecycle: bootstrap, join, reset, address change and shutdown.
 
 use std::io;
 use std::time::Duration;
@@ -150,18 +150,18 @@ pub(crate) enum InitError {
     #[error("the cluster address cannot be {address}: {taken}")]
     AddressTaken { address: Address, taken: String },
     #[error(
-        "the certificate in {path} is for {names}, not for {name}; replace it by one with the name, or remove it and \
-         its key: then the daemon makes one"
+        "the certificate in {path} is for {names}, not for {name}; replace it with one that has this name, or remove \
+         it and its key so that the daemon generates one"
     )]
     CertificateName { path: String, name: Name, names: String },
     #[error(
-        "the certificate in {path} cannot be used: {reason}; replace it, or remove it and its key: then the daemon \
-         makes one"
+        "the certificate in {path} cannot be used: {reason}; replace it, or remove it and its key so that the daemon \
+         generates one"
     )]
     CertificateDates { path: String, reason: DateError },
     #[error("{0}")]
     Config(#[from] ConfigError),
-    #[error("cannot make or read a certificate: {0}")]
+    #[error("cannot generate or read a certificate: {0}")]
     KeyPair(#[from] KeyPairError),
     #[error("{0}")]
     File(#[from] FileError),
@@ -170,9 +170,9 @@ pub(crate) enum InitError {
     #[error("{reason}")]
     Server { is_taken: bool, reason: String },
     #[error(
-        "the server at {address} does not belong to the cluster that made the join token: its certificate is not the \
-         one in the token. Nothing was sent to it. Check the token; if the certificate of the cluster was replaced \
-         since the token was made, get the token again from `microctl tokens list`"
+        "the server at {address} does not belong to the cluster that issued the join token: its certificate is not \
+         the one in the token. Nothing was sent to it. Check the token; if the cluster certificate was replaced after \
+         the token was created, get the token again from `microctl tokens list`"
     )]
     OtherCluster { address: Address },
     #[error("no member of the cluster can be reached; tried {}", .tried.join("; "))]
@@ -180,16 +180,16 @@ pub(crate) enum InitError {
     /// The answer of the cluster, with its HTTP status.
     #[error("{message}")]
     Refused { code: u16, message: String, retry_after: Option<Duration> },
-    #[error("the answer of the cluster cannot be used: {reason}")]
+    #[error("invalid response from the cluster: {reason}")]
     BadAnswer { reason: String },
     #[error("{0}")]
     Hook(HookError),
     /// A hook has failed on another member.
     #[error("the cluster did not admit this daemon: {message}")]
     NotTakenIn { code: u16, message: String },
-    #[error("the join has failed: the cluster says that this daemon is not joining; try again")]
+    #[error("the join failed: the cluster has no pending join for this daemon; try again")]
     Gone,
-    #[error("the join takes long and continues; see `microctl status`")]
+    #[error("the join is still in progress; see `microctl status`")]
     StillJoining,
     #[error("cannot open the database: {0}")]
     Open(#[from] db::OpenError),

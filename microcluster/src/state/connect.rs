@@ -1,4 +1,4 @@
-//! Clients of the other members, for handlers and hooks.
+//! Clients with which handlers and hooks call other members.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use microcluster_client::{Address, Client, Name};
 use crate::cluster::Node;
 use crate::error::Error;
 
-/// Connects to the members of the cluster over mutual TLS, with pooled connections. Made by [`crate::State::connect`].
+/// Provides clients for the cluster members, with pooled mutual TLS (mTLS) connections. Returned by
+/// [`crate::State::connect`].
 ///
 /// ```
 /// use microcluster::axum::http::Method;
@@ -28,7 +29,7 @@ pub struct Connect {
     pub(super) node: Arc<Node>,
 }
 
-/// A client of one member.
+/// A client for one member.
 #[derive(Clone, Debug)]
 pub struct MemberClient {
     /// The name of the member.
@@ -40,7 +41,7 @@ pub struct MemberClient {
 }
 
 impl Connect {
-    /// The leader of the cluster, which may be this member.
+    /// Returns a client for the leader, which may be this member.
     ///
     /// # Errors
     /// 503 while no leader is known.
@@ -52,7 +53,7 @@ impl Connect {
         Ok(self.client(name, address))
     }
 
-    /// A member by its name or its address, which may be this member.
+    /// Returns a client for the member with this name or address, which may be this member.
     ///
     /// # Errors
     /// 404 if there is no such member.
@@ -65,7 +66,7 @@ impl Connect {
         named.map(|member| self.client(member.name.clone(), member.address)).ok_or_else(unknown)
     }
 
-    /// All other members, by name.
+    /// Returns clients for all other members, sorted by name.
     #[must_use]
     pub fn cluster(&self) -> Vec<MemberClient> {
         let trusted = self.node.trust.current();
@@ -75,7 +76,7 @@ impl Connect {
         others
     }
 
-    /// One of the other members, chosen at random: for work that any of them can do.
+    /// Returns a client for a randomly chosen other member, for work that any of them can do.
     ///
     /// # Errors
     /// 503 while there is no other member.
@@ -87,8 +88,8 @@ impl Connect {
         Ok(others.swap_remove(rand::random_range(0..others.len())))
     }
 
-    /// Asks all other members, and returns their answers by name. The requests are marked as notifications
-    /// ([`crate::Notification`]), so that a receiver does not fan out again.
+    /// Sends a request to all other members and returns their responses by name. The requests are marked as
+    /// notifications ([`crate::Notification`]), so that a receiver does not fan out again.
     ///
     /// ```
     /// use std::time::Duration;
@@ -100,15 +101,15 @@ impl Connect {
     ///     let ask = |member: microcluster::MemberClient| async move {
     ///         member.client.query::<u64>(Method::GET, "/1.0/uptime", ()).await
     ///     };
-    ///     for (name, answer) in state.connect()?.query_all(true, Duration::from_secs(2), ask).await {
-    ///         println!("{name}: {answer:?}");
+    ///     for (name, response) in state.connect()?.query_all(true, Duration::from_secs(2), ask).await {
+    ///         println!("{name}: {response:?}");
     ///     }
     ///     Ok(())
     /// }
     /// ```
     ///
-    /// With `concurrent` all requests run at the same time, else one after the other. `timeout` is for each member; the
-    /// answer of a slower member is a [`microcluster_client::Error::Timeout`].
+    /// The requests run concurrently if `concurrent` is set, otherwise sequentially. `timeout` applies to each member;
+    /// a member that exceeds it yields [`microcluster_client::Error::Timeout`].
     pub async fn query_all<T, F, R>(
         &self,
         concurrent: bool,

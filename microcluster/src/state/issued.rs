@@ -1,4 +1,4 @@
-//! The users that an issuer of OpenID Connect has signed in.
+//! Users authenticated by an OpenID Connect (OIDC) issuer.
 
 use std::sync::Arc;
 

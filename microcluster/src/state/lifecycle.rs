@@ -1,4 +1,4 @@
-//! What the daemon is at present: uninitialised, a member, or on its way from one to the other.
+//! The daemon's lifecycle state: uninitialised, a member, or in transition between the two.
 
 use std::sync::Arc;
 
@@ -27,8 +27,8 @@ pub(crate) enum Lifecycle {
     ShuttingDown,
 }
 
-/// Why the present state of the daemon does not allow a request. Programs compare these texts to the letter, because
-/// clients of the Go daemon do. `microctl` adds what to do.
+/// Why the daemon's current state does not allow a request. Keep these messages exactly as they are: clients of the Go
+/// daemon compare them. `microctl` adds the next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotNow {
     #[error("Database is still starting")]

@@ -1,4 +1,4 @@
-//! The levels of the product's log, which can change while the daemon runs.
+//! The application's log levels, which can be changed at runtime.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What a product measures for each answer with metrics.
+//! Runs the application's metrics collectors on each scrape.
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
@@ -43,11 +43,11 @@ impl Measurements {
             async move {
                 match tokio::time::timeout(TIMEOUT, measured).await {
                     Ok(Ok(Ok(()))) => {}
-                    Ok(Ok(Err(error))) => tracing::warn!(error = %Chain(&error), "a measurement of the product failed"),
+                    Ok(Ok(Err(error))) => tracing::warn!(error = %Chain(&error), "metrics collector failed"),
                     Ok(Err(panic)) => {
-                        tracing::warn!(panic = panic_message(&*panic), "a measurement of the product panicked");
+                        tracing::warn!(panic = panic_message(&*panic), "metrics collector panicked");
                     }
-                    Err(_) => tracing::warn!("a measurement of the product took more than {TIMEOUT:?}"),
+                    Err(_) => tracing::warn!("metrics collector timed out after {TIMEOUT:?}"),
                 }
             }
         });

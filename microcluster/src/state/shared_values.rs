@@ -1,4 +1,5 @@
-//! The values that a product shares with its handlers, one of each type, and the parts that modules give each other.
+//! The values that an application shares with its handlers, keyed by type, and the parts that modules contribute to
+//! each other.
 
 use std::any::{Any, TypeId, type_name};
 use std::collections::HashMap;
@@ -35,7 +36,7 @@ struct Taken {
 /// Why the parts of the modules do not fit together.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PartError {
-    #[error("the module {module} has a part for another module ({part}), which the daemon lacks; add that one")]
+    #[error("the module {module} has a part for another module ({part}), which the daemon lacks; add that module")]
     Unused { module: Arc<str>, part: &'static str },
     #[error("{reason}")]
     Refused { reason: String },

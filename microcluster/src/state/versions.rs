@@ -1,4 +1,4 @@
-//! The schema and the API extensions that are in force: during an upgrade, those that all members have.
+//! The schema version and API extensions in effect. During an upgrade, these are the ones that all members have.
 
 use super::State;
 use crate::cluster::Node;
@@ -6,23 +6,24 @@ use crate::db::Level;
 use crate::error::Error;
 
 impl State {
-    /// How many of the product's schema updates the cluster has applied. That is all updates of this release, unless it
-    /// [serves an older schema](crate::Builder::serves_schema_since) during an upgrade. The number follows this
-    /// member's replica within moments. Before initialisation it is that of this release.
+    /// Returns how many of the application's schema migrations the cluster has applied. This equals the number in this
+    /// release, unless it [serves an older schema](crate::Builder::serves_schema_since) during an upgrade. The value
+    /// can lag briefly behind the local replica. Before initialisation, it is the number in this release.
     #[must_use]
     pub fn schema_version(&self) -> u64 {
         self.cluster_level().map_or(self.settings().schema_external_version, |level| level.external)
     }
 
-    /// How many schema updates of a [module](crate::Module) the cluster has applied, like [`State::schema_version`].
+    /// Returns how many of a [module](crate::Module)'s schema migrations the cluster has applied, like
+    /// [`State::schema_version`].
     #[must_use]
     pub fn module_schema_version(&self, module: &str) -> u64 {
         let of_release = || self.settings().modules.get(module).copied().flatten().unwrap_or_default();
         self.cluster_level().map_or_else(of_release, |level| level.modules.version(module))
     }
 
-    /// Whether the daemon or the product has this API extension. During an upgrade, a new one counts once all members
-    /// have it.
+    /// Returns whether the daemon or the application has this API extension. During an upgrade, a new extension counts
+    /// only once all members have it.
     #[must_use]
     pub fn has_extension(&self, name: &str) -> bool {
         self.extensions().iter().any(|extension| extension == name)
@@ -49,7 +50,7 @@ impl State {
         match node.upgrades.coming() {
             _ if is_in(self) => Ok(()),
             None if node.is_current().is_ok() => {
-                Err(Error::internal(format!("this action needs {what}, which the product does not have")))
+                Err(Error::internal(format!("this action needs {what}, which the application does not have")))
             }
             _ => Err(comes_with_upgrade(&node, what)),
         }
@@ -62,5 +63,5 @@ impl State {
 
 pub(super) fn comes_with_upgrade(node: &Node, what: &str) -> Error {
     let reason = node.upgrades.coming().unwrap_or_default().reason();
-    Error::unavailable(format!("{what} comes with the upgrade of the cluster{reason}")).retry_after(10)
+    Error::unavailable(format!("{what} is not available until the cluster is upgraded{reason}")).retry_after(10)
 }

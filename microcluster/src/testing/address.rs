@@ -1,12 +1,12 @@
-//! Addresses for daemons in tests. Tests of this crate include this file without the feature `test-util`.
+//! Addresses for test daemons. This crate's tests include this file without the `test-util` feature.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use microcluster_client::Address;
 
-/// A free address. Its IP is one of loopback that no other test and no outgoing connection uses, so the port stays free
-/// until a daemon listens there, and between two runs of the daemon.
+/// Returns a free address. It uses a loopback IP that no other test or outgoing connection uses, so the port stays free
+/// until a daemon binds it, and across restarts of that daemon.
 #[must_use]
 pub fn address_free() -> Address {
     static NEXT: AtomicU8 = AtomicU8::new(0);

@@ -1,4 +1,4 @@
-//! Backups of the whole cluster.
+//! Handlers for cluster backups.
 
 use std::io::{self, Read};
 
@@ -38,10 +38,10 @@ pub(in crate::api) async fn backup_take(
     context.tasks.spawn("backup", async move {
         match written.await {
             Ok(()) => {
-                tracing::info!("a client has taken a backup");
+                tracing::info!("sent a backup to a client");
                 node.tell_of(EventKind::Backup, &made_at).await;
             }
-            Err(e) => tracing::warn!(error = %Chain(&e), "a backup was not sent to its end"),
+            Err(e) => tracing::warn!(error = %Chain(&e), "backup transfer was interrupted"),
         }
     });
     // An error closes the connection before the end of the answer, so that the client sees that it is incomplete.

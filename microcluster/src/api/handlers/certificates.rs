@@ -1,4 +1,4 @@
-//! Replaces certificates: the daemon's own, and those that all members share.
+//! Handlers that replace the daemon's own certificate and those shared by all members.
 
 use microcluster_client::{CertificateRenewal, Empty, KeyPair, Name, RenewedCertificate, Timestamp};
 
@@ -47,10 +47,14 @@ pub(in crate::api) async fn certificate_renew(
     let (replaced, renewed) = match (name.as_str(), renewal.names) {
         (CLUSTER, names) => state.node()?.renew_certificate(names).await?,
         (SERVER, None) => state.node()?.renew_own_certificate().await?,
-        (SERVER, Some(_)) => return Err(Error::bad_request("a member's own certificate has its name, and no others")),
+        (SERVER, Some(_)) => {
+            return Err(Error::bad_request(
+                "a member's own certificate has only the member's name; it cannot have additional names",
+            ));
+        }
         _ => {
             let message =
-                format!("only the certificates {CLUSTER} and {SERVER} can be made anew; replace {name} with PUT");
+                format!("only the certificates {CLUSTER} and {SERVER} can be regenerated; replace {name} with PUT");
             return Err(Error::bad_request(message));
         }
     };
@@ -76,7 +80,8 @@ fn check_name(state: &State, name: &Name) -> Result<(), Error> {
         return Err(Error::bad_request(format!("this daemon has no certificate {name}; it has {possible}")));
     }
     if text.len() > NAME_LENGTH_MAX {
-        let message = format!("a server with its own certificate has a name of at most {NAME_LENGTH_MAX} characters");
+        let message =
+            format!("the name of a server with its own certificate can have at most {NAME_LENGTH_MAX} characters");
         return Err(Error::bad_request(message));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Members: list, show, remove, and the calls of joiners and removed members.
+//! Handlers that list, show and remove members, and that serve joining and removed members.
 
 use axum::Extension;
 use axum::extract::Request;
@@ -119,7 +119,7 @@ pub(in crate::api) async fn upgrade_show(state: State) -> Result<Answer<UpgradeR
     Ok(Answer(state.node()?.upgrade_report().await?))
 }
 
-/// POST `/core/1.0/upgrade`: the upgrade goes on without members that do not answer.
+/// POST `/core/1.0/upgrade`: continues the upgrade without unresponsive members.
 pub(in crate::api) async fn upgrade_continue(
     state: State,
     Body(request): Body<UpgradeRequest>,
@@ -174,7 +174,7 @@ pub(in crate::api) async fn joiner_drop(
     Ok(EMPTY)
 }
 
-/// POST `/core/internal/cluster/{name}/rebuild`: a member with damaged files joins anew.
+/// POST `/core/internal/cluster/{name}/rebuild`: a member with corrupt files rejoins.
 pub(in crate::api) async fn member_readmit(
     state: State,
     PathName(name): PathName,
@@ -189,7 +189,8 @@ pub(in crate::api) async fn membership_show(
     state: State,
     Extension(context): Extension<RequestContext>,
 ) -> Result<Answer<Membership>, Error> {
-    let certificate = context.connection.certificate.ok_or_else(|| Error::forbidden("no certificate was shown"))?;
+    let certificate =
+        context.connection.certificate.ok_or_else(|| Error::forbidden("no client certificate was presented"))?;
     Ok(Answer(state.node()?.membership(certificate).await?))
 }
 
@@ -208,21 +209,21 @@ pub(in crate::api) async fn member_reset(
         return Err(Error::not_found(format!("this is the member {member_name}, not {name}")));
     }
     if flags.number("id")?.is_some_and(|id| id != node.id) {
-        return Err(Error::not_found(format!("the member {member_name} has joined again since then, with another id")));
+        return Err(Error::not_found(format!("the member {member_name} has since rejoined with a different ID")));
     }
     // Members of earlier versions do not send the recovery that their database stems from.
     if !headers.contains_key(Peers::RECOVERY)
         && let Some(certificate) = context.connection.certificate
         && let Some(reason) = node.differs_in_recovery(&certificate).await
     {
-        let message = format!("{member_name} does not forget its cluster: {reason}");
+        let message = format!("{member_name} will not reset its cluster state: {reason}");
         return Err(Error::new(StatusCode::PRECONDITION_FAILED, message));
     }
     // Recorded on disk before the answer, so that the next start finishes the reset after a crash.
     let (dir, delete_data) = (state.dir().clone(), flags.has("delete-data"));
     blocking("reset marker", move || if delete_data { dir.mark_reset() } else { dir.mark_reset_keeping_database() })
         .await?
-        .map_err(|e| Error::internal("the reset cannot be recorded").caused_by(e))?;
+        .map_err(|e| Error::internal("cannot record the reset").caused_by(e))?;
     node.reached("reset decided");
     state.reset(flags.has("force")).await?;
     Ok(EMPTY)

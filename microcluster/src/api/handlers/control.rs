@@ -1,4 +1,4 @@
-//! Bootstrap, join and shutdown of this daemon.
+//! Handlers for bootstrap, join and shutdown.
 
 use microcluster_client::{BootstrapOptions, ControlRequest, Empty};
 
@@ -48,20 +48,20 @@ fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitReque
         }
         (false, true) => {
             return Err(Error::bad_request(
-                "neither bootstrap nor join_token is given; bootstrap a new cluster or join one by its token",
+                "neither bootstrap nor join_token is given; bootstrap a new cluster or join one with a join token",
             ));
         }
     };
     if token.is_some() && !certificate_names.is_empty() {
         return Err(Error::bad_request(
-            "certificate_names are for a bootstrap; a joining member takes the certificate that the cluster has",
+            "certificate_names applies only to a bootstrap; a joining member uses the cluster's existing certificate",
         ));
     }
     let owner = match &*options.owner {
         "" => None,
         _ if token.is_some() => {
             return Err(Error::bad_request(
-                "an owner is for a bootstrap; add users to a cluster that exists with `microctl users add`",
+                "an owner can be set only at bootstrap; add users to an existing cluster with `microctl users add`",
             ));
         }
         certificate => Some(Owner::parse(certificate).map_err(|e| Error::bad_request(e.to_string()))?),

@@ -1,5 +1,5 @@
-//! SQL over the control socket, for the newest clients of the Go daemon. The declared type of a column decides how its
-//! values are written.
+//! SQL over the control socket, for recent clients of the Go daemon. A column's declared type determines how its values
+//! are serialized.
 
 mod declared;
 
@@ -50,7 +50,7 @@ async fn declared_types(state: &State, text: &str, results: &[QueryResult]) -> V
     node.database.declared_types(text, columns).await.unwrap_or_else(|e| {
         tracing::warn!(
             error = %e,
-            "cannot read the declared types of a result; its values are written as they are stored"
+            "cannot read the declared column types of a result; returning its values as stored"
         );
         Vec::new()
     })

@@ -1,4 +1,4 @@
-//! The daemon itself: its state, whether it is ready, its configuration.
+//! Handlers for the daemon's status, readiness and configuration.
 
 use std::collections::BTreeMap;
 

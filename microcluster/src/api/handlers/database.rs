@@ -1,4 +1,4 @@
-//! The database as a whole: opens the Raft transport over an upgraded connection, and compares the members.
+//! Handlers that open the Raft transport on an upgraded connection and verify that the replicas match.
 
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
@@ -22,17 +22,18 @@ pub(in crate::api) async fn transport_open(state: State, mut request: Request) -
     let upgrade = request.extensions_mut().remove::<OnUpgrade>();
     let (Some(protocol), Some(upgrade), Version::HTTP_11) = (protocol, upgrade, request.version()) else {
         return Err(Error::bad_request(format!(
-            "members open the Raft transport here: HTTP/1.1 with `Upgrade: {PROTOCOL}`"
+            "this route opens the Raft transport between members; it requires HTTP/1.1 with `Upgrade: {PROTOCOL}`"
         )));
     };
     if protocol != PROTOCOL {
         return Err(Error::bad_request(format!(
-            "the Raft transport {protocol:?} is not known here, {PROTOCOL} is; do the members run the same version?"
+            "unsupported Raft transport {protocol:?}, expected {PROTOCOL}; do the members run the same version?"
         )));
     }
     let certificate = RequestContext::of(request.extensions())?.connection.certificate;
-    let certificate = certificate
-        .ok_or_else(|| Error::bad_request("the Raft transport is opened on the cluster address, with a certificate"))?;
+    let certificate = certificate.ok_or_else(|| {
+        Error::bad_request("the Raft transport must be opened on the cluster address, with a client certificate")
+    })?;
     node.transports().spawn("raft transport", {
         let node = node.clone();
         async move {
@@ -41,7 +42,7 @@ pub(in crate::api) async fn transport_open(state: State, mut request: Request) -
             tokio::select! {
                 () = serve(&node, upgrade) => {}
                 // The connection outlives its request, so the removal of the member has to end it.
-                _ = removed => tracing::debug!(%certificate, "a Raft transport of a former member was closed"),
+                _ = removed => tracing::debug!(%certificate, "closed the Raft transport of a former member"),
             }
         }
     });
@@ -60,7 +61,7 @@ pub(in crate::api) async fn upgrade_notice(state: State) -> Result<Response, Err
 async fn serve(node: &Node, upgrade: OnUpgrade) {
     match upgrade.await {
         Ok(upgraded) => node.db.serve_peer(Box::new(TokioIo::new(upgraded))).await,
-        Err(e) => tracing::debug!(error = %e, "a Raft transport was not opened"),
+        Err(e) => tracing::debug!(error = %e, "cannot open a Raft transport"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The events of the cluster.
+//! The handler for cluster events.
 
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;

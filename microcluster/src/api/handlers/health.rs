@@ -1,5 +1,5 @@
-//! `/livez` and `/readyz`, which load balancers and supervisors ask: on every listener, unless the product has that
-//! path.
+//! The `/livez` and `/readyz` health checks for load balancers and supervisors. Every listener serves them, unless the
+//! application defines the same path.
 
 use axum::response::{IntoResponse, Response};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};

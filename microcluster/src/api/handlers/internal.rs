@@ -1,4 +1,4 @@
-//! Calls between members, beside Raft.
+//! Handlers for calls between members other than Raft.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! The levels of the daemon's log.
+//! Handlers that show and change the daemon's log levels.
 
 use microcluster_client::LogLevels;
 
@@ -21,11 +21,13 @@ pub(in crate::api) async fn log_levels_set(
 }
 
 fn change(state: &State, new: Option<&str>) -> Result<Answer<LogLevels>, Error> {
-    let fixed = || Error::not_found("the product has not said how the levels of its log change (Builder::log_levels)");
+    let fixed = || {
+        Error::not_found("this application does not support changing log levels at runtime (see Builder::log_levels)")
+    };
     let log = state.shared::<state::LogLevels>().ok_or_else(fixed)?;
     let levels = (log.0)(new).map_err(Error::bad_request)?;
     if new.is_some() {
-        tracing::info!(levels, "the levels of the log have changed");
+        tracing::info!(levels, "log levels changed");
     }
     Ok(Answer(LogLevels::new(levels)))
 }

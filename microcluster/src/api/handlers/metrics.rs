@@ -1,4 +1,4 @@
-//! The metrics of this daemon and its product.
+//! The handler for daemon and application metrics.
 
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
@@ -16,15 +16,16 @@ pub(crate) async fn metrics_show(state: State) -> Result<Response, Error> {
     // For this answer alone, so that values that are gone do not stay. The metrics of the state count on.
     let (core, product) = (Metrics::default(), Metrics::default());
     metrics::process::measure(&core);
-    core.gauge("microcluster_build_info", "The version of the product").with("version", state.version()).set(1.0);
+    core.gauge("microcluster_build_info", "Application version").with("version", state.version()).set(1.0);
     if let Some(health) = state.shared::<Health>() {
         for outcome in health.outcomes(&state).await {
-            let checks = core.gauge("microcluster_check_ok", "1 if a check of /readyz succeeds");
+            let checks = core.gauge("microcluster_check_ok", "1 if the /readyz check passes, otherwise 0");
             checks.with("check", outcome.name).set(number(outcome.failure.is_none().into()));
         }
     }
     if let Some(audit) = state.audit() {
-        let lost = core.counter("microcluster_audit_lines_lost_total", "Lines that the audit log lost to a slow disk");
+        let lost = core
+            .counter("microcluster_audit_lines_lost_total", "Audit log entries dropped because the disk was too slow");
         lost.add(number(audit.lost()));
     }
     if let Ok(node) = state.joined_node() {
@@ -45,6 +46,6 @@ pub(crate) async fn metrics_show(state: State) -> Result<Response, Error> {
         measurements.run(&state, &product).await;
     }
     let text = Metrics::text(&[&core, state.metrics(), &product]);
-    let text = text.map_err(|_| Error::internal("the metrics cannot be written as text"))?;
+    let text = text.map_err(|_| Error::internal("cannot encode the metrics"))?;
     Ok(([(CONTENT_TYPE, metrics::TEXT)], text).into_response())
 }

@@ -1,4 +1,4 @@
-//! Machines that have registered: list, approve, refuse, and their own requests.
+//! Handlers that list, approve and reject registered machines, and that serve those machines' own requests.
 
 use axum::extract::Path;
 use microcluster_client::{Approval, Empty, Fingerprint, RegistrationRecord};

@@ -1,4 +1,4 @@
-//! Repairs: makes a daemon forget its cluster, and changes the address of a member.
+//! Repair handlers: reset a daemon's cluster state, and change a member's address.
 
 use axum::Extension;
 use microcluster_client::{AddressRequest, Empty, ResetRequest};
@@ -22,8 +22,8 @@ pub(in crate::api) async fn daemon_reset(
         Lifecycle::Member(node) => node,
         Lifecycle::Initialising(_) => {
             return Err(Error::conflict(
-                "a join or a rebuild of this daemon is under way; to cancel it, stop the daemon and run `microctl \
-                 reset` again",
+                "this daemon is joining or being rebuilt; to cancel that, stop the daemon and run `microctl reset` \
+                 again",
             ));
         }
         other => return Err(other.not_now().into()),
@@ -31,11 +31,11 @@ pub(in crate::api) async fn daemon_reset(
     if !request.force {
         check_not_needed(&node).await?;
     }
-    tracing::warn!(delete_data = request.delete_data, "this member forgets its cluster, as an operator asked");
+    tracing::warn!(delete_data = request.delete_data, "resetting this member's cluster state at an operator's request");
     // Recorded on disk first, so that the next start finishes the reset after a crash.
     let dir = state.dir().clone();
     let mark = move || if request.delete_data { dir.mark_reset() } else { dir.mark_reset_keeping_database() };
-    let unrecorded = |e| Error::internal("the reset cannot be recorded").caused_by(e);
+    let unrecorded = |e| Error::internal("cannot record the reset").caused_by(e);
     blocking("reset marker", mark).await?.map_err(unrecorded)?;
     state.reset(true).await?;
     Ok(EMPTY)

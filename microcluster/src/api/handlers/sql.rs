@@ -1,4 +1,4 @@
-//! SQL over REST: runs statements, and dumps the database.
+//! Handlers that run SQL statements and dump the database.
 
 mod json;
 mod key;

@@ -1,4 +1,4 @@
-//! Tickets: list, make, revoke.
+//! Handlers that list, create and revoke tickets.
 
 use microcluster_client::{Empty, Secret, TicketRecord, TicketRequest};
 

@@ -1,4 +1,4 @@
-//! Join tokens: make, list, revoke.
+//! Handlers that create, list and revoke join tokens.
 
 use microcluster_client::{Empty, Secret, TokenRecord, TokenRequest};
 

@@ -1,4 +1,4 @@
-//! Users: add, list, remove, and their credentials.
+//! Handlers that add, list and remove users and their credentials.
 
 use axum::Extension;
 use axum::extract::{Path, Request};
@@ -87,7 +87,7 @@ pub(in crate::api) async fn session_begin(
 ) -> Result<Response, Error> {
     // A cookie must not prolong itself.
     let token = context.user.filter(|credential| credential.kind == CredentialKind::Token);
-    let missing = "a session begins with a bearer token: send it in the header Authorization";
+    let missing = "starting a session requires a bearer token: send it in the Authorization header";
     let token = token.ok_or_else(|| Error::bad_request(missing))?;
     // The tables have nothing about the user of an issuer, so the cookie is the token itself, and ends with it.
     if let Some(issued) = issued_token(&request).filter(|_| token.user.issued.is_some()) {
@@ -111,7 +111,7 @@ pub(in crate::api) async fn session_end(
         return Ok(with_cookie(EMPTY.into_response(), "", 0));
     }
     let session = context.user.filter(|credential| credential.kind == CredentialKind::Session);
-    let session = session.ok_or_else(|| Error::bad_request("the request has no cookie of a session"))?;
+    let session = session.ok_or_else(|| Error::bad_request("the request has no session cookie"))?;
     state.node()?.revoke_credential(session.user.name.clone(), session.fingerprint).await?;
     Ok(with_cookie(EMPTY.into_response(), "", 0))
 }

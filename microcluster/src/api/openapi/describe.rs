@@ -1,4 +1,4 @@
-//! Describes one operation in the words of OpenAPI: what follows from its route, and from its handler.
+//! Builds the OpenAPI description of one operation from its route and handler.
 
 use std::collections::BTreeMap;
 
@@ -109,7 +109,7 @@ fn success(operation: &Operation, schemas: &mut SchemaGenerator) -> Value {
             ("Done.", "application/json", json!({ "schema": schema }))
         }
         Success::Events(event) => {
-            let description = "Server-sent events; `data` of each has this type.";
+            let description = "Server-sent events. The `data` of each event has this type.";
             (description, "text/event-stream", json!({ "schema": event(schemas) }))
         }
         Success::Json(description) => (description, "application/json", json!({ "schema": { "type": "object" } })),
@@ -125,8 +125,8 @@ fn success(operation: &Operation, schemas: &mut SchemaGenerator) -> Value {
 
 fn target() -> Value {
     let schema = json!({ "$ref": "#/components/schemas/Name" });
-    let description = "The member that handles the request; other members forward it. Without it, the member that \
-        gets the request.";
+    let description =
+        "The member that should handle the request; other members forward it. Default: the receiving member.";
     json!({ "name": "target", "in": "query", "description": description, "schema": schema })
 }
 
@@ -135,7 +135,7 @@ fn errors(route: &Route, operation: &Operation, has_parameters: bool) -> BTreeMa
     let mut errors: BTreeMap<u16, Vec<String>> = BTreeMap::new();
     let mut add = |code, reason: &str| errors.entry(code).or_default().push(reason.to_owned());
     if operation.body.is_some() {
-        add(400, "The body is not as expected; the message names the field.");
+        add(400, "The body is invalid; the message names the field.");
         add(408, "The body did not arrive in time.");
         add(413, &format!("The body is larger than {} bytes.", route.body_max));
     }
@@ -147,39 +147,39 @@ fn errors(route: &Route, operation: &Operation, has_parameters: bool) -> BTreeMa
     }
     if route.target {
         add(400, "The name in `target` is invalid.");
-        add(404, "There is no member with the name in `target`.");
-        add(503, "The member named in `target` cannot be reached.");
+        add(404, "No member has the name in `target`.");
+        add(503, "The member named in `target` is unreachable.");
     }
     if route.leader {
-        add(503, "The cluster has no leader at the moment, or it cannot be reached.");
+        add(503, "The cluster has no leader, or the leader is unreachable.");
     }
     if route.target || route.leader {
-        add(504, "The connection to the member that handles the request was lost; whether it was done is unknown.");
+        add(504, "The connection to the member handling the request was lost; the outcome is unknown.");
     }
     if needs_certificate(route.access) {
-        add(403, "Over TLS: the client does not have the certificate of a member.");
+        add(403, "Over TLS: the client did not present a member certificate.");
         if route.users != Users::None {
-            add(401, "The token is wrong or revoked, or it has expired.");
+            add(401, "The token is invalid, revoked or expired.");
         }
     }
     if route.check.is_some() {
-        add(403, "The caller may not do that.");
+        add(403, "The caller lacks permission.");
     }
     let uses_the_node = route.phase != Phase::Always || needs_certificate(route.access);
     if uses_the_node {
-        add(503, "The daemon is not a member of a cluster, or it stops, or the cluster has no quorum.");
+        add(503, "The daemon is not a cluster member or is shutting down, or the cluster has no quorum.");
     }
     if route.method.as_ref().is_some_and(|method| *method != Method::GET) {
-        add(504, "A timeout, or the daemon stopped meanwhile; whether the request was done is unknown.");
+        add(504, "The request timed out or the daemon stopped; the outcome is unknown.");
     }
     for (code, reason) in &operation.errors {
         add(*code, reason);
     }
     if !route.is_core() && has_parameters {
-        add(400, "A parameter is wrong.");
-        add(404, "There is no such object.");
+        add(400, "A parameter is invalid.");
+        add(404, "The object does not exist.");
     }
-    add(500, "A fault of the daemon; its log says more.");
+    add(500, "Internal error; see the daemon's log for details.");
     errors
 }
 
@@ -191,7 +191,7 @@ fn over(route: &Route) -> String {
         ListenerKind::PreInit => "the pre-init address",
         ListenerKind::Additional => "an additional server",
     });
-    format!("Over {}.", names.collect::<Vec<_>>().join(", "))
+    format!("Served on {}.", names.collect::<Vec<_>>().join(", "))
 }
 
 /// Whether a client over TLS needs a trusted certificate.
@@ -203,7 +203,7 @@ fn callers(route: &Route) -> String {
     let callers = match route.access {
         Access::Open => "For all clients.",
         Access::Member => "For members.",
-        Access::Joiner => "For members and admitted joiners.",
+        Access::Joiner => "For members and admitted joining daemons.",
         Access::Token => "For clients with a token.",
         Access::Socket => "For users of the control socket.",
     };

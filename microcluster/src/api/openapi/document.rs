@@ -1,4 +1,4 @@
-//! The document that a daemon serves: the operations of the Core API, and those of the product.
+//! The OpenAPI document that a daemon serves, with the operations of the Core API and the application.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -15,10 +15,12 @@ use crate::api::table::{CHAPTERS, table};
 
 /// The version of the Core API, which is in its paths.
 const API_VERSION: &str = "1.0";
-const ABOUT: &str = "The API of a microcluster daemon: HTTP/1.1 and HTTP/2, over the control socket of its machine \
-    and, as a member of a cluster, over TLS 1.3 on its cluster address. Users of the socket may do everything; over \
-    TLS the certificate identifies the client. A result is in the envelope `Envelope`, an error in `ErrorEnvelope`. \
-    The header `x-request-id` of every answer names the request, as the log of the daemon does.";
+const ABOUT: &str = "\
+     The REST API of a microcluster daemon. It is served over HTTP/1.1 and HTTP/2 on the local control socket and, \
+     once the daemon is a cluster member, over TLS 1.3 on its cluster address. Users of the control socket have all \
+     permissions; over TLS, the client certificate identifies the caller (mTLS). Results are wrapped in `Envelope` \
+     and errors in `ErrorEnvelope`. Every response has an `x-request-id` header, which identifies the request in the \
+     daemon's log.";
 
 /// The description for clients. It is made when the first client asks for it.
 #[derive(Debug)]
@@ -62,7 +64,7 @@ pub(super) fn document(product: &[Route]) -> Value {
     }
     let servers: BTreeSet<&str> = product.iter().filter_map(|route| Some(&*route.operation.as_ref()?.tag)).collect();
     let tags = CHAPTERS.iter().map(|chapter| (chapter.name, chapter.about));
-    let tags = tags.chain(servers.into_iter().map(|server| (server, "Of the product.")));
+    let tags = tags.chain(servers.into_iter().map(|server| (server, "Operations of the application.")));
     let tags: Vec<Value> = tags.map(|(name, about)| json!({ "name": name, "description": about })).collect();
     json!({
         "openapi": "3.1.0",
@@ -73,9 +75,9 @@ pub(super) fn document(product: &[Route]) -> Value {
         "components": {
             "schemas": all_schemas,
             "securitySchemes": {
-                "member": { "type": "mutualTLS", "description": "The certificate of a member of the cluster." },
-                "user": { "type": "mutualTLS", "description": "The certificate of a user." },
-                "token": { "type": "http", "scheme": "bearer", "description": "The token of a user." },
+                "member": { "type": "mutualTLS", "description": "A member's client certificate." },
+                "user": { "type": "mutualTLS", "description": "A user's client certificate." },
+                "token": { "type": "http", "scheme": "bearer", "description": "A user's bearer token." },
             },
         },
     })
@@ -83,7 +85,7 @@ pub(super) fn document(product: &[Route]) -> Value {
 
 fn error_envelope() -> Value {
     json!({
-        "description": "An error: the code is the HTTP status, the text says what is wrong and what to do.",
+        "description": "An error. The code is the HTTP status; the message gives the cause and the next step.",
         "allOf": [{ "$ref": "#/components/schemas/Envelope" }, {
             "properties": { "type": { "const": "error" }, "error": { "minLength": 1 }, "metadata": { "type": "null" } },
         }],

@@ -1,4 +1,4 @@
-//! Makes `doc/rest.md`, the document as text for people.
+//! Renders the OpenAPI document as Markdown for `doc/rest.md`.
 
 use std::fmt::Write;
 
@@ -6,10 +6,10 @@ use serde_json::{Map, Value};
 
 /// The whole reference.
 pub(super) fn reference(document: &Value) -> String {
-    let mut out = String::from("# REST API\n\n<!-- Made from the code by a test. -->\n\n");
+    let mut out = String::from("# REST API\n\n<!-- Generated from the code by a test. Do not edit. -->\n\n");
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     line(&mut out, &text(&document["info"]["description"]));
-    line(&mut out, "This description, as OpenAPI 3.1, is at `/core/1.0/openapi.json` of every daemon.");
+    line(&mut out, "Every daemon serves this reference as OpenAPI 3.1 at `/core/1.0/openapi.json`.");
     for tag in document["tags"].as_array().into_iter().flatten() {
         line(&mut out, &format!("## {}", capital(&text(&tag["name"]))));
         line(&mut out, &text(&tag["description"]));
@@ -49,8 +49,8 @@ fn describe(out: &mut String, path: &str, method: &str, operation: &Value) {
         Some(metadata) => type_text(metadata),
         None => success["description"].as_str().unwrap_or_default().to_owned(),
     };
-    let _ = writeln!(out, "- Answer: {answer}\n");
-    let _ = writeln!(out, "| error | when |\n|---|---|");
+    let _ = writeln!(out, "- Response: {answer}\n");
+    let _ = writeln!(out, "| status | cause |\n|---|---|");
     for (code, response) in object(&operation["responses"]).filter(|(code, _)| *code != "200") {
         let _ = writeln!(out, "| {code} | {} |", response["description"].as_str().unwrap_or_default());
     }
@@ -70,11 +70,11 @@ fn describe_type(out: &mut String, schema: &Value) {
     let required = schema["required"].as_array();
     let mut fields = object(&schema["properties"]).peekable();
     if fields.peek().is_some() {
-        let _ = writeln!(out, "| field | type | what |\n|---|---|---|");
+        let _ = writeln!(out, "| field | type | description |\n|---|---|---|");
         for (name, field) in fields {
             let always = required.is_some_and(|names| names.iter().any(|required| required == name));
             let about = field["description"].as_str().unwrap_or_default().replace('\n', " ");
-            let optional = if always { "" } else { ", may be missing" };
+            let optional = if always { "" } else { ", optional" };
             let _ = writeln!(out, "| `{name}` | {}{optional} | {about} |", type_text(field));
         }
         out.push('\n');

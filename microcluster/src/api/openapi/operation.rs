@@ -1,4 +1,4 @@
-//! What the description of the API says of a route, and how the types of a handler tell it.
+//! A route's OpenAPI metadata, and the traits that derive it from a handler's types.
 
 use std::future::Future;
 
@@ -76,21 +76,21 @@ impl Success {
 /// A part of a request or of an answer that the description of the API knows. An extractor of a product for which
 /// clients send nothing of their own needs only `impl Describe for …{}`.
 #[diagnostic::on_unimplemented(
-    message = "the description of an API knows nothing of `{Self}`",
-    note = "write `impl microcluster::Describe for …{{}}` for an extractor of the product, or use `action(..)` instead \
-        of `operation(..)`"
+    message = "`{Self}` cannot be described in OpenAPI",
+    note = "write `impl microcluster::Describe for …{{}}` for a custom extractor, or use `action(..)` instead of \
+         `operation(..)`"
 )]
 pub trait Describe {
-    /// Adds what a handler takes.
+    /// Describes this type as a handler argument.
     #[doc(hidden)]
     fn describe_request(_operation: &mut Types) {}
 
-    /// Adds what a handler returns.
+    /// Describes this type as a handler's return value.
     #[doc(hidden)]
     fn describe_answer(_operation: &mut Types) {}
 }
 
-/// What the types of a handler say.
+/// The description collected from a handler's types.
 #[derive(Debug, Default)]
 pub struct Types(pub(crate) Operation);
 
@@ -102,13 +102,13 @@ pub struct Described {
 
 /// A handler whose types [can be described](Describe).
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is not a handler that the description of the API can have",
-    label = "this must be an async function of extractors and an answer that can be described",
+    message = "`{Self}` is not a handler that can be described in OpenAPI",
+    label = "this must be an async function whose extractors and response can be described",
     note = "types in `Json` and `Query` need `#[derive(schemars::JsonSchema)]`",
-    note = "`action(..)` instead of `operation(..)` takes every handler, without a description"
+    note = "use `action(..)` instead of `operation(..)` to accept any handler, without a description"
 )]
 pub trait IntoOperation<Marker> {
-    /// The handler with its description.
+    /// Returns the handler with its description.
     #[doc(hidden)]
     fn into_operation(self, summary: String) -> Described;
 }

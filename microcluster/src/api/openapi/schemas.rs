@@ -1,4 +1,4 @@
-//! The schemas of the types in the description, and their names.
+//! Generates and names the JSON schemas in the OpenAPI document.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Checks that the description is complete, follows the rules of OpenAPI 3.1, and agrees with the handbook.
+//! Checks that the OpenAPI document is complete, is valid OpenAPI 3.1, and matches `doc/rest.md`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -179,7 +179,7 @@ fn is_checked_in(name: &str, made: &str) {
     let differs = lines.filter(|(_, (old, new))| old != new).map(|(number, (old, new))| (number + 1, old, new)).next();
     assert!(
         checked_in == made,
-        "{name} differs from the code: {differs:?}; write it anew with {UPDATE}=1 cargo test --workspace --lib \
+        "{name} differs from the code: {differs:?}; regenerate it with {UPDATE}=1 cargo test --workspace --lib \
          openapi, and check what has changed"
     );
 }

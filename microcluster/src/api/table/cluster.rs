@@ -1,4 +1,4 @@
-//! The routes of the members and the settings of the cluster.
+//! Routes for members, cluster settings, events and upgrades.
 
 use microcluster_client::Empty;
 
@@ -12,100 +12,99 @@ use crate::cluster::schema;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/core/1.0/events", "Follow the events of the cluster", events::events_show)
+        get("/core/1.0/events", "Stream cluster events", events::events_show)
             .groups(&[VIEWERS])
             .details(
-                "Members that join, leave, change their role, are silent or come back; leaders, certificates and \
-                 upgrades.",
+                "Reports members that join, leave, change role, become unresponsive or recover, as well as leader \
+                 changes, certificate changes and upgrades.",
             )
             .query(
                 "after",
-                "The number of the last event that the client has. The header `Last-Event-ID` does the same. Without \
-                 a number, the answer has all events after the request.",
+                "The number of the last event that the client has seen. Equivalent to the `Last-Event-ID` header. \
+                 Without either, the stream starts with the first event after the request.",
             )
-            .query("newest", "Answers a JSON list with so many of the newest events, up to 1,000, instead of a stream.")
+            .query("newest", "Returns this many of the newest events, up to 1,000, as a JSON list instead of a stream.")
             .answers(Success::Text(
                 "text/event-stream",
-                "Server-sent events. The `data` of each is JSON with `number`, `at`, `kind`, `member` and `detail`.",
+                "Server-sent events. The `data` of each event is JSON with `number`, `at`, `kind`, `member` and \
+                 `detail`.",
             ))
             .or_answers("application/json", "array")
             .fails(400, "`after` or `newest` is not a number.")
-            .fails(410, "Events after that number are not kept any more."),
+            .fails(410, "Events after that number are no longer retained."),
         // A joiner looks up the owners of unknown certificates here.
         get("/core/1.0/cluster", "List the members", cluster::members_list)
             .groups(&[VIEWERS, APPROVERS])
             .access(Access::Joiner)
             .details(
-                "Each with its current `status`. The daemon asks all members at the same time, with a short timeout.",
+                "Includes each member's current `status`. The daemon probes all members concurrently, with a short \
+                 timeout.",
             )
             .query(
                 "filter",
-                "An expression in CEL, such as `member.labels['rack'] == 'a1'`. `member` has the fields of the \
-                 answer, and `time_since_heartbeat`, which counts from the answer of the member to this request.",
+                "A CEL expression, such as `member.labels['rack'] == 'a1'`. `member` has the fields of the response, \
+                 plus `time_since_heartbeat`, measured from the member's reply to this request's probe.",
             )
             .fails_with(FILTER_ERRORS),
         get("/core/1.0/cluster/{name}", "Show one member", cluster::member_show)
             .groups(&[VIEWERS])
             .fails(404, "There is no member of that name."),
-        patch("/core/1.0/cluster/{name}", "Change the labels of a member", cluster::member_change)
+        patch("/core/1.0/cluster/{name}", "Change a member's labels", cluster::member_change)
             .groups(&[APPROVERS])
             .body_max(CONTROL_BODY_MAX)
             .since(schema::fleet_version())
-            .details("`null` removes a label. Missing labels stay as they are.")
+            .details("`null` removes a label. Omitted labels are unchanged.")
             .fails(400, "The member would have too many labels.")
             .fails(404, "There is no member of that name."),
-        put("/core/1.0/cluster/{name}/role", "Decide whether a member may vote", cluster::member_role_set)
+        put("/core/1.0/cluster/{name}/role", "Set whether a member may vote", cluster::member_role_set)
             .body_max(CONTROL_BODY_MAX)
             .since(schema::fleet_version())
-            .details("The cluster chooses the voters and the stand-bys among the members that may vote.")
+            .details("The cluster chooses its voters and stand-bys from the members that may vote.")
             .fails(404, "There is no member of that name.")
             .fails(409, "No other member may vote."),
         delete("/core/1.0/cluster/{name}", "Remove a member", cluster::member_remove)
             .leader()
             .details(
-                "Any member, also the leader or the member that gets the request. The removed daemon forgets the \
-                 cluster, and can join again.",
+                "Any member can be removed, including the leader and the member that receives the request. The \
+                 removed daemon resets its cluster state and can join again.",
             )
             .flag(
                 "force",
-                "`1` or `true`: remove the member even if it cannot be reached. It forgets the cluster when it is \
-                 back.",
+                "`1` or `true`: remove the member even if it is unreachable. It resets its cluster state when it \
+                 returns.",
             )
-            .query("address", "The expected cluster address of the member. If it has another one, it is not removed.")
+            .query(
+                "address",
+                "The member's expected cluster address. If its address differs, the member is not removed.",
+            )
             .flag(
                 "delete-data",
-                "`1` or `true`: the member deletes its database. Otherwise, or if the member cannot be reached, the \
-                 database stays in its folder `database.removed`.",
+                "`1` or `true`: the member deletes its database. Otherwise, or if the member is unreachable, it keeps \
+                 the database in the directory `database.removed`.",
             )
             .answers(Success::of::<Empty>())
-            .fails(400, "The address in the query is invalid, or the member has another one.")
+            .fails(400, "The `address` parameter is invalid or does not match the member's address.")
             .fails(404, "There is no member of that name.")
-            .fails(409, "It is the only member, or no majority of the remaining voters answers.")
-            .fails(503, "The member cannot be reached, and `force` is not given."),
-        get("/core/1.0/settings", "Show the settings of the cluster", cluster::settings_show)
+            .fails(409, "It is the only member, or a majority of the remaining voters is unreachable.")
+            .fails(503, "The member is unreachable and `force` is not set."),
+        get("/core/1.0/settings", "Show the cluster settings", cluster::settings_show).groups(&[VIEWERS]).details(
+            "The target numbers of voters and stand-bys, which apply once the cluster has enough members. All \
+                 members share these settings.",
+        ),
+        patch("/core/1.0/settings", "Change the cluster settings", cluster::settings_change)
+            .details("Omitted fields are unchanged. Returns the new settings. The leader reassigns roles immediately.")
+            .fails(400, "The number of voters is even.")
+            .fails(503, "Some members have not been upgraded to this version yet."),
+        get("/core/1.0/upgrade", "Show the status of a rolling upgrade", cluster::upgrade_show)
             .groups(&[VIEWERS])
             .details(
-                "The number of voters and of stand-by members, if the cluster has enough members. The same for all \
-                 members.",
+                "Shows which members are upgraded, which one is next, what blocks the upgrade, and the downtime that \
+             clients will notice.",
             ),
-        patch("/core/1.0/settings", "Change the settings of the cluster", cluster::settings_change)
-            .details(
-                "Missing fields stay as they are. The answer has the new settings. The leader changes the roles at \
-                 once.",
-            )
-            .fails(400, "The number of voters is even.")
-            .fails(503, "Some members do not have this version yet."),
-        get("/core/1.0/upgrade", "Show where an upgrade stands", cluster::upgrade_show).groups(&[VIEWERS]).details(
-            "Which members are upgraded, which one is next, what blocks, and the pauses that clients will notice.",
-        ),
-        post(
-            "/core/1.0/upgrade",
-            "Let the upgrade go on without members that do not answer",
-            cluster::upgrade_continue,
-        )
-        .body_max(CONTROL_BODY_MAX)
-        .details("They stay members, and serve again once they have the new version.")
-        .fails(404, "There is no member of that name.")
-        .fails(409, "The member answers, or no member has a newer version."),
+        post("/core/1.0/upgrade", "Continue an upgrade without unresponsive members", cluster::upgrade_continue)
+            .body_max(CONTROL_BODY_MAX)
+            .details("They remain members, and serve requests again once they run the new version.")
+            .fails(404, "There is no member of that name.")
+            .fails(409, "The member is responding, or no member runs a newer version."),
     ]
 }

@@ -1,4 +1,4 @@
-//! The routes of the control socket: bootstrap, join, shutdown and repair.
+//! Control socket routes: bootstrap, join, shutdown and repair.
 
 use super::CONTROL_BODY_MAX;
 use super::row::post;
@@ -12,8 +12,8 @@ pub(super) fn routes() -> Vec<Route> {
             .phase(Phase::Always)
             .body_max(CONTROL_BODY_MAX)
             .details(
-                "Either `bootstrap` or `join_token`, with the name and the cluster address of the new member. The \
-                 daemon answers when it is a member. After an error it is not a member, and can be initialised again.",
+                "Set either `bootstrap` or `join_token`, along with the new member's name and cluster address. The \
+                 daemon responds once it is a member. After an error it is not a member and can be initialised again.",
             )
             .fails(
                 400,
@@ -22,40 +22,41 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .fails(
                 403,
-                "The token expired or is for another name, or the server at its address belongs to another cluster.",
+                "The token has expired or is for another name, or the server at its address belongs to another \
+                 cluster.",
             )
             .fails(404, "The cluster does not know the token: it was used or revoked.")
-            .fails(409, "The daemon is initialised already, the name or the address is taken, or the versions differ.")
-            .fails(503, "No member can be reached, or the daemon is busy. Nothing was changed.")
-            .fails(504, "The join takes long and continues, or whether it was done is unknown."),
+            .fails(409, "The daemon is already initialised, the name or address is in use, or the versions differ.")
+            .fails(503, "No member is reachable, or the daemon is busy. Nothing was changed.")
+            .fails(504, "The join is still in progress, or its outcome is unknown."),
         post("/core/control/shutdown", "Stop the daemon", control::daemon_shutdown)
             .on_socket()
             .phase(Phase::Always)
-            .details("The daemon answers, then stops and ends its process."),
-        post("/core/control/reset", "Make the daemon forget its cluster", repair::daemon_reset)
+            .details("The daemon responds, shuts down gracefully and exits."),
+        post("/core/control/reset", "Reset the daemon's cluster state", repair::daemon_reset)
             .on_socket()
             .phase(Phase::Always)
             .body_max(CONTROL_BODY_MAX)
             .details(
-                "The daemon answers before the reset, and can be initialised again afterwards. The cluster does not \
-                 learn of it, so remove the member there too. The database stays in `database.removed`.",
+                "The daemon responds before the reset, and can be initialised again afterwards. The cluster is not \
+                 notified, so also remove the member from it. The database is kept in `database.removed`.",
             )
             .fails(
                 409,
-                "The daemon is a member of a working cluster, and `force` is not given; or a join or a rebuild is \
-                 under way.",
+                "The daemon is a member of a working cluster and `force` is not set, or a join or rebuild is in \
+                 progress.",
             ),
-        post("/core/control/address", "Change the cluster address of the member", repair::address_set)
+        post("/core/control/address", "Change the member's cluster address", repair::address_set)
             .on_socket()
             .body_max(CONTROL_BODY_MAX)
             .details(
-                "The daemon answers when the cluster knows the new address. The connections of the member end \
-                 meanwhile.",
+                "The daemon responds once the cluster has recorded the new address. The member's connections are \
+                 closed during the change.",
             )
             .fails(400, "Other members cannot connect to such an address, or this machine does not have it.")
             .fails(
                 409,
-                "The address is taken, or the cluster cannot reach the member there. The member keeps its old \
+                "The address is in use, or the cluster cannot reach the member there. The member keeps its old \
                  address.",
             ),
     ]

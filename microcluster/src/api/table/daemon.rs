@@ -1,4 +1,4 @@
-//! The routes of one daemon: its state and its configuration.
+//! Routes for one daemon's status and configuration.
 
 use super::row::{get, patch, put};
 use crate::api::groups::VIEWERS;
@@ -7,90 +7,95 @@ use crate::api::openapi::{self, Success};
 use crate::api::routes::{Access, EVERYWHERE, Phase, Route};
 
 const CONFIG_ERRORS: &[(u16, &str)] = &[
-    (400, "The daemon has no server of that name, or the name or the address in a `PUT` is not that of the member."),
-    (409, "Two servers have the same address, or another program uses it."),
+    (400, "The daemon has no server of that name, or the name or address in a `PUT` does not match the member's."),
+    (409, "Two servers have the same address, or another process is using it."),
 ];
 
-const LOG_ERRORS: &[(u16, &str)] = &[(404, "The product has not said how the levels of its log change.")];
+const LOG_ERRORS: &[(u16, &str)] = &[(404, "The application does not support changing log levels at runtime.")];
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/", "List the roots of the APIs", daemon::roots_list)
+        get("/", "List the API roots", daemon::roots_list)
             .on(EVERYWHERE)
             .access(Access::Open)
             .phase(Phase::Always)
-            .details("The first part of the paths of each API."),
-        get("/core/1.0", "Show the name, address and version of the daemon", daemon::server_show)
+            .details("Returns the path prefix of each API."),
+        get("/core/1.0", "Show the daemon's name, address and version", daemon::server_show)
             .on(EVERYWHERE)
             .access(Access::Open)
             .phase(Phase::Always)
-            .details("`ready` says whether the daemon is a member of a cluster and has started."),
-        get("/core/1.0/openapi.json", "Show the description of the API", openapi::description_show)
+            .details("`ready` is true if the daemon is a cluster member and has started."),
+        get("/core/1.0/openapi.json", "Show the OpenAPI description", openapi::description_show)
             .on(EVERYWHERE)
             .access(Access::Open)
             .phase(Phase::Always)
             .details("The same on every daemon.")
-            .answers(Success::Json("This description, OpenAPI 3.1, without the envelope.")),
+            .answers(Success::Json("This description as OpenAPI 3.1, without the envelope.")),
         get("/core/1.0/ready", "Show whether the daemon is ready", daemon::ready_show)
             .on(EVERYWHERE)
             .groups(&[VIEWERS])
             .phase(Phase::Always)
-            .details("Succeeds when the daemon has started. A member also needs a quorum.")
-            .fails(503, "The daemon starts, joins, leaves or stops, or the cluster has no quorum."),
-        get("/core/1.0/daemon/config", "Show the configuration of the daemon", daemon::config_show)
+            .details("Succeeds once the daemon has started and, if it is a member, has a quorum.")
+            .fails(503, "The daemon is starting, joining, leaving or stopping, or the cluster has no quorum."),
+        get("/core/1.0/daemon/config", "Show the daemon's configuration", daemon::config_show)
             .groups(&[VIEWERS])
             .target(),
-        put("/core/1.0/daemon/config", "Replace the configuration of the daemon", daemon::config_replace)
-            .target()
-            .details("Missing fields are cleared. The configuration is in force and on disk before the answer.")
-            .query(
-                "restart",
-                "`true` or `false`, for clients of the Go daemon. A change is in force at once either way.",
-            )
-            .fails_with(CONFIG_ERRORS),
-        patch("/core/1.0/daemon/config", "Change the configuration of the daemon", daemon::config_change)
+        put("/core/1.0/daemon/config", "Replace the daemon's configuration", daemon::config_replace)
             .target()
             .details(
-                "Missing fields stay as they are; `{}` or 0 clears a field. The name and the address are ignored. The \
-                 configuration is in force and on disk before the answer.",
+                "Omitted fields are cleared. The configuration is applied and written to disk before the response.",
             )
             .query(
                 "restart",
-                "`true` or `false`, for clients of the Go daemon. A change is in force at once either way.",
+                "`true` or `false`, accepted for clients of the Go daemon. Changes apply immediately either way.",
+            )
+            .fails_with(CONFIG_ERRORS),
+        patch("/core/1.0/daemon/config", "Change the daemon's configuration", daemon::config_change)
+            .target()
+            .details(
+                "Omitted fields are unchanged; `{}` or 0 clears a field. The name and address are ignored. The \
+                 configuration is applied and written to disk before the response.",
+            )
+            .query(
+                "restart",
+                "`true` or `false`, accepted for clients of the Go daemon. Changes apply immediately either way.",
             )
             .fails_with(CONFIG_ERRORS),
         get("/core/1.0/daemon/servers", "List the additional servers", daemon::servers_list)
             .groups(&[VIEWERS])
             .target()
-            .details("Their addresses, by name."),
+            .details("Returns their addresses by name."),
         put("/core/1.0/daemon/servers", "Replace the additional servers", daemon::servers_replace)
             .target()
             .details(
-                "The servers of the product by name. Missing servers listen on the address that the product gives \
-                 them. Servers without such an address are closed.",
+                "The body lists the application's servers by name. An omitted server listens on its default address, \
+                 or is closed if the application gives it none.",
             )
             .fails_with(CONFIG_ERRORS),
-        get("/core/1.0/daemon/status", "Show the status of the member", daemon::status_show)
+        get("/core/1.0/daemon/status", "Show the member's status", daemon::status_show)
             .groups(&[VIEWERS])
             .target()
             .details(
-                "Its role, the leader, whether there is a quorum, its replica of the database, and when its \
-                 certificates expire.",
+                "Returns its role, the leader, whether there is a quorum, the state of its database replica, and when \
+                 its certificates expire.",
             ),
-        get("/core/1.0/daemon/log", "Show the levels of the daemon's log", log::log_levels_show)
+        get("/core/1.0/daemon/log", "Show the daemon's log levels", log::log_levels_show)
             .phase(Phase::Always)
             .target()
             .fails_with(LOG_ERRORS),
-        put("/core/1.0/daemon/log", "Change the levels of the daemon's log", log::log_levels_set)
+        put("/core/1.0/daemon/log", "Change the daemon's log levels", log::log_levels_set)
             .phase(Phase::Always)
             .target()
-            .details("They count until the daemon starts again.")
+            .details("The levels apply until the daemon restarts.")
             .fails_with(LOG_ERRORS),
-        get("/core/1.0/metrics", "Show the metrics of the daemon and its product", metrics::metrics_show)
+        get("/core/1.0/metrics", "Show daemon and application metrics", metrics::metrics_show)
             .groups(&[VIEWERS])
             .phase(Phase::Always)
             .target()
-            .details("Raft, storage, requests, connections, certificates, the process, and what the product measures.")
-            .answers(Success::Text("text/plain", "The metrics in the text format of Prometheus.")),
+            .details(
+                "Covers Raft, storage, requests, connections, certificates, the process and the application's own \
+                 metrics.",
+            )
+            .answers(Success::Text("text/plain", "The metrics in the Prometheus text format.")),
     ]
 }

@@ -1,4 +1,4 @@
-//! The routes of the replicated database: SQL, backups and restores.
+//! Routes for the replicated database: SQL, backup and restore.
 
 use std::borrow::Cow;
 
@@ -11,11 +11,11 @@ use crate::api::openapi::Success;
 use crate::api::routes::{Phase, Route};
 
 const SQL_ERRORS: &[(u16, &str)] = &[
-    (400, "Wrong SQL, SQL that is not allowed here, or parameters that do not fit."),
-    (409, "A unique constraint, or a conflict with another transaction."),
+    (400, "The SQL is invalid or not allowed here, or the parameters do not match it."),
+    (409, "A unique constraint was violated, or the transaction conflicts with another."),
     (413, "The result is too large."),
-    (503, "No quorum, or too many requests wait already. Nothing was done."),
-    (504, "A timeout; whether the statements ran is unknown."),
+    (503, "There is no quorum, or too many requests are queued. Nothing was changed."),
+    (504, "The request timed out; whether the statements ran is unknown."),
 ];
 
 /// Enough for 16 MiB of SQL, because JSON writes a quote or a line end in two bytes.
@@ -25,45 +25,51 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         get("/core/1.0/backup", "Back up the whole cluster", backup::backup_take)
             .details(
-                "One file with the database as it was at one log entry, while writes go on. It has the keys of the \
-                 cluster.",
+                "Returns one file with a consistent snapshot of the database at one log entry. Writes continue during \
+                 the backup. The file contains the cluster's private keys.",
             )
-            .flag("local", "`1` or `true`: what this member has, also without a quorum.")
-            .answers(Success::File("application/gzip", "The backup, `tar.gz`. An incomplete one ends with an error."))
+            .flag("local", "`1` or `true`: back up this member's local replica, even without a quorum.")
+            .answers(Success::File(
+                "application/gzip",
+                "The backup as `tar.gz`. An incomplete transfer is aborted with an error.",
+            ))
             .fails(503, "There is no quorum.")
-            .fails(507, "The disk of the member has no room for a copy."),
+            .fails(507, "The member has too little free disk space for a copy."),
         // Phase::Member, because a restore can mend a product that waits for an upgrade.
-        post("/core/1.0/restore", "Restore the tables of the product", backup::backup_restore)
+        post("/core/1.0/restore", "Restore the application's tables", backup::backup_restore)
             .body_max(usize::MAX)
             .details(
-                "The body is a backup, an SQLite file, or SQL text, of any length. All members replace their tables \
-                 as one change; the members, their certificates and their keys stay.",
+                "The body is a backup, an SQLite file or an SQL script of any size. All members replace their tables \
+                 atomically. Membership, certificates and keys are unchanged.",
             )
             .flag(
                 "users",
-                "`1` or `true`: a backup also brings its users, and the certificate by which they know the cluster.",
+                "`1` or `true`: also restore the backup's users, and the cluster certificate that they trust.",
             )
             .flag(
                 "replaced",
-                "`1` or `true`, without a body: the tables come back that the last restore on this member has \
-                 replaced.",
+                "`1` or `true`, without a body: undo the last restore on this member by bringing back the tables that \
+                 it replaced.",
             )
             .fails(400, "The file cannot be restored; the message says why. Nothing was changed.")
-            .fails(404, "This member keeps no replaced tables.")
-            .fails(409, "The tables are newer than the cluster, or another restore runs on this member.")
-            .fails(503, "Too few members can be reached, or some have an earlier version.")
-            .fails(507, "The disk of the member has no room for the file."),
-        post("/core/1.0/database/verify", "Compare the databases of the members", database::database_verify)
-            .details("All at the same index of the log. A member that differs from most is rebuilt from the others.")
-            .fails(503, "Too few members can be reached.")
-            .fails(504, "The comparison took too long."),
-        get("/core/control/sql", "Show the database as SQL over the control socket", control_sql::control_sql_dump)
+            .fails(404, "This member has no replaced tables.")
+            .fails(409, "The tables are newer than the cluster, or another restore is running on this member.")
+            .fails(503, "Too few members are reachable, or some run an earlier version.")
+            .fails(507, "The member has too little free disk space for the file."),
+        post("/core/1.0/database/verify", "Verify that the members' replicas match", database::database_verify)
+            .details(
+                "Compares all replicas at the same log index. A member that differs from the majority is rebuilt from \
+                 the others.",
+            )
+            .fails(503, "Too few members are reachable.")
+            .fails(504, "The comparison timed out."),
+        get("/core/control/sql", "Dump the database as SQL over the control socket", control_sql::control_sql_dump)
             .on_socket()
             .bounded()
             .phase(Phase::Repair)
-            .details("The same, for clients of the Go daemon.")
-            .flag("schema", "`1` or `true`: the schema alone.")
-            .fails(413, "The database is too large for one answer."),
+            .details("Equivalent to `GET /core/internal/sql`, for clients of the Go daemon.")
+            .flag("schema", "`1` or `true`: dump only the schema.")
+            .fails(413, "The database is too large for one response."),
         post("/core/control/sql", "Run SQL over the control socket", control_sql::control_sql_run)
             .on_socket()
             .bounded()
@@ -71,26 +77,29 @@ pub(super) fn routes() -> Vec<Route> {
             .body_max(SQL_BODY_MAX)
             .untraced()
             .details(
-                "For clients of the Go daemon, with values as the Go daemon writes them: the declared type of a \
-                 column turns numbers into `true` or `false`, and times into RFC 3339. A blob is a text if it is \
-                 valid UTF-8. No rows are `null`.",
+                "For clients of the Go daemon. Values are encoded as the Go daemon encodes them: depending on a \
+                 column's declared type, numbers become `true` or `false` and timestamps become RFC 3339. A blob is \
+                 returned as a string if it is valid UTF-8. An empty set of rows is `null`.",
             )
             .fails_with(SQL_ERRORS),
-        get("/core/internal/sql", "Show the database as SQL", sql::database_dump)
+        get("/core/internal/sql", "Dump the database as SQL", sql::database_dump)
             .bounded()
             .admins()
             .phase(Phase::Repair)
-            .details("Statements that restore the database in a new file of `sqlite3` or in another cluster.")
-            .flag("schema", "`1` or `true`: the schema alone.")
+            .details("Returns statements that recreate the database in a new `sqlite3` file or in another cluster.")
+            .flag("schema", "`1` or `true`: dump only the schema.")
             .flag(
                 "stream",
-                "`1` or `true`: the text itself instead of JSON, of any length. A complete text ends with the line \
-                 `COMMIT;`.",
+                "`1` or `true`: stream the SQL script, of any size, instead of returning JSON. A complete script ends \
+                 with the line `COMMIT;`.",
             )
-            .flag("product", "`1` or `true`, with `stream`: without the cluster's own tables, for another cluster.")
+            .flag(
+                "product",
+                "`1` or `true`, with `stream`: omit the cluster's system tables, for import into another cluster.",
+            )
             .answers(Success::of::<SqlDump>())
             .or_answers("application/sql", "string")
-            .fails(413, "The database is too large for one answer; ask for a stream."),
+            .fails(413, "The database is too large for one response; use `stream`."),
         // Attached, because the database finishes a write without its caller.
         post("/core/internal/sql", "Run SQL", sql::statements_run)
             .bounded()
@@ -100,16 +109,16 @@ pub(super) fn routes() -> Vec<Route> {
             .attached()
             .untraced()
             .details(
-                "All statements of a request are one atomic transaction. Integers are exact to 64 bits, a blob is the \
-                 text `x'…'`. With the header `Idempotency-Key: CLIENT:NUMBER`, a request that is repeated gets its \
-                 first answer, and does not run again.",
+                "All statements of a request run in one atomic transaction. Integers keep their full 64-bit \
+                 precision, and a blob is encoded as the string `x'…'`. With the header `Idempotency-Key: \
+                 CLIENT:NUMBER`, a retried request returns its first response and does not run again.",
             )
             .answers(Success::of::<SqlResults>())
             .fails_with(SQL_ERRORS),
     ]
 }
 
-/// One text, or several statements with their own parameters.
+/// One SQL script, or several statements with their own parameters.
 impl JsonSchema for sql::SqlCall {
     fn inline_schema() -> bool {
         true

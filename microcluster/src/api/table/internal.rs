@@ -1,4 +1,4 @@
-//! The routes with which members, joiners and registering machines call each other. Clients have no use for them.
+//! Internal routes for members, joining daemons and registering machines. Clients do not use them.
 
 use http::Method;
 

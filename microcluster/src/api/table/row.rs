@@ -1,4 +1,4 @@
-//! The words in which a row of the route table is written.
+//! Builder methods for the rows of the route table.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ impl Route {
     /// The route answers 503 until the cluster's own tables have this version.
     pub(super) fn since(mut self, version: u64) -> Route {
         self.since = Some(version);
-        self.fails(503, "Some members do not have this version yet.")
+        self.fails(503, "Some members have not been upgraded to this version yet.")
     }
 
     pub(in crate::api) fn access(mut self, access: Access) -> Route {

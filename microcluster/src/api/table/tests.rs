@@ -1,4 +1,4 @@
-//! A reviewed copy of who may use each route, and what holds for all routes.
+//! A checked-in table of who may use each route, and invariants for all routes.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,4 @@
-//! The routes of users and their credentials.
+//! Routes for users and their credentials.
 
 use microcluster_client::{Empty, SignedIn};
 
@@ -11,54 +11,54 @@ use crate::cluster::schema;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/core/1.0/issuers", "List the issuers of OpenID Connect", users::issuers_list)
+        get("/core/1.0/issuers", "List the OpenID Connect (OIDC) issuers", users::issuers_list)
             .access(Access::Open)
             .phase(Phase::Always)
-            .details("What a client needs to get a token that this member accepts."),
+            .details("Returns the settings that a client needs to obtain a token that this member accepts."),
         get("/core/1.0/whoami", "Show the caller", users::caller_show)
             .all_users()
-            .details("The name and the groups by which this member knows the caller."),
+            .details("Returns the name and groups with which this member authenticated the caller."),
         get("/core/1.0/users", "List the users", users::users_list)
             .since(schema::users_version())
-            .details("Each with the credentials that are valid now, by name."),
-        post("/core/1.0/users", "Make a user, or another credential of a user", users::user_add)
+            .details("Sorted by name, each with its currently valid credentials."),
+        post("/core/1.0/users", "Create a user, or add a credential to a user", users::user_add)
             .body_max(CONTROL_BODY_MAX)
             .since(schema::users_version())
             .details(
-                "The answer is an invitation, which can be accepted once within a day, or a bearer token. The cluster \
-                 does not show it again.",
+                "Returns either a bearer token or an invitation, which can be accepted once within a day. It is shown \
+                 only once.",
             )
-            .fails(400, "The API uses the name itself, or the time is longer than ten years.")
-            .fails(409, "The user has other groups, or there are too many users or credentials."),
+            .fails(400, "The name is reserved by the API, or the lifetime exceeds ten years.")
+            .fails(409, "The user exists with different groups, or there are too many users or credentials."),
         post("/core/1.0/users/accept", "Accept an invitation", users::invitation_accept)
             .access(Access::Token)
             .body_max(CONTROL_BODY_MAX)
             .since(schema::users_version())
             .details(
-                "The certificate of the connection becomes a credential of the user. The same client can repeat the \
-                 call.",
+                "The connection's client certificate becomes a credential of the user. The same client can safely \
+                 retry the call.",
             )
             .fails(400, "The client has no certificate.")
-            .fails(403, "The invitation is unknown, was accepted or revoked, or has expired.")
+            .fails(403, "The invitation is unknown, already accepted, revoked or expired.")
             .fails(409, "The certificate belongs to a member."),
-        post("/core/1.0/users/session", "Turn a bearer token into a cookie", users::session_begin)
+        post("/core/1.0/users/session", "Exchange a bearer token for a session cookie", users::session_begin)
             .all_users()
             .since(schema::users_version())
-            .details("For browsers. The cookie is valid for an hour, and ends with its token.")
+            .details("For browsers. The cookie is valid for an hour, or until its token expires or is revoked.")
             .answers(Success::of::<SignedIn>())
             .fails(400, "The request has no bearer token."),
-        delete("/core/1.0/users/session", "End a session", users::session_end)
+        delete("/core/1.0/users/session", "Close a session", users::session_end)
             .all_users()
-            .details("Revokes the cookie of the request, and deletes it.")
+            .details("Revokes and deletes the request's session cookie.")
             .answers(Success::of::<Empty>())
-            .fails(400, "The request has no cookie of a session."),
+            .fails(400, "The request has no session cookie."),
         delete("/core/1.0/users/{name}", "Remove a user", users::user_remove)
             .since(schema::users_version())
-            .details("With all credentials. The open connections of the user end on all members.")
+            .details("Also revokes all of the user's credentials. All members close the user's open connections.")
             .fails(404, "There is no such user."),
         delete("/core/1.0/users/{name}/credentials/{fingerprint}", "Revoke a credential", users::credential_revoke)
             .since(schema::users_version())
-            .details("With the sessions that were made from it. Its open connections end on all members.")
+            .details("Also revokes the sessions created from it. All members close its open connections.")
             .fails(404, "The user has no such credential."),
     ]
 }

@@ -1,4 +1,4 @@
-//! What is missing in a database for a feed: the statements that make its tables and triggers, or make them anew.
+//! Plans the statements that create or recreate a feed's missing tables and triggers.
 
 use std::collections::BTreeMap;
 
@@ -88,8 +88,8 @@ pub(super) fn plan(
     Ok(Some(text.join(";\n")))
 }
 
-/// The statements that end the feeds that are not among `feeds` any more; `None` if there are none. Their changes stay,
-/// and nothing is added. As with a table that left its feed, a schema update has to come first.
+/// The statements that disable the feeds that are no longer in `feeds`; `None` if there are none. Their recorded
+/// changes remain. As with a table that leaves its feed, this takes effect only after a schema migration.
 pub(super) fn end_others(connection: &Connection, feeds: &[&str], schema: u64) -> rusqlite::Result<Option<String>> {
     let sql = "SELECT name, sql FROM sqlite_schema WHERE type = 'trigger' AND name GLOB 'feed_*:*:*'";
     let mut statement = connection.prepare(sql)?;

@@ -1,4 +1,4 @@
-//! What a feed has to know of a table that it follows: its columns, its key, and which rows a `REPLACE` can remove.
+//! Inspects a table for a feed: its columns, its key, and which rows a `REPLACE` can delete.
 
 use rusqlite::{Connection, OptionalExtension};
 
@@ -10,18 +10,18 @@ const COLUMNS_MAX: usize = 500;
 /// Why a feed cannot follow a table.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TableError {
-    #[error("there is no such table: create it with a schema update")]
+    #[error("there is no such table: create it with a schema migration")]
     Missing,
-    #[error("it is a {kind}, which has no triggers: name the tables behind it")]
+    #[error("it is a {kind}, which has no triggers: list the underlying tables instead")]
     NoTable { kind: String },
-    #[error("it has {count} columns, and a feed can follow {COLUMNS_MAX}")]
+    #[error("it has {count} columns, but a feed supports at most {COLUMNS_MAX}")]
     Columns { count: usize },
     #[error(
-        "REPLACE can remove rows by the unique index {index}, which is on an expression: put the expression into a \
-         generated column, and the index on that"
+        "REPLACE can delete rows through the unique index {index}, which is on an expression: move the expression \
+         into a generated column, and index that column"
     )]
     Expression { index: String },
-    #[error("its columns are named like all three names of the rowid: rename one, or declare a primary key")]
+    #[error("its columns shadow all three names of the rowid: rename one, or declare a primary key")]
     Rowid,
     #[error("its structure cannot be read: {message}")]
     Sql { message: String },
@@ -40,8 +40,8 @@ pub(super) struct Table {
     pub columns: Vec<Column>,
     /// The columns that tell a row from all others.
     pub key: Vec<Column>,
-    /// Conditions on a row of the table beside `NEW`: a statement that is to write `NEW` removes such rows, if it is a
-    /// `REPLACE`. Rows with the same key are left out, because the change to `NEW` tells of them.
+    /// Conditions that match the rows conflicting with `NEW`, which a `REPLACE` of `NEW` deletes. Rows with the same
+    /// key are excluded, because the change to `NEW` already covers them.
     pub conflicts: Vec<String>,
     /// The table has triggers of the product, which may write to it in the middle of a statement.
     pub has_triggers: bool,

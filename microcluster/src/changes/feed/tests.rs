@@ -1,4 +1,4 @@
-//! What the triggers of a feed record, on a plain SQLite.
+//! Tests what a feed's triggers record, on a plain SQLite database.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! The triggers that record the changes of a table. They are ordinary SQL, so every member applies them alike.
+//! The triggers that record a table's changes. They are ordinary SQL, so every member applies them identically.
 //!
-//! SQLite fires no delete trigger for a row that a `REPLACE` removes. So a trigger in front of each write notes the
-//! rows that are in the way of the new one, and the trigger behind the write reports those that are gone.
+//! SQLite fires no delete trigger for a row that a `REPLACE` removes. A BEFORE trigger therefore notes the rows that
+//! conflict with the new one, and the AFTER trigger reports those that no longer exist.
 
 use super::table::{Column, Table, literal, quoted};
 

@@ -1,5 +1,5 @@
-//! Writes values by the declared type of their column, because SQLite stores a boolean as a number and a time as a
-//! text.
+//! Serializes values by their column's declared type, because SQLite stores booleans as numbers and timestamps as
+//! strings.
 
 use serde_json::Value as Json;
 use time::OffsetDateTime;

@@ -1,4 +1,4 @@
-//! Values and results as JSON. Written by hand, so that rows go into the answer without a tree of JSON values.
+//! JSON encoding of SQL values and results. Rows are written directly into the response, without building a JSON tree.
 
 use std::cell::Cell;
 use std::io::Write;
@@ -19,8 +19,8 @@ pub(super) fn value((index, json): (usize, Json)) -> Result<Value, Error> {
     let refuse = |what| {
         let number = index + 1;
         Error::bad_request(format!(
-            "parameter ?{number} is {what}; a parameter is null, true, false, a number, a text, {{\"text\": …}} or \
-             {{\"blob\": …}} with hexadecimal digits"
+            "parameter ?{number} is {what}; a parameter must be null, true, false, a number, a string, {{\"text\": \
+             …}} or {{\"blob\": …}} with hexadecimal digits"
         ))
     };
     match json {
@@ -32,7 +32,7 @@ pub(super) fn value((index, json): (usize, Json)) -> Result<Value, Error> {
         }
         Json::Number(number) => match (number.as_i64(), number.is_u64(), number.as_f64()) {
             (Some(integer), _, _) => Ok(Value::Integer(integer)),
-            (None, true, _) => Err(refuse("an integer that does not fit 64 bits with a sign")),
+            (None, true, _) => Err(refuse("an integer outside the signed 64-bit range")),
             (None, false, Some(real)) => Ok(Value::Real(real)),
             (None, false, None) => Err(refuse("a number that cannot be represented")),
         },
@@ -42,9 +42,9 @@ pub(super) fn value((index, json): (usize, Json)) -> Result<Value, Error> {
             match (fields.next(), fields.next()) {
                 (Some((kind, Json::String(text))), None) if kind == "text" => Ok(Value::Text(text)),
                 (Some((kind, Json::String(digits))), None) if kind == "blob" => {
-                    bytes(&digits.to_ascii_lowercase()).map(Value::Blob).ok_or_else(|| refuse("no blob"))
+                    bytes(&digits.to_ascii_lowercase()).map(Value::Blob).ok_or_else(|| refuse("not a valid blob"))
                 }
-                _ => Err(refuse("another object")),
+                _ => Err(refuse("an unsupported object")),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The header `Idempotency-Key`, with which a client can repeat a write whose answer it has not got.
+//! The `Idempotency-Key` header, which lets a client safely retry a write after losing the response.
 
 use axum::extract::OptionalFromRequestParts;
 use http::request::Parts;
@@ -9,7 +9,8 @@ use crate::db::{self, Database, Level, QueryResult, Statement};
 use crate::error::Error;
 
 const HEADER: &str = "idempotency-key";
-const UPGRADING: &str = "the cluster takes an Idempotency-Key once all members are upgraded; see `microctl status`";
+const UPGRADING: &str =
+    "the cluster accepts an Idempotency-Key only after all members are upgraded; see `microctl status`";
 
 /// `CLIENT:NUMBER`: a name that a client has chosen, and the number of its write.
 pub(in crate::api) struct IdempotencyKey {
@@ -24,7 +25,7 @@ impl IdempotencyKey {
         Some(IdempotencyKey { client: client.to_owned(), number: number.parse().ok()? })
     }
 
-    /// Runs the texts as one transaction, or returns the results of an earlier request with this key.
+    /// Runs the SQL as one transaction, or returns the results of an earlier request with this key.
     pub async fn run(
         &self,
         database: &Database,
@@ -37,8 +38,8 @@ impl IdempotencyKey {
         }
         database.numbered(client, *number, texts, is_piece).await.map_err(|error| match error {
             db::Error::Conflict { .. } => Error::conflict(format!(
-                "the client {client} has sent a higher number than {number}, and only the answer to its last write is \
-                 kept; give writes that run at the same time different names in Idempotency-Key"
+                "the client {client} has already sent a higher number than {number}, and only the response to its \
+                 last write is kept; use different client names in Idempotency-Key for concurrent writes"
             )),
             other => of_given_sql(other),
         })
@@ -56,7 +57,7 @@ impl<S: Sync> OptionalFromRequestParts<S> for IdempotencyKey {
         key.map(Some).ok_or_else(|| {
             Error::bad_request(
                 "Idempotency-Key must be CLIENT:NUMBER, such as 7f3a9c01:1: a random name that the client keeps while \
-                 it runs, and a number that grows with each write",
+                 it runs, and a number that increases with each write",
             )
         })
     }
