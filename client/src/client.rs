@@ -1,4 +1,4 @@
-//! The client: requests, timeouts, answers.
+//! The HTTP client: requests, timeouts and responses.
 
 mod backup;
 mod certificates;
@@ -49,15 +49,16 @@ use crate::{Address, Error, Identity, Name, Secret, Server, ServerTrust};
 
 /// The default timeout of a call.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
-/// The default timeout of calls that run the product's hooks: bootstrap, join, removal, change of configuration.
+/// The default timeout of calls that run the application's hooks: bootstrap, join, member removal and
+/// configuration changes.
 pub const TIMEOUT_INIT: Duration = Duration::from_secs(600);
-/// Marks a request as a notification, which its receiver does not forward.
+/// The `User-Agent` that marks a request as a notification. The receiver does not forward such a request.
 pub const NOTIFICATION_USER_AGENT: &str = "microcluster-notifier";
 
 /// The default of [`Client::response_limit`].
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// The interval of HTTP/2 pings on an open connection, and the timeout of their answers. Without them a connection
-/// stays blocked long after a network failure, because TCP retransmits at growing intervals.
+/// The interval of HTTP/2 pings on an open connection, and the timeout of their replies. Without them a
+/// connection stays blocked long after a network failure, because TCP retransmits at growing intervals.
 const PING_INTERVAL: Duration = Duration::from_secs(3);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -69,10 +70,11 @@ type Call<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 /// The body of a request: bytes, or a file that is read while it is sent.
 type RequestBody = Either<Full<Bytes>, UnsyncBoxBody<Bytes, io::Error>>;
 
-/// An answer whose status and headers have arrived. The caller reads the body.
+/// A response whose status and headers have arrived. The caller reads the body.
 pub type RawResponse = Response<Incoming>;
 
-/// A client of one daemon. Cheap to clone; clones share their open connections.
+/// A client for one daemon, or for several members with failover ([`Client::any`]). Cloning is cheap,
+/// and clones share their connections.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -80,9 +82,9 @@ pub type RawResponse = Response<Incoming>;
 /// use microcluster_client::{Client, Error};
 ///
 /// # async fn example() -> Result<(), Error> {
-/// let client = Client::unix("/var/lib/product/control.socket").timeout(Duration::from_secs(5));
+/// let client = Client::unix("/var/lib/myapp/control.socket").timeout(Duration::from_secs(5));
 /// println!("{}", client.status().await?.version);
-/// // A product's own resource, on another member.
+/// // Query an application-defined route on another member.
 /// let name = "n2".parse().unwrap();
 /// let uptime: u64 = client.target(name).query(http::Method::GET, "/1.0/uptime", ()).await?;
 /// # Ok(())
@@ -115,26 +117,26 @@ struct Shared {
 }
 
 impl Client {
-    /// A client of the daemon on this machine, by its control socket. The first call connects.
+    /// Creates a client for the local daemon's control socket. It connects on the first call.
     pub fn unix(path: impl Into<PathBuf>) -> Self {
         let path = path.into();
         let connector = Connector::unix(path.clone());
         Client::new(connector, Server::Unix(path), "http://localhost".into())
     }
 
-    /// A client of the daemon at an address. It presents `identity` and accepts only the server that
-    /// `trust` names. The first call connects.
+    /// Creates a TLS client that presents `identity` and accepts only a server that matches `trust`. It
+    /// connects on the first call.
     ///
     /// # Errors
-    /// [`Error::Tls`] when the identity cannot be used.
+    /// [`Error::Tls`] if the identity is invalid.
     pub fn tls(address: Address, identity: Option<&Identity>, trust: &ServerTrust) -> Result<Self, Error> {
         let server = Server::Tls(address);
         let config = client_config(identity, trust).map_err(|source| Error::Tls { server: server.clone(), source })?;
         Ok(Client::tls_with_config(address, config))
     }
 
-    /// A client of the daemon at an address, with a TLS configuration such as that of
-    /// [`client_config`]. This function sets its ALPN protocols.
+    /// Creates a client with a custom TLS configuration, such as one from [`client_config`]. The
+    /// configuration's ALPN protocols are overwritten.
     #[must_use]
     pub fn tls_with_config(address: Address, config: rustls::ClientConfig) -> Self {
         Client::tls_with_name(address, address.ip().into(), config)
@@ -157,19 +159,19 @@ impl Client {
         Client::new(connector, Server::Tls(address), format!("https://{address}"))
     }
 
-    /// The same client, but the daemon forwards its requests to another member.
+    /// Has the daemon forward this client's requests to the member `name`.
     #[must_use]
     pub fn target(&self, name: Name) -> Self {
         Client { target: Some(name), ..self.clone() }
     }
 
-    /// The same client, but its requests are notifications, which their receiver does not forward.
+    /// Marks this client's requests as notifications, which the receiver does not forward.
     #[must_use]
     pub fn notification(&self) -> Self {
         Client { notification: true, ..self.clone() }
     }
 
-    /// The same client with a header for each request. It replaces an earlier header of that name.
+    /// Adds a header to every request, replacing any earlier header of that name.
     #[must_use]
     pub fn header(&self, name: HeaderName, value: HeaderValue) -> Self {
         let mut client = self.clone();
@@ -177,13 +179,13 @@ impl Client {
         client
     }
 
-    /// The same client with another timeout for each call, instead of [`TIMEOUT_DEFAULT`] and [`TIMEOUT_INIT`].
+    /// Sets the timeout of every call, overriding [`TIMEOUT_DEFAULT`] and [`TIMEOUT_INIT`].
     #[must_use]
     pub fn timeout(&self, timeout: Duration) -> Self {
         Client { timeout: Some(timeout), ..self.clone() }
     }
 
-    /// The same client with another limit for the bytes of an answer, instead of 64 MiB.
+    /// Sets the maximum size of a response in bytes. The default is 64 MiB.
     #[must_use]
     pub fn response_limit(&self, bytes: usize) -> Self {
         Client { response_limit: bytes, ..self.clone() }
@@ -195,11 +197,11 @@ impl Client {
         &self.current().server
     }
 
-    /// Sends `body` as JSON to `path` (with its query, if any) and returns the metadata of the answer.
-    /// `()` sends no body.
+    /// Sends `body` as JSON to `path`, which may include a query string, and returns the `metadata` of
+    /// the response. Pass `()` to send no body.
     ///
     /// # Errors
-    /// [`Error::Status`] when the daemon refuses; another [`Error`] when no valid answer arrives.
+    /// [`Error::Status`] if the daemon rejects the request; another [`Error`] if no valid response arrives.
     pub async fn query<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -217,20 +219,20 @@ impl Client {
         self.metadata(path, &body)
     }
 
-    /// Sends `body` unchanged to `path` (with its query, if any) and returns an answer of any status.
-    /// The timeout covers the time until its headers arrive.
+    /// Sends `body` unchanged to `path`, which may include a query string, and returns the response
+    /// regardless of its status. The timeout applies until the response headers arrive.
     ///
     /// # Errors
-    /// When no answer arrives.
+    /// Fails if no response arrives.
     pub async fn query_raw(&self, method: Method, path: &str, body: impl Into<Bytes>) -> Result<RawResponse, Error> {
         self.within_timeout(self.send(method, path, body.into())).await
     }
 
-    /// Sends a request that was made for any host to this daemon, with its headers, and returns an answer of any
-    /// status. The timeout covers the time until its headers arrive.
+    /// Proxies a request for any host to this daemon, with its headers, and returns the response
+    /// regardless of its status. The timeout applies until the response headers arrive.
     ///
     /// # Errors
-    /// When no answer arrives.
+    /// Fails if no response arrives.
     pub async fn forward(&self, request: Request<Bytes>) -> Result<RawResponse, Error> {
         let (mut head, body) = request.into_parts();
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
@@ -278,7 +280,7 @@ impl Client {
         tokio::time::timeout(timeout, call).await.map_err(late)?
     }
 
-    /// The body of a successful answer.
+    /// The body of a successful response.
     fn answer<'a>(&'a self, method: Method, path: &'a str, body: Bytes) -> Call<'a, Bytes> {
         Box::pin(async move {
             let (head, body) = self.send(method, path, body).await?.into_parts();
@@ -378,7 +380,7 @@ impl Client {
     }
 }
 
-/// The daemon's refusal. Without a message in the body, the error names the HTTP status.
+/// Converts an error response. If the body has no message, the error names the HTTP status.
 fn refusal(status: http::StatusCode, headers: &HeaderMap, body: &[u8]) -> Error {
     #[derive(Deserialize)]
     struct Failure {
@@ -386,7 +388,7 @@ fn refusal(status: http::StatusCode, headers: &HeaderMap, body: &[u8]) -> Error 
     }
     let message = match serde_json::from_slice::<Failure>(body) {
         Ok(failure) if !failure.error.is_empty() => failure.error,
-        _ => format!("the daemon answered {status}"),
+        _ => format!("the daemon responded with {status}"),
     };
     let retry_after =
         headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok()).map(Duration::from_secs);

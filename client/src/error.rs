@@ -1,4 +1,4 @@
-//! What can go wrong with a call.
+//! The errors of client calls.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::{Address, AddressError, TlsError};
 
-/// The message of a daemon that belongs to no cluster yet, with the status 503. It stays as it is, because programs
-/// compare it.
+/// The error message, with status 503, of a daemon that belongs to no cluster yet. The text is stable,
+/// so clients may compare it.
 pub const NOT_INITIALIZED: &str = "Database is not yet initialized";
 
 /// The address of the daemon that a client talks to.
@@ -17,7 +17,7 @@ pub const NOT_INITIALIZED: &str = "Database is not yet initialized";
 pub enum Server {
     /// A control socket on this machine.
     Unix(PathBuf),
-    /// An address that is served with TLS.
+    /// A TCP address served with TLS.
     Tls(Address),
 }
 
@@ -30,93 +30,94 @@ impl fmt::Display for Server {
     }
 }
 
-/// Why a call failed. The daemon's own answer keeps its code and its message apart.
+/// The error of a client call. An error response from the daemon carries its status code and message
+/// separately.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The daemon answered with an error.
+    /// The daemon responded with an error.
     #[error("{message}")]
     Status {
         /// The HTTP status, 400 to 599.
         code: u16,
-        /// What the daemon says was wrong and what to do.
+        /// The daemon's description of the problem and how to fix it.
         message: String,
-        /// How long the daemon asks to wait before the next try.
+        /// How long the daemon asks the client to wait before retrying.
         retry_after: Option<Duration>,
     },
-    /// No connection: the request was not sent.
+    /// The connection failed, so the request was not sent.
     #[error("{}", unreachable(server, source))]
     Unreachable {
-        /// The called daemon.
+        /// The daemon that was called.
         server: Server,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The connection ended before the answer: the outcome is unknown.
-    #[error("the connection to {server} ended before its answer; whether the request was done is unknown")]
+    /// The connection closed before the response arrived. The outcome is unknown.
+    #[error("the connection to {server} closed before the response arrived; the outcome of the request is unknown")]
     Interrupted {
-        /// The called daemon.
+        /// The daemon that was called.
         server: Server,
-        /// What the HTTP library says.
+        /// The HTTP library's error.
         source: Box<dyn StdError + Send + Sync>,
     },
-    /// No answer in time: the outcome is unknown.
-    #[error("no answer from {server} within {} s; whether the request was done is unknown", after.as_secs_f32())]
+    /// The call timed out. The outcome is unknown.
+    #[error("no response from {server} within {} s; the outcome of the request is unknown", after.as_secs_f32())]
     Timeout {
-        /// The called daemon.
+        /// The daemon that was called.
         server: Server,
         /// The timeout of the call.
         after: Duration,
     },
-    /// No TLS connection: the request was not sent.
+    /// The TLS handshake or configuration failed, so the request was not sent.
     #[error("no secure connection to {server}")]
     Tls {
-        /// The called daemon.
+        /// The daemon that was called.
         server: Server,
-        /// What was wrong.
+        /// The TLS error.
         source: TlsError,
     },
-    /// The answer exceeds the client's limit.
-    #[error("the answer of {server} is larger than {limit} bytes")]
+    /// The response exceeds the client's size limit.
+    #[error("the response from {server} is larger than {limit} bytes")]
     TooLarge {
-        /// The called daemon.
+        /// The daemon that was called.
         server: Server,
-        /// The limit of the client.
+        /// The client's limit in bytes.
         limit: usize,
     },
-    /// The daemon has answered with a success, in an unexpected format.
+    /// The request succeeded, but the response has an unexpected format.
     #[error(
-        "the answer of {server} to {path} has an unexpected format, but the request has succeeded; do client and \
-         daemon have the same version?"
+        "the request to {path} succeeded, but the response from {server} has an unexpected format; check that the \
+         client and the daemon have the same version"
     )]
     Body {
-        /// The called daemon.
+        /// The daemon that was called.
         server: Server,
         /// The path of the request.
         path: String,
-        /// What the JSON parser says.
+        /// The JSON parser's error.
         source: serde_json::Error,
     },
-    /// A text that was given as the address of a member is none.
-    #[error("{address:?} cannot be the address of a member")]
+    /// A member address is invalid.
+    #[error("{address:?} is not a valid member address")]
     Address {
-        /// The text.
+        /// The rejected input.
         address: String,
-        /// What is wrong with it.
+        /// Why it is invalid.
         source: AddressError,
     },
-    /// The caller's arguments make no valid request.
+    /// The caller's arguments do not form a valid request.
     #[error("the request to {path} cannot be sent")]
     Request {
         /// The path of the request.
         path: String,
-        /// What is wrong with the request.
+        /// Why the request is invalid.
         source: Box<dyn StdError + Send + Sync>,
     },
 }
 
 impl Error {
-    /// The HTTP status, if the daemon answered.
+    /// The HTTP status, if the daemon responded.
     #[must_use]
     pub fn code(&self) -> Option<u16> {
         match self {
@@ -125,7 +126,7 @@ impl Error {
         }
     }
 
-    /// How long the daemon asks to wait before the next try, if its answer says so.
+    /// How long to wait before retrying, if the daemon's response specifies it.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
@@ -134,7 +135,7 @@ impl Error {
         }
     }
 
-    /// Whether the request may have been done in spite of the error.
+    /// Whether the request may have been executed despite the error.
     #[must_use]
     pub fn outcome_unknown(&self) -> bool {
         match self {

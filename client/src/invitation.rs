@@ -1,4 +1,4 @@
-//! Invitations: what an admin gives to a new user.
+//! Invitations, which an admin issues to new users.
 
 use std::str::FromStr;
 
@@ -11,8 +11,8 @@ use crate::{Address, Fingerprint, Name, Secret};
 /// Longest text that is parsed. Hundreds of addresses fit.
 const LENGTH_MAX: usize = 64 << 10;
 
-/// An invitation to a cluster, from `microctl users add`. A client accepts it once with a certificate of its own:
-/// [`Client::accept_invitation`](crate::Client::accept_invitation).
+/// An invitation to a cluster, as printed by `microctl users add`. A client redeems it once, with its
+/// own certificate, through [`Client::accept_invitation`](crate::Client::accept_invitation).
 ///
 /// ```no_run
 /// use microcluster_client::{Client, Identity, Invitation, ServerTrust};
@@ -32,32 +32,32 @@ pub struct Invitation {
     pub user: Name,
     /// Proves to the cluster that the client was invited.
     pub secret: Secret,
-    /// The certificate of the cluster.
+    /// The fingerprint of the cluster certificate.
     pub fingerprint: Fingerprint,
     /// The addresses of the members.
     pub addresses: Vec<Address>,
 }
 
-/// Why a text is not an [`Invitation`].
+/// An error from parsing an [`Invitation`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvitationError {
-    /// The text was changed, or is something else.
-    #[error("the invitation is damaged: copy it again, whole and without line breaks; `microctl users add` prints it")]
+    /// The input is corrupt or is not an invitation.
+    #[error("the invitation is corrupt: copy the complete output of `microctl users add` again, without line breaks")]
     Damaged,
-    /// The text is a join token.
-    #[error("this is a join token for a machine, not an invitation for a user; `microctl init` takes it")]
+    /// The input is a join token.
+    #[error("this is a join token for a machine, not an invitation for a user; pass it to `microctl init`")]
     JoinToken,
 }
 
 impl Invitation {
-    /// An invitation of a cluster.
+    /// Creates an invitation.
     #[must_use]
     pub fn new(user: Name, secret: Secret, fingerprint: Fingerprint, addresses: Vec<Address>) -> Self {
         Invitation { user, secret, fingerprint, addresses }
     }
 
-    /// The text for the new user.
+    /// Encodes the invitation as the string to give to the new user.
     #[must_use]
     pub fn encode(&self) -> Secret {
         // Names, digits and addresses can always be written as JSON.

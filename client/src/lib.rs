@@ -1,7 +1,7 @@
 //! Wire types and async HTTP client for microcluster daemons.
 //!
-//! A [`Client`] talks to one daemon, over its unix socket or over mutual TLS, with typed calls for
-//! the Core API and [`Client::query`] for everything that a product adds to it.
+//! A [`Client`] connects to a daemon over its Unix socket or over mutual TLS (mTLS). It has typed
+//! methods for the Core API, and [`Client::query`] for the routes that an application adds.
 //!
 //! ```no_run
 //! use microcluster_client::{Client, SqlRequest};
@@ -17,8 +17,8 @@
 //! # }
 //! ```
 //!
-//! From another machine, with the certificate of a member or of a trusted tool. The client accepts
-//! only a server whose certificate has the pinned [`Fingerprint`]:
+//! To connect from another machine, present the certificate of a member or of a trusted client. This
+//! client accepts only a server whose certificate has the pinned [`Fingerprint`]:
 //!
 //! ```no_run
 //! use microcluster_client::{Client, Identity, ServerTrust};
@@ -32,8 +32,8 @@
 //! # }
 //! ```
 //!
-//! The types here are the contract: [`Name`], [`Address`] and [`Fingerprint`] are checked when they
-//! are parsed and nowhere else.
+//! The types in this crate define the wire format. [`Name`], [`Address`] and [`Fingerprint`] are
+//! validated when they are parsed, so every value of these types is valid.
 
 // The program in the README, as a test.
 #[cfg(doctest)]

@@ -1,4 +1,4 @@
-//! Names, addresses and fingerprints: types whose parser is the only validator.
+//! Names, addresses and fingerprints, which are validated when they are parsed.
 
 mod address;
 mod certificate_name;

@@ -36,7 +36,7 @@ text_schema!(ClusterName, {
     "type": "string",
     "minLength": 1,
     "maxLength": 63,
-    "description": "The name that people have given to a cluster: letters, digits, inner hyphens and dots.",
+    "description": "The display name of a cluster: letters, digits, inner hyphens and dots.",
 });
 text_schema!(Address, {
     "type": "string",
@@ -45,7 +45,7 @@ text_schema!(Address, {
 });
 text_schema!(CertificateName, {
     "type": "string",
-    "description": "A name that a certificate carries: a DNS name, with `*.` before it for all names one level below, or an IP address.",
+    "description": "A subject alternative name: a DNS name, a `*.` wildcard for one level, or an IP address.",
     "examples": ["db.example", "*.db.example", "10.0.0.1"],
 });
 text_schema!(Fingerprint, {
@@ -66,7 +66,7 @@ text_schema!(LabelText, {
 text_schema!(Timestamp, {
     "type": "string",
     "format": "date-time",
-    "description": "A time, RFC 3339 in UTC. The first second of the year 1 is \"never\".",
+    "description": "An RFC 3339 timestamp in UTC. `0001-01-01T00:00:00Z` means \"never\".",
 });
 text_schema!(Secret, {
     "type": "string",

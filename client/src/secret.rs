@@ -1,33 +1,33 @@
-//! A text that must not be shown: a key, a token, a secret.
+//! A string that must not be logged, such as a private key or a token.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A private key, a join token or its secret. It goes over the wire as text; `Debug` hides it.
+/// A private key, a join token or a token's secret. It is serialized as a plain string, but `Debug` redacts it.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Marks a text as secret.
+    /// Wraps a string as a secret.
     pub fn new(text: impl Into<String>) -> Self {
         Secret(text.into())
     }
 
-    /// The text, to be used and not to be logged.
+    /// Borrows the secret value. Do not log it.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
     }
 
-    /// The text, to be used and not to be logged.
+    /// Returns the secret value. Do not log it.
     #[must_use]
     pub fn into_string(self) -> String {
         self.0
     }
 
-    /// Whether the text is empty.
+    /// Whether the secret is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -46,7 +46,7 @@ impl From<&str> for Secret {
     }
 }
 
-/// The comparison of two secrets of equal length takes constant time.
+/// Secrets of equal length are compared in constant time.
 impl PartialEq for Secret {
     fn eq(&self, other: &Self) -> bool {
         let difference = self.0.bytes().zip(other.0.bytes()).fold(0, |all, (a, b)| all | (a ^ b));

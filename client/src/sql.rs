@@ -1,4 +1,4 @@
-//! SQL texts, cut into their statements as SQLite cuts them.
+//! Splits SQL scripts into statements at the same boundaries as SQLite.
 //!
 //! ```
 //! use microcluster_client::sql::statements;
@@ -12,36 +12,38 @@ mod splitter;
 
 pub use splitter::{Span, Splitter};
 
-/// One statement of a text.
+/// One statement of an SQL script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Statement<'a> {
-    /// From its first word to its semicolon. A last statement without a semicolon reaches to the end of the text,
-    /// comments included, because SQLite keeps those in the definition of a view or an index.
+    /// The statement, from its first word to its semicolon. A final statement without a semicolon
+    /// extends to the end of the script and includes trailing comments, because SQLite keeps those in
+    /// the definition of a view or an index.
     ///
-    /// SQLite stops reading at a NUL byte: refuse a statement that contains one, or SQLite runs only a part of it.
+    /// SQLite stops reading at a NUL byte. Reject a statement that contains one, or SQLite will run
+    /// only part of it.
     pub text: &'a str,
-    /// Where it begins in the text, in bytes.
+    /// The byte offset of the statement in the script.
     pub offset: usize,
-    /// The line on which it begins, counted from 1.
+    /// The 1-based line on which the statement starts.
     pub line: usize,
 }
 
 impl Statement<'_> {
-    /// The line of a byte in this statement, counted from its beginning, as `sqlite3_error_offset` returns it.
+    /// Returns the line of a byte offset within this statement, such as one from `sqlite3_error_offset`.
     #[must_use]
     pub fn line_at(&self, offset: usize) -> usize {
         self.line + newlines(&self.text.as_bytes()[..offset.min(self.text.len())])
     }
 }
 
-/// The statements of a text, in order. Between them are only blanks, comments, NUL bytes, byte-order marks and
-/// semicolons.
+/// Iterates over the statements of a script. Whitespace, comments, NUL bytes, byte-order marks and
+/// extra semicolons between statements are skipped.
 pub fn statements(text: &str) -> Statements<'_> {
     Statements { text, splitter: Splitter::new() }
 }
 
-/// The iterator of [`statements`].
+/// The iterator returned by [`statements`].
 #[derive(Debug, Clone)]
 pub struct Statements<'a> {
     text: &'a str,

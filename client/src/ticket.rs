@@ -1,4 +1,4 @@
-//! Tickets: what machines of one image register with.
+//! Tickets: reusable credentials with which machines register to join a cluster.
 
 use std::str::FromStr;
 
@@ -11,8 +11,8 @@ use crate::{Fingerprint, HostAddress, Name, Secret};
 /// Longest text that is parsed. Hundreds of addresses fit.
 const LENGTH_MAX: usize = 64 << 10;
 
-/// A ticket, from `microctl tickets add`. Any number of machines can register with it. It gives them a place in the
-/// list of waiting machines, and no access.
+/// A ticket, as printed by `microctl tickets add`. Many machines can register with the same ticket.
+/// Registering queues a machine for approval and grants no access.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Ticket {
@@ -20,32 +20,33 @@ pub struct Ticket {
     pub ticket: Name,
     /// Proves to the cluster that the machine has the ticket.
     pub secret: Secret,
-    /// The certificate by which machines recognise the cluster. The cluster keeps it as long as it has tickets.
+    /// The fingerprint of the certificate by which machines authenticate the cluster. The cluster keeps
+    /// this certificate as long as it has tickets.
     pub fingerprint: Fingerprint,
-    /// Where the machines find the cluster.
+    /// The addresses at which machines contact the cluster.
     pub addresses: Vec<HostAddress>,
 }
 
-/// Why a text is not a [`Ticket`].
+/// An error from parsing a [`Ticket`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TicketError {
-    /// The text was changed, or is something else.
-    #[error("the ticket is damaged: copy it again, whole; `microctl tickets add` prints it")]
+    /// The input is corrupt or is not a ticket.
+    #[error("the ticket is corrupt: copy the complete output of `microctl tickets add` again")]
     Damaged,
-    /// The text is a join token.
-    #[error("this is a join token for one machine, not a ticket; `microctl init --token` takes it")]
+    /// The input is a join token.
+    #[error("this is a join token for one machine, not a ticket; pass it to `microctl init --token`")]
     JoinToken,
 }
 
 impl Ticket {
-    /// A ticket of a cluster.
+    /// Creates a ticket.
     #[must_use]
     pub fn new(ticket: Name, secret: Secret, fingerprint: Fingerprint, addresses: Vec<HostAddress>) -> Self {
         Ticket { ticket, secret, fingerprint, addresses }
     }
 
-    /// The text for the image.
+    /// Encodes the ticket as the string to put in a machine image.
     #[must_use]
     pub fn encode(&self) -> Secret {
         // Names, digits and addresses can always be written as JSON.

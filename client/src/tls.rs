@@ -1,4 +1,4 @@
-//! TLS 1.3 to a server that the client identifies by its certificate.
+//! Client-side TLS 1.3, with certificate pinning or CA verification.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use rustls::{
 
 use crate::{Fingerprint, FingerprintError, Secret};
 
-/// Why there is no TLS connection, or no configuration for one.
+/// An error in the TLS handshake or configuration.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
     /// The server's certificate is not the pinned one.
     #[error("the server has the certificate {presented}, but the client accepts only {pinned}")]
     WrongCertificate {
-        /// What the server presented.
+        /// The fingerprint of the certificate that the server presented.
         presented: Fingerprint,
-        /// What was pinned.
+        /// The pinned fingerprint.
         pinned: Fingerprint,
     },
     /// The client cannot read a certificate or key.
@@ -31,27 +31,27 @@ pub enum TlsError {
     Pem {
         /// `certificate`, `private key` or `authority`.
         what: &'static str,
-        /// What the PEM parser says.
+        /// The PEM parser's error.
         reason: String,
     },
     /// The name in [`ServerTrust::Authority`] is invalid.
     #[error("the server name {name:?} is neither a DNS name nor an IP address")]
     Name {
-        /// The text.
+        /// The rejected name.
         name: String,
     },
-    /// Anything else that the TLS library refuses.
+    /// Any other error from rustls.
     #[error("TLS: {0}")]
     Rustls(rustls::Error),
 }
 
-/// The certificate and key that a client presents.
+/// The certificate and key that a client presents for mTLS.
 ///
 /// ```no_run
 /// use microcluster_client::Identity;
 ///
 /// # fn main() -> std::io::Result<()> {
-/// let file = |name: &str| std::fs::read_to_string(format!("/var/lib/product/{name}"));
+/// let file = |name: &str| std::fs::read_to_string(format!("/var/lib/myapp/{name}"));
 /// let identity = Identity::new(file("server.crt")?, file("server.key")?);
 /// # Ok(())
 /// # }
@@ -65,19 +65,19 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// A certificate and its private key, both PEM.
+    /// Creates an identity from a PEM certificate and its PEM private key.
     pub fn new(cert_pem: impl Into<String>, key_pem: impl Into<Secret>) -> Self {
         Identity { cert_pem: cert_pem.into(), key_pem: key_pem.into() }
     }
 }
 
-/// Which server a client accepts.
+/// How a client verifies the server.
 ///
 /// ```no_run
 /// use microcluster_client::{Client, ServerTrust};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let certificate = std::fs::read_to_string("/var/lib/product/cluster.crt")?;
+/// let certificate = std::fs::read_to_string("/var/lib/myapp/cluster.crt")?;
 /// let anonymous = Client::tls("10.0.0.1:9000".parse()?, None, &ServerTrust::pinned_pem(&certificate)?)?;
 /// # Ok(())
 /// # }
@@ -85,12 +85,14 @@ impl Identity {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ServerTrust {
-    /// A server whose certificate has this fingerprint. Name, address and dates are not checked.
+    /// Accepts a server whose certificate has this fingerprint. The name, address and validity period
+    /// are not checked.
     Pinned(Fingerprint),
-    /// A server whose certificate is valid, signed by this authority and issued for this name. The server may change
-    /// its address, and may replace its certificate by another one of this authority.
+    /// Accepts a server with a valid certificate that this CA issued for this name. The server may
+    /// change its address, or rotate to another certificate from the same CA.
+    #[doc(alias = "CA")]
     Authority {
-        /// The certificates of the authority, PEM; in a state directory `cluster.ca`.
+        /// The CA certificates as PEM, such as `cluster.ca` in a state directory.
         certificate: String,
         /// A DNS name or an IP address that the server's certificate must carry.
         name: String,
@@ -98,16 +100,17 @@ pub enum ServerTrust {
 }
 
 impl ServerTrust {
-    /// Pins the first certificate in a PEM text.
+    /// Pins the first certificate in a PEM string.
     ///
     /// # Errors
-    /// When the text has no certificate.
+    /// Fails if the string contains no certificate.
     pub fn pinned_pem(certificate: &str) -> Result<Self, FingerprintError> {
         Fingerprint::of_pem(certificate).map(ServerTrust::Pinned)
     }
 }
 
-/// The algorithms of all TLS in clients and daemons: those of ring, which has no post-quantum key exchange.
+/// The crypto provider for all TLS in clients and daemons. It uses ring, which has no post-quantum key
+/// exchange.
 #[must_use]
 pub fn crypto_provider() -> Arc<CryptoProvider> {
     // rustls 0.23.48 deprecates this provider for that reason. `doc/security.md` names the limit.
@@ -115,11 +118,11 @@ pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// The rustls configuration of a client: TLS 1.3 alone, ring, the given identity and trust. ALPN is
-/// left empty.
+/// Builds a rustls client configuration for TLS 1.3 only, with ring and the given identity and trust.
+/// ALPN is left empty.
 ///
 /// # Errors
-/// When certificate and key are unreadable or do not match, and when `trust` is invalid.
+/// Fails if the certificate or key is unreadable, if they do not match, or if `trust` is invalid.
 pub fn client_config(identity: Option<&Identity>, trust: &ServerTrust) -> Result<ClientConfig, TlsError> {
     let verifier: Arc<dyn ServerCertVerifier> = match trust {
         ServerTrust::Pinned(fingerprint) => Arc::new(PinnedVerifier::new(*fingerprint)),
@@ -128,10 +131,10 @@ pub fn client_config(identity: Option<&Identity>, trust: &ServerTrust) -> Result
     client_config_with_verifier(identity, verifier)
 }
 
-/// Like [`client_config`], with the caller's own verifier.
+/// Like [`client_config`], with a custom server certificate verifier.
 ///
 /// # Errors
-/// When certificate and key are unreadable or do not match.
+/// Fails if the certificate or key is unreadable, or if they do not match.
 pub fn client_config_with_verifier(
     identity: Option<&Identity>,
     verifier: Arc<dyn ServerCertVerifier>,
@@ -160,7 +163,7 @@ pub fn client_config_with_verifier(
     builder.with_client_auth_cert(chain, key).map_err(TlsError::Rustls)
 }
 
-/// Accepts a server by the fingerprint of its certificate, and checks that it holds the key.
+/// Verifies a server by its certificate fingerprint, and checks that it holds the private key.
 pub struct PinnedVerifier {
     check: Box<dyn Fn(Fingerprint) -> Result<(), OtherError> + Send + Sync>,
     provider: Arc<CryptoProvider>,
@@ -175,7 +178,7 @@ impl PinnedVerifier {
         })
     }
 
-    /// Asks `check` at each handshake, for a set of certificates that changes.
+    /// Calls `check` on each handshake. Use this when the set of trusted certificates changes.
     pub fn with_check<E>(check: impl Fn(Fingerprint) -> Result<(), E> + Send + Sync + 'static) -> Self
     where
         E: std::error::Error + Send + Sync + 'static,

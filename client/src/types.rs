@@ -1,4 +1,4 @@
-//! The objects of the Core API, field names exactly as on the wire.
+//! The request and response types of the Core API. Field names match the wire format.
 
 mod backup;
 mod certificates;

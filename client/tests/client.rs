@@ -1,4 +1,4 @@
-//! The client against a small server, over a unix socket and over TLS.
+//! Tests the client against a small server, over a Unix socket and over TLS.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 #[path = "support/server.rs"]

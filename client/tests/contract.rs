@@ -1,4 +1,4 @@
-//! The types against the exchanges recorded from the Go daemon.
+//! Tests the wire types against exchanges recorded from the Go daemon.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::BTreeMap;

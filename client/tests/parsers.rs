@@ -1,5 +1,5 @@
-//! No input makes a parser panic, and written values are read as the same: names, addresses, fingerprints, times, and
-//! every JSON object of the API.
+//! Property tests for names, addresses, fingerprints, timestamps and every JSON type of the API: no
+//! input makes a parser panic, and values round-trip.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::BTreeMap;

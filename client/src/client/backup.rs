@@ -1,4 +1,4 @@
-//! Backups of a cluster, and restores from them. Both are streamed, so their size does not matter.
+//! Backup and restore calls. Both stream their data, so memory use does not depend on its size.
 
 use std::io;
 use std::pin::Pin;
@@ -16,19 +16,20 @@ use super::sql::next_chunk;
 use super::{Client, ORDINARY_USER_AGENT, refusal};
 use crate::{Error, RestoreReport};
 
-/// The default timeout of a restore: with a large file, it takes a while until all members have it.
+/// The default timeout of a restore. Distributing a large file to all members is slow.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const PIECE_BYTES: usize = 256 << 10;
 
 impl Client {
-    /// A backup of the whole cluster, with all writes that were acknowledged before this call. The member first copies
-    /// its database, so the default timeout until the first byte is [`TIMEOUT_INIT`](crate::TIMEOUT_INIT). With `local`
-    /// the backup has what this member has, also without a quorum.
+    /// Streams a backup of the cluster that includes every write acknowledged before this call. The
+    /// member copies its database first, so the default timeout for the first byte is
+    /// [`TIMEOUT_INIT`](crate::TIMEOUT_INIT). With `local`, the member backs up its own copy, which
+    /// needs no quorum and may be stale.
     ///
-    /// The file has the keys of the cluster: keep it secret.
+    /// The backup contains the cluster's private keys. Keep it secret.
     ///
     /// # Errors
-    /// See [`Error`]; 503 without a quorum, 507 if the disk of the member has no room for the copy.
+    /// See [`Error`]; 503 without a quorum, 507 if the member lacks the disk space for the copy.
     pub async fn backup(&self, local: bool) -> Result<BackupStream, Error> {
         let path = if local { "/core/1.0/backup?local=1" } else { "/core/1.0/backup" };
         let client = self.with_hook_timeout();
@@ -40,22 +41,23 @@ impl Client {
         Err(refusal(head.status, &head.headers, &body))
     }
 
-    /// Replaces the product's tables on all members, as one change, by those in a file: a backup, an SQLite file, or
-    /// SQL text. The members, their certificates and their keys stay. With `users`, a backup also brings its users, and
-    /// the certificate by which they know the cluster. The default timeout is a day.
+    /// Atomically replaces the application's tables on all members with those in `file`: a backup, an
+    /// SQLite database or an SQL script. Members, their certificates and their keys are not affected.
+    /// With `users`, restoring a backup also restores its users and the cluster certificate that they
+    /// trust. The default timeout is one day.
     ///
     /// # Errors
-    /// See [`Error`]; 400 for a file that cannot be restored, 409 for one that is newer than the cluster. Nothing was
-    /// changed then.
+    /// See [`Error`]; 400 if the file cannot be restored, 409 if it is newer than the cluster. In both
+    /// cases nothing is changed.
     pub async fn restore(&self, file: impl AsyncRead + Send + 'static, users: bool) -> Result<RestoreReport, Error> {
         self.restore_at(if users { "/core/1.0/restore?users=1" } else { "/core/1.0/restore" }, file).await
     }
 
-    /// Brings back the tables that the last restore has replaced, as one change. The member that was asked for that
-    /// restore keeps them until the next one, or until its disk needs the room.
+    /// Atomically undoes the last restore. The member that handled that restore keeps the replaced
+    /// tables until the next restore, or until it needs the disk space.
     ///
     /// # Errors
-    /// See [`Error`]; 404 if this member keeps none.
+    /// See [`Error`]; 404 if this member has no replaced tables.
     pub async fn restore_replaced(&self) -> Result<RestoreReport, Error> {
         self.restore_at("/core/1.0/restore?replaced=1", tokio::io::empty()).await
     }
@@ -87,7 +89,7 @@ impl Client {
     }
 }
 
-/// A backup that comes in pieces: see [`Client::backup`].
+/// A backup as a stream of chunks. See [`Client::backup`].
 #[derive(Debug)]
 pub struct BackupStream {
     client: Client,
@@ -95,10 +97,10 @@ pub struct BackupStream {
 }
 
 impl BackupStream {
-    /// The next piece of the file; `None` after the last one. The client's timeout applies to each piece.
+    /// Returns the next chunk, or `None` at the end of the file. The client's timeout applies to each chunk.
     ///
     /// # Errors
-    /// When the connection fails. The pieces so far are then an incomplete backup.
+    /// Fails if the connection is lost. The backup received so far is then incomplete.
     pub async fn next(&mut self) -> Option<Result<Bytes, Error>> {
         next_chunk(&self.client, &mut self.body).await
     }

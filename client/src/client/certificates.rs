@@ -1,4 +1,4 @@
-//! The calls about the cluster's certificate.
+//! Calls that read and rotate certificates, and bootstrap with certificate options.
 
 use http::Method;
 use serde::Serialize;
@@ -16,7 +16,8 @@ struct Bootstrap<'a> {
 }
 
 impl Client {
-    /// Begins a cluster, as [`Client::control`] does, with further options. A daemon of version 0.1.0 ignores them.
+    /// Bootstraps a cluster like [`Client::control`], with additional options. A 0.1.0 daemon ignores
+    /// the options.
     ///
     /// # Errors
     /// See [`Error`].
@@ -24,29 +25,30 @@ impl Client {
         self.with_hook_timeout().empty(Method::POST, "/core/control", Bootstrap { request, options }).await
     }
 
-    /// A certificate, PEM: `cluster` is that of the cluster, `server` the own one of the member that answers.
+    /// Returns a certificate as PEM: `cluster` for the cluster certificate, or `server` for the
+    /// responding member's own.
     ///
     /// # Errors
-    /// See [`Error`]; 404 for another name.
+    /// See [`Error`]; 404 for any other name.
     pub async fn certificate(&self, name: &Name) -> Result<String, Error> {
         self.query(Method::GET, &format!("/core/1.0/cluster/certificates/{name}"), ()).await
     }
 
-    /// Replaces the cluster's certificate by a new one, with the present addresses of the members. Clients that pin
-    /// the old certificate then refuse the cluster, and so do joiners with an old token. [`Client::tokens`] returns
-    /// the tokens for the new certificate.
+    /// Rotates the cluster certificate. The new one lists the members' current addresses. Clients that
+    /// pin the old certificate reject the cluster afterwards, as do daemons that join with an old
+    /// token. [`Client::tokens`] returns the tokens updated for the new certificate.
     ///
     /// # Errors
-    /// See [`Error`]; 409 when an operator has set the present certificate.
+    /// See [`Error`]; 409 if the current certificate was supplied by an operator.
     pub async fn renew_cluster_certificate(&self, renewal: &CertificateRenewal) -> Result<RenewedCertificate, Error> {
         self.query(Method::POST, "/core/1.0/cluster/certificates/cluster", renewal).await
     }
 
-    /// Replaces the own certificate of the member that answers by a new one. The member serves meanwhile.
+    /// Rotates the responding member's own certificate without downtime.
     ///
     /// # Errors
-    /// See [`Error`]; 409 when an operator has set the present certificate, 503 during an upgrade from a version that
-    /// cannot do this.
+    /// See [`Error`]; 409 if the current certificate was supplied by an operator, 503 during an upgrade
+    /// from a version without this feature.
     pub async fn renew_member_certificate(&self) -> Result<RenewedCertificate, Error> {
         self.query(Method::POST, "/core/1.0/cluster/certificates/server", CertificateRenewal::default()).await
     }

@@ -12,16 +12,16 @@ use crate::{
     SqlDump, SqlRequest, SqlResults, TokenRecord, TokenRequest, Verification,
 };
 
-/// The limit for a dump, which holds the whole database in one answer.
+/// The size limit of a dump, which holds the whole database in one response.
 pub(super) const DUMP_BYTES_MAX: usize = 1 << 30;
-/// The pause of [`Client::wait_ready`] between two tries doubles from the first value to the second.
+/// Bounds of the exponential backoff in [`Client::wait_ready`].
 const READY_INTERVAL_MIN: Duration = Duration::from_millis(2);
 const READY_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
-/// The Core API. Every call fails with [`Error::Status`] when the daemon refuses, and with another
-/// [`Error`] when no valid answer arrives.
+/// The Core API. Every call fails with [`Error::Status`] if the daemon rejects it, and with another
+/// [`Error`] if no valid response arrives.
 impl Client {
-    /// The public status of the daemon.
+    /// Returns the daemon's public status.
     ///
     /// # Errors
     /// See [`Error`].
@@ -29,7 +29,7 @@ impl Client {
         self.query(Method::GET, "/core/1.0", ()).await
     }
 
-    /// Succeeds when the daemon has started, and fails with code 503 before that.
+    /// Succeeds if the daemon has started, and fails with status 503 until then.
     ///
     /// # Errors
     /// See [`Error`].
@@ -37,10 +37,10 @@ impl Client {
         self.empty(Method::GET, "/core/1.0/ready", ()).await
     }
 
-    /// Waits until the daemon has started. An error that a retry cannot resolve ends the wait.
+    /// Waits until the daemon has started. Returns early on an error that is not retryable.
     ///
     /// # Errors
-    /// The error of the last try.
+    /// The error of the last attempt.
     pub async fn wait_ready(&self, timeout: Duration) -> Result<(), Error> {
         let deadline = Instant::now() + timeout;
         let mut interval = READY_INTERVAL_MIN;
@@ -61,7 +61,7 @@ impl Client {
         }
     }
 
-    /// The state of the daemon as a member: role, leader, quorum, database, certificates.
+    /// Returns the member's status: role, leader, quorum, database and certificates.
     ///
     /// # Errors
     /// See [`Error`].
@@ -69,8 +69,8 @@ impl Client {
         self.query(Method::GET, "/core/1.0/daemon/status", ()).await
     }
 
-    /// [`Client::daemon_status`] with the fields of later versions: the upgrade that the daemon waits for, its version
-    /// of SQLite, and additional servers that are closed.
+    /// Like [`Client::daemon_status`], with additional fields such as a pending upgrade, the SQLite
+    /// version and the additional servers that are not listening.
     ///
     /// # Errors
     /// See [`Error`].
@@ -78,7 +78,7 @@ impl Client {
         self.query(Method::GET, "/core/1.0/daemon/status", ()).await
     }
 
-    /// The additional servers with their addresses.
+    /// Returns the additional servers and their addresses.
     ///
     /// # Errors
     /// See [`Error`].
@@ -86,16 +86,17 @@ impl Client {
         self.query(Method::GET, "/core/1.0/daemon/servers", ()).await
     }
 
-    /// Sets the addresses of the additional servers. A server that is left out returns to the product's own address.
-    /// The product's hooks run, so the default timeout is [`TIMEOUT_INIT`].
+    /// Sets the addresses of the additional servers. An omitted server reverts to the address that the
+    /// application defines. This runs the application's hooks, so the default timeout is
+    /// [`TIMEOUT_INIT`].
     ///
     /// # Errors
-    /// See [`Error`]; 404 for a server that the daemon does not have.
+    /// See [`Error`]; 404 for an unknown server.
     pub async fn set_daemon_servers(&self, servers: &BTreeMap<Name, ServerConfig>) -> Result<(), Error> {
         self.with_hook_timeout().empty(Method::PUT, "/core/1.0/daemon/servers", servers).await
     }
 
-    /// The configuration of the daemon.
+    /// Returns the daemon's configuration.
     ///
     /// # Errors
     /// See [`Error`].
@@ -103,26 +104,26 @@ impl Client {
         self.query(Method::GET, "/core/1.0/daemon/config", ()).await
     }
 
-    /// Replaces the configuration of the daemon: `None` clears a field.
-    /// The product's hooks run, so the default timeout is [`TIMEOUT_INIT`].
+    /// Replaces the daemon's configuration; `None` clears a field. This runs the application's hooks,
+    /// so the default timeout is [`TIMEOUT_INIT`].
     ///
     /// # Errors
-    /// See [`Error`]; 409 for another name or address.
+    /// See [`Error`]; 409 if the name or address differs from the member's.
     pub async fn replace_daemon_config(&self, config: &DaemonConfigUpdate) -> Result<(), Error> {
         self.with_hook_timeout().empty(Method::PUT, "/core/1.0/daemon/config", config).await
     }
 
-    /// Changes the configuration of the daemon: `None` keeps a field.
-    /// The product's hooks run, so the default timeout is [`TIMEOUT_INIT`].
+    /// Updates the daemon's configuration; `None` leaves a field unchanged. This runs the application's
+    /// hooks, so the default timeout is [`TIMEOUT_INIT`].
     ///
     /// # Errors
-    /// See [`Error`]; 409 for another name or address.
+    /// See [`Error`]; 409 if the name or address differs from the member's.
     pub async fn change_daemon_config(&self, change: &DaemonConfigUpdate) -> Result<(), Error> {
         self.with_hook_timeout().empty(Method::PATCH, "/core/1.0/daemon/config", change).await
     }
 
-    /// Bootstraps or joins a cluster. Returns when the product's hooks are done, so the default timeout
-    /// is [`TIMEOUT_INIT`]. Unix socket only.
+    /// Bootstraps or joins a cluster. Returns once the application's hooks have finished, so the
+    /// default timeout is [`TIMEOUT_INIT`]. Unix socket only.
     ///
     /// # Errors
     /// See [`Error`].
@@ -130,7 +131,7 @@ impl Client {
         self.with_hook_timeout().empty(Method::POST, "/core/control", request).await
     }
 
-    /// Stops the daemon, which answers before it stops. Unix socket only.
+    /// Shuts the daemon down. It responds before it exits. Unix socket only.
     ///
     /// # Errors
     /// See [`Error`].
@@ -138,7 +139,7 @@ impl Client {
         self.empty(Method::POST, "/core/control/shutdown", ()).await
     }
 
-    /// The members of the cluster, each with its live status.
+    /// Lists the cluster's members with their live status.
     ///
     /// # Errors
     /// See [`Error`].
@@ -146,7 +147,7 @@ impl Client {
         self.query(Method::GET, "/core/1.0/cluster", ()).await
     }
 
-    /// [`Client::cluster_members`] with further findings about each member, such as a wrong clock.
+    /// Like [`Client::cluster_members`], with diagnostics for each member, such as clock skew.
     ///
     /// # Errors
     /// See [`Error`].
@@ -154,7 +155,7 @@ impl Client {
         self.query(Method::GET, "/core/1.0/cluster", ()).await
     }
 
-    /// One member of the cluster.
+    /// Returns one member.
     ///
     /// # Errors
     /// See [`Error`]; 404 when no member has this name.
@@ -162,7 +163,7 @@ impl Client {
         self.query(Method::GET, &format!("/core/1.0/cluster/{name}"), ()).await
     }
 
-    /// [`Client::cluster_member`] with further findings, such as a wrong clock.
+    /// Like [`Client::cluster_member`], with diagnostics such as clock skew.
     ///
     /// # Errors
     /// See [`Error`]; 404 when no member has this name.
@@ -170,8 +171,9 @@ impl Client {
         self.query(Method::GET, &format!("/core/1.0/cluster/{name}"), ()).await
     }
 
-    /// Removes a member, which keeps its data in the folder `database.removed`. `force` also removes a member that does
-    /// not answer. The product's hooks run, so the default timeout is [`TIMEOUT_INIT`].
+    /// Removes a member, which keeps its data in the directory `database.removed`. With `force`, an
+    /// unresponsive member is removed too. This runs the application's hooks, so the default timeout is
+    /// [`TIMEOUT_INIT`].
     ///
     /// # Errors
     /// See [`Error`]; 404 when no member has this name.
@@ -180,8 +182,8 @@ impl Client {
         self.with_hook_timeout().empty(Method::DELETE, &format!("/core/1.0/cluster/{name}{force}"), ()).await
     }
 
-    /// [Removes a member](Client::remove_cluster_member) and deletes its data. A member that cannot be reached keeps
-    /// its data.
+    /// [Removes a member](Client::remove_cluster_member) and deletes its data. An unreachable member
+    /// keeps its data.
     ///
     /// # Errors
     /// See [`Error`]; 404 when no member has this name.
@@ -190,7 +192,7 @@ impl Client {
         self.with_hook_timeout().empty(Method::DELETE, &path, ()).await
     }
 
-    /// The settings that all members share.
+    /// Returns the cluster-wide settings.
     ///
     /// # Errors
     /// See [`Error`].
@@ -198,15 +200,15 @@ impl Client {
         self.query(Method::GET, "/core/1.0/settings", ()).await
     }
 
-    /// Changes the settings of the cluster, and returns the new ones.
+    /// Updates the cluster-wide settings and returns the result.
     ///
     /// # Errors
-    /// See [`Error`]; 400 for an even number of voters, 503 while some members have an earlier version.
+    /// See [`Error`]; 400 for an even number of voters, 503 while some members run an earlier version.
     pub async fn change_cluster_settings(&self, update: &ClusterSettingsUpdate) -> Result<ClusterSettings, Error> {
         self.query(Method::PATCH, "/core/1.0/settings", update).await
     }
 
-    /// Runs a hook of the product on the member `target`, or on the called member for `None`.
+    /// Runs an application hook on the member `target`, or on the connected member if `target` is `None`.
     ///
     /// # Errors
     /// See [`Error`]; the hook's own error when the hook fails.
@@ -215,11 +217,11 @@ impl Client {
         self.empty(Method::POST, &format!("/core/internal/hooks/{}{target}", hook.name()), hook).await
     }
 
-    /// Replaces a certificate: `server` on the daemon that answers, `cluster` and those of additional servers on all
-    /// members.
+    /// Replaces a certificate. `server` is replaced on the responding daemon only; `cluster` and the
+    /// certificates of additional servers are replaced on all members.
     ///
     /// # Errors
-    /// See [`Error`]; 400 for an invalid pair, 409 for a `server` without the name of the member.
+    /// See [`Error`]; 400 for an invalid key pair, 409 for a `server` certificate that lacks the member's name.
     pub async fn set_certificate(&self, name: &Name, pair: &KeyPair) -> Result<(), Error> {
         self.empty(Method::PUT, &format!("/core/1.0/cluster/certificates/{name}"), pair).await
     }
@@ -232,7 +234,7 @@ impl Client {
         self.query(Method::POST, "/core/1.0/database/verify", ()).await
     }
 
-    /// The join tokens that have not been used.
+    /// Lists the unused join tokens.
     ///
     /// # Errors
     /// See [`Error`].
@@ -240,7 +242,7 @@ impl Client {
         self.query(Method::GET, self.tokens_path(), ()).await
     }
 
-    /// Makes a join token.
+    /// Creates a join token.
     ///
     /// # Errors
     /// See [`Error`]; 409 when this name already has a token.
@@ -259,12 +261,12 @@ impl Client {
     /// Runs statements as one atomic transaction.
     ///
     /// # Errors
-    /// See [`Error`]; 400 for bad SQL, 409 for a broken unique constraint.
+    /// See [`Error`]; 400 for invalid SQL, 409 for a unique constraint violation.
     pub async fn sql(&self, request: &SqlRequest) -> Result<SqlResults, Error> {
         self.query(Method::POST, "/core/internal/sql", request).await
     }
 
-    /// The database as SQL that restores it, or its schema alone; at most 1 GiB.
+    /// Dumps the database, or only its schema, as an SQL script of at most 1 GiB.
     ///
     /// # Errors
     /// See [`Error`].
@@ -273,7 +275,7 @@ impl Client {
         self.response_limit(DUMP_BYTES_MAX).query(Method::GET, &format!("/core/internal/sql{schema}"), ()).await
     }
 
-    /// Version 0.1.0 serves the tokens on the control socket alone.
+    /// Version 0.1.0 serves the tokens only on the control socket.
     fn tokens_path(&self) -> &'static str {
         match self.server() {
             Server::Unix(_) => "/core/control/tokens",
@@ -281,7 +283,7 @@ impl Client {
         }
     }
 
-    /// The client for calls that run the product's hooks: its own timeout, or [`TIMEOUT_INIT`].
+    /// The client for calls that run the application's hooks: its own timeout, or [`TIMEOUT_INIT`].
     pub(super) fn with_hook_timeout(&self) -> Client {
         self.timeout(self.timeout.unwrap_or(TIMEOUT_INIT))
     }

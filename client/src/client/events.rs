@@ -1,4 +1,4 @@
-//! The events of a cluster.
+//! Calls that read and subscribe to cluster events.
 
 use http::Method;
 
@@ -9,7 +9,7 @@ use crate::{ClusterEvent, Error};
 const EVENTS: &str = "/core/1.0/events";
 
 impl Client {
-    /// The newest events of the cluster, oldest first.
+    /// Returns the latest `count` cluster events, oldest first.
     ///
     /// # Errors
     /// See [`Error`].
@@ -17,7 +17,8 @@ impl Client {
         self.query(Method::GET, &format!("{EVENTS}?newest={count}"), ()).await
     }
 
-    /// Follows the events of the cluster: those after a number, or `None` for all that come after this call.
+    /// Subscribes to cluster events, starting after the sequence number `after`. With `None`, only new
+    /// events are delivered.
     ///
     /// ```no_run
     /// # async fn example(client: microcluster_client::Client) -> Result<(), microcluster_client::Error> {
@@ -30,6 +31,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::follow`].
+    #[doc(alias("subscribe_events", "watch_events"))]
     pub async fn follow_events(&self, after: Option<i64>) -> Result<Follow<ClusterEvent>, Error> {
         self.follow(EVENTS, after).await
     }

@@ -1,4 +1,4 @@
-//! The calls about a fleet: labels and roles of members, tickets, and machines that wait.
+//! Fleet provisioning calls: member labels and roles, tickets, and registrations.
 
 use http::Method;
 
@@ -9,8 +9,8 @@ use crate::{
 };
 
 impl Client {
-    /// The members for which a filter is true. The filter is an expression in CEL about `member`, which has the fields
-    /// of a [`MemberReport`], and `time_since_heartbeat`.
+    /// Lists the members that match a filter. The filter is a CEL expression over `member`, which has
+    /// the fields of a [`MemberReport`], and `time_since_heartbeat`.
     ///
     /// ```no_run
     /// # async fn example(client: microcluster_client::Client) -> Result<(), microcluster_client::Error> {
@@ -22,44 +22,46 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// See [`Error`]; 400 for a wrong filter, 501 if the daemon was built without filters.
+    /// See [`Error`]; 400 for an invalid filter, 501 if the daemon was built without filters.
     pub async fn cluster_members_where(&self, filter: &str) -> Result<Vec<MemberReport>, Error> {
         self.query(Method::GET, &filtered("/core/1.0/cluster", filter), ()).await
     }
 
-    /// Changes the labels of a member, and returns the member.
+    /// Updates a member's labels and returns the member.
     ///
     /// # Errors
-    /// See [`Error`]; 404 when no member has this name, 503 while some members have an earlier version.
+    /// See [`Error`]; 404 when no member has this name, 503 while some members run an earlier version.
     pub async fn update_cluster_member(&self, name: &Name, update: &MemberUpdate) -> Result<MemberReport, Error> {
         self.query(Method::PATCH, &format!("/core/1.0/cluster/{name}"), update).await
     }
 
-    /// Decides whether a member may vote.
+    /// Sets whether a member may become a voter.
     ///
     /// # Errors
     /// See [`Error`]; 409 when no other member may vote.
+    #[doc(alias = "set_voter_eligibility")]
     pub async fn wish_role(&self, name: &Name, wish: RoleWish) -> Result<(), Error> {
         self.query::<Empty>(Method::PUT, &format!("/core/1.0/cluster/{name}/role"), wish).await.map(drop)
     }
 
-    /// The tickets, by name.
+    /// Lists the tickets by name.
     ///
     /// # Errors
-    /// See [`Error`]; 503 while some members have an earlier version, like all calls about tickets and registrations.
+    /// See [`Error`]. All ticket and registration calls fail with 503 while some members run an earlier
+    /// version.
     pub async fn tickets(&self) -> Result<Vec<TicketRecord>, Error> {
         self.query(Method::GET, "/core/1.0/tickets", ()).await
     }
 
-    /// Makes a ticket, and returns the text of a [`Ticket`](crate::Ticket). The cluster does not show it again.
+    /// Creates a ticket and returns the encoded [`Ticket`](crate::Ticket). It cannot be retrieved again.
     ///
     /// # Errors
-    /// See [`Error`]; 409 when there is a ticket of this name.
+    /// See [`Error`]; 409 if a ticket with this name exists.
     pub async fn add_ticket(&self, request: &TicketRequest) -> Result<Secret, Error> {
         self.query(Method::POST, "/core/1.0/tickets", request).await
     }
 
-    /// Revokes a ticket. Machines that wait with it are forgotten.
+    /// Revokes a ticket and deletes its pending registrations.
     ///
     /// # Errors
     /// See [`Error`]; 404 when there is no such ticket.
@@ -67,7 +69,7 @@ impl Client {
         self.query::<Empty>(Method::DELETE, &format!("/core/1.0/tickets/{name}"), ()).await.map(drop)
     }
 
-    /// The machines that have registered and are no members yet, oldest first.
+    /// Lists the machines that have registered but not yet joined, oldest first.
     ///
     /// # Errors
     /// See [`Error`].
@@ -75,16 +77,16 @@ impl Client {
         self.query(Method::GET, "/core/1.0/registrations", ()).await
     }
 
-    /// The registered machines for which a filter is true: an expression in CEL about `machine`, which has the fields
-    /// of a [`RegistrationRecord`].
+    /// Lists the registered machines that match a filter. The filter is a CEL expression over
+    /// `machine`, which has the fields of a [`RegistrationRecord`].
     ///
     /// # Errors
-    /// See [`Error`]; 400 for a wrong filter, 501 if the daemon was built without filters.
+    /// See [`Error`]; 400 for an invalid filter, 501 if the daemon was built without filters.
     pub async fn registrations_where(&self, filter: &str) -> Result<Vec<RegistrationRecord>, Error> {
         self.query(Method::GET, &filtered("/core/1.0/registrations", filter), ()).await
     }
 
-    /// Approves a machine, which then joins. Returns it with its new name.
+    /// Approves a machine, which then joins. Returns its registration with the assigned member name.
     ///
     /// # Errors
     /// See [`Error`]; 404 when no such machine has registered, 409 when the name is taken.
@@ -92,10 +94,11 @@ impl Client {
         self.query(Method::POST, &format!("/core/1.0/registrations/{machine}"), approval).await
     }
 
-    /// Refuses a machine. It stays refused until it is approved, or not heard of for a day.
+    /// Rejects a machine. The rejection holds until the machine is approved or makes no contact for a day.
     ///
     /// # Errors
     /// See [`Error`]; 404 when no such machine has registered.
+    #[doc(alias = "reject")]
     pub async fn refuse(&self, machine: &Fingerprint) -> Result<(), Error> {
         self.query::<Empty>(Method::DELETE, &format!("/core/1.0/registrations/{machine}"), ()).await.map(drop)
     }

@@ -1,4 +1,4 @@
-//! Server-sent events that go on after a lost connection: a feed of a product, from the client's side.
+//! Subscriptions to change feeds: server-sent events that resume after a lost connection.
 
 use std::fmt;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -15,15 +15,16 @@ use serde::de::DeserializeOwned;
 use super::{Client, refusal};
 use crate::Error;
 
-/// The number of the last event that a client has, also in the head of the answer.
+/// The sequence number of the last event that the client received. Also a response header.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-/// A daemon says something every 15 s. After this time without a byte, the connection is dead.
+/// The daemon sends a keepalive every 15 s. After this long without data, the connection is considered dead.
 const SILENCE_MAX: Duration = Duration::from_secs(45);
-/// Pause before the first new connection. It doubles with each failure.
+/// The initial reconnect backoff. It doubles with each failure.
 const PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// A stream of events that connects again by itself: see [`Client::follow`].
+/// An event subscription that reconnects automatically. See [`Client::follow`].
+#[doc(alias("Subscription", "Subscriber"))]
 pub struct Follow<T> {
     client: Client,
     path: String,
@@ -36,8 +37,9 @@ pub struct Follow<T> {
 }
 
 impl Client {
-    /// Follows a feed, or other server-sent events whose data is JSON: those after a number, or `None` for all that
-    /// come after this call. The client's timeout is for each connection until its head is there.
+    /// Subscribes to a change feed, or to other server-sent events with JSON data, starting after the
+    /// sequence number `after`. With `None`, only new events are delivered. The client's timeout
+    /// applies to each connection until its response headers arrive.
     ///
     /// ```no_run
     /// use microcluster_client::{Change, Client, Error};
@@ -52,8 +54,9 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Status`] with the code 410 if events after that number are not kept any more: read the data again, and
-    /// follow from the number that it has. The others when there is no connection.
+    /// [`Error::Status`] with code 410 if the events after `after` are no longer retained: read the
+    /// data again and subscribe from its sequence number. Another [`Error`] if the connection fails.
+    #[doc(alias("subscribe", "watch", "cdc"))]
     pub async fn follow<T: DeserializeOwned>(&self, path: &str, after: Option<i64>) -> Result<Follow<T>, Error> {
         let mut follow = Follow {
             client: self.header(ACCEPT, HeaderValue::from_static("text/event-stream")),
@@ -70,11 +73,13 @@ impl Client {
 }
 
 impl<T: DeserializeOwned> Follow<T> {
-    /// The next event, as soon as there is one: each once, in order. When the connection ends, or the daemon has no
-    /// quorum, it connects again and goes on after the last event. Dropping the future loses nothing.
+    /// Waits for the next event. Events are delivered in order, each exactly once. If the connection
+    /// closes or the daemon loses quorum, this reconnects and resumes after the last event. This method
+    /// is cancel safe.
     ///
     /// # Errors
-    /// When the daemon refuses, with 410 as in [`Client::follow`], or when an event cannot be understood.
+    /// Fails if the daemon rejects the subscription (410 as for [`Client::follow`]), or if an event
+    /// cannot be decoded.
     pub async fn next(&mut self) -> Result<T, Error> {
         loop {
             if let Some(Event { number, data }) = self.received.take() {
@@ -102,16 +107,17 @@ impl<T: DeserializeOwned> Follow<T> {
         }
     }
 
-    /// The number of the last event that [`Follow::next`] has returned; before that, the one to follow from.
+    /// The sequence number of the last event that [`Follow::next`] returned, or the starting position
+    /// before the first one.
     #[must_use]
     pub fn number(&self) -> Option<i64> {
         self.number
     }
 
-    /// What comes next over the connection; `None` when that has ended.
+    /// The next chunk from the connection; `None` once it has closed.
     async fn read(&mut self) -> Option<Bytes> {
         let frame = tokio::time::timeout(SILENCE_MAX, self.body.as_mut()?.frame()).await;
-        // What is no data are headers behind it, with which an answer ends.
+        // A frame that is not data holds the trailers, which end the response.
         let bytes = frame.ok().flatten().and_then(Result::ok).and_then(|frame| frame.into_data().ok());
         if bytes.is_none() {
             self.body = None;
@@ -162,7 +168,7 @@ impl<T> fmt::Debug for Follow<T> {
 #[derive(Debug, Default)]
 struct Received {
     bytes: Vec<u8>,
-    /// There is no end of an event before this place.
+    /// No event ends before this offset.
     searched: usize,
 }
 
@@ -173,8 +179,7 @@ struct Event {
 }
 
 impl Received {
-    /// The next complete event, as the HTML standard has them; lines end with a line feed, perhaps after a carriage
-    /// return.
+    /// Parses the next complete event according to the HTML standard. Lines end with LF or CRLF.
     fn take(&mut self) -> Option<Event> {
         let is_end = |at: &usize| matches!(&self.bytes[*at..], [b'\n', b'\n', ..] | [b'\n', b'\r', b'\n', ..]);
         let Some(end) = (self.searched..self.bytes.len()).find(is_end) else {

@@ -1,4 +1,4 @@
-//! Lists that come in pages.
+//! Pagination of lists.
 
 use http::Method;
 use serde::Deserialize;
@@ -14,8 +14,8 @@ struct Page<T> {
 }
 
 impl Client {
-    /// All items of a list that a product answers in pages: asks for `path`, and then for each page that `next` names.
-    /// The client's timeout and limit apply to each page.
+    /// Fetches all items of a paginated list: requests `path`, then each page that `next` links to. The
+    /// client's timeout and response limit apply to each page.
     ///
     /// ```no_run
     /// # #[derive(serde::Deserialize)]
@@ -27,7 +27,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`Client::query`]; [`Error::Body`] also for a page that names itself as the next one.
+    /// As for [`Client::query`]; also [`Error::Body`] if a page links to itself as the next page.
     pub async fn list<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>, Error> {
         let (mut path, mut items) = (path.to_owned(), Vec::new());
         loop {

@@ -1,4 +1,4 @@
-//! The levels of a daemon's log.
+//! Calls that read and set a daemon's log levels.
 
 use http::Method;
 
@@ -9,7 +9,7 @@ use crate::{Error, LogLevels};
 const LOG: &str = "/core/1.0/daemon/log";
 
 impl Client {
-    /// The levels of the daemon's log.
+    /// Returns the daemon's log levels.
     ///
     /// # Errors
     /// See [`Error`].
@@ -17,7 +17,7 @@ impl Client {
         self.query(Method::GET, LOG, ()).await
     }
 
-    /// Changes the levels of the daemon's log until it starts again, and returns them.
+    /// Sets the daemon's log levels until it restarts, and returns them.
     ///
     /// # Errors
     /// See [`Error`].

@@ -1,4 +1,4 @@
-//! The metrics of a daemon.
+//! The call that scrapes a daemon's metrics.
 
 use bytes::Bytes;
 use http::Method;
@@ -7,7 +7,7 @@ use super::Client;
 use crate::Error;
 
 impl Client {
-    /// The metrics of the daemon and its product, in the text format of Prometheus.
+    /// Returns the metrics of the daemon and its application in the Prometheus text format.
     ///
     /// # Errors
     /// See [`Error`].

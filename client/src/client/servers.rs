@@ -1,4 +1,4 @@
-//! Clients with several addresses: a request goes to the next member when one does not answer.
+//! Client-side failover: a request goes to the next member if one is unavailable.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -23,16 +23,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct Servers {
     all: Vec<Arc<Shared>>,
-    /// The member that answered last. The next request goes there first.
+    /// The member that responded last. The next request goes there first.
     current: AtomicUsize,
 }
 
 impl Client {
-    /// A client of a cluster at several addresses. Opens no connection yet.
+    /// Creates a client that fails over between several members. It connects on the first call.
     ///
-    /// A request goes to the member that answered last. If that member cannot be reached or answers 503, the request
-    /// goes to the next one. A request that changes something is sent again only if the first member has certainly not
-    /// done it, so there is one answer for one write.
+    /// Each request goes to the member that responded last. If that member is unreachable or responds
+    /// with 503, the client tries the next one. A mutating request is retried only if it was certainly
+    /// not executed, so failover never applies a write twice.
     ///
     /// ```no_run
     /// use microcluster_client::{Client, ServerTrust};
@@ -46,15 +46,16 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Address`] for a text that is no address, [`Error::Tls`] if the trust cannot be used.
+    /// [`Error::Address`] if an address is invalid, [`Error::Tls`] if `trust` is invalid.
+    #[doc(alias = "failover")]
     pub fn any(addresses: impl IntoIterator<Item = impl Display>, trust: &ServerTrust) -> Result<Self, Error> {
         Client::of_cluster(addresses, None, trust)
     }
 
-    /// The same for a client that has a certificate.
+    /// Like [`Client::any`], with a client certificate for mTLS.
     ///
     /// # Errors
-    /// As [`Client::any`]; [`Error::Tls`] also if the certificate cannot be used.
+    /// As for [`Client::any`]; also [`Error::Tls`] if the certificate is invalid.
     pub fn any_as(
         addresses: impl IntoIterator<Item = impl Display>,
         identity: &Identity,
@@ -83,7 +84,7 @@ impl Client {
         Ok(Client { servers: Some(Arc::new(servers)), ..client(first) })
     }
 
-    /// Sends a request to one member after the other, until one has an answer that counts.
+    /// Tries the members in turn until one returns a final response.
     pub(super) async fn ask_each(
         &self,
         servers: &Servers,

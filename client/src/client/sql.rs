@@ -1,4 +1,4 @@
-//! Several statements with their own parameters, and texts that are too long for one request or one answer.
+//! SQL calls for batches, and for scripts and dumps that are too large for one request or response.
 
 use bytes::Bytes;
 use http::Method;
@@ -19,21 +19,24 @@ impl Client {
         self.query(Method::POST, "/core/internal/sql", batch).await
     }
 
-    /// Runs the next piece of a longer text as one atomic transaction. [`sql::statements`](crate::sql::statements)
-    /// splits the text.
+    /// Runs the next chunk of a long SQL script as one atomic transaction. Use
+    /// [`sql::statements`](crate::sql::statements) to split the script.
     ///
-    /// Unlike [`Client::sql`], this call accepts a `BEGIN` whose `COMMIT` is in a later piece. After `PRAGMA
-    /// foreign_keys=OFF` the piece may violate foreign keys: run `PRAGMA foreign_key_check` after the last piece.
+    /// Unlike [`Client::sql`], this call accepts a `BEGIN` whose `COMMIT` is in a later chunk. After
+    /// `PRAGMA foreign_keys=OFF` the chunk may violate foreign keys, so run `PRAGMA foreign_key_check`
+    /// after the last chunk.
     ///
     /// # Errors
-    /// As [`Client::sql`]; also 400 while a member of the cluster has an earlier version.
+    /// As for [`Client::sql`]; also 400 while any member runs an earlier version.
+    #[doc(alias = "sql_chunk")]
     pub async fn sql_piece(&self, text: &str) -> Result<SqlResults, Error> {
         let mut piece = SqlBatch::new(vec![SqlStatement::new(text)]);
         piece.piece = true;
         self.sql_batch(&piece).await
     }
 
-    /// A database of any size as SQL in chunks, without the cluster's own tables: for `sqlite3` or another cluster.
+    /// Streams a database of any size as an SQL script for `sqlite3` or another cluster. The cluster's
+    /// internal tables are omitted.
     ///
     /// # Errors
     /// See [`Error`].
@@ -54,7 +57,7 @@ impl Client {
     }
 }
 
-/// A dump that comes in chunks: see [`Client::sql_dump_stream`].
+/// An SQL dump as a stream of chunks. See [`Client::sql_dump_stream`].
 #[derive(Debug)]
 pub struct SqlDumpStream {
     client: Client,
@@ -68,10 +71,10 @@ enum Source {
 }
 
 impl SqlDumpStream {
-    /// The next chunk of the text; `None` after the last one. The client's timeout applies to each chunk.
+    /// Returns the next chunk, or `None` at the end of the dump. The client's timeout applies to each chunk.
     ///
     /// # Errors
-    /// When the connection fails. The chunks so far are then an incomplete dump.
+    /// Fails if the connection is lost. The dump received so far is then incomplete.
     pub async fn next(&mut self) -> Option<Result<Bytes, Error>> {
         let body = match &mut self.source {
             Source::Whole(text) => return text.take().map(Ok),
@@ -81,7 +84,7 @@ impl SqlDumpStream {
     }
 }
 
-/// The next piece of an answer that comes in pieces; `None` after the last one.
+/// The next chunk of a streamed response; `None` after the last one.
 pub(super) async fn next_chunk(client: &Client, body: &mut Incoming) -> Option<Result<Bytes, Error>> {
     let chunk = async {
         loop {

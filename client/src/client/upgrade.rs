@@ -1,4 +1,4 @@
-//! The calls about an upgrade of the cluster.
+//! Calls that inspect and unblock a rolling upgrade.
 
 use http::Method;
 
@@ -8,7 +8,7 @@ use crate::{Error, Name, UpgradeReport, UpgradeRequest};
 const PATH: &str = "/core/1.0/upgrade";
 
 impl Client {
-    /// Where the upgrade of the cluster stands.
+    /// Returns the progress of the cluster's upgrade.
     ///
     /// # Errors
     /// See [`Error`]; 404 from a daemon of an earlier version.
@@ -16,11 +16,12 @@ impl Client {
         self.query(Method::GET, PATH, ()).await
     }
 
-    /// Lets the present upgrade go on without members that do not answer. They stay members, and serve again once they
-    /// have the new version.
+    /// Lets the current upgrade proceed without the given unresponsive members. They remain members,
+    /// and serve requests again once they run the new version.
     ///
     /// # Errors
-    /// See [`Error`]; 404 for an unknown member, 409 for a member that answers or that no upgrade waits for.
+    /// See [`Error`]; 404 for an unknown member, 409 for a member that is responsive or is not blocking
+    /// an upgrade.
     pub async fn upgrade_without(&self, members: &[Name]) -> Result<UpgradeReport, Error> {
         self.query(Method::POST, PATH, UpgradeRequest { without: members.to_vec() }).await
     }

@@ -1,4 +1,4 @@
-//! The calls about users, and clients that are users.
+//! User management calls and bearer token authentication.
 
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Method};
@@ -10,7 +10,7 @@ use crate::{
 };
 
 impl Client {
-    /// The same client as the user that a bearer token belongs to.
+    /// Authenticates every request with a bearer token.
     ///
     /// ```no_run
     /// use microcluster_client::{Client, ServerTrust};
@@ -27,14 +27,14 @@ impl Client {
         Client { renewed_token: None, ..self.header(AUTHORIZATION, authorization(&token.into())) }
     }
 
-    /// The same for a token that is renewed while the client is in use, such as that of an issuer of OpenID Connect.
-    /// Each request has the newest token.
+    /// Like [`Client::bearer`], for a token that is refreshed while the client is in use, such as an
+    /// OpenID Connect (OIDC) token. Each request carries the latest token.
     #[must_use]
     pub fn renewed_bearer(&self, token: watch::Receiver<Secret>) -> Self {
         Client { renewed_token: Some(token), ..self.clone() }
     }
 
-    /// The issuers of OpenID Connect whose tokens the member accepts. Needs no credential.
+    /// Lists the OIDC issuers whose tokens the member accepts. Requires no authentication.
     ///
     /// # Errors
     /// See [`Error`]; 404 from an earlier version.
@@ -42,32 +42,32 @@ impl Client {
         self.query(Method::GET, "/core/1.0/issuers", ()).await
     }
 
-    /// The name and the groups by which the member knows this client.
+    /// Returns the name and groups that the member authenticates this client as.
     ///
     /// # Errors
-    /// See [`Error`]; 401 for a token that the member refuses, 404 from an earlier version.
+    /// See [`Error`]; 401 for a token that the member rejects, 404 from an earlier version.
     pub async fn who_am_i(&self) -> Result<WhoAmI, Error> {
         self.query(Method::GET, "/core/1.0/whoami", ()).await
     }
 
-    /// The users, by name.
+    /// Lists the users by name.
     ///
     /// # Errors
-    /// See [`Error`]; 503 while some members have an earlier version, like all calls about users.
+    /// See [`Error`]. All user calls fail with 503 while some members run an earlier version.
     pub async fn users(&self) -> Result<Vec<UserRecord>, Error> {
         self.query(Method::GET, "/core/1.0/users", ()).await
     }
 
-    /// Makes a user, or another credential of a user. Returns the text of an [`Invitation`](crate::Invitation), or a
-    /// bearer token. The cluster does not show it again.
+    /// Creates a user, or adds a credential to an existing one. Returns an encoded
+    /// [`Invitation`](crate::Invitation) or a bearer token, which cannot be retrieved again.
     ///
     /// # Errors
-    /// See [`Error`]; 409 for a user that has other groups.
+    /// See [`Error`]; 409 if the user exists with different groups.
     pub async fn add_user(&self, request: &UserRequest) -> Result<Secret, Error> {
         self.query(Method::POST, "/core/1.0/users", request).await
     }
 
-    /// Removes a user with all credentials. Open connections of the user end.
+    /// Removes a user and all their credentials, and closes the user's open connections.
     ///
     /// # Errors
     /// See [`Error`]; 404 if there is no such user.
@@ -75,7 +75,7 @@ impl Client {
         self.query::<Empty>(Method::DELETE, &format!("/core/1.0/users/{name}"), ()).await.map(drop)
     }
 
-    /// Revokes one credential of a user. Its open connections end.
+    /// Revokes one of a user's credentials and closes the connections that use it.
     ///
     /// # Errors
     /// See [`Error`]; 404 if the user has no such credential.
@@ -84,8 +84,8 @@ impl Client {
         self.query::<Empty>(Method::DELETE, &path, ()).await.map(drop)
     }
 
-    /// Accepts an invitation: the certificate of this client becomes a credential of the user. After an answer that was
-    /// lost, the same client can repeat the call.
+    /// Accepts an invitation, which registers this client's certificate as a credential of the user. If
+    /// the response is lost, the same client can safely retry.
     ///
     /// # Errors
     /// See [`Error`]; 403 for an invitation that was used or revoked, or has expired.

@@ -1,4 +1,4 @@
-//! Websockets to the handlers of a product.
+//! WebSocket connections to an application's handlers.
 
 use futures_util::{SinkExt, StreamExt};
 use http::header::USER_AGENT;
@@ -33,11 +33,11 @@ pub struct WebSocket {
 }
 
 impl Client {
-    /// Opens a websocket at `path` (with its query, if any), on a connection of its own. The client's timeout covers
-    /// only the opening.
+    /// Opens a WebSocket at `path`, which may include a query string, on a dedicated connection. The
+    /// client's timeout applies only to the handshake.
     ///
     /// # Errors
-    /// [`Error::Status`] when the daemon refuses; another [`Error`] when the connection fails.
+    /// [`Error::Status`] if the daemon rejects the request; another [`Error`] if the connection fails.
     pub async fn websocket(&self, path: &str) -> Result<WebSocket, Error> {
         let server = self.server().clone();
         let opened = async {
@@ -71,15 +71,15 @@ impl WebSocket {
     /// Sends a message.
     ///
     /// # Errors
-    /// When the connection has ended.
+    /// Fails if the connection is closed.
     pub async fn send(&mut self, message: Message) -> Result<(), Error> {
         self.stream.send(message).await.map_err(|e| interrupted(&self.server, e))
     }
 
-    /// The next message; `None` when the server has closed the websocket.
+    /// Waits for the next message. Returns `None` once the server has closed the WebSocket.
     ///
     /// # Errors
-    /// When the connection ends without a close message.
+    /// Fails if the connection is lost without a close frame.
     pub async fn next(&mut self) -> Option<Result<Message, Error>> {
         let next = self.stream.next().await?;
         Some(next.map_err(|e| interrupted(&self.server, e)))
@@ -88,7 +88,7 @@ impl WebSocket {
     /// Closes the websocket.
     ///
     /// # Errors
-    /// When the connection has ended.
+    /// Fails if the connection is already closed.
     pub async fn close(mut self) -> Result<(), Error> {
         self.stream.close(None).await.map_err(|e| interrupted(&self.server, e))
     }

@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use crate::names::serde_as_text;
 
-/// An IP address with a port, `10.0.0.1:9000` or `[fd00::1]:9000`. Host names are refused: an
-/// address is an identity in the cluster and must not change its meaning.
+/// An IP address with a port, such as `10.0.0.1:9000` or `[fd00::1]:9000`. Host names are rejected
+/// because an address identifies a member and must always refer to the same endpoint.
 ///
 /// ```
 /// use microcluster_client::Address;
@@ -20,37 +20,37 @@ use crate::names::serde_as_text;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address(SocketAddr);
 
-/// Why a text is not an [`Address`], or an [`Address`] not one for a cluster.
+/// An error from parsing an [`Address`], or from validating it as a cluster address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AddressError {
-    /// The text is empty.
+    /// The input is empty.
     #[error("the address is empty; give IP:PORT, for example 10.0.0.1:9000 or [fd00::1]:9000")]
     Empty,
-    /// The text has no port after the IP address.
+    /// The port is missing.
     #[error("address {address:?} has no port; give IP:PORT, for example 10.0.0.1:9000")]
     PortMissing {
-        /// The text.
+        /// The rejected input.
         address: String,
     },
     /// The port is not a number from 0 to 65535.
     #[error("address {address:?} has the port {port:?}; a port is a number up to 65535")]
     Port {
-        /// The text.
+        /// The rejected input.
         address: String,
-        /// The text in place of the port.
+        /// The invalid port.
         port: String,
     },
     /// An IPv6 address must be in brackets.
     #[error("address {address:?} is IPv6 without brackets; write [IP]:PORT, for example [fd00::1]:9000")]
     Brackets {
-        /// The text.
+        /// The rejected input.
         address: String,
     },
     /// The part before the port is not an IP address.
     #[error("address {address:?} has no valid IP address before the port; host names are not accepted, give IP:PORT")]
     Ip {
-        /// The text.
+        /// The rejected input.
         address: String,
     },
     /// A cluster address with port 0.
@@ -68,8 +68,8 @@ pub enum AddressError {
 }
 
 impl Address {
-    /// This address, if other members can connect to it: the port is not 0, and the IP address is
-    /// neither `0.0.0.0` nor `::`.
+    /// Validates this as a cluster address that other members can connect to: the port is not 0, and
+    /// the IP address is neither `0.0.0.0` nor `::`.
     ///
     /// # Errors
     /// [`AddressError::PortZero`] and [`AddressError::Unspecified`].
@@ -114,7 +114,7 @@ impl Address {
         self.0.port()
     }
 
-    /// The address as the standard library has it, to bind or connect to.
+    /// Converts to the standard library's socket address.
     #[must_use]
     pub fn socket_addr(self) -> SocketAddr {
         self.0
@@ -149,7 +149,7 @@ impl fmt::Debug for Address {
     }
 }
 
-/// What is wrong with a text that the standard library refused as an address.
+/// Explains why the standard library rejected `text` as an address.
 fn explain(text: &str) -> AddressError {
     let address = text.to_owned();
     if text.is_empty() {

@@ -1,4 +1,4 @@
-//! A name that a certificate carries.
+//! A subject alternative name (SAN) of a certificate.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -8,8 +8,8 @@ use rustls::pki_types::DnsName;
 
 use crate::names::serde_as_text;
 
-/// A server's name in its certificate: a DNS name, with `*.` before it for all names one level below, or an IP address.
-/// Certificates have no ports.
+/// A subject alternative name (SAN) in a server certificate: a DNS name, a wildcard such as
+/// `*.db.example` that matches one level of subdomains, or an IP address. It has no port.
 ///
 /// ```
 /// use microcluster_client::CertificateName;
@@ -20,6 +20,7 @@ use crate::names::serde_as_text;
 /// # Ok::<(), microcluster_client::CertificateNameError>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[doc(alias("SAN", "SubjectAltName"))]
 pub struct CertificateName(Kind);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -29,7 +30,7 @@ enum Kind {
     Ip(IpAddr),
 }
 
-/// The text is not a [`CertificateName`].
+/// An error from parsing a [`CertificateName`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a certificate cannot have the name {text:?}; give a DNS name such as db.example or *.db.example, or an IP address, without a port"
@@ -39,7 +40,7 @@ pub struct CertificateNameError {
 }
 
 impl CertificateName {
-    /// The IP address, if it is one.
+    /// The IP address, or `None` for a DNS name.
     #[must_use]
     pub fn ip(&self) -> Option<IpAddr> {
         match self.0 {

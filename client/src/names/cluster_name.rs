@@ -1,4 +1,4 @@
-//! The name that people give to a cluster.
+//! The display name of a cluster.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,8 +7,8 @@ use crate::names::{Name, NameError, serde_as_text};
 
 const LENGTH_MAX: usize = 63;
 
-/// The name that people give to a cluster, so that they can tell it from others: a [`Name`] of up to 63 characters.
-/// It is `Copy`, as the settings of a cluster are.
+/// The display name of a cluster: a [`Name`] of up to 63 characters. It is `Copy`, like the cluster
+/// settings that contain it.
 ///
 /// ```
 /// use microcluster_client::ClusterName;
@@ -23,20 +23,20 @@ pub struct ClusterName {
     length: usize,
 }
 
-/// Why a text is not a [`ClusterName`].
+/// An error from parsing a [`ClusterName`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterNameError {
-    /// The text is empty, or has more than 63 characters.
-    #[error("the name of a cluster has 1 to {LENGTH_MAX} characters")]
+    /// The input is empty or longer than 63 characters.
+    #[error("a cluster name must have 1 to {LENGTH_MAX} characters")]
     Length,
-    /// The text is no name.
+    /// The input is not a valid [`Name`].
     #[error(transparent)]
     Name(#[from] NameError),
 }
 
 impl ClusterName {
-    /// The name as text.
+    /// The name as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         // The bytes are those of a text.

@@ -9,19 +9,19 @@ use sha2::{Digest, Sha256};
 
 use crate::names::serde_as_text;
 
-/// The SHA-256 of a certificate's DER form, 64 hexadecimal digits as text. It identifies a certificate,
-/// and clients pin it.
+/// The SHA-256 hash of a DER-encoded certificate, written as 64 hexadecimal digits. It identifies a
+/// certificate, and clients pin it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fingerprint([u8; 32]);
 
-/// Why a text or a certificate has no [`Fingerprint`].
+/// An error from parsing or computing a [`Fingerprint`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FingerprintError {
-    /// The text does not have 64 characters.
+    /// The input is not 64 characters long.
     #[error("a fingerprint has 64 hexadecimal digits, this text has {length} characters")]
     Length {
-        /// Characters of the text.
+        /// The length of the input in characters.
         length: usize,
     },
     /// A character that is not a hexadecimal digit.
@@ -30,25 +30,25 @@ pub enum FingerprintError {
         /// The first character that is not allowed.
         character: char,
     },
-    /// No certificate in a PEM text.
+    /// The PEM input contains no certificate.
     #[error("there is no certificate in the PEM text: {reason}")]
     Pem {
-        /// What the PEM parser says.
+        /// The PEM parser's error.
         reason: String,
     },
 }
 
 impl Fingerprint {
-    /// The fingerprint of a certificate in DER form.
+    /// Computes the fingerprint of a DER-encoded certificate.
     #[must_use]
     pub fn of_der(certificate: &[u8]) -> Self {
         Fingerprint(Sha256::digest(certificate).into())
     }
 
-    /// The fingerprint of the first certificate in a PEM text.
+    /// Computes the fingerprint of the first certificate in a PEM string.
     ///
     /// # Errors
-    /// [`FingerprintError::Pem`] when the text has no certificate.
+    /// [`FingerprintError::Pem`] if the string contains no certificate.
     pub fn of_pem(certificate: &str) -> Result<Self, FingerprintError> {
         CertificateDer::from_pem_slice(certificate.as_bytes())
             .map(|der| Fingerprint::of_der(&der))

@@ -1,4 +1,4 @@
-//! The address of a server by its host name or IP address.
+//! A server address with a host name or an IP address.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +17,7 @@ use crate::{Address, Name};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HostAddress(Box<str>);
 
-/// Why a text is not a [`HostAddress`].
+/// An error from parsing a [`HostAddress`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not the address of a server; give HOST:PORT, such as cluster.example.org:9443 or 10.0.0.1:9443")]
 pub struct HostAddressError {
@@ -25,7 +25,7 @@ pub struct HostAddressError {
 }
 
 impl HostAddress {
-    /// The text, as the system's resolver takes it.
+    /// The address as a string that the system resolver accepts.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

@@ -21,7 +21,7 @@ const LENGTH_MAX: usize = 63;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LabelText(Box<str>);
 
-/// Why a text is not a [`LabelText`].
+/// An error from parsing a [`LabelText`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{text:?} cannot be the key or the value of a label; give 1 to {LENGTH_MAX} letters, digits, '-', '_', '.' and \
@@ -32,7 +32,7 @@ pub struct LabelError {
 }
 
 impl LabelText {
-    /// The text.
+    /// The key or value as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

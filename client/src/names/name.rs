@@ -24,43 +24,45 @@ const LABEL_LENGTH_MAX: usize = 63;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name(Box<str>);
 
-/// Why a text is not a [`Name`].
+/// An error from parsing a [`Name`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NameError {
-    /// The text is empty.
+    /// The input is empty.
     #[error("the name is empty; give 1 to 255 letters, digits, hyphens and dots")]
     Empty,
-    /// The text has more than 255 characters.
+    /// The input is longer than 255 characters.
     #[error("the name has {length} characters; at most 255 are allowed")]
     TooLong {
-        /// Characters of the text.
+        /// The length of the input in characters.
         length: usize,
     },
-    /// Two dots in a row, or one at an end.
-    #[error("name {name:?} has a dot at an end or two in a row; between dots there are 1 to 63 characters")]
+    /// The name has consecutive dots, or a leading or trailing dot.
+    #[error(
+        "name {name:?} has a leading, trailing or repeated dot; each part between dots must have 1 to 63 characters"
+    )]
     EmptyLabel {
-        /// The text.
+        /// The rejected input.
         name: String,
     },
     /// A label of more than 63 characters.
     #[error("name {name:?} has a part of {length} characters; at most 63 are allowed between dots")]
     LabelTooLong {
-        /// The text.
+        /// The rejected input.
         name: String,
-        /// Characters of the label.
+        /// The length of the label in characters.
         length: usize,
     },
     /// A label that begins or ends with a hyphen.
-    #[error("name {name:?} has a hyphen at the end of a part; hyphens are allowed inside only")]
+    #[error("name {name:?} has a part that starts or ends with a hyphen; hyphens are allowed only inside a part")]
     OuterHyphen {
-        /// The text.
+        /// The rejected input.
         name: String,
     },
     /// A character other than a letter, digit, hyphen or dot.
     #[error("name {name:?} contains {character:?}; allowed are letters, digits, inner hyphens and dots")]
     Character {
-        /// The text.
+        /// The rejected input.
         name: String,
         /// The first character that is not allowed.
         character: char,
@@ -68,7 +70,7 @@ pub enum NameError {
 }
 
 impl Name {
-    /// The name as text.
+    /// The name as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

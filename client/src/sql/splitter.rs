@@ -1,4 +1,4 @@
-//! Finds the statements of a text that may come in parts: a state machine that reads each byte once.
+//! An incremental SQL statement splitter: a state machine that reads each byte once.
 
 use super::newlines;
 
@@ -6,18 +6,18 @@ use super::newlines;
 const KEYWORD_BYTES_MAX: usize = 9;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// Where a statement is in the whole text.
+/// The position of a statement in the script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
-    /// The byte with which it begins.
+    /// The offset of its first byte.
     pub start: usize,
-    /// The byte after its semicolon.
+    /// The offset just past its semicolon.
     pub end: usize,
-    /// The line on which it begins, counted from 1.
+    /// The 1-based line on which it starts.
     pub line: usize,
 }
 
-/// Splits a text that comes in parts, such as standard input. Its memory does not grow with the text.
+/// Splits a script that arrives in chunks, for example from standard input. It uses constant memory.
 ///
 /// ```
 /// use microcluster_client::sql::{Span, Splitter};
@@ -102,7 +102,7 @@ impl Default for Splitter {
 }
 
 impl Splitter {
-    /// A splitter at the beginning of a text.
+    /// Creates a splitter at the start of a script.
     #[must_use]
     pub fn new() -> Self {
         Splitter {
@@ -117,19 +117,19 @@ impl Splitter {
         }
     }
 
-    /// How many bytes of the text the splitter has read.
+    /// The number of bytes read so far.
     #[must_use]
     pub fn position(&self) -> usize {
         self.position
     }
 
-    /// Whether the text so far ends inside a statement or a block comment.
+    /// Whether the input so far ends inside a statement or a block comment.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.open_statement().is_some() || matches!(self.token, Token::BlockComment { .. })
     }
 
-    /// The first byte and the line of an unfinished statement. The caller can drop all bytes before that.
+    /// The offset and line at which the unfinished statement starts. The caller can discard all earlier bytes.
     #[must_use]
     pub fn open_statement(&self) -> Option<(usize, usize)> {
         // The `-` or `/` is either an operator or the start of a comment.
@@ -137,8 +137,8 @@ impl Splitter {
         self.start.or_else(operator)
     }
 
-    /// Reads the next bytes of the text, and stops at the end of a statement; `None` when they contain no such end.
-    /// The next call must begin with the byte at [`Splitter::position`].
+    /// Reads `bytes` up to the end of the next statement and returns its span, or `None` if no
+    /// statement ends in them. The next call must start with the byte at [`Splitter::position`].
     pub fn read(&mut self, bytes: &[u8]) -> Option<Span> {
         let base = self.position;
         let mut at = 0;
@@ -222,7 +222,7 @@ impl Splitter {
         span
     }
 
-    /// Ends the text. Returns the last statement if its semicolon is missing.
+    /// Marks the end of the script. Returns the final statement if it has no semicolon.
     pub fn finish(&mut self) -> Option<Span> {
         match self.token {
             Token::Word => self.end_word(),

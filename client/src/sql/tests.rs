@@ -1,4 +1,4 @@
-//! Where statements begin and end, and that splitting loses no text.
+//! Tests that the splitter finds statement boundaries and loses no input.
 #![allow(clippy::unwrap_used)]
 
 use proptest::prelude::*;

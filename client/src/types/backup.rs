@@ -1,4 +1,4 @@
-//! What a backup says of itself, and what a restore reports.
+//! Backup metadata, restore results and the status of S3 backups.
 
 use std::collections::BTreeMap;
 
@@ -7,20 +7,20 @@ use serde::{Deserialize, Serialize};
 use super::lenient;
 use crate::{Address, Fingerprint, Name, Timestamp};
 
-/// The description of a backup, its first file.
+/// The metadata of a backup, stored as the first file in the archive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct BackupDescription {
-    /// The version of the format.
+    /// The version of the backup format.
     pub format: u32,
-    /// When the backup was made.
+    /// When the backup was created.
     pub made_at: Timestamp,
-    /// The member that made it.
+    /// The member that created it.
     pub made_by: Name,
-    /// The version of the product.
+    /// The application version.
     pub version: String,
-    /// The certificate of the cluster.
+    /// The fingerprint of the cluster certificate.
     pub cluster: Fingerprint,
     /// The members of the cluster with their addresses.
     #[serde(default, deserialize_with = "lenient::null_default")]
@@ -29,16 +29,16 @@ pub struct BackupDescription {
     pub log_term: u64,
     /// The index of the last log entry in the backup.
     pub log_index: u64,
-    /// How many schema updates the cluster has applied: `internal` for the daemon's own tables, `external` for those
-    /// of the product, and `module` with a name.
+    /// The number of applied schema migrations: `internal` for the daemon's own tables, `external` for
+    /// the application's, and `module` with a name for each module's.
     #[serde(default, deserialize_with = "lenient::null_default")]
     pub schema: BTreeMap<String, u64>,
-    /// The size of the database in the backup.
+    /// The size of the database in bytes.
     pub database_bytes: u64,
 }
 
 impl BackupDescription {
-    /// A description with only the fields that every backup has.
+    /// Creates a description with only the required fields.
     #[must_use]
     pub fn new(format: u32, made_at: Timestamp, made_by: Name, cluster: Fingerprint) -> Self {
         BackupDescription {
@@ -62,54 +62,56 @@ impl BackupDescription {
 #[serde(default)]
 #[non_exhaustive]
 pub struct RestoreReport {
-    /// The index of the log entry that has restored the tables.
+    /// The index of the log entry that restored the tables.
     pub log_index: u64,
-    /// What the backup says of itself; `null` for an SQLite file and for SQL text.
+    /// The backup's metadata; `null` for an SQLite database or an SQL script.
     pub backup: Option<BackupDescription>,
-    /// The members that did not get the file in time, with the reasons. They get the state of another member.
+    /// The members that did not receive the file in time, with the reasons. They catch up from another
+    /// member's snapshot.
     #[serde(deserialize_with = "lenient::null_default")]
     pub late_members: BTreeMap<String, String>,
-    /// Whether the tables are older than the product, so that the cluster first applies schema updates.
+    /// Whether the restored schema is older than the application's, so that the cluster must apply
+    /// schema migrations first.
     pub is_upgrading: bool,
-    /// Whether this member keeps the tables that were replaced: `microctl restore --undo` brings them back.
+    /// Whether this member kept the replaced tables, which `microctl restore --undo` brings back.
     pub is_kept: bool,
 }
 
-/// The backups of a cluster in S3, as the leader knows them.
+/// The status of the cluster's S3 backups, as seen by the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct BucketStatus {
-    /// Where the backups are: `s3://BUCKET/PREFIX`.
+    /// The location of the backups: `s3://BUCKET/PREFIX`.
     pub address: String,
-    /// When the newest full backup was made.
+    /// When the latest full backup was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub newest_full: Option<Timestamp>,
-    /// The last moment that can be restored.
+    /// The latest point in time that can be restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restorable_until: Option<Timestamp>,
-    /// The last gap that a running member knows of.
+    /// The latest gap known to a running member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gap: Option<BackupGap>,
-    /// Why the bucket does not get what is due.
+    /// Why uploads to the bucket are failing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
-/// A time whose moments cannot be restored, because the bucket lacks its log.
+/// A period for which point-in-time recovery is impossible, because its log is missing from the bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct BackupGap {
-    /// The last moment before the gap.
+    /// The last restorable point in time before the gap.
     pub since: Timestamp,
-    /// The first moment after the gap.
+    /// The first restorable point in time after the gap.
     pub until: Timestamp,
 }
 
 impl BackupGap {
-    /// The gap between two moments that can be restored.
+    /// Creates the gap between two restorable points in time.
     #[must_use]
     pub fn new(since: Timestamp, until: Timestamp) -> Self {
         BackupGap { since, until }

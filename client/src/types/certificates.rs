@@ -1,17 +1,17 @@
-//! The names in the cluster's certificate, given at a bootstrap or at a renewal, and what else a bootstrap takes.
+//! Bootstrap options, and the request and response for certificate rotation.
 
 use serde::{Deserialize, Serialize};
 
 use super::lenient;
 use crate::{CertificateName, Fingerprint};
 
-/// The options of a bootstrap that a `ControlRequest` does not have. A join takes the failure domain alone.
+/// Bootstrap options in addition to those of `ControlRequest`. A join uses only the failure domain.
 ///
 /// ```no_run
 /// use microcluster_client::{BootstrapOptions, Client, ControlRequest};
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let client = Client::unix("/var/lib/product/control.socket");
+/// let client = Client::unix("/var/lib/myapp/control.socket");
 /// let request = ControlRequest::bootstrap("c1".parse()?, "10.0.0.1:9000".parse()?);
 /// let options = BootstrapOptions::default().certificate_names(["db.example".parse()?, "10.0.0.2".parse()?]);
 /// client.bootstrap(&request, &options).await?;
@@ -23,34 +23,35 @@ use crate::{CertificateName, Fingerprint};
 #[serde(default)]
 #[non_exhaustive]
 pub struct BootstrapOptions {
-    /// The names in the cluster's certificate, beside the address of the first member. Clients reach the members by
-    /// these names.
+    /// Subject alternative names for the cluster certificate, in addition to the first member's
+    /// address. Clients reach the members by these names.
     #[serde(deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub certificate_names: Vec<CertificateName>,
-    /// The certificate of the first admin, PEM; empty for none. Its owner is the user `owner` from the start.
+    /// The first admin's certificate as PEM, or empty for none. It is registered as the user `owner`
+    /// during bootstrap.
     #[serde(deserialize_with = "lenient::null_default", skip_serializing_if = "String::is_empty")]
     pub owner: String,
-    /// The failure domain of the new member; without it, the one that the product gives.
+    /// The failure domain of the new member. Defaults to the one that the application sets.
     #[serde(rename = "failure-domain", skip_serializing_if = "Option::is_none")]
     pub failure_domain: Option<u64>,
 }
 
 impl BootstrapOptions {
-    /// The same with the certificate of the first admin, PEM.
+    /// Sets the first admin's certificate, as PEM.
     #[must_use]
     pub fn owner(mut self, certificate: impl Into<String>) -> Self {
         self.owner = certificate.into();
         self
     }
 
-    /// The same with the failure domain of the new member. Members of one domain are expected to fail together.
+    /// Sets the failure domain of the new member. Members in one domain are expected to fail together.
     #[must_use]
     pub fn failure_domain(mut self, domain: u64) -> Self {
         self.failure_domain = Some(domain);
         self
     }
 
-    /// The same with these names in the certificate of the cluster.
+    /// Sets the subject alternative names of the cluster certificate.
     #[must_use]
     pub fn certificate_names(mut self, names: impl IntoIterator<Item = CertificateName>) -> Self {
         self.certificate_names = names.into_iter().collect();
@@ -58,19 +59,19 @@ impl BootstrapOptions {
     }
 }
 
-/// Asks for a new certificate of the cluster, with the present addresses of the members.
+/// A request to rotate the cluster certificate. The new one lists the members' current addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct CertificateRenewal {
-    /// The names in the certificate beside these addresses. Without this field the present names stay.
+    /// Subject alternative names in addition to the members' addresses. If omitted, the current names are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub names: Option<Vec<CertificateName>>,
 }
 
 impl CertificateRenewal {
-    /// The same with these names in place of those in the present certificate.
+    /// Replaces the subject alternative names of the current certificate.
     #[must_use]
     pub fn names(mut self, names: impl IntoIterator<Item = CertificateName>) -> Self {
         self.names = Some(names.into_iter().collect());
@@ -78,23 +79,23 @@ impl CertificateRenewal {
     }
 }
 
-/// The new certificate of the cluster.
+/// The result of a certificate rotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct RenewedCertificate {
-    /// The certificate, PEM. Clients must trust it from now on.
+    /// The new certificate as PEM. Clients must trust it from now on.
     pub certificate: String,
     /// Its fingerprint.
     pub fingerprint: Fingerprint,
-    /// The fingerprint of the old certificate. Clients that pin it refuse the cluster from now on.
+    /// The fingerprint of the old certificate. Clients that still pin it reject the cluster.
     pub replaced: Fingerprint,
     /// The names and addresses in the certificate.
     pub names: Vec<CertificateName>,
 }
 
 impl RenewedCertificate {
-    /// The answer of a daemon.
+    /// Creates the response.
     #[must_use]
     pub fn new(
         certificate: String,

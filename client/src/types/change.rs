@@ -1,4 +1,4 @@
-//! A change of a row, as a feed tells of it.
+//! A row change in a change feed (change data capture).
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 
 use crate::Timestamp;
 
-/// A change of one row.
+/// A change to one row.
 ///
 /// ```
 /// use microcluster_client::{Change, ChangeKind};
@@ -28,47 +28,47 @@ use crate::Timestamp;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Change {
-    /// Its number, the same on all members. The next change has the next number.
+    /// The sequence number. Numbers are consecutive and identical on all members.
     pub number: i64,
-    /// When it happened.
+    /// When the change was made.
     pub at: Timestamp,
-    /// What happened.
+    /// The kind of change.
     pub kind: ChangeKind,
     /// The table of the row.
     pub table: String,
     /// The primary key of the row as JSON: a value, or a list of values if the key has several columns.
     #[cfg_attr(feature = "schema", schemars(with = "serde_json::Value"))]
     pub key: Box<RawValue>,
-    /// The row as a JSON object, as it is after the change. A deletion has none, and neither has a row with more than a
-    /// megabyte: read that from its table.
+    /// The row after the change, as a JSON object. Absent for a deletion, and for a row larger than one
+    /// megabyte, which must be read from its table.
     #[serde(default)]
     #[cfg_attr(feature = "schema", schemars(with = "Option<serde_json::Value>"))]
     pub row: Option<Box<RawValue>>,
 }
 
-/// What happened to a row.
+/// The kind of a row change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum ChangeKind {
-    /// It was inserted or updated.
+    /// The row was inserted or updated.
     Put,
-    /// It was deleted, or got another key.
+    /// The row was deleted, or its primary key changed.
     Delete,
 }
 
 impl Change {
-    /// A change from its parts.
+    /// Creates a change.
     #[must_use]
     pub fn new(number: i64, at: Timestamp, kind: ChangeKind, table: String, key: Box<RawValue>) -> Change {
         Change { number, at, kind, table, key, row: None }
     }
 
-    /// The row as a type of the product; `None` if the change has no row.
+    /// Deserializes the row. Returns `None` if the change carries no row.
     ///
     /// # Errors
-    /// When the row does not have the fields of the type.
+    /// Fails if the row does not match `T`.
     pub fn row<T: DeserializeOwned>(&self) -> Result<Option<T>, serde_json::Error> {
         self.row.as_ref().map(|row| serde_json::from_str(row.get())).transpose()
     }

@@ -1,4 +1,4 @@
-//! Members of the cluster, as the API lists them and as heartbeats carry them.
+//! Cluster members, as they appear in API responses and heartbeats.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,27 +23,27 @@ pub struct Member {
     /// Its role in Raft.
     #[serde(default)]
     pub role: Role,
-    /// Count of internal schema updates it has.
+    /// The number of internal schema migrations that the member has.
     #[serde(default)]
     pub schema_internal_version: u64,
-    /// Count of the product's schema updates it has.
+    /// The number of application schema migrations that the member has.
     #[serde(default)]
     pub schema_external_version: u64,
-    /// When the member last answered a heartbeat of the leader.
+    /// When the member last responded to a heartbeat from the leader.
     #[serde(default)]
     pub last_heartbeat: Timestamp,
-    /// Whether it answers now.
+    /// Its live status.
     #[serde(default)]
     pub status: MemberStatus,
-    /// API extensions it has.
+    /// The API extensions that it supports.
     #[serde(default, deserialize_with = "lenient::null_default")]
     pub extensions: Vec<String>,
-    /// Always empty in answers.
+    /// Always empty in responses.
     #[serde(default)]
     pub secret: Secret,
 }
 
-/// One member of the cluster with further findings.
+/// A cluster member with diagnostics.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -51,21 +51,21 @@ pub struct MemberReport {
     /// The member.
     #[serde(flatten)]
     pub member: Member,
-    /// The milliseconds by which its clock is ahead of the clocks of most members, negative when it is behind. Left out
-    /// for a correct clock and for an unknown clock.
+    /// Clock skew in milliseconds relative to most members: positive if ahead, negative if behind.
+    /// Omitted if the clock is correct or its skew is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_ahead_ms: Option<i64>,
     /// Its labels.
     #[serde(default, skip_serializing_if = "Labels::is_empty")]
     pub labels: Labels,
-    /// An operator has decided that it never votes. Left out for other members.
+    /// An operator has excluded the member from voting. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub never_votes: bool,
-    /// It answers, but stores nothing: its disk hangs. Left out for other members.
+    /// The member responds, but its disk is stalled and it persists nothing. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disk_hangs: bool,
-    /// It does not answer, but has connected to the member that was asked: its address is wrong, or a firewall is in
-    /// the way. Left out for other members.
+    /// The member is unreachable, but has itself connected to the reporting member. Its address is
+    /// wrong or a firewall blocks it. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reaches_others: bool,
 }
@@ -83,7 +83,7 @@ impl From<Member> for MemberReport {
     }
 }
 
-/// What is needed to find and trust a member.
+/// The details needed to reach and authenticate a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberLocal {
@@ -106,7 +106,7 @@ macro_rules! text_enum {
         }
 
         impl $name {
-            /// The text on the wire.
+            /// The wire representation.
             #[must_use]
             pub fn as_str(self) -> &'static str {
                 match self { $($name::$variant => $text,)* }
@@ -135,43 +135,44 @@ macro_rules! text_enum {
 text_enum! {
     /// The role of a member in Raft.
     Role {
-        /// Not given, as in requests.
+        /// Unspecified, as in requests.
         #[default]
         Unset = "",
-        /// Has the log and votes.
+        /// Replicates the log and votes.
         Voter = "voter",
-        /// Has the log but no vote. Stand-bys are the first to replace a voter.
+        /// Replicates the log but does not vote. Stand-bys are promoted first when a voter must be replaced.
         StandBy = "stand-by",
-        /// Has the log but no vote. Spares are the last to replace a voter.
+        /// Replicates the log but does not vote. Spares are promoted last when a voter must be replaced.
         Spare = "spare",
-        /// Has begun to join.
+        /// Has started to join.
         Pending = "PENDING",
     }
 }
 
 text_enum! {
-    /// Whether a member answers.
+    /// The live status of a member.
     MemberStatus {
-        /// Not given, as in requests.
+        /// Unspecified, as in requests.
         #[default]
         Unset = "",
-        /// The member answers.
+        /// The member responds.
         Online = "ONLINE",
-        /// The member does not answer.
+        /// The member does not respond.
         Unreachable = "UNREACHABLE",
-        /// The member answers, but does not trust the caller.
+        /// The member responds, but does not trust the caller.
         NotTrusted = "NOT TRUSTED",
-        /// The daemon at this address answers, but is not a member.
+        /// The daemon at this address responds, but is not a member.
         NotFound = "NOT FOUND",
-        /// The member waits for the upgrade of other members.
+        /// The member is waiting for other members to be upgraded.
         Upgrading = "UPGRADING",
-        /// Other members wait for the upgrade of this member.
+        /// Other members are waiting for this member to be upgraded.
         NeedsUpgrade = "NEEDS UPGRADE",
     }
 }
 
 impl MemberStatus {
-    /// Whether the member answers as a member. During an upgrade it does, although no member is `ONLINE`.
+    /// Whether the daemon responds as a member. This includes the upgrade states, although no member is
+    /// `ONLINE` then.
     #[must_use]
     pub fn is_online(self) -> bool {
         matches!(self, MemberStatus::Online | MemberStatus::Upgrading | MemberStatus::NeedsUpgrade)
@@ -183,11 +184,11 @@ impl MemberStatus {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct HeartbeatInfo {
-    /// Asks the leader for a round of heartbeats at once.
+    /// Asks the leader to start a heartbeat round immediately.
     pub begin_round: bool,
-    /// Highest count of internal schema updates among the members.
+    /// The highest number of internal schema migrations on any member.
     pub max_schema_internal: u64,
-    /// Highest count of the product's schema updates among the members.
+    /// The highest number of application schema migrations on any member.
     pub max_schema_external: u64,
     /// The members by address.
     #[serde(deserialize_with = "lenient::null_default")]

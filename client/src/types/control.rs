@@ -1,4 +1,4 @@
-//! Requests over the unix socket: bootstrap, join and tokens.
+//! Control socket requests: bootstrap, join and join tokens.
 
 use std::time::Duration;
 
@@ -9,17 +9,17 @@ use super::lenient;
 use super::timestamp::Timestamp;
 use crate::{Address, Name, Secret};
 
-/// Bootstrap or join. Both need a name and an address; a join also needs a token.
+/// A request to bootstrap or join a cluster. Both need a name and an address; a join also needs a token.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ControlRequest {
-    /// Begin a new cluster.
+    /// Whether to bootstrap a new cluster.
     pub bootstrap: bool,
-    /// The product's own settings.
+    /// Application-defined settings.
     #[serde(deserialize_with = "lenient::null_default")]
     pub config: InitConfig,
-    /// Join the cluster that made this token; empty for a bootstrap.
+    /// The token of the cluster to join; empty for a bootstrap.
     #[serde(deserialize_with = "lenient::null_default")]
     pub join_token: Secret,
     /// The cluster address of the new member.
@@ -33,21 +33,21 @@ pub struct ControlRequest {
 }
 
 impl ControlRequest {
-    /// Begin a new cluster as its first member.
+    /// Creates a request to bootstrap a new cluster with this daemon as its first member.
     #[must_use]
     pub fn bootstrap(name: Name, address: Address) -> Self {
         let (name, address) = (Some(name), Some(address));
         ControlRequest { bootstrap: true, name, address, ..ControlRequest::default() }
     }
 
-    /// Join the cluster that made this token.
+    /// Creates a request to join the cluster that issued `token`.
     #[must_use]
     pub fn join(name: Name, address: Address, token: Secret) -> Self {
         let (name, address) = (Some(name), Some(address));
         ControlRequest { join_token: token, name, address, ..ControlRequest::default() }
     }
 
-    /// The same with the product's own settings.
+    /// Sets the application-defined settings.
     #[must_use]
     pub fn with_config(mut self, config: InitConfig) -> Self {
         self.config = config;
@@ -55,7 +55,7 @@ impl ControlRequest {
     }
 }
 
-/// A join token that has not been used.
+/// An unused join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TokenRecord {
@@ -63,18 +63,18 @@ pub struct TokenRecord {
     pub name: Name,
     /// The token.
     pub token: Secret,
-    /// When the token expires; the first second of the year 1 means never.
+    /// When the token expires; `0001-01-01T00:00:00Z` means never.
     #[serde(default)]
     pub expires_at: Timestamp,
 }
 
-/// Asks for a join token.
+/// A request to create a join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TokenRequest {
     /// The name that the joining member must have.
     pub name: Name,
-    /// How long the token is valid, in nanoseconds; 0 means for ever.
+    /// The token's lifetime in nanoseconds; 0 means that it never expires.
     #[serde(default, with = "lenient::nanoseconds")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::nanoseconds"))]
     pub expire_after: Option<Duration>,

@@ -1,4 +1,4 @@
-//! One daemon: its status, configuration and certificates.
+//! A daemon's status, configuration and certificates.
 
 use std::collections::BTreeMap;
 
@@ -14,22 +14,22 @@ use crate::{Address, Name, Secret};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ServerStatus {
-    /// The member's name; before initialisation the name of the machine.
+    /// The member's name, or the host name before initialisation.
     pub name: String,
     /// The cluster address; empty before initialisation.
     #[serde(with = "lenient::empty_none")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::empty_or::<Address>"))]
     pub address: Option<Address>,
-    /// The version of the product.
+    /// The application version.
     pub version: String,
     /// Whether the daemon is a member of a cluster and has started.
     pub ready: bool,
-    /// API extensions it has.
+    /// The API extensions that it supports.
     #[serde(deserialize_with = "lenient::null_default")]
     pub extensions: Vec<String>,
 }
 
-/// The status of a member, for other members and for callers on its own machine.
+/// The status of a member, available to other members and to local callers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DaemonStatus {
@@ -37,7 +37,7 @@ pub struct DaemonStatus {
     pub name: Name,
     /// Its cluster address.
     pub address: Address,
-    /// The version of the product.
+    /// The application version.
     pub version: String,
     /// Whether the member has started.
     pub ready: bool,
@@ -45,11 +45,11 @@ pub struct DaemonStatus {
     pub role: Role,
     /// The leader, if this member knows it.
     pub leader: Option<Leader>,
-    /// Whether a majority can be reached.
+    /// Whether a quorum is reachable.
     pub quorum: bool,
     /// This member's copy of the replicated database.
     pub database: DatabaseStatus,
-    /// How many members the cluster has.
+    /// The number of members in the cluster.
     pub members: u64,
     /// When the certificates of this member expire.
     #[serde(default, deserialize_with = "lenient::null_default")]
@@ -80,7 +80,7 @@ pub struct DatabaseStatus {
     pub applied_index: u64,
 }
 
-/// When a certificate expires.
+/// The expiry time of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CertificateExpiry {
@@ -94,9 +94,9 @@ pub struct CertificateExpiry {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DaemonConfig {
-    /// The member's name, fixed.
+    /// The member's name. Read-only.
     pub name: Name,
-    /// Its cluster address, fixed.
+    /// Its cluster address. Read-only.
     pub address: Address,
     /// Additional servers by name.
     #[serde(default, deserialize_with = "lenient::null_default")]
@@ -106,16 +106,16 @@ pub struct DaemonConfig {
     pub failure_domain: u64,
 }
 
-/// A change of a daemon's configuration. `PATCH` keeps the fields that are left out, `PUT` clears them.
+/// An update to a daemon's configuration. `PATCH` keeps omitted fields; `PUT` clears them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct DaemonConfigUpdate {
-    /// The member's name, fixed: `PUT` refuses another name, and `PATCH` ignores it.
+    /// The member's name. Read-only: `PUT` rejects a different name, and `PATCH` ignores it.
     #[serde(with = "lenient::empty_none", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::empty_or::<Name>"))]
     pub name: Option<Name>,
-    /// The member's cluster address, fixed: `PUT` refuses another address, and `PATCH` ignores it.
+    /// The member's cluster address. Read-only: `PUT` rejects a different address, and `PATCH` ignores it.
     #[serde(with = "lenient::empty_none", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::empty_or::<Address>"))]
     pub address: Option<Address>,
@@ -144,7 +144,7 @@ pub struct KeyPair {
     pub cert: String,
     /// The private key, PEM.
     pub key: Secret,
-    /// The authority that signed the certificate, PEM; may be empty.
+    /// The certificate of the issuing CA, PEM; may be empty.
     #[serde(deserialize_with = "lenient::null_default")]
     pub ca: String,
 }
@@ -155,7 +155,8 @@ pub struct KeyPair {
 pub struct Verification {
     /// The log index at which the members were compared.
     pub index: u64,
-    /// SHA-256 over the schema and all rows of most members; empty when no majority has the same.
+    /// The SHA-256 of the schema and all rows that a majority of members agree on; empty if there is no
+    /// such majority.
     pub digest: String,
     /// The result for each member.
     pub members: Vec<MemberVerdict>,
@@ -169,24 +170,25 @@ pub struct MemberVerdict {
     pub name: String,
     /// Its cluster address.
     pub address: String,
-    /// The member's database compared with those of the others.
+    /// How the member's database compares with the others.
     pub verdict: Verdict,
-    /// The reason of the verdict; may be empty.
+    /// The reason for the verdict; may be empty.
     #[serde(default)]
     pub detail: String,
 }
 
-/// A member's database compared with those of the others.
+/// How a member's database compares with the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// The database equals that of most members.
+    /// The database matches the majority.
     Same,
-    /// The database differs from that of most members.
+    /// The database differs from the majority.
     Different,
     /// The member cannot read its database.
+    #[doc(alias = "Corrupt")]
     Damaged,
-    /// The member did not answer in time.
+    /// The member did not respond in time.
     Unknown,
 }

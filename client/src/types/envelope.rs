@@ -1,11 +1,11 @@
-//! The JSON object around every answer of the API.
+//! The JSON envelope of every API response.
 
 use std::borrow::Cow;
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// The JSON object around every answer.
+/// The JSON envelope of every response.
 ///
 /// ```
 /// use microcluster_client::{Empty, Envelope};
@@ -19,7 +19,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(rename = "Envelope", description = "The JSON object around every answer."))]
+#[cfg_attr(feature = "schema", schemars(rename = "Envelope", description = "The JSON envelope of every response."))]
 pub struct Envelope<T> {
     /// `sync` for a result, `error` for a failure.
     #[serde(rename = "type")]
@@ -30,9 +30,9 @@ pub struct Envelope<T> {
     pub status_code: u16,
     /// Always empty: there are no background operations.
     pub operation: Cow<'static, str>,
-    /// The HTTP status of an error, else 0.
+    /// The HTTP status on an error, otherwise 0.
     pub error_code: u16,
-    /// What was wrong and what to do, else empty.
+    /// The error message, with the cause and the next step; empty on success.
     pub error: Cow<'static, str>,
     /// The result, `null` on an error.
     pub metadata: Option<T>,
@@ -41,7 +41,7 @@ pub struct Envelope<T> {
 /// The kind of an [`Envelope`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(description = "The kind of an answer."))]
+#[cfg_attr(feature = "schema", schemars(description = "The kind of a response."))]
 #[serde(rename_all = "lowercase")]
 pub enum EnvelopeType {
     /// A result.
@@ -51,7 +51,7 @@ pub enum EnvelopeType {
 }
 
 impl<T> Envelope<T> {
-    /// A result.
+    /// Creates a success response.
     pub fn success(metadata: T) -> Self {
         Envelope {
             kind: EnvelopeType::Sync,
@@ -66,7 +66,7 @@ impl<T> Envelope<T> {
 }
 
 impl Envelope<Empty> {
-    /// A failure with its HTTP status and a text for people.
+    /// Creates an error response with an HTTP status and a human-readable message.
     pub fn error(code: u16, message: impl Into<Cow<'static, str>>) -> Self {
         Envelope {
             kind: EnvelopeType::Error,
@@ -80,7 +80,7 @@ impl Envelope<Empty> {
     }
 }
 
-/// An answer without content, `{}`. Reading it accepts any JSON.
+/// A response without content, `{}`. It deserializes from any JSON value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Empty {}

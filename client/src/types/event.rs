@@ -1,4 +1,4 @@
-//! An event of the cluster: a member joined or left, another one leads, a certificate was replaced.
+//! Cluster events, such as membership changes, leader elections and certificate rotations.
 
 use std::fmt;
 
@@ -6,21 +6,21 @@ use serde::{Deserialize, Serialize};
 
 use super::timestamp::Timestamp;
 
-/// What happened to the cluster.
+/// An entry in the cluster's event log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ClusterEvent {
-    /// Its number, the same on all members. The next event has the next number.
+    /// The sequence number. Numbers are consecutive and identical on all members.
     pub number: i64,
-    /// When it happened.
+    /// When the event occurred.
     pub at: Timestamp,
-    /// What happened.
+    /// The kind of event.
     pub kind: EventKind,
-    /// The member that it is about.
+    /// The member that the event concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
-    /// More about it: a role, a term, a version, or the name of a certificate.
+    /// Details: a role, a term, a version or a certificate name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
 }
@@ -35,33 +35,34 @@ pub enum EventKind {
     MemberJoined,
     /// A member was removed.
     MemberLeft,
-    /// A member has another role.
+    /// A member's role changed.
     MemberRole,
-    /// A damaged member has a new copy of the database.
+    /// A member replaced its corrupt database with a new copy.
     MemberRebuilt,
-    /// A member does not answer any more.
+    /// A member became unresponsive.
+    #[doc(alias = "MemberUnresponsive")]
     MemberSilent,
-    /// A silent member answers again.
+    /// An unresponsive member is responding again.
     MemberBack,
-    /// A member answers, but stores nothing.
+    /// A member responds, but its disk is stalled.
     MemberHangs,
-    /// A member leads.
+    /// A member became the leader.
     Leader,
-    /// A certificate that all members share was made or replaced.
+    /// A cluster-wide certificate was created or replaced.
     Certificate,
     /// The cluster was upgraded.
     Schema,
-    /// A member has made a backup.
+    /// A member created a backup.
     Backup,
-    /// The product's data was restored from a backup.
+    /// The application's data was restored from a backup.
     Restore,
-    /// A kind of a later version.
+    /// A kind that was added in a later version.
     #[serde(other)]
     Other,
 }
 
 impl ClusterEvent {
-    /// An event from its parts.
+    /// Creates an event.
     #[must_use]
     pub fn new(number: i64, at: Timestamp, kind: EventKind) -> ClusterEvent {
         ClusterEvent { number, at, kind, member: None, detail: None }
@@ -69,7 +70,7 @@ impl ClusterEvent {
 }
 
 impl EventKind {
-    /// The kind of this name; [`EventKind::Other`] if it is unknown.
+    /// Parses a kind by name. An unknown name yields [`EventKind::Other`].
     #[must_use]
     pub fn parse(name: &str) -> EventKind {
         let json = serde_json::Value::from(name);
@@ -77,7 +78,7 @@ impl EventKind {
     }
 }
 
-/// The event as a sentence.
+/// Formats the event as a sentence.
 impl fmt::Display for ClusterEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let member = self.member.as_deref().unwrap_or("a member");
@@ -85,21 +86,21 @@ impl fmt::Display for ClusterEvent {
         match self.kind {
             EventKind::MemberJoined => write!(f, "{member} joined as {detail}"),
             EventKind::MemberLeft => write!(f, "{member} was removed"),
-            EventKind::MemberRole => write!(f, "{member} is {detail} now"),
+            EventKind::MemberRole => write!(f, "{member} is now {detail}"),
             EventKind::MemberRebuilt => write!(f, "{member} has a new copy of the database"),
-            EventKind::MemberSilent => write!(f, "{member} does not answer"),
-            EventKind::MemberBack => write!(f, "{member} answers again"),
-            EventKind::MemberHangs => write!(f, "{member} answers, but its disk stores nothing"),
-            EventKind::Leader => write!(f, "{member} leads, {detail}"),
+            EventKind::MemberSilent => write!(f, "{member} is unresponsive"),
+            EventKind::MemberBack => write!(f, "{member} is responding again"),
+            EventKind::MemberHangs => write!(f, "{member} responds, but its disk is stalled"),
+            EventKind::Leader => write!(f, "{member} is the leader, {detail}"),
             EventKind::Certificate => write!(f, "the certificate {detail} was replaced"),
             EventKind::Schema => match detail.split_once(' ') {
                 Some(("external", version)) => write!(f, "the cluster was upgraded: schema {version}"),
                 Some(("internal", version)) => write!(f, "the cluster was upgraded: internal schema {version}"),
                 _ => write!(f, "the cluster was upgraded: {detail}"),
             },
-            EventKind::Backup => write!(f, "{member} made a backup"),
-            EventKind::Restore => write!(f, "{member} restored the data of the product"),
-            EventKind::Other => write!(f, "something that this version does not know: {member} {detail}"),
+            EventKind::Backup => write!(f, "{member} created a backup"),
+            EventKind::Restore => write!(f, "{member} restored the application's data"),
+            EventKind::Other => write!(f, "an event that this version does not know: {member} {detail}"),
         }
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::cluster::MemberLocal;
 use super::daemon::DaemonConfig;
 
-/// A hook of the product that one member runs on another, with its arguments.
+/// An application hook that one member runs on another, with its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Hook {
@@ -23,7 +23,7 @@ pub enum Hook {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RemovalHook {
-    /// The removal goes on after an error.
+    /// Whether the removal continues after an error.
     pub force: bool,
 }
 
@@ -35,10 +35,10 @@ pub struct NewMemberHook {
 }
 
 impl Hook {
-    /// The names in the path of the request.
+    /// The hook names, as used in the request path.
     pub const NAMES: [&'static str; 4] = ["pre-remove", "post-remove", "on-new-member", "on-daemon-config-update"];
 
-    /// The name in the path of the request.
+    /// This hook's name, as used in the request path.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -50,7 +50,7 @@ impl Hook {
     }
 }
 
-/// The body of the request has the hook's arguments. The path names the hook.
+/// Serializes only the hook's arguments, because the request path names the hook.
 impl Serialize for Hook {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {

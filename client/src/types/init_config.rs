@@ -1,4 +1,4 @@
-//! The product's own settings, given at bootstrap or join: texts by name, decoded into a type of the product.
+//! Application-defined settings for bootstrap or join: a string map that decodes into a typed value.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::IntoIter;
@@ -9,7 +9,8 @@ use serde::de::value::MapDeserializer;
 use serde::de::{DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
 use serde::forward_to_deserialize_any;
 
-/// The product's own settings, given at bootstrap or join and handed to its hooks: texts by name.
+/// Application-defined settings, as a map of strings. They are supplied at bootstrap or join and passed
+/// to the application's hooks.
 ///
 /// ```
 /// use microcluster_client::InitConfig;
@@ -32,20 +33,20 @@ use serde::forward_to_deserialize_any;
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]
-#[cfg_attr(feature = "schema", schemars(description = "The product's own settings: texts by name."))]
+#[cfg_attr(feature = "schema", schemars(description = "Application-defined settings, as a map of strings."))]
 pub struct InitConfig(BTreeMap<String, String>);
 
-/// The settings do not fit the type of the product.
+/// The settings do not match the application's type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the configuration cannot be used: {0}")]
 pub struct InitConfigError(String);
 
 impl InitConfig {
-    /// Decodes the settings into a type with a field for each. Numbers, booleans and unit variants are read from
-    /// their texts, lists and maps from JSON.
+    /// Decodes the settings into a type with one field per setting. Numbers, booleans and unit variants
+    /// are parsed from their string form; lists and maps are parsed as JSON.
     ///
     /// # Errors
-    /// [`InitConfigError`] names the setting that is missing or cannot be read.
+    /// [`InitConfigError`] names the setting that is missing or invalid.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, InitConfigError> {
         let pairs = self.0.iter().map(|(name, text)| (name.as_str(), Setting { name, text }));
         T::deserialize(MapDeserializer::new(pairs))

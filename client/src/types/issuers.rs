@@ -1,42 +1,42 @@
-//! Sign-in with OpenID Connect, as clients see it.
+//! Client-facing types for single sign-on (SSO) with OpenID Connect (OIDC).
 
 use serde::{Deserialize, Serialize};
 
 use super::timestamp::Timestamp;
 use crate::Name;
 
-/// An issuer of OpenID Connect whose tokens a member accepts.
+/// An OpenID Connect (OIDC) issuer whose tokens a member accepts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Issuer {
-    /// The name of the issuer in this cluster. The names of its users and groups begin with it.
+    /// The issuer's name in this cluster. It prefixes the names of the issuer's users and groups.
     pub name: Name,
     /// The URL of the issuer.
     pub url: String,
-    /// The client as which programs sign in there.
+    /// The OAuth client ID that clients use to authenticate with the issuer.
     pub client_id: String,
-    /// The scopes to ask for beside `openid`.
+    /// The scopes to request in addition to `openid`.
     pub scopes: Vec<String>,
 }
 
-/// The caller of a request, as a member knows it.
+/// The authenticated identity of a caller.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct WhoAmI {
-    /// The name of the user or the member; `ISSUER:NAME` for the user of an issuer. Empty at the control socket.
+    /// The name of the user or member; `ISSUER:NAME` for an OIDC user. Empty on the control socket.
     pub name: String,
-    /// The groups of a user: those of the cluster, and those at an issuer as `ISSUER:GROUP`.
+    /// The user's groups: cluster groups by name, and OIDC groups as `ISSUER:GROUP`.
     pub groups: Vec<String>,
-    /// When the credential of a user ends.
+    /// When the user's credential expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Timestamp>,
 }
 
 impl Issuer {
-    /// What a daemon answers.
+    /// Creates an issuer description.
     #[must_use]
     pub fn new(name: Name, url: String, client_id: String, scopes: Vec<String>) -> Self {
         Issuer { name, url, client_id, scopes }

@@ -1,29 +1,29 @@
-//! What a member says of the jobs of its cluster.
+//! The status of the cluster's jobs.
 
 use serde::{Deserialize, Serialize};
 
 use super::timestamp::Timestamp;
 use crate::Name;
 
-/// A job of the product. One member of the cluster runs it.
+/// The status of an application job, which runs on one member of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct JobStatus {
-    /// The member that runs the job; none while it does not answer, or while another one takes over.
+    /// The member that runs the job. Absent while that member is unresponsive, or during failover to another.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<Name>,
-    /// When the present run began; none between two runs.
+    /// When the current run started. Absent between runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub running_since: Option<Timestamp>,
-    /// When the last run on this member ended.
+    /// When the last run on this member finished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Timestamp>,
-    /// When the job began to fail; none while it works.
+    /// When the job started failing. Absent while it is healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failing_since: Option<Timestamp>,
-    /// Why the last run failed; none if it did not.
+    /// The error of the last run. Absent if it succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }

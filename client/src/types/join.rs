@@ -1,4 +1,4 @@
-//! The request of a joining member, and the answer.
+//! The join request and its response.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +18,13 @@ pub struct JoinRequest {
     pub address: Address,
     /// The joiner's certificate, PEM.
     pub certificate: String,
-    /// Count of internal schema updates it has.
+    /// The number of internal schema migrations that the joiner has.
     #[serde(default)]
     pub schema_internal_version: u64,
-    /// Count of the product's schema updates it has.
+    /// The number of application schema migrations that the joiner has.
     #[serde(default)]
     pub schema_external_version: u64,
-    /// API extensions it has.
+    /// The API extensions that the joiner supports.
     #[serde(default, deserialize_with = "lenient::null_default")]
     pub extensions: Vec<String>,
     /// The secret in the token.
@@ -32,7 +32,7 @@ pub struct JoinRequest {
     pub secret: Secret,
 }
 
-/// What a joiner needs to become a member.
+/// The keys and membership data that a joiner needs to become a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinResponse {
     /// The cluster's certificate, PEM.
@@ -45,7 +45,7 @@ pub struct JoinResponse {
     /// Certificates of additional servers by name.
     #[serde(default, rename = "ClusterAdditionalCerts", deserialize_with = "lenient::null_default")]
     pub cluster_additional_certs: BTreeMap<String, KeyPair>,
-    /// The member that answered.
+    /// The member that responded.
     pub trusted_member: MemberLocal,
     /// The joiner's Raft node id, taken from the log and never reused.
     #[serde(default)]

@@ -1,4 +1,4 @@
-//! What operators tell the cluster about a member: labels, and that it is never to vote.
+//! Member settings that operators control: labels and voter eligibility.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::LabelText;
 /// The labels of a member or a machine, by key.
 pub type Labels = BTreeMap<LabelText, LabelText>;
 
-/// A change of a member's labels. Labels that are left out stay.
+/// An update to a member's labels. Omitted labels are unchanged.
 ///
 /// ```
 /// use microcluster_client::MemberUpdate;
@@ -26,24 +26,25 @@ pub struct MemberUpdate {
     pub labels: BTreeMap<LabelText, Option<LabelText>>,
 }
 
-/// Whether a member may vote.
+/// Whether a member may become a voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
+#[doc(alias = "VoterEligibility")]
 pub struct RoleWish {
     /// The member never becomes a voter or a stand-by.
     pub never_votes: bool,
 }
 
 impl MemberUpdate {
-    /// The same with this label.
+    /// Sets a label.
     #[must_use]
     pub fn label(mut self, key: LabelText, value: LabelText) -> Self {
         self.labels.insert(key, Some(value));
         self
     }
 
-    /// The same, and the label of this key is removed.
+    /// Removes the label with this key.
     #[must_use]
     pub fn without_label(mut self, key: LabelText) -> Self {
         self.labels.insert(key, None);

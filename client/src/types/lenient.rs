@@ -1,4 +1,4 @@
-//! Serde helpers for what Go programs send: `null` for an empty list or map, `""` for no value.
+//! Serde helpers for JSON from Go clients, which send `null` for an empty list or map and `""` for no value.
 
 use std::fmt::Display;
 use std::str::FromStr;

@@ -1,18 +1,18 @@
-//! The levels of a daemon's log.
+//! A daemon's log levels.
 
 use serde::{Deserialize, Serialize};
 
-/// The levels of a daemon's log, until it starts again.
+/// A daemon's log levels. A change lasts until the daemon restarts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct LogLevels {
-    /// A level such as `info`, or levels of parts, such as `warn,microcluster=debug`.
+    /// A level such as `info`, or per-module levels such as `warn,microcluster=debug`.
     pub levels: String,
 }
 
 impl LogLevels {
-    /// These levels.
+    /// Creates the value from a level filter.
     #[must_use]
     pub fn new(levels: impl Into<String>) -> LogLevels {
         LogLevels { levels: levels.into() }

@@ -6,63 +6,64 @@ use super::labels::Labels;
 use super::timestamp::Timestamp;
 use crate::{Address, Fingerprint, Name};
 
-/// A machine that has registered and is no member yet.
+/// A machine that has registered but not yet joined.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct RegistrationRecord {
-    /// The certificate of the machine, which tells machines of one name apart.
+    /// The fingerprint of the machine's certificate, which distinguishes machines with the same name.
     pub fingerprint: Fingerprint,
-    /// The host name of the machine. Several machines can have the same.
+    /// The machine's host name. It need not be unique.
     pub name: Name,
     /// The cluster address that it will have.
     pub address: Address,
-    /// The ticket that it has registered with.
+    /// The ticket that it registered with.
     pub ticket: Name,
-    /// The version of its program.
+    /// The version of its binary.
     pub version: String,
     /// When it registered.
     pub since: Timestamp,
     /// The labels that it will have.
     pub labels: Labels,
-    /// What was decided about it.
+    /// The approval state.
     pub state: RegistrationState,
     /// The name under which an approved machine joins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub joins_as: Option<Name>,
-    /// It was a member before, and was removed. No ticket approves it by itself.
+    /// The machine is a former member that was removed. It is never approved automatically.
     #[serde(default)]
     pub was_removed: bool,
 }
 
-/// What was decided about a machine.
+/// The approval state of a registered machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum RegistrationState {
-    /// Nothing yet.
+    /// The machine is waiting for a decision.
     Waiting,
-    /// It is joining.
+    /// The machine was approved and is joining.
     Approved,
-    /// It is not to join. An approval changes that.
+    /// The machine was rejected. It can still be approved later.
+    #[doc(alias = "Rejected")]
     Refused,
 }
 
-/// Approves a machine.
+/// A request to approve a machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Approval {
-    /// The name of the new member. Without it, the member gets the host name of the machine, and a part of the
-    /// fingerprint if that name is taken.
+    /// The name of the new member. Defaults to the machine's host name, with part of its fingerprint
+    /// appended if that name is taken.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<Name>,
 }
 
 impl Approval {
-    /// An approval under this name.
+    /// Creates an approval that assigns this member name.
     #[must_use]
     pub fn named(name: Name) -> Self {
         Approval { name: Some(name) }
@@ -70,7 +71,7 @@ impl Approval {
 }
 
 impl RegistrationState {
-    /// The state as it is on the wire.
+    /// The wire representation.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -82,7 +83,7 @@ impl RegistrationState {
 }
 
 impl RegistrationRecord {
-    /// A machine about which nothing is decided.
+    /// Creates a registration that is waiting for a decision.
     #[must_use]
     pub fn new(fingerprint: Fingerprint, name: Name, address: Address, ticket: Name) -> Self {
         RegistrationRecord {

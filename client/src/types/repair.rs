@@ -1,10 +1,11 @@
-//! Requests to repair a daemon, over its control socket.
+//! Control socket requests that reset a daemon or change its address.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Address;
 
-/// Makes a daemon forget its cluster, so that it can join or begin a cluster again. The other members are not asked.
+/// A request to reset a daemon to the uninitialised state, so that it can join or bootstrap a cluster
+/// again. The other members are not consulted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -12,19 +13,19 @@ use crate::Address;
 pub struct ResetRequest {
     /// Delete the database instead of keeping it in `database.removed`.
     pub delete_data: bool,
-    /// Reset the daemon even if it is a member of a cluster that works.
+    /// Reset the daemon even if it is a member of a working cluster.
     pub force: bool,
 }
 
 impl ResetRequest {
-    /// Deletes the database, or keeps it in `database.removed`.
+    /// Sets whether to delete the database instead of keeping it in `database.removed`.
     #[must_use]
     pub fn delete_data(mut self, delete_data: bool) -> Self {
         self.delete_data = delete_data;
         self
     }
 
-    /// Resets the daemon even if it is a member of a cluster that works.
+    /// Sets whether to reset the daemon even if it is a member of a working cluster.
     #[must_use]
     pub fn force(mut self, force: bool) -> Self {
         self.force = force;
@@ -32,7 +33,7 @@ impl ResetRequest {
     }
 }
 
-/// Gives a member another cluster address.
+/// A request to change a member's cluster address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AddressRequest {

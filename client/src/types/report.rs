@@ -1,4 +1,4 @@
-//! The status of a member with the fields of later versions; the fields of [`DaemonStatus`] are fixed.
+//! The extensible status of a member. New fields go here, because [`DaemonStatus`] cannot gain any.
 
 use std::collections::BTreeMap;
 
@@ -11,72 +11,73 @@ use super::lenient;
 use super::timestamp::Timestamp;
 use crate::{Address, ClusterName, Name};
 
-/// The whole answer of `/core/1.0/daemon/status`. A daemon of an earlier version leaves out newer fields.
+/// The full response of `/core/1.0/daemon/status`. Daemons of earlier versions omit the newer fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct DaemonReport {
-    /// The fields of every version.
+    /// The fields that every version reports.
     #[serde(flatten)]
     pub status: DaemonStatus,
-    /// The upgrade that this member waits for. Left out while its database serves requests.
+    /// The upgrade that this member is waiting for. Omitted while its database serves requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeStatus>,
-    /// The upgrade that this member has and its cluster lacks, while the member serves with the older versions.
+    /// An upgrade that is installed on this member but not yet applied to the cluster. The member keeps
+    /// serving at the older versions meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coming_upgrade: Option<UpgradeStatus>,
     /// The version of SQLite with which this member applies statements.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sqlite: Option<String>,
-    /// Additional servers that do not listen. The daemon keeps trying to open them.
+    /// Additional servers that are not listening. The daemon keeps trying to open them.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub closed_servers: BTreeMap<Name, ClosedServer>,
     /// The jobs of the cluster by name.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub jobs: BTreeMap<String, JobStatus>,
-    /// The checks of `/readyz` that fail, by name, with their reasons.
+    /// The failing `/readyz` checks by name, with the reasons.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub failed_checks: BTreeMap<String, String>,
-    /// The backups that this member makes by itself. Left out if it makes none.
+    /// The status of this member's scheduled backups. Omitted if none are configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<BackupStatus>,
-    /// The members that answer this one, and that do not reach it at its cluster address.
+    /// The members that this member can reach, but that cannot reach it at its cluster address.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub not_reached_by: Vec<Name>,
-    /// The name that people have given to the cluster. Left out if it has none.
+    /// The cluster's display name. Omitted if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_name: Option<ClusterName>,
-    /// The backups of the cluster in S3. Left out if this member has no bucket.
+    /// The status of the cluster's S3 backups. Omitted if this member has no bucket configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket: Option<BucketStatus>,
-    /// The issuers of OpenID Connect whose keys this member cannot read, by name, with the reasons.
+    /// The OIDC issuers whose keys this member cannot fetch, by name, with the reasons.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub failed_issuers: BTreeMap<Name, String>,
 }
 
-/// The backups that a member makes by itself.
+/// The status of a member's scheduled backups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct BackupStatus {
-    /// When the newest one was made.
+    /// When the latest backup was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub newest: Option<Timestamp>,
-    /// Why there is no new one.
+    /// Why new backups are failing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
 impl BackupStatus {
-    /// What a member says of its backups.
+    /// Creates a backup status.
     #[must_use]
     pub fn new(newest: Option<Timestamp>, error: Option<String>) -> Self {
         BackupStatus { newest, error }
     }
 }
 
-/// An upgrade that a member waits for.
+/// A pending upgrade.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -85,32 +86,32 @@ pub struct UpgradeStatus {
     /// The members that must be upgraded first.
     #[serde(deserialize_with = "lenient::null_default")]
     pub members: Vec<Name>,
-    /// Why the last try to apply the updates failed.
+    /// Why the last attempt to apply the schema migrations failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
 impl UpgradeStatus {
-    /// An upgrade that waits for these members, with the error of the last try.
+    /// Creates the status of an upgrade that is waiting for `members`, with the error of the last attempt.
     #[must_use]
     pub fn new(members: Vec<Name>, error: Option<String>) -> Self {
         UpgradeStatus { members, error }
     }
 }
 
-/// An additional server that does not listen.
+/// An additional server that is not listening.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ClosedServer {
     /// The address that the server should listen on.
     pub address: Address,
-    /// Why the server does not listen.
+    /// Why the server is not listening.
     pub reason: String,
 }
 
 impl DaemonReport {
-    /// A report with only the fields of every version.
+    /// Creates a report with only the fields that every version has.
     #[must_use]
     pub fn new(status: DaemonStatus) -> Self {
         DaemonReport {
@@ -131,7 +132,7 @@ impl DaemonReport {
 }
 
 impl ClosedServer {
-    /// A server that does not listen on `address`, with the reason.
+    /// Creates the status of a server that is not listening on `address`.
     #[must_use]
     pub fn new(address: Address, reason: impl Into<String>) -> Self {
         ClosedServer { address, reason: reason.into() }

@@ -1,23 +1,24 @@
-//! The settings that all members of a cluster share.
+//! Cluster-wide settings.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ClusterName;
 
-/// The settings that all members of the cluster share.
+/// The cluster-wide settings.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct ClusterSettings {
-    /// The name that people have given to the cluster. Left out if it has none.
+    /// The cluster's display name. Omitted if it has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<ClusterName>,
-    /// How many members vote, an odd number. In a smaller cluster fewer members vote.
+    /// The target number of voters, which is odd. A smaller cluster has fewer voters.
     pub voters: u64,
-    /// How many members stand by to replace a voter.
+    /// The target number of stand-bys, which are ready to replace a voter.
     pub stand_bys: u64,
-    /// An upgrade goes on without a member that has been silent for so many seconds. 0, and left out, if it waits.
+    /// The number of seconds after which an upgrade proceeds without an unresponsive member. 0, and
+    /// omitted, if upgrades wait indefinitely.
     #[serde(skip_serializing_if = "is_zero")]
     pub upgrade_without_after_seconds: u64,
 }
@@ -26,7 +27,7 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// A change of the cluster's settings. A setting that is left out stays.
+/// An update to the cluster-wide settings. Omitted settings are unchanged.
 ///
 /// ```
 /// use microcluster_client::ClusterSettingsUpdate;
@@ -39,43 +40,45 @@ fn is_zero(number: &u64) -> bool {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ClusterSettingsUpdate {
-    /// The name of the cluster, for people.
+    /// The cluster's display name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<ClusterName>,
-    /// How many members vote, an odd number.
+    /// The target number of voters. Must be odd.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub voters: Option<u64>,
-    /// How many members stand by to replace a voter.
+    /// The target number of stand-bys, which are ready to replace a voter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stand_bys: Option<u64>,
-    /// An upgrade goes on without a member that has been silent for so many seconds; 0 if it is to wait.
+    /// The number of seconds after which an upgrade proceeds without an unresponsive member; 0 to wait
+    /// indefinitely.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade_without_after_seconds: Option<u64>,
 }
 
 impl ClusterSettingsUpdate {
-    /// The same with this name for the cluster.
+    /// Sets the cluster's display name.
     #[must_use]
     pub fn name(mut self, name: ClusterName) -> Self {
         self.name = Some(name);
         self
     }
 
-    /// The same with this number of voters.
+    /// Sets the target number of voters.
     #[must_use]
     pub fn voters(mut self, count: u64) -> Self {
         self.voters = Some(count);
         self
     }
 
-    /// The same with this number of stand-bys.
+    /// Sets the target number of stand-bys.
     #[must_use]
     pub fn stand_bys(mut self, count: u64) -> Self {
         self.stand_bys = Some(count);
         self
     }
 
-    /// The same with the silence after which an upgrade goes on without a member; 0 if it is to wait.
+    /// Sets the number of seconds after which an upgrade proceeds without an unresponsive member; 0
+    /// waits indefinitely.
     #[must_use]
     pub fn upgrade_without_after_seconds(mut self, seconds: u64) -> Self {
         self.upgrade_without_after_seconds = Some(seconds);

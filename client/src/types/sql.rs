@@ -1,4 +1,4 @@
-//! SQL over REST.
+//! Requests and results of the SQL endpoint.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -11,30 +11,31 @@ use super::lenient;
 pub struct SqlRequest {
     /// One or more statements.
     pub query: String,
-    /// Values for `?1`, `?2`, …: null, true, false, a number or a text. A blob is the text `x'…'`, as in results, or
-    /// `{"blob": "…"}` with its hexadecimal digits. A text that looks like a blob is `{"text": "x'…'"}`.
+    /// Values for `?1`, `?2`, …: null, a boolean, a number or a string. Pass a blob as the string
+    /// `x'…'`, as in results, or as `{"blob": "…"}` with hexadecimal digits. Pass a string that looks
+    /// like a blob as `{"text": "x'…'"}`.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "lenient::null_default")]
     pub parameters: Vec<Value>,
-    /// How fresh rows have to be.
+    /// The read consistency level.
     #[serde(default, deserialize_with = "lenient::null_default")]
     #[serde(skip_serializing_if = "Consistency::is_default")]
     pub consistency: Consistency,
 }
 
 impl SqlRequest {
-    /// Statements without parameters, read linearizably.
+    /// Creates a request with no parameters and linearizable reads.
     pub fn new(query: impl Into<String>) -> Self {
         SqlRequest { query: query.into(), ..SqlRequest::default() }
     }
 
-    /// The same with values for its parameters.
+    /// Sets the parameter values.
     #[must_use]
     pub fn with_parameters(mut self, parameters: Vec<Value>) -> Self {
         self.parameters = parameters;
         self
     }
 
-    /// The same with this consistency.
+    /// Sets the read consistency level.
     #[must_use]
     pub fn with_consistency(mut self, consistency: Consistency) -> Self {
         self.consistency = consistency;
@@ -59,10 +60,11 @@ impl SqlRequest {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct SqlBatch {
-    /// The statements, in their order.
+    /// The statements, in execution order.
     pub statements: Vec<SqlStatement>,
-    /// The statements are a piece of a longer text. `BEGIN` and `PRAGMA foreign_keys=OFF` may end in a later piece, and
-    /// the daemon does not check foreign keys that are off at the end of a piece.
+    /// Marks the statements as one chunk of a longer script. A `BEGIN` or `PRAGMA foreign_keys=OFF` may
+    /// then be closed in a later chunk, and the daemon skips the foreign key check if foreign keys are
+    /// off at the end of the chunk.
     #[serde(default, skip_serializing_if = "is_false")]
     pub piece: bool,
 }
@@ -72,7 +74,7 @@ pub struct SqlBatch {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct SqlStatement {
-    /// The statement. Without parameters it may be a text of any number of statements.
+    /// The statement. Without parameters, it may be a script of any number of statements.
     pub query: String,
     /// Values for `?1`, `?2`, …, as in a [`SqlRequest`].
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "lenient::null_default")]
@@ -80,19 +82,19 @@ pub struct SqlStatement {
 }
 
 impl SqlBatch {
-    /// These statements, in their order.
+    /// Creates a batch that runs these statements in order.
     pub fn new(statements: Vec<SqlStatement>) -> Self {
         SqlBatch { statements, piece: false }
     }
 }
 
 impl SqlStatement {
-    /// A statement without parameters.
+    /// Creates a statement without parameters.
     pub fn new(query: impl Into<String>) -> Self {
         SqlStatement { query: query.into(), parameters: Vec::new() }
     }
 
-    /// The same with values for its parameters.
+    /// Sets the parameter values.
     #[must_use]
     pub fn with_parameters(mut self, parameters: Vec<Value>) -> Self {
         self.parameters = parameters;
@@ -105,20 +107,20 @@ fn is_false(flag: &bool) -> bool {
     !*flag
 }
 
-/// How fresh the rows of a read have to be.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Consistency {
-    /// The rows include every write that was acknowledged before the request, on any member.
+    /// The read sees every write that any member acknowledged before the request.
     #[default]
     Linearizable,
-    /// The rows are those of this member, which asks no other member.
+    /// The read uses this member's copy without contacting other members, so it may be stale.
     Local,
 }
 
 impl Consistency {
-    /// Whether it may be left out on the wire.
+    /// Whether this is the default, which may be omitted on the wire.
     fn is_default(&self) -> bool {
         *self == Consistency::default()
     }
@@ -146,14 +148,14 @@ impl IntoIterator for SqlResults {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SqlResult {
-    /// Whether there are rows.
+    /// Whether the statement returns rows.
     #[serde(rename = "type")]
     pub kind: SqlResultType,
     /// The names of the columns; `null` without rows.
     pub columns: Option<Vec<String>>,
-    /// The rows; integers are exact to 64 bits, a blob is the text `x'…'`; `null` without rows.
+    /// The rows, or `null` without rows. Integers are exact to 64 bits, and a blob is the string `x'…'`.
     pub rows: Option<Vec<Vec<Value>>>,
-    /// How many rows the statement wrote, also with `RETURNING`.
+    /// The number of rows that the statement wrote, including with `RETURNING`.
     pub rows_affected: u64,
 }
 
@@ -169,25 +171,25 @@ pub enum SqlResultType {
 }
 
 impl SqlResult {
-    /// A result with rows.
+    /// Creates a result with rows.
     #[must_use]
     pub fn select(columns: Vec<String>, rows: Vec<Vec<Value>>) -> Self {
         let (columns, rows) = (Some(columns), Some(rows));
         SqlResult { kind: SqlResultType::Select, columns, rows, rows_affected: 0 }
     }
 
-    /// A result without rows.
+    /// Creates a result without rows.
     #[must_use]
     pub fn exec(rows_affected: u64) -> Self {
         SqlResult { kind: SqlResultType::Exec, columns: None, rows: None, rows_affected }
     }
 }
 
-/// The database as SQL.
+/// An SQL dump of the database.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SqlDump {
-    /// Statements that restore it.
+    /// The statements that recreate the database.
     pub text: String,
 }
 

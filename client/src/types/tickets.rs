@@ -1,4 +1,4 @@
-//! Tickets: machines of one image register with the same one.
+//! Requests and records for tickets, with which machines register to join a cluster.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::lenient;
 use super::timestamp::Timestamp;
 use crate::{HostAddress, LabelText, Name};
 
-/// Asks for a new ticket.
+/// A request to create a ticket.
 ///
 /// ```
 /// use std::time::Duration;
@@ -27,20 +27,20 @@ use crate::{HostAddress, LabelText, Name};
 pub struct TicketRequest {
     /// The name of the ticket.
     pub name: Name,
-    /// How long machines can register with it, in nanoseconds on the wire; none (0) for ever.
+    /// The ticket's lifetime, in nanoseconds on the wire. None (0) means that it never expires.
     #[serde(default, with = "lenient::nanoseconds")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::nanoseconds"))]
     pub expire_after: Option<Duration>,
-    /// How many machines can register with it; 0 for any number.
+    /// The maximum number of machines that can register with it; 0 means unlimited.
     #[serde(default)]
     pub uses: u64,
-    /// The labels of members that have registered with it.
+    /// The labels given to members that register with it.
     #[serde(default, deserialize_with = "lenient::null_default")]
     pub labels: Labels,
-    /// Where the machines find the cluster; none for the present members.
+    /// The addresses at which machines contact the cluster. Defaults to those of the current members.
     #[serde(default, deserialize_with = "lenient::null_default")]
     pub addresses: Vec<HostAddress>,
-    /// Approves its machines by itself. Needs an expiry and a number of uses.
+    /// Whether machines are approved automatically. Requires an expiry and a limit on uses.
     #[serde(default)]
     pub approve: bool,
 }
@@ -52,59 +52,60 @@ pub struct TicketRequest {
 pub struct TicketRecord {
     /// The name of the ticket.
     pub name: Name,
-    /// When it was made.
+    /// When it was created.
     pub created_at: Timestamp,
-    /// Until when machines can register with it; the first second of the year 1 for ever.
+    /// When the ticket expires; `0001-01-01T00:00:00Z` means never.
     pub expires_at: Timestamp,
-    /// How many machines can register with it; 0 for any number.
+    /// The maximum number of machines that can register with it; 0 means unlimited.
     pub uses_max: u64,
-    /// How many machines were approved.
+    /// The number of approved machines.
     pub uses: u64,
-    /// How many machines wait for their approval.
+    /// The number of machines waiting for approval.
     pub waiting: u64,
-    /// The labels of members that have registered with it.
+    /// The labels given to members that register with it.
     pub labels: Labels,
-    /// Approves its machines by itself.
+    /// Whether machines are approved automatically.
     pub approve: bool,
 }
 
 impl TicketRequest {
-    /// A ticket for any number of machines, which does not expire.
+    /// Creates a request for a ticket with unlimited uses and no expiry.
     #[must_use]
     pub fn new(name: Name) -> Self {
         let (labels, addresses) = (Labels::new(), Vec::new());
         TicketRequest { name, expire_after: None, uses: 0, labels, addresses, approve: false }
     }
 
-    /// The same for a ticket that expires after this time.
+    /// Sets the ticket's lifetime.
     #[must_use]
     pub fn expire_after(mut self, duration: Duration) -> Self {
         self.expire_after = Some(duration);
         self
     }
 
-    /// The same for this number of machines.
+    /// Limits the number of machines that can use the ticket.
     #[must_use]
     pub fn uses(mut self, count: u64) -> Self {
         self.uses = count;
         self
     }
 
-    /// The same with a label for the new members.
+    /// Adds a label for the new members.
     #[must_use]
     pub fn label(mut self, key: LabelText, value: LabelText) -> Self {
         self.labels.insert(key, value);
         self
     }
 
-    /// The same with addresses that outlive the present members.
+    /// Sets the addresses at which machines contact the cluster. Use addresses that outlive the current
+    /// members.
     #[must_use]
     pub fn addresses(mut self, addresses: impl IntoIterator<Item = HostAddress>) -> Self {
         self.addresses = addresses.into_iter().collect();
         self
     }
 
-    /// The same for a ticket that approves its machines by itself.
+    /// Approves machines automatically.
     #[must_use]
     pub fn approve(mut self) -> Self {
         self.approve = true;
@@ -113,7 +114,7 @@ impl TicketRequest {
 }
 
 impl TicketRecord {
-    /// What a daemon answers about a new ticket.
+    /// Creates the record of a new ticket.
     #[must_use]
     pub fn new(name: Name, created_at: Timestamp, expires_at: Timestamp) -> Self {
         let labels = Labels::new();

@@ -1,4 +1,4 @@
-//! A point in time as the API writes it.
+//! The API's timestamp type.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,12 +10,11 @@ use time::{OffsetDateTime, UtcOffset};
 
 use crate::names::serde_as_text;
 
-/// A point in time: RFC 3339, UTC. As in the API of the Go implementation, the first second of the
-/// year 1 means "never".
+/// An RFC 3339 timestamp in UTC. As in the Go implementation's API, `0001-01-01T00:00:00Z` means "never".
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(OffsetDateTime);
 
-/// The text is not an RFC 3339 time.
+/// An error from parsing an RFC 3339 timestamp.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a time; give it as in 2026-01-31T12:00:00Z (RFC 3339)")]
 pub struct TimestampError {
@@ -26,7 +25,7 @@ impl Timestamp {
     /// "Never", `0001-01-01T00:00:00Z`.
     pub const ZERO: Timestamp = Timestamp(datetime!(0001-01-01 0:00 UTC));
 
-    /// The time on this machine's clock.
+    /// The current time on the local clock.
     #[must_use]
     pub fn now() -> Self {
         SystemTime::now().into()
@@ -52,13 +51,13 @@ impl Timestamp {
         (self.0 - earlier.0).try_into().ok()
     }
 
-    /// Seconds since 1970, negative before.
+    /// Seconds since the Unix epoch; negative for earlier times.
     #[must_use]
     pub fn unix_seconds(self) -> i64 {
         self.0.unix_timestamp()
     }
 
-    /// The time that many seconds after 1970, or `None` outside the years 0 to 9999.
+    /// Converts seconds since the Unix epoch. Returns `None` outside the years 0 to 9999.
     #[must_use]
     pub fn from_unix_seconds(seconds: i64) -> Option<Self> {
         let time = OffsetDateTime::from_unix_timestamp(seconds).ok()?;
@@ -72,7 +71,7 @@ impl Default for Timestamp {
     }
 }
 
-/// A time before the year 0 becomes "never", because RFC 3339 cannot write it.
+/// A time before the year 0 becomes "never", because RFC 3339 cannot represent it.
 impl From<SystemTime> for Timestamp {
     fn from(time: SystemTime) -> Self {
         let time = OffsetDateTime::from(time);

@@ -1,34 +1,36 @@
-//! Where an upgrade of the cluster stands.
+//! The progress of a rolling upgrade.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Name;
 
-/// The state of an upgrade, as one member sees it.
+/// The progress of an upgrade, as seen by one member.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct UpgradeReport {
-    /// The cluster has the newest versions of any member. Members that it went on without may still lack them.
+    /// The cluster is at the newest versions that any member has. Members that the upgrade skipped may
+    /// still be behind.
     pub is_complete: bool,
-    /// The member that answers has done its part, and no update is about to be applied: the next member can restart.
+    /// The responding member has finished its step and no migration is about to be applied, so the next
+    /// member can restart.
     pub is_settled: bool,
-    /// The versions that the cluster has, in words.
+    /// The cluster's current versions, in human-readable form.
     pub cluster: String,
-    /// The newest versions of any member, in words.
+    /// The newest versions on any member, in human-readable form.
     pub target: String,
     /// The members, by name.
     pub members: Vec<UpgradeMember>,
-    /// The member that is best upgraded next.
+    /// The recommended member to upgrade next.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Name>,
-    /// The members that the upgrade waits for, and that do not answer.
+    /// The unresponsive members that block the upgrade.
     pub blocked_by: Vec<Name>,
-    /// Why the last try to apply the updates failed.
+    /// Why the last attempt to apply the schema migrations failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// What clients will notice of the remaining steps, in sentences.
+    /// Human-readable descriptions of the interruptions that clients will see during the remaining steps.
     pub pauses: Vec<String>,
 }
 
@@ -39,25 +41,25 @@ pub struct UpgradeReport {
 pub struct UpgradeMember {
     /// Its name.
     pub name: Name,
-    /// The version of its product. Left out if it does not answer.
+    /// Its application version. Omitted if the member is unresponsive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// It has the newest schema, API extensions and SQLite of any member.
+    /// Whether it has the newest schema, API extensions and SQLite version of any member.
     pub is_upgraded: bool,
-    /// The upgrade goes on, or went on, without it.
+    /// Whether the upgrade is skipping, or has skipped, this member.
     pub is_left_out: bool,
-    /// It answers now.
+    /// Whether it is responding.
     pub answers: bool,
-    /// Its product has started.
+    /// Whether its application has started.
     pub serves: bool,
-    /// It is a voter.
+    /// Whether it is a voter.
     pub votes: bool,
-    /// It is the leader.
+    /// Whether it is the leader.
     pub leads: bool,
 }
 
 impl UpgradeMember {
-    /// A member that is not upgraded, and does not answer.
+    /// Creates the entry of a member that is unresponsive and not upgraded.
     #[must_use]
     pub fn new(name: Name) -> Self {
         UpgradeMember {
@@ -73,12 +75,12 @@ impl UpgradeMember {
     }
 }
 
-/// Lets an upgrade go on.
+/// A request to let an upgrade proceed without some members.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct UpgradeRequest {
-    /// The members that the upgrade no longer waits for, as long as they do not answer.
+    /// The members to skip for as long as they are unresponsive.
     pub without: Vec<Name>,
 }

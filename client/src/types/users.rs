@@ -1,4 +1,4 @@
-//! Users of a cluster: people and programs that are no members.
+//! Users and their credentials. A user is a person or client that is not a cluster member.
 
 use std::time::Duration;
 
@@ -8,29 +8,29 @@ use super::lenient;
 use super::timestamp::Timestamp;
 use crate::{Fingerprint, Name, Secret};
 
-/// A user of the cluster, and how the user can prove the identity.
+/// A user of the cluster, with their credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct UserRecord {
     /// The name of the user.
     pub name: Name,
-    /// The groups of the user, which decide what the user may do.
+    /// The user's groups, which determine their permissions.
     pub groups: Vec<Name>,
-    /// The credentials that are valid now, oldest first.
+    /// The currently valid credentials, oldest first.
     pub credentials: Vec<CredentialRecord>,
 }
 
-/// A credential of a user. Each can be revoked alone.
+/// A user's credential. Each can be revoked individually.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct CredentialRecord {
-    /// The SHA-256 of the certificate or of the token. It names the credential, and is no secret.
+    /// The SHA-256 of the certificate or token. It identifies the credential and is not secret.
     pub fingerprint: Fingerprint,
-    /// What it is.
+    /// The kind of credential.
     pub kind: CredentialKind,
-    /// When it was made.
+    /// When it was created.
     pub created_at: Timestamp,
     /// When it expires.
     pub expires_at: Timestamp,
@@ -46,13 +46,13 @@ pub enum CredentialKind {
     Certificate,
     /// A bearer token.
     Token,
-    /// The cookie of a browser.
+    /// A browser session cookie.
     Session,
-    /// An invitation that was not accepted yet. It gives no access by itself.
+    /// An invitation that has not been accepted yet. It grants no access by itself.
     Invitation,
 }
 
-/// Asks for a new user, or for another credential of a user.
+/// A request to create a user, or to add a credential to an existing one.
 ///
 /// ```
 /// use std::time::Duration;
@@ -70,20 +70,20 @@ pub enum CredentialKind {
 pub struct UserRequest {
     /// The name of the user.
     pub name: Name,
-    /// The groups of a new user. For a user that exists: none, or the groups that the user has.
+    /// The groups of a new user. For an existing user, this must be empty or match the current groups.
     #[serde(default, deserialize_with = "lenient::null_default")]
     pub groups: Vec<Name>,
-    /// Whether the answer is a bearer token instead of an invitation.
+    /// Whether to return a bearer token instead of an invitation.
     #[serde(default)]
     pub token: bool,
-    /// How long the user has access with this credential, in nanoseconds on the wire; none (0) for the default: 365 days
-    /// by invitation, 30 days by token.
+    /// The credential's lifetime, in nanoseconds on the wire. None (0) selects the default: 365 days
+    /// for access by invitation, 30 days for a token.
     #[serde(default, with = "lenient::nanoseconds")]
     #[cfg_attr(feature = "schema", schemars(schema_with = "crate::schema::nanoseconds"))]
     pub expire_after: Option<Duration>,
 }
 
-/// Accepts an invitation. The certificate of the connection becomes a credential of the user.
+/// A request to accept an invitation. The connection's client certificate becomes a credential of the user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -106,15 +106,17 @@ pub struct SignedIn {
 }
 
 impl UserRecord {
-    /// What a daemon answers.
+    /// Creates a user record.
     #[must_use]
     pub fn new(name: Name, groups: Vec<Name>, credentials: Vec<CredentialRecord>) -> Self {
         UserRecord { name, groups, credentials }
     }
 
-    /// The certificates and tokens that end soon or have ended lately, unless the user got a later one of that kind.
-    /// "Soon" is the last quarter of their time, 30 days at most. Those for less than a week are meant to end.
+    /// Returns the certificates and tokens that expire soon or expired recently, and have no later
+    /// replacement of the same kind. "Soon" means the last quarter of the lifetime, up to 30 days.
+    /// Credentials with a lifetime under a week are short-lived by design and are not reported.
     #[must_use]
+    #[doc(alias = "expiring")]
     pub fn ending(&self, now: Timestamp) -> Vec<&CredentialRecord> {
         const DAY: Duration = Duration::from_secs(24 * 3600);
         let is_followed = |one: &CredentialRecord| {
@@ -134,7 +136,7 @@ impl UserRecord {
 }
 
 impl CredentialRecord {
-    /// What a daemon answers.
+    /// Creates a credential record.
     #[must_use]
     pub fn new(fingerprint: Fingerprint, kind: CredentialKind, created_at: Timestamp, expires_at: Timestamp) -> Self {
         CredentialRecord { fingerprint, kind, created_at, expires_at }
@@ -142,7 +144,7 @@ impl CredentialRecord {
 }
 
 impl CredentialKind {
-    /// The kind as it is on the wire.
+    /// The wire representation.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -155,26 +157,26 @@ impl CredentialKind {
 }
 
 impl UserRequest {
-    /// An invitation for a user.
+    /// Creates a request for an invitation.
     #[must_use]
     pub fn invitation(name: Name) -> Self {
         UserRequest { name, groups: Vec::new(), token: false, expire_after: None }
     }
 
-    /// A bearer token for a user.
+    /// Creates a request for a bearer token.
     #[must_use]
     pub fn token(name: Name) -> Self {
         UserRequest { token: true, ..UserRequest::invitation(name) }
     }
 
-    /// The same with the groups of the user.
+    /// Sets the user's groups.
     #[must_use]
     pub fn groups(mut self, groups: impl IntoIterator<Item = Name>) -> Self {
         self.groups = groups.into_iter().collect();
         self
     }
 
-    /// The same for a credential that expires after this time.
+    /// Sets the credential's lifetime.
     #[must_use]
     pub fn expire_after(mut self, duration: Duration) -> Self {
         self.expire_after = Some(duration);
@@ -183,7 +185,7 @@ impl UserRequest {
 }
 
 impl InvitationRequest {
-    /// Accepts the invitation with this secret.
+    /// Creates a request to accept the invitation with this secret.
     #[must_use]
     pub fn new(secret: Secret) -> Self {
         InvitationRequest { secret }
@@ -191,7 +193,7 @@ impl InvitationRequest {
 }
 
 impl SignedIn {
-    /// What a daemon answers.
+    /// Creates the response.
     #[must_use]
     pub fn new(name: Name, groups: Vec<Name>, expires_at: Timestamp) -> Self {
         SignedIn { name, groups, expires_at }

@@ -1,4 +1,4 @@
-//! A server for the tests: a closure answers, and the server records the requests.
+//! A test server that responds through a closure and records the requests.
 
 use std::io;
 use std::sync::{Arc, Mutex};
