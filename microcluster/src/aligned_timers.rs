@@ -1,5 +1,5 @@
-//! Periodic timers that fire at the same moments, so that an idle process wakes once for all of them: waking costs it
-//! more than the checks do.
+//! Periodic timers that fire together, so that an idle process wakes once for all of them. A wakeup
+//! costs more than the checks themselves.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Exponential backoff for work that is tried at regular occasions.
+//! Exponential backoff for periodic work, counted in skipped ticks rather than in time.
 
 /// Most occasions that are skipped between two tries.
 const PAUSE_MAX: u32 = 64;
@@ -19,14 +19,14 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// Whether to try at this occasion.
+    /// Whether to attempt the work on this tick.
     pub fn is_time(&mut self) -> bool {
         let is_time = self.pause == 0;
         self.pause = self.pause.saturating_sub(1);
         is_time
     }
 
-    /// Records the result of a try.
+    /// Records the result of an attempt.
     pub fn note(&mut self, was_useful: bool) {
         if was_useful {
             *self = Backoff::default();

@@ -1,4 +1,4 @@
-//! The cluster as one of its members sees it and changes it: member rows, Raft membership, trust.
+//! A member's view of its cluster and the operations on it: member rows, Raft membership and trust.
 
 pub(crate) mod ask;
 pub(crate) mod certificates;

@@ -1,4 +1,4 @@
-//! The daemon: a handle on it, the main loop that changes its state, and its stop.
+//! The daemon's handle, main loop and shutdown.
 
 mod certificates;
 mod error;
@@ -51,7 +51,7 @@ const INIT_STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Most commands that wait for the main loop.
 const COMMANDS_MAX: usize = 16;
 
-/// A daemon that runs in this process. It goes on when the handle is dropped.
+/// A handle to a daemon that runs in this process. Dropping the handle does not stop the daemon.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -70,19 +70,19 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// The daemon as its handlers see it.
+    /// The state that the daemon's handlers receive.
     #[must_use]
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// Asks the daemon to stop. [`Handle::wait`] returns when it has stopped.
+    /// Starts a graceful shutdown. [`Handle::wait`] returns once the daemon has stopped.
     pub async fn shutdown(&self) {
         // This fails only if the daemon has stopped already.
         self.control.send(Internal::Stop).await.ok();
     }
 
-    /// Makes the daemon read its certificates again. Connections stay open.
+    /// Reloads the daemon's certificates. Open connections are not affected.
     pub async fn reload(&self) {
         self.control.send(Internal::Reload).await.ok();
     }
@@ -90,7 +90,7 @@ impl Handle {
     /// Waits until the daemon has stopped.
     ///
     /// # Errors
-    /// The error that stopped the daemon, if there was one.
+    /// The fatal error that stopped the daemon, if any.
     pub async fn wait(mut self) -> Result<(), Fatal> {
         self.finished().await
     }
@@ -137,7 +137,7 @@ async fn run_until_ended(product: Product) -> Result<(), RunError> {
     }
 }
 
-/// What the main loop is told by the handle and by its own tasks. The API sends [`Command`]s.
+/// Messages to the main loop from the handle and from its own tasks. The API sends [`Command`]s.
 #[derive(Debug)]
 enum Internal {
     Stop,
@@ -217,7 +217,7 @@ impl Core {
             }
         };
         if let Err(fatal) = &ended {
-            tracing::error!(error = %Chain(fatal), "an error stops the daemon");
+            tracing::error!(error = %Chain(fatal), "stopping the daemon because of a fatal error");
         }
         notify::stopping();
         self.stop().await;
@@ -287,8 +287,8 @@ async fn hand_over(node: &Node) {
     }
     match tokio::time::timeout(TRANSFER_TIMEOUT, node.hand_over()).await {
         Ok(Ok(())) => {}
-        Ok(Err(e)) => tracing::warn!(error = %e, "leadership was not handed over"),
-        Err(_) => tracing::warn!("leadership was not handed over in time"),
+        Ok(Err(e)) => tracing::warn!(error = %e, "cannot transfer leadership"),
+        Err(_) => tracing::warn!("the leadership transfer timed out"),
     }
 }
 
@@ -304,7 +304,7 @@ impl CoreShared {
             match shared.product.hooks.run(&shared.state, None, Event::OnStart).await {
                 Ok(()) => shared.state.set_started(),
                 Err(HookError::Stopped { .. }) => {}
-                Err(e) => shared.give_up(Fatal::new("the product's hook on_start failed").caused_by(e)).await,
+                Err(e) => shared.give_up(Fatal::new("the application's hook on_start failed").caused_by(e)).await,
             }
         });
     }
@@ -321,7 +321,7 @@ impl CoreShared {
             return;
         }
         if let Err(e) = self.product.hooks.run_within(&self.state, None, Event::OnStop, limit).await {
-            tracing::error!(error = %Chain(&e), "a hook failed while the daemon stopped");
+            tracing::error!(error = %Chain(&e), "a hook failed during shutdown");
         }
     }
 

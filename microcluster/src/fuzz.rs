@@ -1,4 +1,4 @@
-//! Almost valid inputs for the tests of parsers. doc/architecture.md lists these tests.
+//! Mutated, nearly valid inputs for fuzz tests of parsers.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use proptest::prelude::*;

@@ -1,7 +1,7 @@
-//! Gives memory back to the system once work is done.
+//! Returns freed memory to the operating system once the daemon is idle.
 //!
-//! The C library keeps free memory below a block that is still in use: after 256 clients that was a quarter of a
-//! daemon's memory.
+//! The C allocator retains free memory below a block that is still in use. After serving 256 clients,
+//! that was a quarter of a daemon's memory.
 
 use std::future::Future;
 use std::time::Duration;

@@ -1,6 +1,7 @@
-//! Sign-in with OpenID Connect: the issuers that a daemon trusts, and the check of their tokens.
+//! Single sign-on (SSO) with OpenID Connect (OIDC): trusted issuers and token verification.
 //!
-//! A member checks a token alone, with the public keys of the issuer. The cluster stores nothing about these users.
+//! A member verifies a token locally with the issuer's public keys. The cluster stores nothing about
+//! these users.
 
 mod discovery;
 mod keeper;
@@ -24,8 +25,8 @@ pub use discovery::{Discovery, DiscoveryError};
 pub use settings::IssuersError;
 pub(crate) use token::{TokenError, Verified, is_jwt};
 
-/// The issuers of OpenID Connect whose users may sign in. The page *Sign-in with OpenID Connect* of the handbook
-/// describes their file.
+/// The OpenID Connect (OIDC) issuers whose users may authenticate. The handbook's `doc/sign-in.md`
+/// describes the file format.
 ///
 /// ```no_run
 /// use microcluster::{Daemon, Issuers};
@@ -35,6 +36,7 @@ pub(crate) use token::{TokenError, Verified, is_jwt};
 /// # Ok::<(), microcluster::IssuersError>(())
 /// ```
 #[derive(Debug)]
+#[doc(alias("OIDC", "SSO"))]
 pub struct Issuers(Vec<Issuer>);
 
 #[derive(Debug)]
@@ -44,10 +46,11 @@ struct Issuer {
 }
 
 impl Issuers {
-    /// Reads the issuers from a file in YAML. Asks none of them yet, so a daemon starts while an issuer is down.
+    /// Reads the issuers from a YAML file. No issuer is contacted yet, so a daemon can start while an
+    /// issuer is down.
     ///
     /// # Errors
-    /// When the file cannot be read, or has a mistake.
+    /// Fails if the file is unreadable or invalid.
     pub fn read(path: impl AsRef<Path>) -> Result<Issuers, IssuersError> {
         let path = path.as_ref();
         let issuer = |settings: IssuerSettings| {
@@ -84,7 +87,8 @@ impl Issuers {
 
     pub(crate) fn measure(&self, into: &Metrics) {
         for Issuer { settings, keys } in &self.0 {
-            let failed = into.gauge("microcluster_issuer_failed", "1 if this member cannot read the keys of an issuer");
+            let failed =
+                into.gauge("microcluster_issuer_failed", "1 if this member cannot fetch the keys of an OIDC issuer");
             failed.with("issuer", &settings.name).set(number(keys.failure().is_some().into()));
         }
     }

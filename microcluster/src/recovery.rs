@@ -1,9 +1,9 @@
-//! Recovery of a cluster that has lost its quorum for good: lists the members on a disk, changes them on the member
-//! with the newest log, and makes the archive for the other members.
+//! Disaster recovery after a permanent loss of quorum: lists the members on disk, reconfigures them on
+//! the member with the newest log, and creates the archive for the other members.
 //!
-//! A crash at any moment leaves the old state or the new one. A recovery makes the new database in the folder
-//! `recovering`, beside the old one. The rename of that folder to `recovered` decides the recovery. Then
-//! `folder::finish` moves the files to their places, now or at the next start.
+//! A crash at any point leaves either the old state or the new one. A recovery builds the new database
+//! in the directory `recovering`, next to the old one. Renaming that directory to `recovered` commits
+//! the recovery. `folder::finish` then moves the files into place, immediately or at the next start.
 
 mod archive;
 mod error;
@@ -36,7 +36,7 @@ pub(crate) use restore::{RestoreError, restore};
 pub(crate) use survivor::without;
 pub(crate) use take::{TakeError, take};
 
-/// A position in the Raft log. A higher term is newer; in the same term, a higher index.
+/// A position in the Raft log. Positions are ordered by term, then by index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct LogPosition {
     /// The term of the entry.
@@ -45,14 +45,14 @@ pub struct LogPosition {
     pub index: u64,
 }
 
-/// The cluster as a state directory knows it.
+/// The cluster's membership as recorded in a state directory.
 #[derive(Clone, Debug)]
 pub struct LocalMembers {
     /// The members, by name.
     pub members: Vec<RaftMember>,
-    /// The last entry of the log. Recover the cluster on the member where it is newest.
+    /// The last log entry. Recover the cluster on the member where this is newest.
     pub log: LogPosition,
-    /// Signs that another member has a newer log.
+    /// Warnings that another member may have a newer log.
     pub warnings: Vec<String>,
 }
 
@@ -62,11 +62,11 @@ pub struct LocalMembers {
 pub struct Recovery {
     /// The member that the cluster was recovered on.
     pub name: Name,
-    /// The members as they are now.
+    /// The members after the recovery.
     pub members: Vec<RaftMember>,
     /// The backup of the old database.
     pub backup: PathBuf,
-    /// The archive for the state directories of the other members. They need it before they start.
+    /// The recovery archive. Copy it into the other members' state directories before they start.
     pub archive: PathBuf,
 }
 
@@ -92,7 +92,8 @@ pub(crate) fn local(path: &Path) -> Result<LocalMembers, RecoverError> {
     })
 }
 
-/// A recovery that is prepared and not carried out. It holds the daemon's lock. Dropping it changes nothing.
+/// A prepared recovery that has not been committed. It holds the lock on the state directory. Dropping
+/// it changes nothing.
 #[derive(Debug)]
 pub struct PreparedRecovery {
     config: MemberConfig,
@@ -148,21 +149,21 @@ impl PreparedRecovery {
         LogPosition::of(&self.outline)
     }
 
-    /// Signs that another member has a newer log.
+    /// Warnings that another member may have a newer log.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         warnings(&self.outline, &self.config)
     }
 
-    /// Checks whether the cluster can go on with these members.
+    /// Validates a member list for the recovery.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// [`MembersError`] says why the list is invalid.
     pub fn check(&self, members: &[RaftMember]) -> Result<(), MembersError> {
         check(&self.present, &self.rows, members)
     }
 
-    /// Carries out the recovery with these members. The daemon can start afterwards.
+    /// Performs the recovery with these members. The daemon can be started afterwards.
     ///
     /// # Errors
     /// See [`RecoverError`].

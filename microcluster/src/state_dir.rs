@@ -1,4 +1,4 @@
-//! The state directory: its lock, and where its files are.
+//! The state directory: its lock and file layout.
 
 mod files;
 mod reset;
@@ -126,7 +126,7 @@ impl StateDir {
         write_file(&path, text.as_bytes(), MODE_PUBLIC)?;
         if let Err(e) = self.copy_daemon_config() {
             // The next start copies it.
-            tracing::warn!(error = %Chain(&e), "daemon.yaml is not copied into the folder of the database");
+            tracing::warn!(error = %Chain(&e), "cannot copy daemon.yaml into the database directory");
         }
         Ok(())
     }

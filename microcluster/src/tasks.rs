@@ -1,4 +1,4 @@
-//! The one place that spawns: every task has an owner that stops and joins it.
+//! Task supervision. All tasks are spawned here, so that each has an owner that cancels and joins it.
 
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -40,7 +40,7 @@ pub(crate) enum TaskLost {
         task: &'static str,
     },
     /// The shutdown of its group dropped the task.
-    #[error("the task {task} was cut off")]
+    #[error("the task {task} was cancelled")]
     CutOff {
         /// The task's name.
         task: &'static str,
@@ -64,7 +64,7 @@ impl Tasks {
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        // Started before the result is awaited, so that the caller keeps no room for the future.
+        // Started before the result is awaited, so that the caller's future does not have to store this one.
         let task = self.run(name, Box::pin(future));
         async move { task.await.unwrap_or(Err(TaskLost::CutOff { task: name })) }
     }
@@ -101,14 +101,14 @@ impl Tasks {
         tracing::debug!(
             purpose = self.0.purpose,
             tasks = self.0.tracker.len(),
-            "ending tasks that are not done after {drain:?}"
+            "cancelling tasks that have not finished after {drain:?}"
         );
         self.0.abort.cancel();
         if tokio::time::timeout(ABORT_WAIT, self.0.tracker.wait()).await.is_err() {
             tracing::error!(
                 purpose = self.0.purpose,
                 tasks = self.0.tracker.len(),
-                "tasks do not end; a thread is blocked"
+                "some tasks did not stop; a thread is blocked"
             );
         }
     }
@@ -154,7 +154,7 @@ pub(crate) async fn caught<T: Send + 'static>(work: impl FnOnce() -> T + Send + 
     // Unwind-safe: the work's data is dropped with it, so no other code sees a half-changed value.
     let work: Box<dyn FnOnce() + Send> = Box::new(move || drop(done.send(catch_unwind(AssertUnwindSafe(work)))));
     drop(tokio::task::spawn_blocking(work));
-    result.await.unwrap_or_else(|_| Err(Box::new("the runtime has ended")))
+    result.await.unwrap_or_else(|_| Err(Box::new("the runtime has shut down")))
 }
 
 /// The message of a panic.

@@ -1,9 +1,9 @@
-//! Breakpoints for tests: a daemon stops itself between two steps of a bootstrap, a join or a removal, so that a test
-//! can kill it exactly there.
+//! Breakpoints for crash tests. The daemon suspends itself between two steps of a bootstrap, join or
+//! removal, so that a test can kill it at exactly that point.
 //!
-//! A test writes the name of a step into the file [`HOLD`] of a state directory. After this step the process renames
-//! the file to [`HELD`] and stops itself. It goes on once the test has removed that file and continued the process.
-//! Only a daemon with the feature `test-util` has breakpoints.
+//! A test writes the name of a step into the file [`HOLD`] in a state directory. After that step, the
+//! process renames the file to [`HELD`] and suspends itself. It resumes once the test has removed that
+//! file and continued the process. Breakpoints exist only with the `test-util` feature.
 
 use std::path::Path;
 

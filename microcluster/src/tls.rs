@@ -1,4 +1,4 @@
-//! Key pairs, and the TLS configuration of this daemon's listeners. The client side is in `microcluster_client`.
+//! Key pairs and the server-side TLS configuration. The client side is in `microcluster_client`.
 
 mod check;
 mod files;

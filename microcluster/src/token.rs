@@ -25,11 +25,11 @@ pub(crate) struct JoinToken {
 /// Why a text is not a join token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TokenError {
-    #[error("the join token is empty; make one with `microctl tokens add NAME` on a member")]
+    #[error("the join token is empty; create one with `microctl tokens add NAME` on a member")]
     Empty,
-    #[error("the join token is damaged: it is not base64; copy it again, whole and without line breaks")]
+    #[error("the join token is corrupt: it is not base64; copy it again, complete and without line breaks")]
     Base64,
-    #[error("the join token is damaged: {0}; copy it again, or make one with `microctl tokens add NAME` on a member")]
+    #[error("the join token is corrupt: {0}; copy it again, or create one with `microctl tokens add NAME` on a member")]
     Content(String),
 }
 

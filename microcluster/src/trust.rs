@@ -1,4 +1,4 @@
-//! The certificates of the trusted members, as a value that tasks can watch. `truststore/` is its cache on disk.
+//! The certificates of trusted members, as a value that tasks can watch. `truststore/` caches it on disk.
 
 use std::collections::HashMap;
 use std::fs;
@@ -136,7 +136,7 @@ impl TrustSet {
             match parsed {
                 Ok(member) => members.push(TrustedMember { is_replaced, ..member }),
                 Err(reason) => {
-                    tracing::warn!(path = %path.display(), reason, "ignoring a damaged file of the trust store");
+                    tracing::warn!(path = %path.display(), reason, "ignoring a corrupt file in the trust store");
                 }
             }
         }

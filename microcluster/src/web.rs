@@ -1,4 +1,4 @@
-//! An HTTP client for servers outside of the cluster: S3, the issuers of OpenID Connect, and webhooks.
+//! An HTTP client for external servers: S3, OpenID Connect issuers and webhooks.
 
 mod trust;
 
@@ -29,46 +29,48 @@ const IDLE_MAX: Duration = Duration::from_secs(15);
 const IDLE_CONNECTIONS_MAX: usize = 16;
 const AGENT: &str = concat!("microcluster/", env!("CARGO_PKG_VERSION"));
 
-/// The client. Clones share their open connections.
+/// An HTTP client for servers outside the cluster. Clones share their connections.
 #[derive(Clone, Debug)]
 pub struct Web(Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
 
-/// Why a server has not answered. The texts have no path and no query, because these can hold secrets.
+/// Why a request failed. Messages omit the path and query, because these can contain secrets.
 #[derive(Debug, thiserror::Error)]
 pub enum WebError {
-    /// The file with the authorities is missing or damaged.
+    /// The CA file is missing or invalid.
     #[error("cannot read the certificates in {}: {reason}", .path.display())]
     #[allow(missing_docs)]
     Authorities { path: PathBuf, reason: String },
-    /// The connection has failed.
-    #[error("no answer from {server}: {reason}")]
+    /// The connection failed.
+    #[error("no response from {server}: {reason}")]
     #[allow(missing_docs)]
     Connection { server: String, reason: String },
-    /// The server is silent.
-    #[error("no answer from {server} within {} s", .after.as_secs())]
+    /// The request timed out.
+    #[error("no response from {server} within {} s", .after.as_secs())]
     #[allow(missing_docs)]
     Timeout { server: String, after: Duration },
-    /// The answer is larger than the caller allows.
-    #[error("the answer of {server} has more than {bytes_max} bytes")]
+    /// The response exceeds the caller's size limit.
+    #[error("the response from {server} has more than {bytes_max} bytes")]
     #[allow(missing_docs)]
     TooLarge { server: String, bytes_max: usize },
 }
 
 impl Web {
-    /// A client that trusts the certificates in a PEM file, or else the authorities of the system. Blocks.
+    /// Creates a client that trusts the CA certificates in a PEM file, or the system's CAs for `None`.
+    /// This function blocks.
     ///
     /// # Errors
-    /// When the file cannot be read, or has no certificate.
+    /// Fails if the file is unreadable or contains no certificate.
     pub fn new(authorities: Option<&Path>) -> Result<Web, WebError> {
         let failed = |reason| WebError::Authorities { path: authorities.unwrap_or(Path::new("")).to_owned(), reason };
         Web::trusting(authorities.map(read_certificates).transpose().map_err(failed)?.unwrap_or_default())
             .map_err(failed)
     }
 
-    /// A client that trusts these certificates, or the authorities of the system if there are none. Blocks.
+    /// Creates a client that trusts these CA certificates, or the system's CAs if there are none. This
+    /// function blocks.
     ///
     /// # Errors
-    /// When the library for TLS has no usable version.
+    /// Fails if the TLS library supports no usable protocol version.
     pub fn trusting(certificates: Vec<CertificateDer<'static>>) -> Result<Web, String> {
         let config = trust::client_config(certificates).map_err(|error| error.to_string())?;
         let mut builder = Client::builder(TokioExecutor::new());
@@ -79,16 +81,16 @@ impl Web {
         Ok(Web(builder.build(HttpsConnector::from((tcp, config)))))
     }
 
-    /// Sends a request for a caller with limits of its own for time and size.
+    /// Sends a request without a timeout or size limit, for callers that enforce their own.
     pub fn start(&self, mut request: Request<Bytes>) -> ResponseFuture {
         request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
         self.0.request(request.map(Full::new))
     }
 
-    /// Sends a request, and reads an answer of any status. Follows no redirect.
+    /// Sends a request and reads the response regardless of its status. Redirects are not followed.
     ///
     /// # Errors
-    /// When the whole answer does not arrive, or has more than `bytes_max`.
+    /// Fails if the complete response does not arrive, or is larger than `bytes_max`.
     pub async fn send(&self, request: Request<Bytes>, bytes_max: usize) -> Result<Response<Bytes>, WebError> {
         let uri = request.uri();
         let server = format!("{}:{}", uri.host().unwrap_or_default(), port(uri));
@@ -123,7 +125,7 @@ fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String
     let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
     match CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>() {
         Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-        _ => Err("the file must have certificates in PEM, which begin with -----BEGIN CERTIFICATE-----".to_owned()),
+        _ => Err("the file must contain PEM certificates, which begin with -----BEGIN CERTIFICATE-----".to_owned()),
     }
 }
 
@@ -142,7 +144,7 @@ fn advice(error: &(dyn Error + 'static)) -> Option<&'static str> {
     match error.downcast_ref::<rustls::Error>()? {
         // `Other` for an unknown certificate that is its own authority.
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_)) => {
-            Some("add the authority of its certificate to those of the system, or name a file with it")
+            Some("add the CA of its certificate to the system's trust store, or specify a CA file")
         }
         rustls::Error::InvalidMessage(_) => Some("if the server has no TLS, begin its address with http://"),
         rustls::Error::PeerIncompatible(_) => Some("the server must offer TLS 1.2 or 1.3"),

@@ -1,4 +1,4 @@
-//! Asks several members at the same time.
+//! Sends a request to several members concurrently.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use super::node::Node;
 use crate::db::{Consistency, NodeId};
 use crate::error::Chain;
 
-/// Asks each of these members, and returns what those say that answer.
+/// Calls each of these members and returns the responses that arrive.
 pub async fn each<'a, T, F>(
     members: impl IntoIterator<Item = &'a MemberRow>,
     ask: impl Fn(&'a MemberRow) -> F,
@@ -28,8 +28,8 @@ where
 }
 
 impl Node {
-    /// Tells all other full members something at the same time, and waits for those that answer. A silent member finds
-    /// the same in the log later.
+    /// Notifies all other full members concurrently and waits for those that respond. An unresponsive
+    /// member learns the same from the log later.
     pub async fn tell_others<F>(&self, what: &str, timeout: Duration, tell: impl Fn(Client) -> F)
     where
         F: Future<Output = Result<Empty, Error>>,
@@ -42,8 +42,8 @@ impl Node {
                 let member = &row.identity.name;
                 match self.while_there(row, NEWS, call).await {
                     Some(Ok(Empty {})) => {}
-                    Some(Err(e)) => tracing::debug!(%member, error = %Chain(&e), "cannot tell a member of {what}"),
-                    None => tracing::debug!(%member, "a member does not answer, and was not told of {what}"),
+                    Some(Err(e)) => tracing::debug!(%member, error = %Chain(&e), "cannot notify a member of {what}"),
+                    None => tracing::debug!(%member, "a member is unresponsive and was not notified of {what}"),
                 }
             }
         });

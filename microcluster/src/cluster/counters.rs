@@ -1,5 +1,6 @@
-//! Notes the counters of the product in the database. A recovery from a lost quorum runs without the product, and must
-//! have them jump ahead: the lost members may have given more numbers than the log on this disk has.
+//! Records the application's counters in the database. Recovery from quorum loss runs without the
+//! application and must advance them, because the lost members may have issued higher numbers than this
+//! member's log shows.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::db::{self, Consistency, Counter, Statement, Transaction};
 use crate::error::Chain;
 use crate::tasks::Tasks;
 
-/// By so much AUTOINCREMENT jumps ahead. Less than the other counters, because products show these numbers to people.
+/// How far AUTOINCREMENT is advanced. Less than other counters, because applications display these numbers.
 const ROWS: i64 = 1_000_000;
 
 /// Notes the counters once all members know the table, and again when this member begins to lead.
@@ -28,7 +29,7 @@ pub(crate) async fn keep_counters(node: Arc<Node>, counters: Vec<Counter>, tasks
                 return;
             }
             if let Err(e) = node.note_counters(&counters).await {
-                tracing::debug!(error = %Chain(&e), "cannot note the counters of the product");
+                tracing::debug!(error = %Chain(&e), "cannot record the application's counters");
             }
             if status.changed().await.is_err() {
                 return;
@@ -63,7 +64,7 @@ impl Node {
 
 const SELECT: &str = "SELECT counter FROM core_cluster_counters";
 
-/// Has all noted counters of a recovered state jump ahead, and AUTOINCREMENT in the tables of the product.
+/// Advances all recorded counters of a recovered state, and AUTOINCREMENT in the application's tables.
 pub(crate) fn jump_ahead(db: &Connection) -> rusqlite::Result<()> {
     let exists = |name: &str| {
         let sql = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?1)";

@@ -1,4 +1,5 @@
-//! The events of the cluster that no trigger writes: another leader, silent members, backups. And their followers.
+//! Subscriptions to cluster events, and the events that no trigger writes: leader changes, unresponsive
+//! members and backups.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ const LAST_LEADER_TIMEOUT: SilenceTimeout =
 const NOW: &str = "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)";
 
 impl Node {
-    /// Follows the events after a number; `None` for all that come after this call.
+    /// Subscribes to the events after a sequence number, or to new events for `None`.
     pub async fn follow_events(&self, after: Option<i64>) -> Result<Follower<StoredEvent>, Error> {
         self.check_events()?;
         self.events.follow(&self.db, after).await.map_err(|e: FollowError| e.into())
@@ -40,10 +41,10 @@ impl Node {
         Ok(newest)
     }
 
-    /// Tells of a backup or a restore that this member has made at this time. A failure is only logged.
+    /// Records a backup or restore by this member. A failure is only logged.
     pub async fn tell_of(&self, kind: EventKind, made_at: &str) {
         if let Err(error) = self.add_event(kind, made_at).await {
-            tracing::warn!(%error, "the events of the cluster lack a backup or a restore");
+            tracing::warn!(%error, "cannot record a backup or restore in the cluster events");
         }
     }
 
@@ -109,7 +110,7 @@ impl Node {
 
     /// Refuses calls about events until all members know them.
     fn check_events(&self) -> Result<(), Error> {
-        let upgrading = "the cluster has events once all members have this version; see `microctl cluster list`";
+        let upgrading = "cluster events are available once all members run this version; see `microctl cluster list`";
         if self.has_events() { Ok(()) } else { Err(Error::unavailable(upgrading).retry_after(10)) }
     }
 
@@ -130,7 +131,9 @@ impl Node {
             match added.await {
                 Err(db::Error::ShuttingDown) => return Err(db::Error::ShuttingDown),
                 // The next leader tells of itself.
-                Err(error) => tracing::debug!(%error, "the events do not tell that this member leads"),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot record in the cluster events that this member is the leader")
+                }
                 Ok(()) => {}
             }
             let deposed = status.wait_for(|status| !status.is_leader() || status.term != term).await;
@@ -176,7 +179,7 @@ pub(crate) async fn keep_events(node: Arc<Node>, tasks: Tasks) {
     tokio::select! {
         () = tasks.stopping() => {}
         ended = kept => if let Err(error) = ended {
-            tracing::debug!(%error, "the events have ended");
+            tracing::debug!(%error, "the event feed is closed");
         },
     }
 }

@@ -1,4 +1,5 @@
-//! Machines that register with a ticket, and the marks that operators give to members and machines.
+//! Fleet provisioning: machines that register with a ticket, and the labels and voter eligibility that
+//! operators set.
 
 pub mod filter;
 mod marks;

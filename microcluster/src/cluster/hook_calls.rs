@@ -1,4 +1,4 @@
-//! How the leader runs hooks on the members: before and after a removal, and for a new member.
+//! Runs hooks on the members from the leader: before and after a removal, and for a new member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,12 +24,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const UP_TIMEOUT: Duration = Duration::from_secs(5);
 const UP_PAUSE: Duration = Duration::from_millis(50);
 
-/// The role of a member in the last two heartbeat rounds.
+/// A member's role in the last two heartbeat rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoleStatus {
-    /// The role in the round before; `None` for a new member, and in the first round of a leader.
+    /// The role in the previous round. `None` for a new member, and in a leader's first round.
     pub before: Option<Role>,
-    /// The role now; `None` for a removed member.
+    /// The current role. `None` for a removed member.
     pub after: Option<Role>,
 }
 
@@ -53,13 +53,13 @@ pub(crate) trait NodeHooks: Send + Sync {
 pub(crate) enum HookError {
     #[error("the hook {hook} failed: {error}")]
     Failed { hook: &'static str, error: Error },
-    #[error("the hook {hook} panicked; the log of the daemon says why")]
+    #[error("the hook {hook} panicked; see the daemon's log for the cause")]
     Panicked { hook: &'static str },
     #[error("the hook {hook} timed out after {limit:?}")]
     TooLong { hook: &'static str, limit: Duration },
     #[error("the hook {hook} did not start, because {running} was still running after {waited:?}")]
     NoTurn { hook: &'static str, running: &'static str, waited: Duration },
-    #[error("the hook {hook} was stopped, because the daemon is stopping")]
+    #[error("the hook {hook} was cancelled because the daemon is stopping")]
     Stopped { hook: &'static str },
     #[error("there is no hook {hook}; the hooks are {}", Hook::NAMES.join(", "))]
     Unknown { hook: String },
@@ -120,7 +120,7 @@ impl Node {
         let outcome = self.run_hook_on(row, &Hook::PreRemove(RemovalHook { force })).await;
         match outcome {
             Err(e) if force => {
-                tracing::warn!(member = %row.identity.name, error = %e, "a member is removed although its hook failed");
+                tracing::warn!(member = %row.identity.name, error = %e, "removing a member although its hook failed");
                 Ok(HookCall::Ran)
             }
             outcome => outcome,
@@ -145,7 +145,7 @@ impl Node {
         }
         self.while_there(row, SILENT, self.call_hook(row, hook)).await.unwrap_or_else(|| {
             let (member, hook) = (&row.identity.name, hook.name());
-            tracing::warn!(%member, hook, "a member stopped answering while it ran a hook; the outcome is unknown");
+            tracing::warn!(%member, hook, "a member stopped responding while it ran a hook; the outcome is unknown");
             Ok(HookCall::Skipped)
         })
     }
@@ -182,7 +182,7 @@ impl Node {
 }
 
 fn skipped(row: &MemberRow, hook: &Hook) -> HookCall {
-    tracing::warn!(member = %row.identity.name, hook = hook.name(), "a member is down and runs no hook");
+    tracing::warn!(member = %row.identity.name, hook = hook.name(), "skipping the hook on a member that is down");
     HookCall::Skipped
 }
 

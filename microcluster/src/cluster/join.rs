@@ -1,22 +1,28 @@
-//! Joining, as decisions without I/O: whether the leader admits a joiner, and what the joiner does next.
+//! The join protocol as a state machine without I/O: whether the leader admits a joiner, and what the
+//! joiner does next.
 //!
-//! This order of steps makes a crash at any moment harmless:
+//! The order of the steps makes a crash at any point safe:
 //!
-//! - **reach**: the joiner listens at its address and shows its certificate there. The leader checks the token, then
-//!   connects to that address.
-//! - **present**: the joiner sends its token, and the leader inserts a `PENDING` row with a new id. After a crash the
-//!   leader drops the row when its timeout is over. A retry with the same token finds the row.
-//! - **record**: the joiner writes its join record. After a crash from here on, the next start continues the join.
+//! - **reach**: the joiner listens at its address and presents its certificate there. The leader
+//!   checks the token, then connects to that address.
+//! - **present**: the joiner sends its token, and the leader inserts a `PENDING` row with a new id.
+//!   After a crash the leader drops the row when its timeout expires. A retry with the same token
+//!   finds the row.
+//! - **record**: the joiner writes its join record. After a crash from here on, the next start
+//!   continues the join.
 //! - **open**: the joiner opens its database and its listener.
-//! - **confirm**: the joiner asks to become a member. The leader adds it to Raft as a learner, has all members run
-//!   `on_new_member`, lets it vote, then gives its row a role. A retry does the missing parts.
+//! - **confirm**: the joiner asks to become a member. The leader adds it to Raft as a learner, has
+//!   all members run `on_new_member`, lets it vote, then gives its row a role. A retry completes the
+//!   remaining steps.
 //! - **await**: the joiner waits for its own row as a member.
-//! - **commit**: the joiner runs `post_join`, spends the token, writes `daemon.yaml`, and removes the record.
+//! - **commit**: the joiner runs `post_join`, spends the token, writes `daemon.yaml`, and removes
+//!   the record.
 //!
-//! A leader that cannot connect to the joiner refuses the join and says why.
+//! A leader that cannot connect to the joiner rejects the join with the reason.
 //!
-//! The joiner may vote from the first confirm on. From then on it deletes its log only after the leader has said that
-//! it is not a member (`Gone`), because a cluster of two members could not elect a leader without that vote.
+//! The joiner may be a voter from the first confirm request onwards. It then deletes its log only after
+//! the leader has confirmed that it is not a member (`Gone`), because a two-member cluster could not
+//! elect a leader without that vote.
 //!
 //! When `on_new_member` fails on any member, the leader drops the joiner before it votes. When `post_join` fails, the
 //! joiner has the leader remove it (`Withdraw`) before it deletes its log. In both cases the token can be used again,
@@ -61,7 +67,7 @@ pub(crate) struct JoinRecord {
     pub failure_domain: u64,
 }
 
-/// What a joiner sends in one JSON object with its [`JoinRequest`]. A leader of the first release ignores it.
+/// Sent in one JSON object with the [`JoinRequest`]. A 0.1.0 leader ignores it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct JoinerVersions {
     /// How many schema updates of each module the joiner has.
@@ -226,16 +232,17 @@ pub(crate) enum Earlier {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error(
-        "the join token is not known here: it was used, revoked, or made before the cluster was recovered; make a new \
-         one with `microctl tokens add {name}` on a member"
+        "unknown join token: it was used, revoked, or created before the cluster was recovered; create a new one \
+         with `microctl tokens add {name}` on a member"
     )]
     TokenUnknown { name: Name },
     #[error(
-        "the join token expired at {at}, and it is {now}; make a new one with `microctl tokens add {name}` on a member"
+        "the join token expired at {at}, and it is now {now}; create a new one with `microctl tokens add {name}` \
+         on a member"
     )]
     TokenExpired { name: Name, at: Timestamp, now: Timestamp },
     #[error(
-        "the join token is for the name {token_name}, not for {name}; join with that name, or make a token with \
+        "the join token is for the name {token_name}, not for {name}; join with that name, or create a token with \
          `microctl tokens add {name}` on a member"
     )]
     TokenForOther { name: Name, token_name: Name },
@@ -252,8 +259,8 @@ pub(crate) enum Refusal {
     )]
     CertificateTaken { member: Name },
     #[error(
-        "the cluster is being upgraded; join it when all its members are upgraded, or now with the version before, \
-         because this one cannot serve with the older schema"
+        "the cluster is being upgraded, and this version cannot serve with the older schema; join once all \
+         members are upgraded, or join now with the previous version"
     )]
     Upgrading,
     #[error("{what} of the joining daemon is {joiner}, the cluster has {cluster}; install the same version on both")]

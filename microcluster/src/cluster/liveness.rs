@@ -1,5 +1,5 @@
-//! What this member knows of the others right now: who answers, whose disk hangs, who reaches whom, whose clock is
-//! wrong.
+//! Failure detection: which members are unresponsive, have a stalled disk, cannot reach each other, or
+//! have clock skew.
 
 mod clocks;
 mod full_disk;
@@ -32,7 +32,7 @@ pub const NEWS: SilenceTimeout =
 /// A silent member that has asked something within this time reaches this one.
 const HEARD_TIME: Duration = Duration::from_secs(30);
 
-/// What a member notes of the others, until it stops.
+/// A member's in-memory observations of the other members.
 #[derive(Default)]
 pub struct Liveness {
     /// Which members answer the heartbeats while this member leads.
@@ -78,7 +78,7 @@ impl Node {
         self.liveness.hanging.lock().note(term, last, answers, Instant::now());
         let now = self.hanging();
         if now != before {
-            tracing::warn!(members = ?now, "the set of members that answer but store nothing has changed");
+            tracing::warn!(members = ?now, "the set of members with stalled disks has changed");
             self.nudge();
         }
     }
@@ -113,8 +113,9 @@ impl Node {
         if !members.is_empty() && members != before {
             let names = members.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
             tracing::warn!(
-                "{names} cannot reach this member at {}, although it reaches them: if this machine has another address \
-                 now, run `microctl cluster readdress IP:PORT`; otherwise a firewall drops new connections to it",
+                "{names} cannot reach this member at {}, although it reaches them: if this machine's address has \
+                 changed, run `microctl cluster readdress IP:PORT`; otherwise a firewall is dropping new \
+                 connections to it",
                 self.address
             );
         }

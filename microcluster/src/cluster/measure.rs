@@ -16,7 +16,7 @@ impl Node {
         let status = self.db.status();
         self.measure_database(&status, into).await;
         if let Err(error) = self.measure_tables(&status, into).await {
-            tracing::warn!(%error, "the metrics lack members and tokens");
+            tracing::warn!(%error, "cannot collect the member and token metrics");
         }
         for CertificateExpiry { name, expires_at } in self.expiry().await {
             measure_certificate(into, &name, expires_at);
@@ -26,32 +26,36 @@ impl Node {
     async fn measure_database(&self, status: &Status, into: &Metrics) {
         let figures = self.db.figures().await;
         let gauge = |name: &str, help: &str, value: u64| into.gauge(name, help).set(number(value));
-        gauge("microcluster_raft_term", "Term of Raft, which grows with each election", status.term);
-        gauge("microcluster_raft_is_leader", "1 if this member leads", status.is_leader().into());
+        gauge("microcluster_raft_term", "Current Raft term, which increases with each election", status.term);
+        gauge("microcluster_raft_is_leader", "1 if this member is the leader", status.is_leader().into());
         gauge(
             "microcluster_raft_has_quorum",
-            "1 if this member knows a leader with a majority",
+            "1 if this member knows a leader that has a quorum",
             status.has_quorum.into(),
         );
-        gauge("microcluster_raft_last_log_index", "Last entry of the log", status.last_log_index);
-        gauge("microcluster_raft_applied_index", "Last entry that the database has applied", status.applied_index);
+        gauge("microcluster_raft_last_log_index", "Index of the last log entry", status.last_log_index);
+        gauge(
+            "microcluster_raft_applied_index",
+            "Index of the last log entry applied to the database",
+            status.applied_index,
+        );
         if let Some(index) = figures.commit_index {
-            gauge("microcluster_raft_commit_index", "Last entry that a majority has, as far as known", index);
+            gauge("microcluster_raft_commit_index", "Index of the last log entry known to be committed", index);
         }
         for (id, lag) in &figures.lag {
             if let Some(peer) = status.nodes.get(id) {
                 let lags = into.gauge(
                     "microcluster_raft_follower_lag_entries",
-                    "Log entries that a follower of this leader lacks",
+                    "Log entries by which a follower lags behind this leader",
                 );
                 lags.with("member", &peer.name).set(number(*lag));
             }
         }
-        let elections = into.counter("microcluster_raft_elections_total", "Elections that this member began");
+        let elections = into.counter("microcluster_raft_elections_total", "Elections started by this member");
         elections.add(number(figures.candidacies));
         into.show_histogram(
             "microcluster_log_sync_seconds",
-            "Time to bring log entries onto stable storage",
+            "Time to sync log entries to stable storage",
             &figures.sync_times,
         );
         gauge("microcluster_log_bytes", "Size of the Raft log", figures.log_bytes);
@@ -60,15 +64,19 @@ impl Node {
             "Size of the database file and its write-ahead log",
             figures.disk.state_bytes,
         );
-        gauge("microcluster_disk_free_bytes", "Space that the daemon may still use", figures.disk.free_bytes);
+        gauge("microcluster_disk_free_bytes", "Free disk space available to the daemon", figures.disk.free_bytes);
         let full = match *self.db.room().borrow() {
             DiskRoom::Enough => 0,
             DiskRoom::Reserve => 1,
             DiskRoom::None => 2,
         };
-        let help = "1 if the disk has no room for writes of clients, 2 if it has none for log entries either";
+        let help = "1 if the disk is too full for client writes, 2 if it is also too full for log entries";
         gauge("microcluster_disk_full", help, full);
-        gauge("microcluster_disk_size_bytes", "Size of the file system of the database", figures.disk.size_bytes);
+        gauge(
+            "microcluster_disk_size_bytes",
+            "Size of the file system that holds the database",
+            figures.disk.size_bytes,
+        );
     }
 
     async fn measure_tables(&self, status: &Status, into: &Metrics) -> Result<(), db::Error> {
@@ -79,17 +87,17 @@ impl Node {
             *roles.entry(row.role(&status.voters).to_string()).or_default() += 1;
         }
         for (role, count) in roles {
-            into.gauge("microcluster_members", "Members by their role").with("role", role).set(number(count));
+            into.gauge("microcluster_members", "Members by role").with("role", role).set(number(count));
         }
         if status.is_leader() {
-            let silent = into.gauge("microcluster_members_unreachable", "Members that do not answer this leader");
+            let silent = into.gauge("microcluster_members_unreachable", "Members that do not respond to this leader");
             silent.set(number(self.unreachable().len() as u64));
-            let help = "Members that answer this leader, but store nothing";
+            let help = "Members that respond to this leader but whose disk is stalled";
             into.gauge("microcluster_members_hanging", help).set(number(self.hanging().len() as u64));
         }
         let valid = tokens.iter().filter(|token| !token.is_expired(self.now())).count();
-        into.gauge("microcluster_join_tokens", "Join tokens that can be used").set(number(valid as u64));
-        let help = "Certificates and tokens of users that end soon, or have ended, without a later one";
+        into.gauge("microcluster_join_tokens", "Usable join tokens").set(number(valid as u64));
+        let help = "User certificates and tokens that expire soon or have expired, with no replacement";
         into.gauge("microcluster_credentials_ending", help).set(number(self.credentials_ending().await? as u64));
         Ok(())
     }
@@ -97,7 +105,7 @@ impl Node {
 
 /// Adds when a certificate ends.
 pub(crate) fn measure_certificate(into: &Metrics, name: &str, expires_at: Timestamp) {
-    let help = "When a certificate ends, in seconds since 1970";
+    let help = "Expiry time of a certificate, in seconds since the Unix epoch";
     let ends = into.gauge("microcluster_certificate_expiry_timestamp_seconds", help);
     #[allow(clippy::cast_precision_loss)]
     ends.with("certificate", name).set(expires_at.unix_seconds() as f64);

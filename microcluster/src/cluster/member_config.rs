@@ -1,4 +1,4 @@
-//! The configuration of this member in `daemon.yaml`: one change at a time, which all tasks see at once.
+//! This member's configuration in `daemon.yaml`. Changes are serialized, and all tasks see each one atomically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -59,7 +59,7 @@ pub(crate) enum Missing {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
     // Programs for the Go daemon look for the first words of these two.
-    #[error("{what} is immutable: it is {present}, and cannot be made {given}")]
+    #[error("{what} is immutable: it is {present}, and cannot be changed to {given}")]
     Fixed { what: &'static str, present: String, given: String },
     #[error("No matching additional listener found for \"{name}\": this daemon has {}", listed(.known))]
     UnknownServer { name: Name, known: BTreeSet<Name> },
@@ -108,7 +108,7 @@ impl CurrentConfig {
         self.current.subscribe()
     }
 
-    /// Ends all writes, because this daemon stops being a member or joins again.
+    /// Rejects all further changes, because this daemon is leaving or rejoining the cluster.
     pub async fn end(&self) {
         self.ended.cancel();
         // Wait until the present change is undone.
@@ -154,7 +154,7 @@ impl CurrentConfig {
         match &*self.address.borrow() {
             Some(Ok(())) => Ok(()),
             Some(Err(not_told)) => Err(not_told.reason.clone()),
-            None => Err(format!("the cluster was not told within {limit:?}")),
+            None => Err(format!("the cluster was not notified within {limit:?}")),
         }
     }
 
@@ -179,9 +179,7 @@ impl CurrentConfig {
                     false => Err(ConfigError::NotOpened { reason: reasons.join("; ") }),
                 }
             }
-            None => {
-                Err(ConfigError::NotOpened { reason: format!("the servers were not open within {OPEN_TIMEOUT:?}") })
-            }
+            None => Err(ConfigError::NotOpened { reason: format!("the servers did not open within {OPEN_TIMEOUT:?}") }),
         }
     }
 

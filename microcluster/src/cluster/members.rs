@@ -1,4 +1,4 @@
-//! The member table: its rows, and the statements on it.
+//! The member table: its rows and SQL statements.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Changes of who the members are, where they are and who votes. Only the leader makes them.
+//! Membership changes: which members exist, their addresses and their roles. Only the leader makes
+//! these changes.
 
 mod deletions;
 mod readdress;

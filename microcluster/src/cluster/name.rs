@@ -1,4 +1,4 @@
-//! The name that people give to the cluster. It is a row among the settings, which earlier versions ignore.
+//! The cluster's display name. It is stored as a settings row, which earlier versions ignore.
 
 use microcluster_client::ClusterName;
 
@@ -19,7 +19,7 @@ impl Node {
     pub async fn name_cluster(&self, name: ClusterName) -> Result<(), db::Error> {
         let sql = "INSERT OR REPLACE INTO core_cluster_settings (name, value) VALUES ('name', ?1)";
         self.db.execute(sql, (name.as_str(),)).await?;
-        tracing::info!(%name, "the cluster has a new name");
+        tracing::info!(%name, "the cluster was renamed");
         self.db.linearize().await
     }
 }

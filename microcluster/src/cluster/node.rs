@@ -1,4 +1,4 @@
-//! This daemon as a member of a cluster: `Node` holds the parts of a member, each with its folder.
+//! This daemon as a cluster member. `Node` holds the member's components, each implemented in its own module.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;

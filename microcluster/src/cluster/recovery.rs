@@ -1,5 +1,4 @@
-//! The members that a cluster keeps after the loss of its quorum: checks what the operator gives, and rewrites their
-//! rows.
+//! The member list for recovery from quorum loss: validates the operator's list and rewrites the member rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +10,8 @@ use crate::cluster::members::{MemberRow, RowRole};
 use crate::db::recovery::Outline;
 use crate::db::{NodeId, Peer};
 
-/// A member in the log on disk, or as [`App::recover_from_quorum_loss`](crate::App::recover_from_quorum_loss) is to
-/// change it.
+/// A member as recorded in the on-disk Raft log, or as
+/// [`App::recover_from_quorum_loss`](crate::App::recover_from_quorum_loss) should configure it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RaftMember {
@@ -27,7 +26,7 @@ pub struct RaftMember {
     pub role: Role,
 }
 
-/// Why a cluster cannot go on with these members.
+/// Why a member list is invalid for a recovery.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MembersError {
@@ -37,7 +36,7 @@ pub enum MembersError {
         /// Its name.
         name: Name,
     },
-    /// A member is left out.
+    /// A member is missing from the list.
     #[error(
         "{name} is missing; a recovery cannot remove members: give it the role spare, and remove it with --force when \
          the cluster runs again"
@@ -52,7 +51,7 @@ pub enum MembersError {
         /// Its name.
         name: Name,
     },
-    /// The id is not the member's.
+    /// The id does not match the member.
     #[error("{name} has the id {id}, not {given}; an id cannot be changed")]
     Id {
         /// Its name.
@@ -76,23 +75,23 @@ pub enum MembersError {
         /// Its name.
         name: Name,
     },
-    /// No member is a voter.
+    /// The list has no voter.
     #[error("there is no voter; give at least one of the remaining members the role voter")]
     NoVoter,
-    /// An address that no member can have.
-    #[error("{name} cannot have its address: {source}")]
+    /// An address is not a valid cluster address.
+    #[error("{name} has an invalid address: {source}")]
     Address {
         /// Its name.
         name: Name,
-        /// What is wrong with the address.
+        /// Why the address is invalid.
         source: AddressError,
     },
-    /// Two members have one address.
+    /// Two members have the same address.
     #[error("{one} and {other} cannot both have the address {address}")]
     AddressTwice {
-        /// One of them.
+        /// The first member.
         one: Name,
-        /// The other one.
+        /// The second member.
         other: Name,
         /// The address.
         address: Address,
@@ -103,7 +102,7 @@ pub enum MembersError {
 fn role<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Role, D::Error> {
     let text = String::deserialize(deserializer)?;
     let role = [Role::Voter, Role::StandBy, Role::Spare].into_iter().find(|role| role.as_str() == text);
-    role.ok_or_else(|| serde::de::Error::custom(format!("{text:?} is no role; a member is voter, stand-by or spare")))
+    role.ok_or_else(|| serde::de::Error::custom(format!("{text:?} is not a role; use voter, stand-by or spare")))
 }
 
 /// The members in Raft's log on this disk, by name, with the data from their rows. Joiners are left out.
@@ -237,7 +236,7 @@ mod tests {
             (|given| given[1].id = 7, "c2 has the id 2, not 7"),
             (|given| given[1].role = Role::Pending, "c2 cannot have the role \"PENDING\""),
             (|given| given[3].role = Role::Voter, "c4 is being removed"),
-            (|given| given[1].address = "0.0.0.0:1".parse().unwrap(), "c2 cannot have its address"),
+            (|given| given[1].address = "0.0.0.0:1".parse().unwrap(), "c2 has an invalid address"),
             (|given| given[1].address = given[2].address, "c2 and c3 cannot both have the address 127.0.0.1:9003"),
             (|given| given[1].address = "127.0.0.1:9005".parse().unwrap(), "c5 and c2 cannot both"),
         ];

@@ -1,4 +1,4 @@
-//! The daemon's own tables: an append-only list of updates. Its length is the schema version.
+//! The daemon's internal tables, as an append-only list of schema migrations. Its length is the schema version.
 
 /// The updates, oldest first. A released update never changes.
 ///
@@ -281,8 +281,8 @@ pub(crate) fn restores_version() -> u64 {
 }
 
 /// Why a call needs an upgrade first.
-pub(crate) const UPGRADING: &str = "the cluster can do this once all members have this version; \
-                                    `microctl cluster list` shows those that need the upgrade";
+pub(crate) const UPGRADING: &str =
+    "this is available once all members have this version; `microctl cluster list` shows those that need the upgrade";
 
 /// The version from which on the cluster has labels, tickets and registrations.
 pub(crate) fn fleet_version() -> u64 {

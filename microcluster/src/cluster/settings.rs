@@ -1,8 +1,9 @@
-//! The settings of the cluster: how many members vote and stand by, and how long an upgrade waits for a silent one.
+//! Cluster-wide settings: the number of voters and stand-bys, and how long an upgrade waits for an
+//! unresponsive member.
 //!
-//! The bootstrap stores them from the flags of the first member. In a cluster of an earlier version the leader stores
-//! them from its own flags after the upgrade. From then on the flags have no effect; a daemon logs a warning if they
-//! differ.
+//! Bootstrap initialises the settings from the first member's flags. In a cluster created by an earlier
+//! version, the leader initialises them from its own flags after the upgrade. The flags have no effect
+//! afterwards, and a daemon logs a warning if they differ.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,14 +29,14 @@ const SELECT: &str = "SELECT name, value FROM core_cluster_settings";
 /// Why the settings were not changed or read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingsError {
-    #[error("there cannot be {voters} voters; choose an odd number: 3 voters survive as many failures as 4")]
+    #[error("there cannot be {voters} voters; choose an odd number: 3 voters tolerate as many failures as 4")]
     Voters { voters: u64 },
     #[error(
-        "the settings of the cluster can be changed once all members have this version; `microctl cluster list` shows \
+        "the cluster settings can be changed once all members have this version; `microctl cluster list` shows \
          those that do not"
     )]
     Upgrading,
-    #[error("cannot read or change the settings of the cluster")]
+    #[error("cannot read or change the cluster settings")]
     Database(#[from] db::Error),
 }
 
@@ -86,7 +87,7 @@ pub(super) fn all(db: &Connection) -> rusqlite::Result<Option<BTreeMap<String, S
     rows.collect::<rusqlite::Result<_>>().map(Some)
 }
 
-/// For how long a member has to be silent until an upgrade goes on without it; `None` if the upgrade waits.
+/// How long a member must be unresponsive before an upgrade skips it; `None` if the upgrade waits.
 pub(super) fn upgrade_without_after(rows: &BTreeMap<String, String>) -> Option<Duration> {
     rows.get(UPGRADE_WITHOUT_AFTER)?.parse().ok().filter(|seconds| *seconds > 0).map(Duration::from_secs)
 }
@@ -150,7 +151,7 @@ impl Node {
         });
         let settings = changed.await?;
         let ClusterSettings { voters, stand_bys, upgrade_without_after_seconds, .. } = settings;
-        tracing::info!(voters, stand_bys, upgrade_without_after_seconds, "the settings of the cluster were changed");
+        tracing::info!(voters, stand_bys, upgrade_without_after_seconds, "the cluster settings were changed");
         self.nudge();
         Ok(settings)
     }
@@ -173,7 +174,7 @@ impl Node {
                 tracing::info!(
                     voters = counts.voters,
                     stand_bys = counts.stand_bys,
-                    "stored the settings of the cluster, from the flags of its leader"
+                    "initialised the cluster settings from the leader's flags"
                 );
             }
             return Ok(());
@@ -185,7 +186,7 @@ impl Node {
             {
                 if let Some(of_daemon) = of_daemon.filter(|of_daemon| *of_daemon != of_cluster) {
                     tracing::warn!(
-                        "{flag} {of_daemon} of this daemon has no effect: the setting of the cluster is {of_cluster}; \
+                        "{flag} {of_daemon} of this daemon has no effect: the cluster setting is {of_cluster}; \
                          `microctl cluster settings {flag} {of_daemon}` changes it for all members"
                     );
                 }
@@ -196,8 +197,8 @@ impl Node {
         if has_one_voter && !remarks.has_one_voter {
             tracing::warn!(
                 members,
-                "the settings of the cluster allow only one voter: without that member the cluster cannot write; \
-                 with `microctl cluster settings --voters 3` the cluster survives the loss of any member"
+                "the cluster settings allow only one voter, so the cluster cannot write without that member; with \
+                 `microctl cluster settings --voters 3` it survives the loss of any one member"
             );
         }
         remarks.has_one_voter = has_one_voter;

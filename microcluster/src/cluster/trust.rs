@@ -1,4 +1,4 @@
-//! Which certificates this member trusts, and what it asks the others about it.
+//! Decides which certificates this member trusts, and queries the other members about unknown ones.
 
 mod keeper;
 mod own_removal;
@@ -62,7 +62,7 @@ impl Node {
         }
         self.refresh_trust().await?;
         if self.trust.trusted_as(certificate) == Some(TrustedAs::Joiner) {
-            let late = |_| Err(db::Error::NoQuorum { detail: "the member table cannot be read now".to_owned() });
+            let late = |_| Err(db::Error::NoQuorum { detail: "cannot read the member table now".to_owned() });
             let reached = tokio::time::timeout(LINEARIZE_TIMEOUT, self.db.linearize()).await.unwrap_or_else(late);
             self.refresh_trust().await?;
             if self.trust.trusted_as(certificate) == Some(TrustedAs::Joiner) {

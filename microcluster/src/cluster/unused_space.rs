@@ -1,4 +1,4 @@
-//! Gives the space of deleted rows back to the disk, one member after the other.
+//! Returns the space of deleted rows to the file system, on one member at a time.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -33,8 +33,8 @@ pub(crate) async fn keep_small(node: Arc<Node>, tasks: Tasks) {
             _ => continue,
         };
         match node.db.shrink().await {
-            Ok(()) => tracing::info!(bytes = before.bytes, unused = before.unused, "the database was made smaller"),
-            Err(e) => tracing::warn!(error = %Chain(&e), "the database keeps the space of deleted rows for now"),
+            Ok(()) => tracing::info!(bytes = before.bytes, unused = before.unused, "shrank the database file"),
+            Err(e) => tracing::warn!(error = %Chain(&e), "cannot reclaim the space of deleted rows now"),
         }
     }
 }

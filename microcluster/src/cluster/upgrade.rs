@@ -1,9 +1,10 @@
-//! Upgrades: every member records its versions in its row, and the leader applies the schema updates as soon as all
-//! members have them. Until then a member with newer versions serves with those of the cluster if it can, and otherwise
-//! waits.
+//! Rolling upgrades. Every member records its versions in its row, and the leader applies the schema
+//! migrations once all members have them. Until then, a newer member serves at the cluster's versions
+//! if it can, and otherwise waits.
 //!
-//! Each step follows from the rows and the replicated versions alone. So members can restart in any order, and the
-//! leader can change meanwhile. A waiting member hands the leadership over to a member that serves, if it can.
+//! Each step depends only on the rows and the replicated versions, so members can restart in any order
+//! and the leader can change meanwhile. A waiting leader transfers leadership to a serving member if it
+//! can.
 
 mod absent;
 mod feeds;
@@ -267,12 +268,12 @@ impl Node {
 
 fn log(standing: &Standing, daemon: &Level, cluster: &Level) {
     match standing {
-        Standing::Current => tracing::debug!(%cluster, "this member has the versions of its cluster"),
+        Standing::Current => tracing::debug!(%cluster, "this member has the same versions as its cluster"),
         Standing::Ahead(WaitsForUpgrade { members, .. }) if !members.is_empty() => {
             tracing::info!(own = %daemon, %cluster, ?members, "this member serves with the older versions of its cluster");
         }
         Standing::Waits(WaitsForUpgrade { members, .. }) if !members.is_empty() => {
-            tracing::warn!(own = %daemon, %cluster, ?members, "this member waits for an upgrade");
+            tracing::warn!(own = %daemon, %cluster, ?members, "this member is waiting for an upgrade");
         }
         // The leader or a bootstrap is about to apply the updates, or the daemon logs that it is too old.
         Standing::Ahead(_) | Standing::Waits(_) | Standing::TooOld(_) => {}
@@ -284,8 +285,8 @@ fn lacking(local: &Level, cluster: &Level) -> String {
     match &local.modules.lacks(&cluster.modules)[..] {
         [] => String::new(),
         modules => format!(
-            ". The daemon lacks schema updates of the module {}: if its product has given the module up, the product \
-             says so with Builder::without_module",
+            ". The daemon lacks schema migrations of the module {}: if the application has dropped the module, it \
+             must declare that with Builder::without_module",
             modules.join(" and of ")
         ),
     }

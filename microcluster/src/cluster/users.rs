@@ -1,7 +1,7 @@
-//! Users: people and programs that are no members.
+//! User management. A user is a person or client that is not a cluster member.
 //!
-//! The replicated tables are authoritative. Each member keeps the valid credentials in memory. When a credential is
-//! revoked or expires, the member ends everything that it has open.
+//! The replicated tables are authoritative, and each member caches the valid credentials in memory.
+//! When a credential is revoked or expires, the member closes everything that was opened with it.
 
 mod credentials;
 mod table;
@@ -55,24 +55,24 @@ const SLEEP_MAX: Duration = Duration::from_secs(60);
 /// Why a user or a credential was not changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UserError {
-    #[error("a user cannot be named {name}: the API uses this name")]
+    #[error("a user cannot be named {name}: the API reserves this name")]
     Reserved { name: Name },
-    #[error("{name} is in {groups} already; to change that, remove the user and add it again")]
+    #[error("{name} is already in {groups}; to change that, remove the user and add it again")]
     OtherGroups { name: Name, groups: String },
     #[error("there is no user {name}; `microctl users list` shows the users")]
     NotFound { name: Name },
     #[error("{name} has no credential {fingerprint}; `microctl users list` shows the credentials")]
     NoCredential { name: Name, fingerprint: Fingerprint },
-    #[error("there are {max} {what} already, the most that is possible; revoke some first")]
+    #[error("there are already {max} {what}, which is the maximum; revoke some first")]
     TooMany { what: &'static str, max: i64 },
     #[error("access cannot last longer than ten years; give a shorter time")]
     TooLong,
     /// One text for all reasons, so that it tells nothing to a client that guesses.
     #[error("the invitation cannot be used: it was accepted or revoked, or it has expired; ask an admin for a new one")]
     Invitation,
-    #[error("connect with the certificate that is to be the credential of the user")]
+    #[error("connect with the client certificate that should become the user's credential")]
     NoCertificate,
-    #[error("this certificate belongs to a member of the cluster; use one that was made for the user")]
+    #[error("this certificate belongs to a member of the cluster; use one that was created for the user")]
     MemberCertificate,
     #[error("cannot read or change the users")]
     Database(#[source] db::Error),
@@ -171,7 +171,7 @@ impl Node {
         };
         let grant = Grant { user: name.clone(), groups, credential };
         self.db.transaction(move |tx| table::grant(tx, &grant, now)).await?;
-        tracing::info!(user = %name, is_token, "a user was given access");
+        tracing::info!(user = %name, is_token, "a user was granted access");
         self.tell_of_users().await;
         if is_token {
             return Ok(Secret::new(format!("{TOKEN_PREFIX}{}", secret.expose())));
@@ -255,7 +255,7 @@ impl Node {
         let is_valid = move |db: &rusqlite::Connection| table::is_valid(db, kind, fingerprint, now);
         // One row, because any client can cause this read.
         let read = tokio::time::timeout(LOOK_UP_TIMEOUT, self.db.read(Consistency::Linearizable, is_valid));
-        let late = |_| Err(db::Error::NoQuorum { detail: "the users cannot be read now".to_owned() });
+        let late = |_| Err(db::Error::NoQuorum { detail: "cannot read the users now".to_owned() });
         if !read.await.unwrap_or_else(late)? {
             return Ok(None);
         }
@@ -315,7 +315,7 @@ async fn follow(node: &Node) {
         let next = node.users.next_expiry().map(|at| at.since(node.now()).unwrap_or_default().min(SLEEP_MAX));
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            // What had expired by the wrong time may be valid.
+            // Credentials that had expired by the wrong time may be valid again.
             () = node.liveness.time_changed.notified() => {}
             () = tokio::time::sleep(next.unwrap_or_default()), if next.is_some() || read.is_err() => {}
         }
@@ -342,7 +342,7 @@ impl Credential {
     }
 }
 
-/// What the tables have of a secret.
+/// The hash under which the tables store a secret.
 fn hash(secret: &Secret) -> Fingerprint {
     Fingerprint::of_der(secret.expose().as_bytes())
 }

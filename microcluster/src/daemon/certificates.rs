@@ -1,4 +1,4 @@
-//! This daemon's own certificate: generated, given by an operator, and read again.
+//! Generates, replaces and reloads this daemon's own certificate.
 
 use microcluster_client::{Name, Timestamp};
 
@@ -95,16 +95,16 @@ impl CoreShared {
                 let is_other = pair.fingerprint() != self.state.server_certificate().current().fingerprint();
                 if member.is_ok() && is_other {
                     tracing::error!(
-                        "server.crt has changed and is not used: the other members know this member by its present \
-                         certificate. Put that back before the next start, and give the new pair as server_next.crt \
-                         and server_next.key"
+                        "ignoring the changed server.crt: the other members know this member by its current \
+                         certificate. Restore that file before the next start, and provide the new pair as \
+                         server_next.crt and server_next.key"
                     );
                 } else {
                     self.state.server_certificate().set(pair);
                 }
             }
-            Ok(None) => tracing::error!("server.crt is gone; the certificate in use is kept"),
-            Err(e) => tracing::error!(error = %Chain(&e), "server.crt cannot be used; the certificate in use is kept"),
+            Ok(None) => tracing::error!("server.crt is missing; keeping the current certificate"),
+            Err(e) => tracing::error!(error = %Chain(&e), "server.crt cannot be used; keeping the current certificate"),
         }
     }
 
@@ -114,14 +114,16 @@ impl CoreShared {
         if let Ok(node) = self.state.joined_node() {
             match node.restore_certificates().await {
                 Ok(true) => tracing::warn!(
-                    "a certificate in the state directory differed from the cluster's, and was replaced by that; \
-                     to change it on all members use `microctl certificates set`"
+                    "a certificate in the state directory differed from the cluster's and was overwritten; to \
+                     change it on all members use `microctl certificates set`"
                 ),
                 Ok(false) => {}
-                Err(e) => tracing::error!(error = %Chain(&e), "a certificate of the cluster is not in place here"),
+                Err(e) => {
+                    tracing::error!(error = %Chain(&e), "cannot install a cluster-wide certificate on this member")
+                }
             }
         }
         self.servers.reload_certificates().await;
-        tracing::info!("the certificates were read again");
+        tracing::info!("the certificates were reloaded");
     }
 }

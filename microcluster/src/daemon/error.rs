@@ -1,4 +1,4 @@
-//! Why a daemon does not start, or stops by itself.
+//! Errors that prevent a daemon from starting, or that stop it.
 
 use std::fmt;
 use std::io;
@@ -12,7 +12,7 @@ use crate::state_dir::{self, FileError};
 use crate::tasks::TaskLost;
 use crate::tls::LoadError;
 
-/// Why a daemon does not start.
+/// Why a daemon failed to start.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -25,28 +25,28 @@ pub enum StartError {
         /// The state directory.
         path: PathBuf,
     },
-    /// The number of voters is even: it survives no more losses than one voter less.
+    /// The number of voters is even. An even number tolerates no more failures than one voter fewer.
     #[error("there cannot be {voters} voters; choose an odd number, such as 3")]
     Voters {
-        /// The number.
+        /// The configured number.
         voters: usize,
     },
     /// The state directory, or a file in it, cannot be read or written.
     #[error("cannot {action} {}", .path.display())]
     File {
-        /// What failed, such as `read`.
+        /// The operation that failed, such as `read`.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The content of a file in the state directory cannot be used.
+    /// A file in the state directory has invalid content.
     #[error("{} cannot be used: {reason}", .path.display())]
     Content {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Why the content is invalid.
         reason: String,
     },
     /// The control socket cannot be opened.
@@ -54,7 +54,7 @@ pub enum StartError {
     Socket {
         /// The socket.
         path: PathBuf,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The group of the control socket cannot be used.
@@ -62,7 +62,7 @@ pub enum StartError {
     Group {
         /// The group.
         group: String,
-        /// What is wrong with it.
+        /// Why the group cannot be used.
         reason: String,
     },
     /// The daemon cannot listen on an address.
@@ -70,17 +70,17 @@ pub enum StartError {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// What the product set with the [`Builder`](crate::Builder) is invalid or contradictory.
-    #[error("the product's description of the daemon is wrong: {reason}")]
+    /// The application's [`Builder`](crate::Builder) configuration is invalid or contradictory.
+    #[error("the application configured the daemon incorrectly: {reason}")]
     Description {
-        /// What is wrong, and with which server.
+        /// What is invalid, and in which server.
         reason: String,
     },
-    /// Earlier versions returned this when an additional server could not be opened. Now the daemon starts without the
-    /// server, and retries to open it.
+    /// No longer returned. Earlier versions failed with this when an additional server could not be
+    /// opened; the daemon now starts without that server and retries.
     #[error("{reason}")]
     Server {
         /// Which server, and why.
@@ -89,7 +89,7 @@ pub enum StartError {
     /// TLS cannot be set up.
     #[error("cannot set up TLS: {reason}")]
     Tls {
-        /// The error of the TLS library.
+        /// The TLS library's error.
         reason: String,
     },
     /// The database cannot be opened.
@@ -97,40 +97,40 @@ pub enum StartError {
     Database {
         /// Its directory.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The underlying error.
         source: db::OpenError,
     },
-    /// This member had the version of its cluster, and has an older one again.
+    /// This member was downgraded to a version older than its cluster's.
     #[error("{reason}")]
     TooOld {
         /// The versions of the daemon and of the cluster.
         reason: String,
     },
-    /// The daemon was stopped before it was up.
-    #[error("the daemon was stopped while it started")]
+    /// The daemon was stopped during startup.
+    #[error("the daemon was stopped during startup")]
     Stopped,
     /// The machine no longer has the member's address.
     #[error("{}", readdress::address_gone(address, own.as_ref(), state_dir))]
     AddressGone {
         /// The address.
         address: SocketAddr,
-        /// The machine's present address towards the other members, with the port of the old one, if it is known.
+        /// The machine's current address on the route to the other members, with the old port, if known.
         own: Option<SocketAddr>,
         /// The state directory.
         state_dir: PathBuf,
     },
 }
 
-/// Why a daemon did not run until it was asked to stop.
+/// Why a daemon failed to start, or stopped without being asked to.
 ///
-/// Its `Debug` is a text for people, because Rust prints that of an error which `main` returns.
+/// The `Debug` output is human-readable, because Rust prints it when `main` returns this error.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum RunError {
-    /// The daemon did not start.
+    /// The daemon failed to start.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// An error stopped the daemon.
+    /// A fatal error stopped the daemon.
     #[error(transparent)]
     Fatal(#[from] Fatal),
 }

@@ -1,4 +1,4 @@
-//! Asks members one after the other. If an answer takes long, the next member is asked at the same time.
+//! Hedged requests: calls members in turn, and also calls the next one if a response is slow.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -26,8 +26,8 @@ impl<T, F: Future> HedgedCalls<T, F> {
         }
     }
 
-    /// The next answer, or `None` when all members have answered. Several members may act on the call, so it must be
-    /// idempotent.
+    /// The next response, or `None` once all members have responded. Several members may execute the
+    /// call, so it must be idempotent.
     pub async fn next(&mut self, ask: impl Fn(T) -> F) -> Option<F::Output> {
         loop {
             if self.running.is_empty() || Instant::now() >= self.next_at {

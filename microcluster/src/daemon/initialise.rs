@@ -1,4 +1,5 @@
-//! Bootstrap, and what it has in common with a join: the checks before, the answer to the caller, and the undo.
+//! Bootstrap, and the steps that it shares with a join: precondition checks, the response to the
+//! caller, and rollback.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,7 +73,7 @@ impl CoreShared {
         }
         let begun = self.bootstrap(&request, tcp, &server).await;
         if let Err(e) = begun {
-            tracing::warn!(error = %Chain(&e), "the bootstrap failed and is undone");
+            tracing::warn!(error = %Chain(&e), "the bootstrap failed and is rolled back");
             self.undo().await;
             return Err(e);
         }
@@ -101,9 +102,10 @@ impl CoreShared {
     fn check_address(&self, address: Address) -> Result<(), InitError> {
         let mut servers = self.state.settings().servers.iter().filter_map(|(name, at)| Some((name, (*at)?)));
         match servers.find(|(_, at)| at.overlaps(address)) {
-            Some((name, at)) => {
-                Err(InitError::AddressTaken { address, taken: format!("the server {name} is to listen on {at}") })
-            }
+            Some((name, at)) => Err(InitError::AddressTaken {
+                address,
+                taken: format!("the server {name} is configured to listen on {at}"),
+            }),
             None => Ok(()),
         }
     }

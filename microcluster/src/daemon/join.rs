@@ -1,4 +1,4 @@
-//! Joins a cluster: carries out the steps that `cluster::join` decides on.
+//! Joins a cluster by executing the steps that `cluster::join` decides on.
 
 mod answering;
 mod request_admission;
@@ -74,7 +74,7 @@ impl CoreShared {
 
     /// Goes on with a join that a stop of the daemon interrupted.
     pub(super) async fn resume_join(&self, record: JoinRecord) {
-        tracing::info!(member = %record.name, id = record.id, "going on with a join");
+        tracing::info!(member = %record.name, id = record.id, "resuming a join");
         if let Err(e) = self.carry_on(record, Step::Reopen, None).await {
             tracing::error!(error = %Chain(&e), "the join failed");
         }
@@ -318,7 +318,7 @@ impl Joining<'_> {
                 && let Err(e) = node.db.transfer_leadership().await
             {
                 // Only another leader can remove this node.
-                tracing::warn!(error = %e, "leadership was not handed over");
+                tracing::warn!(error = %e, "cannot transfer leadership");
             }
             let mut calls = HedgedCalls::new(&self.record.members);
             let ask = |member| ask_to_drop(&node, member, &path, timeout, self.claim());
@@ -330,7 +330,7 @@ impl Joining<'_> {
                     Err(e) if e.code() == Some(403) && node.is_of_this_cluster(member.address).await => return Ok(()),
                     // The token is spent or revoked, so the join cannot be undone. It goes on without the hook.
                     Err(e) if e.code() == Some(409) => {
-                        tracing::warn!(error = %Chain(&e), "a hook refused the join too late; this is a member");
+                        tracing::warn!(error = %Chain(&e), "a hook rejected the join too late; already a member");
                         self.record.is_agreed = true;
                         return Err(InitError::StillJoining);
                     }

@@ -1,5 +1,6 @@
-//! A member that its cluster was upgraded without, and that still has the old version. It takes no part in Raft,
-//! because it may not know the new log entries, and answers with the reason until an operator installs the new version.
+//! A member that an upgrade skipped and that still runs the old version. It stays out of Raft, because
+//! it may not understand new log entries, and responds with the reason until an operator installs the
+//! new version.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ impl Core {
 
 impl CoreShared {
     pub(super) fn wait_for_new_version(&self, node: &Node, too_old: &TooOld) {
-        tracing::error!("the cluster was upgraded without this member, which waits now: {too_old}");
+        tracing::error!("the cluster was upgraded without this member, which is now waiting: {too_old}");
         self.state.set_lifecycle(Lifecycle::LeftBehind { name: node.name.clone(), address: node.address });
     }
 }

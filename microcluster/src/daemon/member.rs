@@ -1,4 +1,4 @@
-//! The running parts of a member: its node, its listener on the cluster address, and its background tasks.
+//! The running components of a member: its node, its cluster listener and its background tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -155,7 +155,7 @@ impl CoreShared {
         }
         tasks.spawn("feeds", keep_feeds(node.clone(), tasks.clone()));
         tasks.spawn("events", keep_events(node.clone(), tasks.clone()));
-        tasks.spawn("room on the disk", keep_room(node.clone(), tasks.clone()));
+        tasks.spawn("disk space", keep_room(node.clone(), tasks.clone()));
         tasks.spawn("size of the database", keep_small(node.clone(), tasks.clone()));
         let counters = self.state.shared::<Restores>().map_or_else(Vec::new, |restores| restores.counters());
         tasks.spawn("counters", keep_counters(node.clone(), counters, tasks.clone()));
@@ -210,7 +210,7 @@ async fn run_histories(histories: Histories, node: Arc<Node>, tasks: Tasks) {
     tokio::select! {
         () = tasks.stopping() => {}
         ended = run => if let Err(error) = ended {
-            tracing::debug!(%error, "the histories have ended");
+            tracing::debug!(%error, "the histories are closed");
         },
     }
 }

@@ -1,4 +1,4 @@
-//! Adds the modules of a product to the rest of its description.
+//! Merges an application's modules into its daemon configuration.
 
 use microcluster_client::Name;
 
@@ -14,15 +14,19 @@ enum ModuleError {
     Name { name: String, source: microcluster_client::NameError },
     #[error("there are two modules named {name}; add each module once")]
     NameTwice { name: String },
-    #[error("the module {name} is there, although Builder::without_module says that the product has given it up")]
+    #[error(
+        "the module {name} was added, although Builder::without_module declares that the application has dropped it"
+    )]
     GivenUp { name: String },
-    #[error("Module::schema was called twice for the module {name}; give it one list with everything, oldest first")]
+    #[error("Module::schema was called twice for the module {name}; pass all migrations in one list, oldest first")]
     SchemaTwice { name: String },
-    #[error("Module::serves_schema_since({since}) names more than the {updates} schema updates of the module {name}")]
+    #[error(
+        "Module::serves_schema_since({since}) names more than the {updates} schema migrations of the module {name}"
+    )]
     ServesSince { name: String, since: u64, updates: usize },
     #[error(
-        "the module {name} shares a second {value}, and a daemon shares one value of each type; share a type of the \
-         module instead"
+        "the module {name} shares a second {value}, but a daemon holds only one shared value per type; wrap it in \
+         a type that the module defines"
     )]
     ValueTwice { name: String, value: &'static str },
     #[error(transparent)]

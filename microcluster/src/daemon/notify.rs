@@ -1,4 +1,4 @@
-//! Tells systemd when the daemon is ready and when it stops. Without systemd nothing happens.
+//! Notifies systemd when the daemon is ready and when it is stopping. Does nothing without systemd.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;

@@ -1,4 +1,4 @@
-//! The pre-init address: it is open until the daemon bootstraps or joins.
+//! The pre-init listener, which is open until the daemon bootstraps or joins a cluster.
 
 use microcluster_client::Address;
 
@@ -28,8 +28,7 @@ impl CoreShared {
         Ok(())
     }
 
-    /// Closes the pre-init address if a member could not listen on `listen` beside it. A bootstrap or a join that fails
-    /// opens it again.
+    /// Closes the pre-init listener if it conflicts with `listen`. A failed bootstrap or join reopens it.
     pub(super) async fn make_way_for(&self, listen: Address) {
         if self.state.settings().pre_init_listen.is_some_and(|pre_init| pre_init.overlaps(listen)) {
             self.close_pre_init().await;

@@ -1,4 +1,4 @@
-//! A daemon as its product describes it.
+//! The application's configuration of a daemon, as collected by the builder.
 
 use std::path::PathBuf;
 
@@ -100,14 +100,15 @@ impl Product {
     pub(super) fn check_lists(&self) -> Result<(), StartError> {
         let updates = self.settings.schema_external_version;
         if let Some(since) = self.settings.serves_since.schema.filter(|since| *since > updates) {
-            let reason = format!("Builder::serves_schema_since({since}) names more than the {updates} schema updates");
+            let reason =
+                format!("Builder::serves_schema_since({since}) names more than the {updates} schema migrations");
             return Err(StartError::Description { reason });
         }
         let is_given_before = |(place, name): &(usize, &&str)| self.lists[..*place].contains(name);
         match self.lists.iter().enumerate().find(is_given_before) {
             None => Ok(()),
             Some((_, name)) => Err(StartError::Description {
-                reason: format!("Builder::{name} was called twice; give it one list with everything, oldest first"),
+                reason: format!("Builder::{name} was called twice; pass all entries in one list, oldest first"),
             }),
         }
     }

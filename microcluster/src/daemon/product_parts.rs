@@ -1,4 +1,4 @@
-//! What a running daemon keeps of the description of its product.
+//! The parts of the application's configuration that a running daemon retains.
 
 use crate::api::Route;
 use crate::changes::{Feed, Histories};

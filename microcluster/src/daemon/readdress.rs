@@ -1,4 +1,5 @@
-//! Moves a running member to another address, and says what to do when the machine has lost the member's address.
+//! Moves a running member to another address, and explains the fix when the machine has lost the
+//! member's address.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -63,8 +64,8 @@ impl CoreShared {
                 %address,
                 error = %source,
                 place = %dir.kept_database().display(),
-                "this member cannot listen on its address and was removed from its cluster: it forgets the cluster and \
-                 keeps its data"
+                "this member cannot listen on its address and was removed from its cluster; resetting it and \
+                 keeping its data"
             );
             self.state.set_lifecycle(Lifecycle::Resetting);
             blocking("reset marker", move || dir.mark_reset_keeping_database()).await??;
@@ -104,7 +105,7 @@ impl CoreShared {
         tcp: TcpListener,
     ) -> Result<(), InitError> {
         let before = node.address;
-        tracing::info!(%before, %address, "this member moves to another address");
+        tracing::info!(%before, %address, "moving this member to another address");
         let refused = match self.go_on_at(node, address, Some(tcp)).await {
             Ok(node) => match node.config.has_told_address(TELL_TIMEOUT).await {
                 Ok(()) => return Ok(()),
@@ -112,11 +113,11 @@ impl CoreShared {
             },
             Err(e) => Chain(&e).to_string(),
         };
-        tracing::warn!(%before, %address, reason = refused, "this member goes back to its old address");
+        tracing::warn!(%before, %address, reason = refused, "reverting this member to its old address");
         if let Err(e) = self.go_on_at(node, before, None).await {
-            self.give_up(Fatal::new("this member cannot go back to its old address").caused_by(e)).await;
+            self.give_up(Fatal::new("cannot revert this member to its old address").caused_by(e)).await;
         }
-        let message = format!("the member keeps its address {before} and does not get {address}: {refused}");
+        let message = format!("the member keeps its address {before} and cannot move to {address}: {refused}");
         Err(InitError::Refused { code: CONFLICT, message, retry_after: None })
     }
 
@@ -156,9 +157,9 @@ pub(super) fn address_gone(address: &SocketAddr, present: Option<&SocketAddr>, s
     let (ip, dir) = (address.ip(), state_dir.display());
     let new = present.map_or_else(|| format!("IP:{}", address.port()), ToString::to_string);
     format!(
-        "cannot listen on {address}: this machine does not have the address {ip} any more. If its address has changed \
-         for good, run `microctl --state-dir {dir} cluster readdress {new}` and start the daemon again, which tells \
-         the other members. To leave the cluster instead, run `microctl --state-dir {dir} reset`"
+        "cannot listen on {address}: this machine no longer has the address {ip}. If its address has changed \
+         permanently, run `microctl --state-dir {dir} cluster readdress {new}` and start the daemon again, which \
+         notifies the other members. To leave the cluster instead, run `microctl --state-dir {dir} reset`"
     )
 }
 
@@ -170,9 +171,11 @@ mod tests {
     fn the_error_names_the_command_with_the_present_address() {
         let (before, now) = (SocketAddr::from(([10, 0, 0, 3], 9000)), SocketAddr::from(([10, 0, 0, 33], 9000)));
         let said = address_gone(&before, Some(&now), Path::new("/var/lib/x"));
-        for expected in
-            ["10.0.0.3 any more", "--state-dir /var/lib/x cluster readdress 10.0.0.33:9000`", "/var/lib/x reset`"]
-        {
+        for expected in [
+            "no longer has the address 10.0.0.3",
+            "--state-dir /var/lib/x cluster readdress 10.0.0.33:9000`",
+            "/var/lib/x reset`",
+        ] {
             assert!(said.contains(expected), "{said}");
         }
         assert!(address_gone(&before, None, Path::new("/x")).contains("readdress IP:9000`"));

@@ -1,8 +1,9 @@
-//! Rebuilds this member from the others when its files are damaged: they admit it again under a new id, it moves its
-//! files aside, and then it joins like a new member.
+//! Rebuilds this member from the others when its files are corrupt. The cluster readmits it under a new
+//! id; it moves its files aside and joins like a new member.
 //!
-//! The next start goes on after a crash at any moment. It finds the damaged files again, or the mark that condemns
-//! them. A member whose files are already aside counts as damaged, and once there is a join record it is a joiner.
+//! After a crash at any point, the next start resumes the rebuild. It finds the corrupt files again, or
+//! the marker that flags them. A member whose files are already moved aside counts as corrupt, and once
+//! it has a join record it is a joiner.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -52,12 +53,12 @@ impl Core {
         };
         let damaged = Damaged::running(&node);
         if damaged.others.is_empty() {
-            tracing::error!(reason, "the database is damaged, and there is no other member to rebuild it from");
+            tracing::error!(reason, "the database is corrupt, and there is no other member to rebuild it from");
             return;
         }
-        tracing::error!(reason, "the database is damaged; rebuilding it from the other members");
-        // Raft goes on until the others have agreed to replace this member. The new state only keeps clients from
-        // reading damaged data.
+        tracing::error!(reason, "the database is corrupt; rebuilding it from the other members");
+        // Raft keeps running until the others have agreed to replace this member. The new state only
+        // keeps clients from reading corrupt data.
         shared.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
         shared.is_rebuilding.store(true, Ordering::Relaxed);
         self.shared.changes.spawn("rebuild", async move {
@@ -84,7 +85,7 @@ impl CoreShared {
                 self.is_rebuilding.store(false, Ordering::Relaxed);
                 tracing::error!(
                     member = %damaged.name,
-                    "this member was removed from its cluster and forgets it; its data is in database.removed"
+                    "this member was removed from its cluster and is resetting; its data is in database.removed"
                 );
                 match self.mark_reset_keeping_database().await {
                     Ok(()) => self.undo().await,
@@ -99,9 +100,9 @@ impl CoreShared {
             Err(InitError::NotNow(NotNow::ShuttingDown)) => {}
             // This node is no longer a member and not yet a joiner.
             Err(e) if self.is_rebuilding.load(Ordering::Relaxed) => {
-                self.give_up(Fatal::new("the rebuild cannot go on before the next start").caused_by(e)).await;
+                self.give_up(Fatal::new("the rebuild cannot continue until the next start").caused_by(e)).await;
             }
-            Err(e) => tracing::error!(error = %Chain(&e), "the rebuild failed; it goes on at the next start"),
+            Err(e) => tracing::error!(error = %Chain(&e), "the rebuild failed; it resumes at the next start"),
         }
     }
 
@@ -161,7 +162,7 @@ impl Damaged {
             && node.db.status().is_leader()
             && let Err(e) = node.db.transfer_leadership().await
         {
-            tracing::warn!(error = %e, "leadership was not handed over");
+            tracing::warn!(error = %e, "cannot transfer leadership");
         }
     }
 
@@ -192,7 +193,7 @@ impl Damaged {
                     Ok(readmission) => return Ok(readmission),
                     Err(e) => {
                         is_unknown |= matches!(e.code(), Some(403 | 404));
-                        tracing::warn!(%address, error = %Chain(&e), "cannot be rebuilt from this member yet");
+                        tracing::warn!(%address, error = %Chain(&e), "cannot rebuild from this member yet");
                     }
                 }
             }

@@ -1,8 +1,8 @@
-//! Makes this daemon a member without `microctl init`: it registers with a ticket and waits for its approval, or begins
-//! a new cluster.
+//! Unattended initialisation without `microctl init`: the daemon registers with a ticket and waits for
+//! approval, or bootstraps a new cluster.
 //!
-//! Nothing here needs a record on disk. An interrupted machine asks again with the same key, and gets the same join
-//! token as long as it is no member. From the first step of the join on, the join has its own record.
+//! Registration needs no state on disk. An interrupted machine asks again with the same key, and gets
+//! the same join token until it is a member. The join keeps its own record from its first step.
 
 mod bootstrap_file;
 mod machine;
@@ -37,11 +37,11 @@ enum JoinError {
     Content { path: String, reason: String },
     #[error(transparent)]
     File(#[from] FileError),
-    #[error("cannot make the key of this machine: {0}")]
+    #[error("cannot generate the machine key: {0}")]
     KeyPair(#[from] KeyPairError),
     #[error(transparent)]
     Request(#[from] requests::RequestError),
-    #[error("the cluster has sent a join token that cannot be used: {0}")]
+    #[error("the cluster sent an invalid join token: {0}")]
     Token(#[from] TokenError),
     #[error(transparent)]
     Init(#[from] InitError),
@@ -100,7 +100,7 @@ async fn join_again_and_again(state: &State) {
             // The same failure again and again is one line in the log.
             let reason = Chain(&e).to_string();
             if last_report != reason {
-                tracing::warn!(error = %reason, "this daemon is no member yet; it tries again");
+                tracing::warn!(error = %reason, "this daemon is not a member yet; retrying");
                 (last_report, pause) = (reason, PAUSE.0);
             }
             tokio::time::sleep(pause).await;
@@ -128,8 +128,8 @@ async fn plan(state: &State) -> Result<Plan, JoinError> {
             if unattended.bootstrap.is_some() {
                 tracing::warn!(
                     marker = %marker.display(),
-                    "this daemon was a member before, and does not begin another cluster by itself; delete the marker \
-                     if it is to do that"
+                    "this daemon was a member before, so it does not bootstrap another cluster automatically; \
+                     delete the marker to allow that"
                 );
             }
             return Ok(Plan::Nothing);
@@ -143,7 +143,7 @@ async fn plan(state: &State) -> Result<Plan, JoinError> {
 }
 
 async fn bootstrap(state: &State, file: BootstrapFile) -> Result<(), JoinError> {
-    tracing::info!(name = %file.name, address = %file.address, "beginning a new cluster");
+    tracing::info!(name = %file.name, address = %file.address, "bootstrapping a new cluster");
     Ok(state.initialise(file.into_request()).await?)
 }
 
@@ -161,7 +161,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
                 let fingerprint: String = machine.fingerprint().to_string().chars().take(12).collect();
                 tracing::info!(
                     %fingerprint, ticket = %ticket.ticket,
-                    "registered; `microctl cluster approve {fingerprint}` on a member admits this machine"
+                    "registered; to admit this machine, run `microctl cluster approve {fingerprint}` on a member"
                 );
                 reached(state, "waiting");
             }
@@ -172,7 +172,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
             }
         };
         reached(state, "approved");
-        tracing::info!(%name, "this machine was approved, and joins");
+        tracing::info!(%name, "this machine was approved and is joining");
         let request = InitRequest {
             name,
             address: requests.own_address(port)?,

@@ -1,4 +1,4 @@
-//! A member forgets its cluster: it was removed, or its operator resets it.
+//! Resets a member to the uninitialised state, after its removal or at an operator's request.
 
 use std::error::Error;
 
@@ -25,7 +25,7 @@ impl Core {
         }
         shared.state.set_lifecycle(Lifecycle::Resetting);
         answer.send(Ok(())).ok();
-        span.in_scope(|| tracing::warn!("this member was removed from its cluster and forgets it"));
+        span.in_scope(|| tracing::warn!("this member was removed from its cluster and is resetting"));
         let reset = async move {
             if let Err(fatal) = shared.reset(force).await {
                 shared.control.send(Internal::Fatal(fatal)).await.ok();
@@ -43,7 +43,7 @@ impl Core {
         }
         state.set_lifecycle(Lifecycle::Resetting);
         tracing::warn!(
-            "this member was removed from its cluster while it was away, and forgets it; its data is in \
+            "this member was removed from its cluster while it was offline, and is resetting; its data is in \
              database.removed"
         );
         let shared = self.shared.clone();
@@ -63,9 +63,7 @@ impl CoreShared {
     /// Decides a reset that keeps the database.
     pub(super) async fn mark_reset_keeping_database(&self) -> Result<(), Fatal> {
         let dir = self.state.dir().clone();
-        let failed = |e: Box<dyn Error + Send + Sync>| {
-            Fatal::new("cannot record that the cluster is to be forgotten").caused_by(e)
-        };
+        let failed = |e: Box<dyn Error + Send + Sync>| Fatal::new("cannot record the pending reset").caused_by(e);
         let marked = blocking("reset marker", move || dir.mark_reset_keeping_database()).await;
         marked.map_err(|e| failed(e.into()))?.map_err(|e| failed(e.into()))
     }
@@ -77,14 +75,14 @@ impl CoreShared {
         if restarts_hooks {
             let node = self.running.lock().await.as_ref().map(|running| running.node.clone());
             if let Err(e) = self.product.hooks.run(&self.state, node, Event::OnStop).await {
-                tracing::error!(error = %Chain(&e), "a hook failed before this member forgets its cluster");
+                tracing::error!(error = %Chain(&e), "a hook failed before this member's reset");
             }
         }
         self.stop_member(self.state.settings().drain_timeout).await;
         self.forget().await?;
         // Before the daemon can join again.
         if let Err(e) = self.product.hooks.run(&self.state, None, Event::PostRemove { force }).await {
-            tracing::error!(error = %Chain(&e), "a hook failed after this member had forgotten its cluster");
+            tracing::error!(error = %Chain(&e), "a hook failed after this member's reset");
         }
         self.become_uninitialised().await;
         if !restarts_hooks {
@@ -92,7 +90,7 @@ impl CoreShared {
         }
         match self.product.hooks.run(&self.state, None, Event::OnStart).await {
             Ok(()) | Err(HookError::Stopped { .. }) => Ok(()),
-            Err(e) => Err(Fatal::new("the product's hook on_start failed after the removal").caused_by(e)),
+            Err(e) => Err(Fatal::new("the application's hook on_start failed after the removal").caused_by(e)),
         }
     }
 
@@ -100,7 +98,7 @@ impl CoreShared {
     pub(super) async fn forget(&self) -> Result<(), Fatal> {
         let dir = self.state.dir().clone();
         let failed = |e: Box<dyn Error + Send + Sync>| {
-            Fatal::new("cannot remove what is left of the cluster in the state directory").caused_by(e)
+            Fatal::new("cannot remove the remaining cluster files from the state directory").caused_by(e)
         };
         blocking("reset", move || dir.reset()).await.map_err(|e| failed(e.into()))?.map_err(|e| failed(e.into()))
     }
@@ -109,7 +107,7 @@ impl CoreShared {
         self.servers.close_members().await;
         self.servers.open_each_pre_init().await;
         if let Err(e) = self.open_pre_init().await {
-            tracing::error!(error = %Chain(&e), "the pre-init address is not served");
+            tracing::error!(error = %Chain(&e), "cannot serve the pre-init address");
         }
         // Last, because a bootstrap or a join can begin from here on.
         self.state.set_lifecycle(Lifecycle::Uninitialised);

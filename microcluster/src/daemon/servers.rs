@@ -1,4 +1,4 @@
-//! Opens and closes the additional servers of a product, and moves them to other addresses.
+//! Opens, closes and moves the application's additional servers.
 
 mod certificate;
 
@@ -66,18 +66,18 @@ pub(super) enum OpenServerError {
     #[error("the server {name} cannot listen on {address}")]
     Listen { name: Name, address: Address, source: io::Error },
     #[error(
-        "the server {name} cannot listen on {address}: it has no TLS, so others could read and change what clients of \
-         other machines send; use an address such as 127.0.0.1:{}, or start the daemon with --allow-plain-http",
+        "the server {name} cannot listen on {address}: it has no TLS, so others could read and change the traffic \
+         of remote clients; use an address such as 127.0.0.1:{}, or start the daemon with --allow-plain-http",
         .address.port()
     )]
     PlainHttp { name: Name, address: Address },
     #[error("the certificate of the server {name} cannot be used")]
     Load { name: Name, source: LoadError },
-    #[error("the certificate of the server {name} cannot be made")]
+    #[error("cannot generate the certificate of the server {name}")]
     Make { name: Name, source: KeyPairError },
-    #[error("the certificate of the server {name} cannot be stored")]
+    #[error("cannot store the certificate of the server {name}")]
     Store { name: Name, source: FileError },
-    #[error("TLS cannot be set up for the server {name}")]
+    #[error("cannot set up TLS for the server {name}")]
     Tls { name: Name, source: rustls::Error },
     #[error(transparent)]
     Lost(#[from] TaskLost),
@@ -124,7 +124,7 @@ impl Servers {
         let mut logged = self.logged.lock().await;
         for (server, error) in &failed {
             if logged.get(server) != Some(error) {
-                tracing::error!(%server, error, "a server is not open; the daemon goes on without it and retries");
+                tracing::error!(%server, error, "a server is not open; the daemon continues without it and retries");
             }
         }
         logged.clone_from(&failed);
@@ -191,7 +191,7 @@ impl Servers {
         join_all(closing.into_iter().map(|(name, server)| self.close(name, server))).await;
     }
 
-    /// Closes all servers for good.
+    /// Closes all servers permanently.
     pub async fn stop(&self) {
         let servers = {
             let mut open = self.open.lock().await;

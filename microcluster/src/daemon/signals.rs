@@ -1,5 +1,5 @@
-//! Signals: those that the product has chosen end the daemon, and HUP makes it read its certificates again. The second
-//! signal that ends the daemon ends the process at once.
+//! Signal handling. The application's stop signals start a graceful shutdown, and a second one exits
+//! the process immediately. SIGHUP reloads the certificates.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Starts the daemon. The state directory decides whether it is a member, a joiner, or neither.
+//! Starts the daemon. The state directory determines whether it is a member, a joiner or uninitialised.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -182,7 +182,7 @@ fn parse_listen(text: &str, purpose: &str) -> Result<Address, StartError> {
     };
     let address = text.parse::<Address>().map_err(|e| unusable(&e))?;
     if address.port() == 0 {
-        return Err(unusable(&"the others need a fixed port, not port 0"));
+        return Err(unusable(&"the other members need a fixed port, not port 0"));
     }
     Ok(address)
 }
@@ -294,7 +294,7 @@ impl CoreShared {
 fn load(path: &Path) -> Result<(StateDir, KeyPair, Stored), StartError> {
     let dir = StateDir::open(path)?;
     if dir.is_resetting() {
-        tracing::info!("finishing a reset that was interrupted");
+        tracing::info!("finishing an interrupted reset");
         dir.reset()?;
     }
     recovery::finish(&dir)?;
@@ -324,7 +324,7 @@ fn load(path: &Path) -> Result<(StateDir, KeyPair, Stored), StartError> {
         Stored::Joiner(_) => {}
         Stored::Member(_) => {
             if let Err(e) = dir.copy_daemon_config() {
-                tracing::warn!(error = %Chain(&e), "daemon.yaml is not copied into the folder of the database");
+                tracing::warn!(error = %Chain(&e), "cannot copy daemon.yaml into the database directory");
             }
         }
     }
@@ -339,7 +339,7 @@ fn remove_interrupted_bootstrap(dir: &StateDir) -> Result<(), FileError> {
     if dir.database().exists() || cluster.certificate.exists() || cluster.key.exists() {
         tracing::warn!(
             place = %dir.kept_database().display(),
-            "a bootstrap was interrupted: removing what is left of it; its database, if it has one, is kept"
+            "cleaning up after an interrupted bootstrap; its database, if any, is kept"
         );
         dir.mark_reset_keeping_database()?;
         dir.reset()?;

@@ -1,7 +1,8 @@
-//! Goes on without the other one of two members, after an operator has said that it is gone for good.
+//! Continues a two-member cluster on one member, after an operator has declared the other permanently lost.
 //!
-//! Two voters commit a write only together, so the member that is left has all acknowledged writes. It recovers the
-//! cluster from its own log. The recovery has a number of its own, so the other member is refused if it comes back.
+//! Two voters can commit a write only together, so the survivor has all acknowledged writes and
+//! recovers the cluster from its own log. The recovery has its own number, so the other member is
+//! rejected if it comes back.
 
 use std::sync::Arc;
 
@@ -44,15 +45,15 @@ impl CoreShared {
         let dir = self.state.dir().clone();
         let recovered = blocking("recovery", move || recovery::without(dir, lost)).await?;
         if let Err(e @ RecoverError::Unfinished { .. }) = recovered {
-            self.give_up(Fatal::new("the next start of the daemon finishes a recovery").caused_by(e)).await;
+            self.give_up(Fatal::new("the recovery will finish at the next start of the daemon").caused_by(e)).await;
             return Err(InitError::StillJoining);
         }
         // After an error that has changed nothing, the member goes on as before.
         if let Err(e) = self.be_member(StoredMember { config, cluster, trusted }, None).await {
-            self.give_up(Fatal::new("this member cannot go on after the recovery").caused_by(e)).await;
+            self.give_up(Fatal::new("this member cannot continue after the recovery").caused_by(e)).await;
         }
         recovered.map_err(|e| {
-            let message = format!("this member cannot go on without the other one: {}", Chain(&e));
+            let message = format!("this member cannot continue without the other one: {}", Chain(&e));
             InitError::Refused { code: FAILED, message, retry_after: None }
         })
     }

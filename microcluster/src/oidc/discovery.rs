@@ -1,4 +1,4 @@
-//! Asks an issuer for the addresses of its keys and its endpoints: OpenID Connect Discovery 1.0.
+//! OpenID Connect Discovery 1.0: fetches the URLs of an issuer's keys and endpoints.
 
 use std::net::IpAddr;
 
@@ -11,42 +11,42 @@ use crate::web::{Web, WebError};
 /// The largest document of an issuer.
 const DOCUMENT_BYTES_MAX: usize = 256 << 10;
 
-/// What an issuer says of itself.
+/// An issuer's OpenID Connect discovery document.
 #[derive(Debug, Deserialize)]
 pub struct Discovery {
     issuer: String,
     pub(super) jwks_uri: String,
-    /// Where a browser signs in.
+    /// The authorization endpoint, at which a browser authenticates.
     pub authorization_endpoint: Option<String>,
-    /// Where a client gets its tokens.
+    /// The token endpoint, from which a client obtains its tokens.
     pub token_endpoint: Option<String>,
-    /// Where a client without a browser begins: RFC 8628.
+    /// The device authorization endpoint (RFC 8628), for clients without a browser.
     pub device_authorization_endpoint: Option<String>,
 }
 
-/// Why a document of an issuer cannot be used.
+/// An error from fetching or validating an issuer's discovery document or keys.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs)]
 pub enum DiscoveryError {
     #[error(transparent)]
     NoAnswer(#[from] WebError),
-    #[error("{url} answers {status}; check the url of the issuer")]
+    #[error("{url} responded with {status}; check the url of the issuer")]
     Status { url: String, status: StatusCode },
-    #[error("{url} is no document of OpenID Connect; check the url of the issuer")]
+    #[error("{url} is not an OpenID Connect document; check the url of the issuer")]
     Malformed { url: String },
-    #[error("the issuer calls itself {actual:?}; its url must be exactly that")]
+    #[error("the issuer identifies itself as {actual:?}; its url must be exactly that")]
     OtherIssuer { actual: String },
-    #[error("{url:?} is not an address with https://")]
+    #[error("{url:?} is not an https:// URL")]
     Unsafe { url: String },
-    #[error("{url} has no key for signatures with RSA, ECDSA or Ed25519")]
+    #[error("{url} has no RSA, ECDSA or Ed25519 signing key")]
     NoKeys { url: String },
 }
 
 impl Discovery {
-    /// Asks the issuer at a URL.
+    /// Fetches the discovery document of the issuer at this URL.
     ///
     /// # Errors
-    /// When no issuer of that name answers there, or it names addresses without TLS.
+    /// Fails if no issuer with that identifier responds, or if the document lists endpoints without TLS.
     pub async fn of(web: &Web, issuer: &str) -> Result<Discovery, DiscoveryError> {
         let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
         let document = read(web, &url).await?;

@@ -1,4 +1,5 @@
-//! Keeps the keys of one issuer current. Requests use the keys in memory, and wait for the issuer only if none fits.
+//! Keeps one issuer's keys up to date. Requests use the cached keys, and wait for the issuer only if
+//! none matches.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -91,8 +92,8 @@ impl KeyKeeper {
             };
             let interval = if failure.is_some() { RETRY_INTERVAL } else { READ_INTERVAL };
             match (self.failure(), &failure) {
-                (None, Some(error)) => tracing::warn!(issuer = %self.name, error, "cannot read the keys of an issuer"),
-                (Some(_), None) => tracing::info!(issuer = %self.name, "an issuer answers again"),
+                (None, Some(error)) => tracing::warn!(issuer = %self.name, error, "cannot fetch the keys of an issuer"),
+                (Some(_), None) => tracing::info!(issuer = %self.name, "an issuer is responding again"),
                 _ => {}
             }
             self.known.send_replace(Known { keys, asked_at, failure });
@@ -118,7 +119,7 @@ async fn store(path: &Path, document: Bytes) -> bool {
     let path = path.to_owned();
     let written = blocking("keys of an issuer", move || write_file(&path, &document, MODE_PUBLIC)).await;
     if let Ok(Err(error)) = &written {
-        tracing::warn!(error = %Chain(error), "cannot keep a copy of the keys of an issuer");
+        tracing::warn!(error = %Chain(error), "cannot cache the keys of an issuer on disk");
     }
     matches!(written, Ok(Ok(())))
 }

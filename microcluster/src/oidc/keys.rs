@@ -1,4 +1,4 @@
-//! The public keys of an issuer (RFC 7517), and the algorithms of signatures (RFC 7518, RFC 8037).
+//! An issuer's public keys (JWKS, RFC 7517) and the signature algorithms (RFC 7518, RFC 8037).
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

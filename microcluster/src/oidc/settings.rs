@@ -1,4 +1,4 @@
-//! The file with the issuers.
+//! The issuers file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +14,7 @@ use super::discovery::is_safe_url;
 /// Kubernetes gives names that begin with `system:` rights of their own.
 const RESERVED_NAME: &str = "system";
 
-/// Why the file with the issuers cannot be used.
+/// An error from reading the issuers file.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot use the issuers in {}: {reason}", .path.display())]
 pub struct IssuersError {
@@ -72,10 +72,10 @@ impl IssuerSettings {
             return Err("this name is reserved; choose another one");
         }
         if !is_safe_url(&self.url) || self.url.contains(['?', '#']) {
-            return Err("its url must have the form https://HOST/PATH; http:// is only for this machine");
+            return Err("its url must have the form https://HOST/PATH; http:// is allowed only for this machine");
         }
         if self.audience.0.is_empty() || self.audience.0.iter().any(String::is_empty) {
-            return Err("its audience is empty; give the id of the client that the issuer has for this cluster");
+            return Err("its audience is empty; give the client ID that the issuer assigned to this cluster");
         }
         Ok(())
     }
@@ -134,7 +134,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Several<T> {
     type Value = Several<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a text or a list of texts; a number needs quotes")
+        f.write_str("a string or a list of strings; a number needs quotes")
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Several<T>, E> {

@@ -1,4 +1,4 @@
-//! A signed JSON Web Token (RFC 7519), and the user that its claims name.
+//! Parses a signed JSON Web Token (JWT, RFC 7519) and maps its claims to a user.
 
 use std::collections::BTreeSet;
 
@@ -43,20 +43,21 @@ pub(crate) struct Verified {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TokenError {
     #[error(
-        "the token must be signed with RSA, ECDSA (P-256, P-384) or Ed25519; set that for the client at the issuer"
+        "the token must be signed with RSA, ECDSA (P-256, P-384) or Ed25519; configure that for the client at the \
+         issuer"
     )]
     Algorithm,
-    #[error("the token is not signed by a present key of the issuer {issuer}; sign in again")]
+    #[error("the token is not signed by a current key of the issuer {issuer}; sign in again")]
     Signature { issuer: Name },
-    #[error("this member cannot read the keys of the issuer {issuer}; `microctl status` says why")]
+    #[error("this member cannot fetch the keys of the issuer {issuer}; `microctl status` shows the reason")]
     NoKeys { issuer: Name },
-    #[error("the token is for another audience than {audience:?}; send the ID token of that client")]
+    #[error("the token's audience is not {audience:?}; send the ID token of that client")]
     Audience { audience: String },
     #[error("the token has expired; sign in again")]
     Expired,
     #[error("the token is not valid yet; the clock of the issuer or of the cluster is wrong")]
     Early,
-    #[error("the token has no usable claim {claim:?}; have the issuer add it, or ask for the scope that has it")]
+    #[error("the token has no usable claim {claim:?}; have the issuer add it, or request the scope that includes it")]
     Claim { claim: String },
     #[error("the claim {claim:?} of the token does not have the value that this cluster requires")]
     Required { claim: String },

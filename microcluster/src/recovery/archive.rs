@@ -1,4 +1,5 @@
-//! The files of a recovery: the backup of the old database, and the archive for the other members. Both are streamed.
+//! The files that a recovery writes: the backup of the old database, and the archive for the other
+//! members. Both are streamed.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -48,18 +49,18 @@ pub(super) struct Meta {
 /// Why an archive cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
-    #[error("it is damaged or not complete: {reason}")]
+    #[error("it is corrupt or incomplete: {reason}")]
     Damaged { reason: String },
-    #[error("it has the format {found}, this version knows {FORMAT}; use the version that has made it")]
+    #[error("it has format {found}, but this version supports {FORMAT}; use the version that created it")]
     Format { found: u64 },
-    #[error("the disk has no room for its database of {needed} bytes: {free} bytes are free")]
+    #[error("not enough disk space for its database of {needed} bytes: {free} bytes are free")]
     NoSpace { needed: u64, free: u64 },
     #[error(transparent)]
     File(#[from] FileError),
 }
 
-/// A backup. Dropping this removes the file: until the recovery is decided the original is still there, and the next
-/// try needs the room.
+/// A backup that is deleted on drop: until the recovery commits, the original still exists, and the
+/// next attempt needs the disk space.
 #[derive(Debug)]
 pub(super) struct Backup(Option<PathBuf>);
 
@@ -75,7 +76,7 @@ impl Drop for Backup {
         if let Some(path) = self.0.take()
             && let Err(e) = remove_file(&path)
         {
-            tracing::warn!(error = %Chain(&e), "a backup that is not needed could not be removed");
+            tracing::warn!(error = %Chain(&e), "cannot remove an unneeded backup");
         }
     }
 }
@@ -139,7 +140,7 @@ fn unpack(path: &Path, state: Option<&Path>) -> Result<Meta, ReadError> {
     let Some(state) = state else { return Ok(meta) };
     let mut entry = next(STATE)?;
     if entry.size() != meta.state_bytes {
-        return Err(ReadError::Damaged { reason: format!("{STATE} has another size than {META} says") });
+        return Err(ReadError::Damaged { reason: format!("the size of {STATE} does not match {META}") });
     }
     let free = free_bytes(state.parent().unwrap_or(state))?;
     if free < meta.state_bytes.saturating_add(SPARE_BYTES) {
@@ -147,7 +148,7 @@ fn unpack(path: &Path, state: Option<&Path>) -> Result<Meta, ReadError> {
     }
     copy(&mut entry, state)?;
     if entries.next().is_some() {
-        return Err(ReadError::Damaged { reason: format!("there is something after {STATE}") });
+        return Err(ReadError::Damaged { reason: format!("there is unexpected data after {STATE}") });
     }
     // Read on to the checksum, which is at the very end.
     let mut rest = tar.into_inner().take(PADDING_BYTES_MAX);
@@ -160,7 +161,7 @@ fn unpack(path: &Path, state: Option<&Path>) -> Result<Meta, ReadError> {
 
 /// The free space on the disk of a folder.
 fn free_bytes(folder: &Path) -> Result<u64, FileError> {
-    let disk = rustix::fs::statvfs(folder).map_err(|e| failed("look at the disk of", folder)(e.into()))?;
+    let disk = rustix::fs::statvfs(folder).map_err(|e| failed("check the disk space of", folder)(e.into()))?;
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
@@ -214,7 +215,7 @@ fn pack(
         std::fs::rename(&temporary, path)
     };
     write().map_err(failed("write", path)).inspect_err(|_| {
-        // Frees the room at once. Should this fail, the next start removes the file.
+        // Frees the disk space immediately. If this fails, the next start removes the file.
         let _ = std::fs::remove_file(&temporary);
     })?;
     sync_directory(path.parent().unwrap_or(Path::new(".")))
@@ -309,7 +310,7 @@ mod tests {
     fn another_format_is_named() {
         let (_dir, archive, _) = written(b"x", Meta { format: 3, ..meta() });
         let said = read_meta(&archive).unwrap_err().to_string();
-        assert!(said.contains("format 3, this version knows 2"), "{said}");
+        assert!(said.contains("format 3, but this version supports 2"), "{said}");
     }
 
     #[test]
@@ -326,13 +327,13 @@ mod tests {
             put(tar, META, &text(9));
             put(tar, STATE, b"x");
         });
-        assert!(said.contains("another size"), "{said}");
+        assert!(said.contains("does not match"), "{said}");
         let (_dir, said) = packed(|tar| {
             put(tar, META, &text(1));
             put(tar, STATE, b"x");
             put(tar, "more", b"x");
         });
-        assert!(said.contains("something after state.db"), "{said}");
+        assert!(said.contains("unexpected data after state.db"), "{said}");
         let (_dir, said) = packed(|tar| put(tar, META, &text(1)));
         assert!(said.contains("state.db is not where it should be"), "{said}");
     }

@@ -1,4 +1,4 @@
-//! Why a repair or a recovery of a stopped member failed.
+//! Errors from repairing or recovering a stopped member.
 
 use std::error::Error;
 use std::io;
@@ -10,12 +10,12 @@ use crate::db::recovery::OfflineError;
 use crate::state_dir::{FileError, OpenError};
 use crate::tasks::TaskLost;
 
-/// Why a cluster was not recovered. Nothing was changed, except with [`RecoverError::Unfinished`].
+/// Why a recovery failed. Nothing was changed, except in the case of [`RecoverError::Unfinished`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecoverError {
-    /// The daemon runs.
-    #[error("the daemon that uses {} runs; stop it first, and those of all other members", .path.display())]
+    /// The daemon is running.
+    #[error("the daemon that uses {} is running; stop it first, and those of all other members", .path.display())]
     Held {
         /// The state directory.
         path: PathBuf,
@@ -28,50 +28,51 @@ pub enum RecoverError {
         /// What is missing.
         reason: String,
     },
-    /// The cluster cannot go on with these members.
+    /// The member list is invalid.
     #[error(transparent)]
     Members(#[from] MembersError),
     /// A file cannot be read or written.
     #[error("cannot {action} {}", .path.display())]
     File {
-        /// What failed, such as `read`.
+        /// The operation that failed, such as `read`.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The recovery is decided, but not all files are in their places. The next start of the daemon or the next
-    /// recovery on this member finishes it.
+    /// The recovery is committed, but not all files were moved into place. The next start of the
+    /// daemon, or the next recovery on this member, finishes it.
     #[error(
-        "the recovery is decided, but cannot be finished: cannot {action} {}; start the daemon or run this again to \
-         finish it",
+        "the recovery is committed, but cannot be finished: cannot {action} {}; start the daemon or run this \
+         again to finish it",
         .path.display()
     )]
     Unfinished {
-        /// What failed, such as `read`.
+        /// The operation that failed, such as `read`.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The disk is full.
-    #[error("the disk has no room for this, and nothing was changed; make room and try again")]
+    #[error("not enough disk space, and nothing was changed; free some space and try again")]
+    #[doc(alias = "DiskFull")]
     NoRoom {
-        /// What could not be written.
+        /// The failed write.
         source: Box<dyn Error + Send + Sync>,
     },
     /// The database cannot be used.
     #[error("the database of this member cannot be used")]
     Database {
-        /// What is wrong with it.
+        /// The underlying error.
         source: Box<dyn Error + Send + Sync>,
     },
-    /// The calling user is not the daemon's.
+    /// The caller is not the user that runs the daemon.
     #[error(
-        "the database in {} belongs to the user with the id {owner}: run this as that user, or its daemon cannot use \
-         what is written",
+        "the database in {} belongs to the user with the id {owner}: run this as that user, or the daemon cannot \
+         use the new files",
         .path.display()
     )]
     OtherUser {
@@ -80,10 +81,10 @@ pub enum RecoverError {
         /// The owner's user id.
         owner: u32,
     },
-    /// A fault of this program ended the recovery.
-    #[error("a fault of this program ended the recovery: {reason}")]
+    /// The recovery panicked because of a bug.
+    #[error("the recovery panicked because of a bug: {reason}")]
     Panicked {
-        /// What happened.
+        /// The panic message.
         reason: String,
     },
 }

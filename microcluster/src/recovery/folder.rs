@@ -1,4 +1,4 @@
-//! The folder in which a recovery makes its files, and the steps that put them in the place of the old ones.
+//! The staging directory of a recovery, and the steps that move its files into place.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;

@@ -1,4 +1,4 @@
-//! Repairs the state directory of a stopped daemon: it forgets its cluster, or gets another address.
+//! Offline repairs to the state directory of a stopped daemon: reset and address change.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use crate::state_dir::{StateDir, failed};
 /// The result of a reset.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[doc(alias = "ResetResult")]
 pub struct Forgotten {
     /// The name of the member. `None` if the daemon was not a member.
     pub name: Option<Name>,
@@ -18,16 +19,16 @@ pub struct Forgotten {
     pub kept: Option<PathBuf>,
 }
 
-/// The result of a change of a member's address.
+/// The result of changing a member's address.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Readdressed {
     /// The member.
     pub name: Name,
-    /// Its address before.
+    /// Its previous address.
     pub before: Address,
-    /// Whether the daemon runs, so that the cluster already has the new address. Otherwise the member tells it at the
-    /// next start.
+    /// Whether the daemon is running, in which case the cluster already has the new address. Otherwise
+    /// the member announces it at its next start.
     pub is_running: bool,
 }
 
@@ -94,7 +95,7 @@ pub(super) fn check_owner(path: &Path) -> Result<(), RecoverError> {
     // The first start of the daemon makes this file. Without it no daemon was here.
     let lock = path.join("daemon.lock");
     let folder = if lock.exists() { &lock } else { path };
-    let owner = std::fs::metadata(folder).map_err(failed("look at", folder))?.uid();
+    let owner = std::fs::metadata(folder).map_err(failed("inspect", folder))?.uid();
     if owner == rustix::process::geteuid().as_raw() {
         return Ok(());
     }

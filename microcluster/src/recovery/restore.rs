@@ -1,4 +1,4 @@
-//! Restores small files that a member has lost from its database: `daemon.yaml`, and the cluster's certificate.
+//! Restores a member's missing `daemon.yaml` and cluster certificate from its database.
 
 use super::own_fingerprint;
 use crate::cluster::certificates::{self, CLUSTER};
@@ -16,8 +16,8 @@ pub(crate) enum RestoreError {
     File(#[from] FileError),
     /// Another version may be able to read the database, or this one when the disk works again.
     #[error(
-        "it is missing, and cannot be restored from the database: {reason}; put it back from a copy, or give this \
-         member up with `microctl reset`"
+        "it is missing, and cannot be restored from the database: {reason}; restore it from a copy, or discard \
+         this member with `microctl reset`"
     )]
     Database { reason: String },
 }
@@ -82,7 +82,7 @@ fn restore_cluster_certificate(dir: &StateDir) -> Result<(), FileError> {
     });
     if let Some(pair) = pair {
         install(dir, CLUSTER, &pair, true)?;
-        tracing::warn!("the cluster's certificate or its key was missing, and is restored from the database");
+        tracing::warn!("the cluster's certificate or its key was missing, and was restored from the database");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The recovery of one of two voters that goes on alone.
+//! Recovers a two-voter cluster on its surviving voter.
 
 use microcluster_client::Role;
 
@@ -13,7 +13,7 @@ pub(crate) fn without(dir: StateDir, lost: NodeId) -> Result<(), RecoverError> {
     let node_id = prepared.config.id;
     if prepared.outline.voters != [node_id, lost].into() {
         let voters = prepared.outline.voters.len();
-        let reason = format!("its cluster has {voters} voters that can have newer writes; run `microctl cluster edit`");
+        let reason = format!("its cluster has {voters} voters that may have newer writes; run `microctl cluster edit`");
         return Err(RecoverError::NotMember { path: dir.path().to_owned(), reason });
     }
     let mut members = prepared.members().to_vec();

@@ -1,4 +1,4 @@
-//! Takes the archive of another member's recovery at a start: its database replaces that of this member.
+//! Imports another member's recovery archive at startup. The archive's database replaces this member's.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -22,30 +22,31 @@ pub(crate) enum TakeError {
     #[error(transparent)]
     File(#[from] FileError),
     /// The database is replaced, but not all files are in their places. The next start finishes this.
-    #[error("its database is taken, but not all files are in their places")]
+    #[error("its database was imported, but not all files were moved into place")]
     Unfinished(#[source] FileError),
-    #[error("this member's own database cannot be read, and is not damaged: {reason}")]
+    #[error("this member's own database cannot be read, although it is not corrupt: {reason}")]
     OwnDatabase { reason: String },
-    #[error("{0}; copy it again from the member that has made it, or remove it")]
+    #[error("{0}; copy it again from the member that created it, or remove it")]
     Unreadable(ReadError),
-    #[error("{0}, and the disk is full, so it may have been copied only in part; make room, and copy it again")]
+    #[error("{0}, and the disk is full, so the copy may be incomplete; free some disk space, and copy it again")]
     CutOff(ReadError),
-    #[error("{reason}; nothing was changed, make room and start the daemon again")]
+    #[error("{reason}; nothing was changed, free some disk space and start the daemon again")]
     NoRoom { reason: String },
-    #[error("this daemon is no member of a cluster; remove the file, and join the cluster with a token")]
+    #[error("this daemon is not a member of a cluster; remove the file, and join the cluster with a token")]
     NoMember,
     #[error(
-        "it has no member named {name}, it has {known}; it is of another cluster, or was made before this member joined"
+        "it has no member named {name}, only {known}; it belongs to another cluster, or was created before this \
+         member joined"
     )]
     Stranger { name: Name, known: String },
     #[error(
-        "the member {name} in it has another certificate than this one: it is of another cluster, or of an earlier \
-         member of that name"
+        "its member {name} has a different certificate from this member: it belongs to another cluster, or to an \
+         earlier member of that name"
     )]
     OtherCertificate { name: Name },
     #[error(
-        "this member was still joining when it was made; remove the file, and the state directory, and join with a \
-         new token"
+        "this member was still joining when it was created; remove the file and the state directory, and join \
+         with a new token"
     )]
     Joining,
     #[error("this member's database comes from a later recovery; remove the file")]
@@ -68,7 +69,7 @@ pub(crate) fn take(dir: &StateDir) -> Result<(), TakeError> {
     }
     let fingerprint = own_fingerprint(dir)?;
     if meta.made_by_fingerprint == fingerprint {
-        tracing::debug!(path = %path.display(), "the archive was made here, for the other members");
+        tracing::debug!(path = %path.display(), "the archive was created on this member, for the other members");
         return Ok(());
     }
     let config = member_config(dir.path())?;
@@ -80,7 +81,7 @@ pub(crate) fn take(dir: &StateDir) -> Result<(), TakeError> {
     let database_of = own_database(dir, &config)?;
     if let Some((_, earlier)) = &database_of {
         if earlier.contains(&recovery) {
-            tracing::warn!(path = %path.display(), "this archive was taken before; it is removed");
+            tracing::warn!(path = %path.display(), "this archive was already imported; removing it");
             return Ok(remove(dir)?);
         }
         if earlier.first().is_some_and(|last| last.term > recovery.term) {
@@ -107,7 +108,7 @@ fn replace_database(
     tracing::warn!(
         path = %path.display(),
         bytes = size(&path)?,
-        "taking the database that the cluster was recovered with; the daemon is up when that is done"
+        "importing the recovered database; the daemon starts when the import is done"
     );
     let staging = Staging::begin(dir)?;
     let draft = Draft::create(&staging.database())?;
@@ -126,8 +127,8 @@ fn replace_database(
             own_index = own_log.index,
             archive_term = meta.log_before.term,
             archive_index = meta.log_before.index,
-            "the log of this member is newer than the one that the cluster was recovered from; \
-                 what only this member has is in the backup"
+            "the log of this member is newer than the one that the cluster was recovered from; the writes that \
+             only this member has are in the backup"
         );
     }
     let vote = outline.and_then(|outline| outline.vote);
@@ -142,7 +143,7 @@ fn replace_database(
         member = %config.name,
         made_by = %meta.made_by,
         backup = %backup.display(),
-        "took the database that the cluster was recovered with"
+        "imported the recovered database"
     );
     Ok(())
 }
@@ -192,15 +193,15 @@ fn refuse(dir: &StateDir) -> Result<(), FileError> {
     std::fs::rename(&path, &aside).map_err(failed("rename", &path))?;
     tracing::error!(
         path = %aside.display(),
-        "this member has already gone through the recovery of this archive or a later one, and has lost or replaced \
-         its database since: the archive is not taken, and left aside"
+        "this member has already been through this recovery or a later one, and has since lost or replaced its \
+         database: the archive is set aside and not imported"
     );
     sync_directory(dir.path())
 }
 
 /// How large the archive is.
 fn size(path: &Path) -> Result<u64, FileError> {
-    Ok(std::fs::metadata(path).map_err(failed("look at", path))?.len())
+    Ok(std::fs::metadata(path).map_err(failed("inspect", path))?.len())
 }
 
 /// This member's row in the archive. Refuses a row with another certificate.
@@ -216,7 +217,7 @@ fn own_row<'a>(rows: &'a [MemberRow], name: &Name, fingerprint: &Fingerprint) ->
     Ok(row)
 }
 
-/// Removes the archive durably, because it must not be taken again after the member has gone on.
+/// Removes the archive durably, because it must not be imported again once the member has newer data.
 fn remove(dir: &StateDir) -> Result<(), FileError> {
     remove_file(&dir.recovery_archive())?;
     sync_directory(dir.path())
@@ -236,7 +237,7 @@ impl From<OfflineError> for TakeError {
     fn from(error: OfflineError) -> Self {
         let reason = Chain(&error).to_string();
         if error.is_no_room() {
-            return TakeError::NoRoom { reason: format!("the disk has no room for its database: {reason}") };
+            return TakeError::NoRoom { reason: format!("not enough disk space for its database: {reason}") };
         }
         TakeError::Database { reason }
     }

@@ -1,4 +1,4 @@
-//! Files that are replaced atomically, and errors that name the file.
+//! Atomic file replacement, and I/O errors that name the file.
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions};

@@ -1,4 +1,4 @@
-//! A reset: removes what belongs to a cluster from the state directory, and keeps databases that may still be needed.
+//! Resets the state directory: removes the cluster's files, but keeps databases that may still be needed.
 
 use std::fs;
 use std::path::{Path, PathBuf};

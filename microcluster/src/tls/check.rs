@@ -1,5 +1,5 @@
-//! Checks a key pair from an operator: both parts can be read and match, and the certificate is valid now and signed by
-//! the given authority.
+//! Validates an operator's key pair: the certificate and key are readable and match, and the
+//! certificate is currently valid and signed by the given CA.
 
 use std::sync::Arc;
 
@@ -21,14 +21,14 @@ pub(crate) enum PairError {
     KeyPair(#[from] KeyPairError),
     #[error(transparent)]
     Dates(#[from] DateError),
-    #[error("the certificate of the authority cannot be used: {reason}")]
+    #[error("the CA certificate cannot be used: {reason}")]
     Authority { reason: String },
     #[error(
-        "the certificate carries neither a DNS name nor an IP address in its subject alternative name: clients that \
-         verify it by its authority need one"
+        "the certificate carries neither a DNS name nor an IP address in its subject alternative name: clients \
+         that verify it against its CA need one"
     )]
     NoName,
-    #[error("the certificate cannot be verified by the authority given with it: {reason}")]
+    #[error("the certificate cannot be verified against the given CA: {reason}")]
     NotSigned { reason: String },
 }
 

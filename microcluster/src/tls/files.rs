@@ -1,4 +1,5 @@
-//! Reads key pairs from the state directory, and replaces them so that a crash leaves no mix of two pairs.
+//! Reads key pairs from the state directory, and replaces them atomically so that a crash never mixes
+//! two pairs.
 
 use std::fs;
 use std::path::PathBuf;
@@ -18,7 +19,7 @@ pub(crate) enum LoadError {
     File(#[from] FileError),
     #[error("{} cannot be used", .path.display())]
     KeyPair { path: PathBuf, source: KeyPairError },
-    #[error("there is {} and no {}; give both, or none to have a pair made", .present.display(), .missing.display())]
+    #[error("there is {} but no {}; give both, or neither to generate a pair", .present.display(), .missing.display())]
     Half { present: PathBuf, missing: PathBuf },
 }
 
@@ -80,10 +81,10 @@ pub(crate) fn finish_installs(dir: &StateDir) -> Result<(), FileError> {
             action: "use",
             path: paths.pending.clone(),
             // Without the parser's message, because it may quote the key.
-            source: std::io::Error::other(format!("it is damaged at column {}", e.column())),
+            source: std::io::Error::other(format!("it is corrupt at column {}", e.column())),
         };
         let replacement: Replacement = serde_json::from_str(&json).map_err(unreadable)?;
-        tracing::info!(name, "finishing the replacement of a certificate that was interrupted");
+        tracing::info!(name, "finishing an interrupted certificate replacement");
         replacement.carry_out(&paths)?;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! A certificate with its private key: generated, or read from PEM and checked.
+//! A certificate with its private key, either generated or parsed from PEM and validated.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -75,9 +75,9 @@ pub(crate) enum CertificateError {
 /// Why a certificate is not valid now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DateError {
-    #[error("the certificate has expired at {at}, and it is {now}")]
+    #[error("the certificate expired at {at}, and it is now {now}")]
     Expired { at: Timestamp, now: Timestamp },
-    #[error("the certificate is not valid before {from}, and it is {now}")]
+    #[error("the certificate is not valid before {from}, and it is now {now}")]
     NotYetValid { from: Timestamp, now: Timestamp },
 }
 
@@ -90,7 +90,7 @@ pub(crate) enum KeyPairError {
     Key,
     #[error("the private key cannot be used with the certificate: {0}")]
     Mismatch(rustls::Error),
-    #[error("cannot make a key pair: {0}")]
+    #[error("cannot generate a key pair: {0}")]
     Generate(#[from] rcgen::Error),
 }
 
@@ -178,7 +178,7 @@ impl Certificate {
         let x509 = |e: &dyn std::fmt::Display| CertificateError::X509(e.to_string());
         let (rest, parsed) = X509Certificate::from_der(&der).map_err(|e| x509(&e))?;
         if !rest.is_empty() {
-            return Err(CertificateError::X509("there are bytes behind it".into()));
+            return Err(CertificateError::X509("it has trailing bytes".into()));
         }
         let date = |date: x509_parser::time::ASN1Time| {
             let date = Timestamp::from_unix_seconds(date.timestamp());

@@ -1,5 +1,5 @@
-//! The server side: TLS 1.3, a certificate that can be changed while connections are open, and
-//! client certificates that are requested, never required.
+//! Server-side TLS 1.3. The certificate can be replaced while connections are open, and client
+//! certificates are requested but never required.
 
 use std::sync::Arc;
 

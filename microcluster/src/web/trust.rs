@@ -1,4 +1,4 @@
-//! Which certificates of a server outside of the cluster are accepted.
+//! Verifies the certificates of external servers.
 
 use std::sync::Arc;
 

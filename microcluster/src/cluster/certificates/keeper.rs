@@ -1,4 +1,4 @@
-//! Installs the certificates in the replicated table, and warns before they expire.
+//! Installs the certificates from the replicated table, and warns before they expire.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ async fn follow(node: &Node) {
     loop {
         let installed = node.install_certificates().await;
         if let Err(e) = &installed {
-            tracing::error!(error = %Chain(e), "cannot install a certificate of the cluster");
+            tracing::error!(error = %Chain(e), "cannot install a cluster-wide certificate");
         }
         tokio::time::sleep(PAUSE).await;
         tokio::select! {

@@ -1,12 +1,13 @@
-//! Renews this member's own certificate, by which the other members know it.
+//! Rotates this member's own certificate, which authenticates it to the other members.
 //!
-//! 1. The next pair is written as `server_next`: by this member, or by a tool of the operator.
-//! 2. The member's row gets the new certificate beside the old one, and the members that answer store both.
-//! 3. The member uses the new pair, and removes `server_next`.
-//! 4. The row loses the old certificate.
+//! 1. This member, or an operator's tool, writes the next pair as `server_next`.
+//! 2. The new certificate is added to the member's row next to the old one, and the responsive
+//!    members store both.
+//! 3. The member switches to the new pair and removes `server_next`.
+//! 4. The old certificate is removed from the row.
 //!
-//! The certificate in use is trusted after each step, and the files and the row say which step is next. So the next
-//! start finishes a renewal that a crash has interrupted.
+//! The certificate in use is trusted after every step, and the files and the row determine the next
+//! step. After a crash, the next start therefore finishes the rotation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,7 @@ const NEXT: &str = "server_next";
 const RENEWAL_AHEAD: Duration = Duration::from_secs(60 * 86_400);
 /// How often the member looks at the date and for the next pair.
 const INTERVAL: Duration = Duration::from_secs(3600);
-/// Pause before a renewal goes on that the database has interrupted.
+/// The backoff before retrying a renewal that a database error interrupted.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// How long another member may take to store the new certificate.
 const TELL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,7 +54,7 @@ pub(crate) enum RenewalError {
     Files(#[from] PairError),
     #[error("cannot record the certificate in the cluster")]
     Database(#[from] db::Error),
-    #[error("cannot make a certificate")]
+    #[error("cannot generate a certificate")]
     KeyPair(#[from] KeyPairError),
     #[error("cannot connect with the new certificate")]
     Tls(#[from] TlsError),
@@ -72,11 +73,11 @@ pub(crate) async fn keep_own_certificate(node: Arc<Node>, tasks: Tasks) {
             let pause = match node.renew_if_due().await {
                 Ok(()) => INTERVAL,
                 Err(RenewalError::Database(error)) => {
-                    tracing::debug!(%error, "the renewal of this member's certificate cannot go on now");
+                    tracing::debug!(%error, "cannot continue the renewal of this member's certificate now");
                     RETRY_PAUSE
                 }
                 Err(error) => {
-                    tracing::error!(error = %Chain(&error), "this member's certificate is not renewed");
+                    tracing::error!(error = %Chain(&error), "cannot renew this member's certificate");
                     INTERVAL
                 }
             };
@@ -102,7 +103,8 @@ impl Node {
         Ok((replaced, renewed))
     }
 
-    /// Replaces this member's certificate. If the cluster fails in the middle, the member finishes later.
+    /// Replaces this member's certificate. If the cluster fails partway, the member finishes the
+    /// rotation later.
     pub async fn set_own_certificate(&self, new: SharedPair) -> Result<(), RenewalError> {
         let _renewing = self.certificates.renewing.lock().await;
         self.change_to(new).await.inspect_err(|_| self.certificates.next_due.notify_one())

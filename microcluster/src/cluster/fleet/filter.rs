@@ -1,7 +1,7 @@
-//! Filters in CEL for the lists of members and of registered machines.
+//! CEL filters for the lists of members and registered machines.
 //!
-//! The engine is a dependency that most products do not need, so it comes with the feature `filters`. A module could
-//! not bring it along, because the filters belong to routes of the Core API.
+//! Most applications do not need the CEL engine, so it is behind the `filters` feature. A module cannot
+//! provide it, because the filters belong to Core API routes.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FilterError {
     #[cfg(feature = "filters")]
-    #[error("the filter cannot be used: {reason}")]
+    #[error("invalid filter: {reason}")]
     Wrong { reason: String },
     #[cfg(not(feature = "filters"))]
     #[error(
@@ -60,7 +60,7 @@ impl Node {
     }
 }
 
-/// What a filter is about, by the name that it uses.
+/// The object that a filter tests, by its variable name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
     Member,
@@ -89,7 +89,7 @@ mod engine {
 
     /// Longest filter, in bytes.
     const LENGTH_MAX: usize = 4096;
-    /// What all runs of one filter may cost together: some tens of milliseconds.
+    /// The total cost budget of all evaluations of one filter: some tens of milliseconds.
     const BUDGET: u64 = 1_000_000;
 
     impl Subject {

@@ -1,4 +1,4 @@
-//! What operators have told the cluster about a member: its labels, and that it is never to vote.
+//! Member settings that operators control: labels and voter eligibility.
 
 use microcluster_client::{Fingerprint, Labels, MemberUpdate, Name, RoleWish};
 use rusqlite::Row;
@@ -28,7 +28,7 @@ pub(crate) enum MarkError {
     NotFound { name: Name },
     #[error("{name} would have {count} labels; at most {LABELS_MAX} are allowed")]
     TooManyLabels { name: Name, count: usize },
-    #[error("{name} is the only member that may vote; add another member, or let another one vote, before this")]
+    #[error("{name} is the only member that may vote; first add another member, or allow another one to vote")]
     LastVoter { name: Name },
     #[error("cannot change the member")]
     Database(#[source] db::Error),
@@ -105,12 +105,12 @@ impl Node {
             tx.execute(sql, (row.id.cast_signed(), never_votes)).map(drop)
         };
         self.db.transaction(change).await?;
-        tracing::info!(%member, never_votes, "an operator has decided whether a member may vote");
+        tracing::info!(%member, never_votes, "an operator changed whether a member may vote");
         self.nudge();
         Ok(())
     }
 
-    /// Whether all members know the tables of fleets.
+    /// Whether all members have the fleet tables.
     pub fn has_fleet(&self) -> bool {
         self.db.has_version(schema::fleet_version())
     }

@@ -1,8 +1,9 @@
-//! Registrations: machines that wait for their approval.
+//! Registrations: machines that are waiting for approval.
 //!
-//! A machine that waits has nothing of the cluster. An approval makes an ordinary join token, which the cluster gives
-//! to the machine that proves the registered certificate. Then the machine joins like any other. The token is spent in
-//! the same transaction as its registration, so an interrupted join finds both or neither.
+//! A waiting machine has no access to the cluster. An approval creates an ordinary join token, which
+//! the cluster hands to the machine that authenticates with the registered certificate. The machine
+//! then joins like any other. The token and the registration are consumed in one transaction, so an
+//! interrupted join finds both or neither.
 
 mod heard;
 mod table;
@@ -42,7 +43,7 @@ const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 /// How many requests a second all machines may make together. Beyond that, their pauses get longer.
 const REQUESTS_PER_SECOND: u32 = 16;
 
-/// What a machine sends, again and again until it has a join token.
+/// The request that a machine repeats until it gets a join token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RegistrationRequest {
     /// The secret of its ticket.
@@ -51,9 +52,9 @@ pub(crate) struct RegistrationRequest {
     pub name: Name,
     /// The cluster address that it will have.
     pub address: Address,
-    /// The version of its program.
+    /// The version of its binary.
     pub version: String,
-    /// A number that its process has chosen at random. It tells two machines with the same key apart.
+    /// A random number chosen by its process. It distinguishes two machines with the same key.
     pub run: u64,
 }
 
@@ -64,7 +65,7 @@ pub(crate) struct RegistrationAnswer {
     pub approved: Option<Approved>,
     /// How long to wait before the next request.
     pub pause_ms: u64,
-    /// The present members. The machine asks them, too, if those in its ticket do not answer.
+    /// The current members. The machine falls back to them if those in its ticket do not respond.
     pub addresses: Vec<Address>,
 }
 
@@ -80,30 +81,30 @@ pub(crate) struct Approved {
 pub(crate) enum RegisterError {
     #[error("connect with the certificate of the machine that registers")]
     NoCertificate,
-    #[error("the ticket is not known here: it was revoked; put a new one from `microctl tickets add` in its place")]
+    #[error("unknown ticket: it was revoked; replace it with a new one from `microctl tickets add`")]
     UnknownTicket,
-    #[error("{reason}; put a new one from `microctl tickets add` in its place")]
+    #[error("{reason}; replace it with a new one from `microctl tickets add`")]
     ClosedTicket { reason: String },
-    #[error("this machine was refused; `microctl cluster approve {}` on a member admits it", short(.machine))]
+    #[error("this machine was rejected; to admit it, run `microctl cluster approve {}` on a member", short(.machine))]
     Refused { machine: Fingerprint },
     #[error(
-        "this machine has the key of the member {member}: its image was made from a machine that had registered before, \
-         or it has forgotten the cluster by itself. In the first case, delete the state directory here; in the second, \
-         remove that member"
+        "this machine has the key of the member {member}. If its image was created from a machine that had \
+         already registered, delete the state directory here; if this machine was reset locally, remove that \
+         member"
     )]
     IsMember { member: Name },
     #[error(
-        "another machine registers with the same key: the image was made from a machine that had registered before. \
-         Delete the state directories of both machines, and the one in the image"
+        "another machine is registering with the same key: the image was created from a machine that had already \
+         registered. Delete the state directory on both machines and in the image"
     )]
     Twins,
-    #[error("{REGISTRATIONS_MAX} machines wait or are refused already; approve them, or revoke their tickets")]
+    #[error("{REGISTRATIONS_MAX} machines are already waiting or rejected; approve them, or revoke their tickets")]
     TooMany,
     #[error("no machine {} has registered; `microctl cluster waiting` shows the machines", short(.machine))]
     NotFound { machine: Fingerprint },
-    #[error("the machine is the member {member} already; remove it with `microctl cluster remove {member}`")]
+    #[error("the machine is already the member {member}; remove it with `microctl cluster remove {member}`")]
     HasJoined { member: Name },
-    #[error("the machine is joining as {name} already; refuse it first to give it another name")]
+    #[error("the machine is already joining as {name}; to give it another name, refuse it first")]
     JoinsAs { name: Name },
     #[error(transparent)]
     Name(AddError),
@@ -122,7 +123,7 @@ fn short(machine: &Fingerprint) -> String {
     machine.to_string().chars().take(12).collect()
 }
 
-/// What the answer to a machine follows from.
+/// The state that determines the response to a machine.
 struct Situation {
     machine: Option<RegistrationRecord>,
     /// The join token of an approved machine.
@@ -200,7 +201,7 @@ impl Situation {
 }
 
 impl Node {
-    /// Answers a machine that registers or asks again. Only the first request and changes write to the log.
+    /// Handles a machine's registration or poll. Only the first request and later changes write to the log.
     pub async fn register(
         &self,
         machine: Option<Fingerprint>,
@@ -254,7 +255,7 @@ impl Node {
         Ok(RegistrationAnswer { approved, pause_ms: pause.as_millis() as u64, addresses })
     }
 
-    /// The machines that have registered and are no members yet, oldest first.
+    /// The machines that have registered but not yet joined, oldest first.
     pub async fn registrations(&self) -> Result<Vec<RegistrationRecord>, RegisterError> {
         let now = self.now();
         let rows = self.db.read(Consistency::Linearizable, move |db| all(db, now)).await?;
@@ -274,7 +275,7 @@ impl Node {
         Ok(row.record)
     }
 
-    /// Refuses a machine. If it is joining, the reconciler drops it.
+    /// Rejects a machine. If it is joining, the reconciler drops it.
     pub async fn refuse(&self, machine: Fingerprint) -> Result<(), RegisterError> {
         let refuse = move |tx: &Transaction<'_>| {
             let is_member = |row: &MemberRow| row.role.is_full() && row.marks.machine == Some(machine);
@@ -288,7 +289,7 @@ impl Node {
         };
         self.db.transaction(refuse).await?;
         self.nudge();
-        tracing::info!(%machine, "a machine was refused");
+        tracing::info!(%machine, "a machine was rejected");
         Ok(())
     }
 
@@ -299,7 +300,10 @@ impl Node {
         let machines = rows.iter().map(|row| row.record.fingerprint);
         let silent = self.fleet.heard.silent(self.db.status().term, machines, FORGOTTEN_AFTER, Instant::now());
         if !silent.is_empty() {
-            tracing::info!(machines = silent.len(), "forgetting machines that have not asked for a day");
+            tracing::info!(
+                machines = silent.len(),
+                "deleting the registrations of machines that have not polled for a day"
+            );
             let forget = move |tx: &Transaction<'_>| silent.iter().try_for_each(|machine| table::forget(tx, *machine));
             self.db.transaction(forget).await?;
         }
@@ -345,12 +349,12 @@ pub(crate) async fn keep_fleet(node: Arc<Node>, tasks: Tasks) {
     let mut looked = Instant::now();
     loop {
         if let Err(e) = node.refresh_ticket_key().await {
-            tracing::warn!(error = %Chain(&e), "cannot read the key of the tickets");
+            tracing::warn!(error = %Chain(&e), "cannot read the ticket key");
         }
         if node.db.status().is_leader() && looked.elapsed() >= LOOK_INTERVAL && node.has_fleet() {
             looked = Instant::now();
             if let Err(e) = node.forget_silent_machines().await {
-                tracing::warn!(error = %Chain(&e), "cannot forget machines that do not ask any more");
+                tracing::warn!(error = %Chain(&e), "cannot delete stale registrations");
             }
         }
         tokio::select! {

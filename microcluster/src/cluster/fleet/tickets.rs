@@ -1,8 +1,8 @@
-//! Tickets: machines of one image register with the same one.
+//! Tickets: reusable credentials with which machines register to join the cluster.
 //!
-//! Machines recognise the cluster by the certificate of its tickets, which every member shows for the server name
-//! [`TICKET_SERVER_NAME`]. All tickets share it, so a machine with a revoked ticket learns why it is refused. It is
-//! made with the first ticket, and goes with the last one.
+//! Machines authenticate the cluster by the ticket certificate, which every member presents for the
+//! server name [`TICKET_SERVER_NAME`]. All tickets share it, so a machine with a revoked ticket can
+//! still learn why it is rejected. It is created with the first ticket and deleted with the last.
 
 use microcluster_client::{
     Fingerprint, HostAddress, Labels, Name, Secret, Ticket, TicketRecord, TicketRequest, Timestamp,
@@ -33,17 +33,17 @@ pub struct TicketRow {
 /// Why a ticket was not made or revoked.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TicketError {
-    #[error("there is a ticket {name} already; revoke it with `microctl tickets revoke {name}`, or use another name")]
+    #[error("the ticket {name} already exists; revoke it with `microctl tickets revoke {name}`, or use another name")]
     NameTaken { name: Name },
     #[error("there is no ticket {name}; `microctl tickets list` shows the tickets")]
     NotFound { name: Name },
-    #[error("a ticket that approves its machines by itself needs an expiry and a number of uses")]
+    #[error("a ticket with automatic approval needs an expiry and a number of uses")]
     NoLimits,
     #[error("the ticket would expire after the year 9999; give a shorter time, or 0 for one that never expires")]
     ExpiresTooLate,
-    #[error("{count} are too many {what}; at most {max} are allowed")]
+    #[error("too many {what}: {count}; at most {max} are allowed")]
     TooMany { what: &'static str, count: u64, max: u64 },
-    #[error("cannot make the key of the tickets: {0}")]
+    #[error("cannot generate the ticket key: {0}")]
     KeyPair(#[from] KeyPairError),
     #[error("cannot read or change the tickets")]
     Database(#[source] db::Error),
@@ -56,11 +56,11 @@ impl From<db::Error> for TicketError {
 }
 
 impl TicketRow {
-    /// Why no further machine can register with this ticket, if that is so.
+    /// Why no more machines can register with this ticket; `None` if they can.
     pub fn closed(&self, waiting: u64, now: Timestamp) -> Option<String> {
         let TicketRecord { name, expires_at, uses_max, uses, .. } = &self.record;
         if !expires_at.is_zero() && *expires_at <= now {
-            return Some(format!("the ticket {name} has expired at {expires_at}"));
+            return Some(format!("the ticket {name} expired at {expires_at}"));
         }
         let is_used_up = *uses_max > 0 && uses.saturating_add(waiting) >= *uses_max;
         is_used_up.then(|| format!("all {uses_max} uses of the ticket {name} are taken"))
@@ -146,7 +146,7 @@ impl Node {
             true => self.member_addresses().await?.into_iter().map(HostAddress::from).collect(),
             false => request.addresses,
         };
-        tracing::info!(ticket = %request.name, approve = request.approve, "a ticket was made");
+        tracing::info!(ticket = %request.name, approve = request.approve, "a ticket was created");
         Ok(Ticket::new(request.name, secret, fingerprint, addresses).encode())
     }
 
@@ -165,7 +165,7 @@ impl Node {
         Ok(())
     }
 
-    /// Shows machines the key pair of the tickets that exist now.
+    /// Updates the key pair presented to registering machines to match the current tickets.
     pub async fn refresh_ticket_key(&self) -> Result<(), db::Error> {
         if !self.has_fleet() {
             return Ok(());

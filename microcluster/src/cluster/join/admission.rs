@@ -1,4 +1,4 @@
-//! How the leader makes a joiner a member: it admits the joiner by its token, then confirms or drops it.
+//! The leader's side of a join: it admits the joiner by its token, then confirms or drops it.
 
 use std::sync::Arc;
 
@@ -30,20 +30,23 @@ pub(crate) enum AdmitError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error(
-        "{leader}, which leads the cluster, cannot connect to {address}, the address given for {name}: {reason}. \
-         Nothing was changed, and the token is still good: use it again with an address at which all members can reach \
-         this daemon"
+        "the leader {leader} cannot connect to {address}, the address given for {name}: {reason}. Nothing was \
+         changed, and the token is still valid: use it again with an address at which all members can reach this \
+         daemon"
     )]
     NoWayBack { leader: Name, name: Name, address: Address, reason: NoWayBack },
     /// The joiner was refused because of a date, and one of the two clocks is wrong.
     #[error(
-        "{refused}. The clock of this daemon is {difference} that of {leader}, which leads the cluster: set the wrong \
-         one right and try again"
+        "{refused}. The clock of this daemon is {difference} that of the leader {leader}: correct the wrong clock \
+         and try again"
     )]
     Clock { refused: Box<AdmitError>, leader: Name, difference: ClockDifference },
-    #[error("{name} has joined with this token and is being made a member; wait for it")]
+    #[error("{name} has joined with this token and is becoming a member; wait for it to finish")]
     AlreadyVotes { name: Name },
-    #[error("{name} is joining with this token already; if it is not, the token can be used again in a minute")]
+    #[error(
+        "{name} is already joining with this token; if that join was abandoned, the token can be used again in a \
+         minute"
+    )]
     InProgress { name: Name },
     #[error("cannot admit {name}")]
     Database { name: Name, source: db::Error },
@@ -52,13 +55,13 @@ pub(crate) enum AdmitError {
 /// Why a joiner was not confirmed or dropped.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfirmError {
-    #[error("{name} is not joining: its join was given up, or its token was revoked; join again")]
+    #[error("{name} is not joining: its join was abandoned, or its token was revoked; join again")]
     Gone { name: Name },
     #[error("{name} is catching up with the log")]
     InProgress { name: Name },
     #[error("{name} is being removed from the cluster")]
     Leaving { name: Name },
-    #[error("{name} is a member already; remove it with `microctl cluster remove {name}`")]
+    #[error("{name} is already a member; remove it with `microctl cluster remove {name}`")]
     IsMember { name: Name },
     /// Nothing of the join is left.
     #[error("{hook}")]
@@ -67,7 +70,7 @@ pub(crate) enum ConfirmError {
     Database { name: Name, source: db::Error },
 }
 
-/// What a joiner sends beside its request. A joiner of the first release leaves all of it out.
+/// Additional data that a joiner sends with its request. A 0.1.0 joiner omits all of it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct JoinerState {
     /// The joiner answers at its address already, so the leader can connect to it first.
@@ -239,7 +242,7 @@ impl Node {
             // This leader is stopping, and no hook has failed: the joiner asks the next leader.
             return Err(database(db::Error::ShuttingDown));
         }
-        tracing::warn!(member = %name, error = %hook, "a joining member is dropped: a hook failed");
+        tracing::warn!(member = %name, error = %hook, "dropping a joining member because a hook failed");
         let _membership = self.changes.turn.lock().await;
         if self.drop_pending(joiner.id).await.map_err(database)? {
             return Err(ConfirmError::Hook { name, hook });
@@ -285,7 +288,7 @@ impl Node {
         let Some(row) = marked else {
             return Ok(());
         };
-        tracing::warn!(member = %name, id, "a member gives up its join and is removed");
+        tracing::warn!(member = %name, id, "removing a member that abandoned its join");
         self.leave_raft(id).await.map_err(&database)?;
         self.forget(&row).await.map_err(&database)?;
         drop(membership);

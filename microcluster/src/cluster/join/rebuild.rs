@@ -1,9 +1,9 @@
-//! Members with damaged files: the leader finds them by comparing all members, and lets them join again under a new
-//! Raft id.
+//! Rebuilds members with corrupt files. The leader detects them by comparing all members, and readmits
+//! them under a new Raft id.
 //!
-//! A member whose log has lost entries or votes must not vote again under its old id, because it could help to elect a
-//! leader without entries that it had acknowledged. So it moves its files aside and joins again. It needs no token from
-//! an operator, because it has the certificate of a member.
+//! A member that has lost log entries or votes must not vote again under its old id, because it could
+//! help to elect a leader that lacks entries it had acknowledged. It moves its files aside and rejoins
+//! instead. Its member certificate authenticates it, so it needs no token from an operator.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,9 +46,9 @@ pub(crate) enum ReadmitError {
     Leaving { name: Name },
     #[error("{name} has the id {id} now; files of the id {claimed} no longer belong to a member")]
     OtherId { name: Name, id: NodeId, claimed: NodeId },
-    #[error("{name} is being rebuilt already, under the id {id}")]
+    #[error("{name} is already being rebuilt under the id {id}")]
     InProgress { name: Name, id: NodeId },
-    #[error("{name} leads the cluster, and has to hand over first")]
+    #[error("{name} is the leader and must transfer leadership first")]
     Leads { name: Name },
     #[error("cannot let {name} join again")]
     Database { name: Name, source: db::Error },
@@ -133,7 +133,7 @@ impl Node {
         self.nudge();
         self.refresh_trust().await.map_err(&database)?;
         let rows = self.rows().await.map_err(&database)?;
-        tracing::warn!(member = %name, ?gone, new, "a member with damaged files joins again");
+        tracing::warn!(member = %name, ?gone, new, "readmitting a member with corrupt files");
         let welcome = self.join_response(new, &rows).await.map_err(&database)?;
         Ok(Readmission { welcome, secret })
     }

@@ -1,4 +1,4 @@
-//! The token table: the join tokens that were not used yet.
+//! The table of unused join tokens.
 
 use std::time::Duration;
 
@@ -26,8 +26,8 @@ pub(crate) struct TokenRow {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AddError {
     #[error(
-        "there is a join token for {name} already; revoke it with `microctl tokens revoke {name}` or use another name \
-         (UNIQUE constraint failed: internal_token_records.name)"
+        "a join token for {name} already exists; revoke it with `microctl tokens revoke {name}` or use another \
+         name (UNIQUE constraint failed: internal_token_records.name)"
     )]
     NameTaken { name: Name },
     #[error(
@@ -163,7 +163,7 @@ impl Node {
         Ok(records)
     }
 
-    /// Takes back a token.
+    /// Revokes a token.
     pub async fn revoke_token(&self, name: Name) -> Result<(), RevokeError> {
         let sql = format!("DELETE FROM core_token_records WHERE name = ?1 AND {IS_UNUSED}");
         match self.db.execute(&sql, [name.to_string()]).await {

@@ -1,7 +1,8 @@
-//! The way back to a joiner: before the leader admits a joiner, it connects to the joiner's address.
+//! The reachability check of a join: the leader connects to the joiner's address before it admits the joiner.
 //!
-//! The leader sends the log to a joiner, so an unreachable joiner could never become a member. The joiner listens at
-//! its address while it presents its token, and shows its certificate there (`daemon/join/answering.rs`).
+//! The leader pushes the log to a joiner, so an unreachable joiner could never become a member. While
+//! the joiner presents its token, it listens on its address and serves its certificate there
+//! (`daemon/join/answering.rs`).
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -20,13 +21,13 @@ const TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Why the leader cannot connect to a joiner.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NoWayBack {
-    #[error("the connection is refused: nothing listens there")]
+    #[error("the connection was refused: nothing is listening there")]
     Refused,
     #[error("there is no route to that address")]
     NoRoute,
     #[error("the connection timed out: a firewall may drop it, or no machine has that address")]
     TimedOut,
-    #[error("another server answers there: its certificate {0} is not the one of the joining daemon")]
+    #[error("another server is listening there: its certificate {0} is not that of the joining daemon")]
     OtherServer(Fingerprint),
     #[error("{0}")]
     Failed(String),
@@ -53,7 +54,7 @@ impl NoWayBack {
             return match TlsError::from(tls.clone()) {
                 TlsError::WrongCertificate { presented, .. } => NoWayBack::OtherServer(presented),
                 other => NoWayBack::Failed(format!(
-                    "another server answers there, which is not a microcluster daemon: {other}"
+                    "another server, which is not a microcluster daemon, is listening there: {other}"
                 )),
             };
         }
@@ -62,7 +63,8 @@ impl NoWayBack {
             ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => NoWayBack::NoRoute,
             ErrorKind::TimedOut => NoWayBack::TimedOut,
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => NoWayBack::Failed(
-                "the connection is closed at once: another program than the joining daemon listens there".into(),
+                "the connection was closed immediately: another program, not the joining daemon, is listening there"
+                    .into(),
             ),
             _ => failed(error),
         }

@@ -1,7 +1,7 @@
-//! Compares the clocks of the members: for the time of the cluster, for the log, and for the list of members.
+//! Measures clock skew between members, for cluster time, log warnings and the member list.
 //!
-//! The time of the cluster is the median of the voters' clocks. It is the time of a write, and decides what has
-//! expired. So one wrong clock, also that of the leader, changes neither.
+//! Cluster time is the median of the voters' clocks. It timestamps writes and decides what has expired,
+//! so a single wrong clock affects neither, even on the leader.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -81,8 +81,7 @@ pub fn differences(offsets: &BTreeMap<NodeId, ClockOffset>) -> BTreeMap<NodeId, 
 }
 
 impl Node {
-    /// The time of the cluster. What is compared with a time from another member, or from the database, is compared
-    /// with this one.
+    /// The cluster time. Use it in every comparison with a timestamp from another member or from the database.
     pub fn now(&self) -> Timestamp {
         self.db.now().into()
     }
@@ -96,10 +95,7 @@ impl Node {
         if let Some(ahead_ms) = cluster_ahead_ms(&offsets, voters.len()) {
             let changed_ms = self.db.correct_time(ahead_ms);
             if changed_ms.saturating_abs() > DIFFERENCE_MAX {
-                tracing::warn!(
-                    changed_ms,
-                    "the clock of this machine was wrong, or was set: the cluster's time counts"
-                );
+                tracing::warn!(changed_ms, "this machine's clock was wrong or was adjusted; using the cluster time");
                 self.liveness.time_changed.notify_one();
             }
         }
@@ -127,10 +123,10 @@ impl Node {
             match differing.get(id) {
                 Some(difference) if known.insert(*id) => tracing::warn!(
                     ahead_ms = difference.ahead_ms,
-                    "the clock of {name} is {difference} the clocks of the other members: set it right, for example \
-                     with NTP"
+                    "the clock of {name} is {difference} the clocks of the other members: synchronise it, for \
+                     example with NTP"
                 ),
-                None if known.remove(id) => tracing::warn!("the clock of {name} is right again"),
+                None if known.remove(id) => tracing::warn!("the clock of {name} is correct again"),
                 _ => {}
             }
         }

@@ -1,4 +1,4 @@
-//! A leader whose disk is full hands over to a voter with room.
+//! Transfers leadership from a leader whose disk is full to a voter with free disk space.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use crate::db::{DiskRoom, NodeId};
 use crate::error::Chain;
 use crate::tasks::Tasks;
 
-/// How often a leader without room looks for a voter with room.
+/// How often a leader with a full disk looks for a voter with free space.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(2);
-/// How long a voter may take to tell whether it has room.
+/// How long a voter may take to report its free space.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Hands over to a voter with room while this member leads without room for writes.
+/// Transfers leadership to a voter with free space while this leader's disk is too full for writes.
 pub(crate) async fn keep_room(node: Arc<Node>, tasks: Tasks) {
     let (mut room, mut status) = (node.db.room(), node.db.status_watch());
     let kept = async {
@@ -30,8 +30,8 @@ pub(crate) async fn keep_room(node: Arc<Node>, tasks: Tasks) {
             let others = voters_with_room(&node).await;
             if *room.borrow() < DiskRoom::Enough && !others.is_empty() {
                 match node.db.transfer_leadership_to(&others).await {
-                    Ok(()) => tracing::warn!("the disk is full: this member has handed over the leadership"),
-                    Err(e) => tracing::warn!(error = %Chain(&e), "the disk is full, and no other member can lead"),
+                    Ok(()) => tracing::warn!("the disk is full: this member has transferred leadership"),
+                    Err(e) => tracing::warn!(error = %Chain(&e), "the disk is full, and no other member can take over"),
                 }
             }
             tokio::time::sleep(HAND_OVER_PAUSE).await;
@@ -43,7 +43,7 @@ pub(crate) async fn keep_room(node: Arc<Node>, tasks: Tasks) {
     }
 }
 
-/// The other voters that answer and have room for writes.
+/// The other voters that respond and have disk space for writes.
 async fn voters_with_room(node: &Node) -> BTreeSet<NodeId> {
     // The read fails without a quorum, and then no other member can lead.
     let (rows, voters) = (node.rows().await.unwrap_or_default(), node.db.status().voters);

@@ -1,5 +1,5 @@
-//! Which members answer the leader's heartbeats, but store nothing: their disks hang. Such a voter does not help to
-//! reach a majority.
+//! Detects members with stalled disks, which respond to heartbeats but persist nothing. Such a voter
+//! does not contribute to a quorum.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Heartbeats: the leader pings all members, records which ones answer, and runs the hook `on_heartbeat`.
+//! Heartbeats: the leader pings all members, records which ones respond, and runs the `on_heartbeat` hook.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::tasks::Tasks;
 /// Why a heartbeat round failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HeartbeatError {
-    #[error("this member does not lead: only the leader runs heartbeat rounds")]
+    #[error("this member is not the leader: only the leader runs heartbeat rounds")]
     NotLeader,
     #[error("cannot record the heartbeats")]
     Database(#[from] db::Error),
@@ -89,7 +89,7 @@ impl Node {
         self.note_silent_members(&rows, &alive).await?;
         self.note_hanging_members(&rows).await?;
         self.compare_clocks(&answering, ALIVE).await;
-        // Without room for the log, the write would stop the daemon.
+        // Without disk space for the log, the write would stop the daemon.
         let has_room = *self.db.room().borrow() > DiskRoom::None;
         if has_room && !alive.is_empty() {
             let ids: Vec<String> = alive.iter().map(ToString::to_string).collect();

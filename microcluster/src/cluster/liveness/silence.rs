@@ -1,7 +1,7 @@
-//! Which members have not answered the leader's heartbeats for a while.
+//! Tracks which members have stopped responding to the leader's heartbeats.
 //!
-//! A member counts as unreachable after several heartbeats without an answer. Each term starts from zero, so that a new
-//! leader does not change roles at once.
+//! A member counts as unreachable after several missed heartbeats. The count restarts in each term, so
+//! that a new leader does not change roles immediately.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The list of members, each with what it does right now.
+//! Lists the members with their live status.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

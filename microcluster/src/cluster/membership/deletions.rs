@@ -1,5 +1,5 @@
-//! Notes in the settings of the cluster that a removed member is to delete its data, because the leader that begins a
-//! removal may stop before it has told the member.
+//! Records in the cluster settings that a removed member must delete its data, because the leader that
+//! starts a removal may stop before it notifies the member.
 
 use rusqlite::Connection;
 

@@ -1,10 +1,9 @@
-//! Changes the address of a member in the cluster, after the address of its machine has changed or an operator has set
-//! it.
+//! Updates a member's address in the cluster after its machine's address changed or an operator set a new one.
 //!
-//! The member sends its new address to all other members, authenticated by its certificate. They connect to the new
-//! address from then on, without a log entry, so that a leader that needs the moved member for its quorum gets it back.
-//! The leader then changes Raft's membership, then the row. The member retries until both are done. Members of earlier
-//! versions do not know the request, and change nothing.
+//! The member sends its new address to all other members, authenticated by its certificate. They use
+//! the new address immediately, without a log entry, so that a leader that needs the moved member for
+//! its quorum regains it. The leader then updates the Raft membership, then the row. The member retries
+//! until both are done. Members of earlier versions do not know the request and change nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -204,7 +203,7 @@ impl Node {
         let unreachable = |reason: String| MoveError::Unreachable { name: name.clone(), address, reason };
         match self.peers.client(address).timeout(REACH_TIMEOUT).status().await {
             Ok(ServerStatus { name: found, .. }) if found == name.as_str() => Ok(()),
-            Ok(ServerStatus { name: found, .. }) => Err(unreachable(format!("{found} answers there"))),
+            Ok(ServerStatus { name: found, .. }) => Err(unreachable(format!("{found} is listening there"))),
             Err(e) => Err(unreachable(Chain(&e).to_string())),
         }
     }
@@ -226,7 +225,7 @@ impl Node {
         self.refresh_trust().await?;
         self.nudge();
         let MemberLocal { name, address: before, .. } = &row.identity;
-        tracing::info!(member = %name, %before, %address, "a member has another address");
+        tracing::info!(member = %name, %before, %address, "a member's address changed");
         Ok(())
     }
 }
@@ -239,8 +238,8 @@ fn outcome(answers: &[(Name, Result<Moved, Error>)]) -> NotTold {
             // Its version has no such path.
             Err(Error::Status { code: 404 | 405, .. }) => {
                 let reason = format!(
-                    "{name} has a version in which the address of a member cannot change; upgrade it, or give this \
-                     member its former address again"
+                    "{name} runs a version that does not support changing a member's address; upgrade it, or give \
+                     this member its former address again"
                 );
                 return NotTold { reason, is_refused: true };
             }
@@ -253,11 +252,11 @@ fn outcome(answers: &[(Name, Result<Moved, Error>)]) -> NotTold {
     }
     let reason = match (answers.len(), unreachable.len()) {
         (all, failed) if all == failed => format!(
-            "no other member can be told ({}); if all of them have other addresses now, stop them and use `microctl \
-             cluster edit`",
+            "no other member can be notified ({}); if all of their addresses have changed, stop them and use \
+             `microctl cluster edit`",
             unreachable.join("; ")
         ),
-        _ => "the cluster has no leader at the moment".to_owned(),
+        _ => "the cluster currently has no leader".to_owned(),
     };
     NotTold { reason, is_refused: false }
 }
@@ -282,7 +281,7 @@ mod tests {
         let noted = || Ok(Moved { is_done: false });
         let (reason, is_refused) = reason_for([noted(), Err(status(404, "there is no such path"))]);
         assert!(
-            is_refused && reason.contains("c2 has a version in which") && reason.contains("upgrade it"),
+            is_refused && reason.contains("c2 runs a version that does not support") && reason.contains("upgrade it"),
             "{reason}"
         );
         let (reason, is_refused) = reason_for([Err(status(409, "the address belongs to c9")), noted()]);

@@ -1,7 +1,7 @@
-//! The reconciler: the leader finishes membership changes that a crash or a failure has interrupted, and assigns roles.
+//! The membership reconciler. On the leader, it finishes interrupted membership changes and assigns roles.
 //!
-//! Its actions follow from the member table and Raft's membership alone. So it is idempotent, and any leader can run it
-//! at any time.
+//! Its actions depend only on the member table and the Raft membership, so it is idempotent and any
+//! leader can run it at any time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::config::RoleCounts;
 use crate::db::{self, Consistency, NodeId};
 use crate::tasks::Tasks;
 
-/// The tables that the leader's actions follow from, beside Raft's own members.
+/// The tables that determine the leader's actions, in addition to the Raft membership.
 const DECIDING_TABLES: [&str; 3] = ["core_cluster_members", "core_cluster_settings", "core_token_records"];
 /// How often the reconciler runs without a change.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -71,7 +71,7 @@ pub(crate) async fn keep_reconciled(node: Arc<Node>, tasks: Tasks) {
     let (mut pending_since, mut remarks) = (HashMap::new(), Remarks::default());
     loop {
         if let Err(e) = node.check_settings(&mut remarks).await {
-            tracing::debug!(error = %e, "cannot check the settings of the cluster now");
+            tracing::debug!(error = %e, "cannot check the cluster settings now");
         }
         if node.db.status().is_leader() {
             match node.reconcile(&mut pending_since).await {

@@ -1,5 +1,5 @@
-//! Removing a member, on the leader. The role `leaving` in the member's row is the decision. After that any leader can
-//! do the rest.
+//! Removes a member, on the leader. Setting the role `leaving` in the member's row commits the removal;
+//! any leader can then finish it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,8 +47,8 @@ pub(crate) enum RemoveError {
     #[error("{name} has the address {present}, not {given}; it is not removed")]
     OtherAddress { name: Name, present: Address, given: Address },
     #[error(
-        "Cannot remove cluster members, there are no remaining non-pending members; to end the cluster of {name} run \
-         `microctl reset --force` on its machine"
+        "Cannot remove cluster members, there are no remaining non-pending members; to dissolve the cluster of \
+         {name}, run `microctl reset --force` on its machine"
     )]
     Last { name: Name },
     #[error(
@@ -56,15 +56,15 @@ pub(crate) enum RemoveError {
          --may-vote`"
     )]
     LastVoter { name: Name },
-    #[error("{name} does not answer; if it is gone for good remove it with --force")]
+    #[error("{name} does not respond; if it is permanently lost, remove it with --force")]
     Unreachable { name: Name },
     #[error(
-        "{name} is not removed: the cluster would have no quorum without an answer from {}; start these members, or \
-         remove them first", listed(.silent)
+        "{name} is not removed: the cluster would have no quorum without a response from {}; start these members, \
+         or remove them first", listed(.silent)
     )]
     NoMajority { name: Name, silent: Vec<Name> },
     #[error(
-        "{name} does not answer, and {left} is the only other member; if {name} is gone for good, run \
+        "{name} does not respond, and {left} is the only other member; if {name} is permanently lost, run \
          `microctl cluster remove {name} --force` on the machine of {left}"
     )]
     LostPartner { name: Name, id: NodeId, left: Name },
@@ -248,14 +248,14 @@ impl Node {
 
     /// Tells a removed member to forget the cluster. A failure is only logged, because the member may be dead.
     async fn tell_removed(&self, row: &MemberRow, force: bool, delete_data: bool) {
-        // If this cluster was recovered by mistake, the removed member may belong to the original cluster, which goes
-        // on. A member of an earlier version would obey and forget it.
+        // If this cluster was recovered by mistake, the removed member may belong to the original
+        // cluster, which is still running. A member of an earlier version would obey and reset.
         let MemberLocal { name, address, .. } = &row.identity;
         if let Err(PingError::OtherRecovery { detail }) = self.db.is_there(row.id, &address.to_string(), NEWS).await {
             tracing::warn!(
                 member = %name,
                 reason = detail,
-                "a removed member is not told to forget its cluster: its database stems from another recovery"
+                "not resetting a removed member, because its database comes from a different recovery"
             );
             return;
         }
@@ -266,10 +266,10 @@ impl Node {
         match self.while_there(row, NEWS, client.query::<Empty>(Method::PUT, &path, ())).await {
             Some(Ok(Empty {})) => {}
             Some(Err(e)) => {
-                tracing::warn!(member = %name, error = %e, "cannot tell a removed member to forget the cluster")
+                tracing::warn!(member = %name, error = %e, "cannot tell a removed member to reset")
             }
             None => {
-                tracing::warn!(member = %name, "a removed member does not answer, and was not told")
+                tracing::warn!(member = %name, "a removed member is unresponsive and was not notified")
             }
         }
     }

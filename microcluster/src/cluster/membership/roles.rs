@@ -1,8 +1,7 @@
-//! Decides which members vote, stand by and are spare. Pure and idempotent.
+//! Assigns the roles voter, stand-by and spare. Pure and idempotent.
 //!
-//! Members keep their roles except for three reasons: there are too few or too many members in a role; a member does
-//! not answer, and another one that does can replace it; or an exchange would spread a role better over the failure
-//! domains.
+//! A role changes for only three reasons: it has too few or too many members; a responsive member can
+//! replace an unresponsive one; or a swap would spread the role better across failure domains.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +38,7 @@ pub(crate) fn assign(counts: RoleCounts, leader: NodeId, members: &Candidates) -
         members.iter().filter(|(id, member)| is_one(**id, member)).map(|(id, member)| (*id, *member)).collect()
     };
     let eligible = among(&|id, member| member.may_vote || id == leader);
-    // A leader that is not to vote gets another voter beside it, to which it can hand over.
+    // A leader that must stop voting first gets another voter to transfer leadership to.
     let is_leaving = members.get(&leader).is_some_and(|leader| !leader.may_vote);
     let count = counts.voters + usize::from(is_leaving);
     // A silent member gets no vote, because that would make a majority harder to reach.

@@ -1,4 +1,4 @@
-//! Keeps the set of trusted members equal to the member table, and stores it as a cache on disk.
+//! Keeps the set of trusted members in sync with the member table, and caches it on disk.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,16 +1,18 @@
-//! Finds out whether this member was removed from its cluster. A member that was down or cut off during its removal was
-//! not told, so it asks the other members.
+//! Detects whether this member was removed from its cluster. A member that was down or partitioned
+//! during its removal was not notified, so it asks the other members.
 //!
-//! Missing answers and a missing quorum prove nothing. The proof is that another member, having applied all committed
-//! entries, does not find this member's certificate in the table. That answer counts
+//! Missing responses and a missing quorum prove nothing. The only proof is that another member has
+//! applied all committed entries and does not find this member's certificate in the table. That
+//! response is trusted:
 //!
-//! - from a single member, if it shows the certificate of a member and that of the cluster, and names the recovery that
-//!   this member's database stems from;
-//! - without the cluster's certificate, which may have been replaced meanwhile, only from all other members: a single
-//!   one may itself have been removed and have joined another cluster.
+//! - from a single member, if it presents both a member certificate and the cluster certificate, and
+//!   names the recovery that this member's database comes from;
+//! - without the cluster certificate, which may have been rotated meanwhile, only if all other
+//!   members agree, because a single one may itself have been removed and joined another cluster.
 //!
-//! An answer from a member of another recovery never counts: that recovery may have been a mistake, and the cluster may
-//! have gone on without it. Members of earlier versions do not name their recovery, so a single one proves nothing.
+//! A response from a member of a different recovery is never trusted: that recovery may have been a
+//! mistake, and the cluster may have continued without it. Members of earlier versions do not name
+//! their recovery, so a single one proves nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,7 +135,7 @@ async fn ask(peers: &Peers, cluster: Fingerprint, address: Address) -> Answer {
         match client.query::<Membership>(Method::GET, PATH, ()).await {
             Ok(membership) => Some(membership),
             Err(e) => {
-                tracing::debug!(%address, error = %Chain(&e), "cannot ask whether this is a member");
+                tracing::debug!(%address, error = %Chain(&e), "cannot check whether this daemon is still a member");
                 None
             }
         }
@@ -144,8 +146,9 @@ async fn ask(peers: &Peers, cluster: Fingerprint, address: Address) -> Answer {
     Answer { finding: finding(peers.recovery(), by_member, by_cluster), reaches }
 }
 
-/// What the answers from one address mean: by the owner of a member's certificate, and by the owner of the cluster's.
-/// `own` is the recovery that this member's database stems from, which may be unknown if the database is lost.
+/// Interprets the two responses from one address: one under a member certificate, and one under the
+/// cluster certificate. `own` is the recovery that this member's database comes from, which may be
+/// unknown if the database is lost.
 fn finding(local: Option<RecoveryMark>, by_member: Option<Membership>, by_cluster: Option<Membership>) -> Finding {
     let answers: Vec<Membership> = by_member.into_iter().chain(by_cluster).collect();
     let is_other = |answer: &Membership| answer.recovery.is_some_and(|other| local.is_some_and(|local| local != other));
@@ -196,7 +199,7 @@ impl Node {
             }
         };
         if let Ok(Err(e)) = blocking("last recovery", note).await {
-            tracing::warn!(error = %Chain(&e), "cannot store which recovery the database stems from");
+            tracing::warn!(error = %Chain(&e), "cannot record which recovery the database comes from");
         }
     }
 

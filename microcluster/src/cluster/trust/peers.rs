@@ -193,7 +193,7 @@ fn to_header(recovery: RecoveryMark) -> HeaderValue {
 }
 
 async fn in_time<T>(address: &str, opened: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("{address} does not answer"));
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("{address} does not respond"));
     tokio::time::timeout(CONNECT_TIMEOUT, opened).await.map_err(late)?
 }
 
@@ -236,7 +236,7 @@ async fn upgrade(tls: TlsStream<TcpStream>, address: &str) -> io::Result<PeerStr
     };
     let response = response.map_err(io::Error::other)?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        let reason = format!("{address} answered {} to the upgrade", response.status());
+        let reason = format!("{address} responded with {} to the connection upgrade", response.status());
         return Err(match response.status() {
             StatusCode::FORBIDDEN => io::Error::new(io::ErrorKind::PermissionDenied, NotTrusted { reason }),
             _ => io::Error::new(io::ErrorKind::ConnectionRefused, reason),

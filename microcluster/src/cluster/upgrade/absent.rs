@@ -1,5 +1,6 @@
-//! Members that an upgrade goes on without: an operator names them, or they are silent for longer than a setting of the
-//! cluster allows. Such a member keeps its row with the old versions, and records the new ones when it has them.
+//! Members that an upgrade skips, because an operator named them or they were unresponsive for longer
+//! than the cluster setting allows. A skipped member keeps its row with the old versions until it is
+//! upgraded.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,22 +25,22 @@ pub(super) enum Absence {
     Named,
     /// The member's last heartbeat is too long ago.
     Silent,
-    /// An earlier upgrade went on without the member.
+    /// An earlier upgrade skipped the member.
     LeftBehind,
 }
 
-/// Why the upgrade cannot go on without a member.
+/// Why the upgrade cannot skip a member.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LeaveOutError {
     #[error("there is no member {name}; `microctl cluster upgrade` lists the members")]
     NotFound { name: Name },
     #[error("no upgrade waits for {name}, because no member has a newer version; upgrade another member first")]
     NotBehind { name: Name },
-    #[error("{name} answers, so the upgrade waits for it; install the new version there, or stop its daemon")]
+    #[error("{name} is responding, so the upgrade waits for it; install the new version there, or stop its daemon")]
     Answers { name: Name },
     #[error("{}", schema::UPGRADING)]
     Upgrading,
-    #[error("cannot record that the upgrade goes on without a member")]
+    #[error("cannot record that the upgrade proceeds without a member")]
     Database(#[from] db::Error),
 }
 
@@ -89,7 +90,7 @@ fn note(id: NodeId) -> String {
 }
 
 impl Node {
-    /// Lets the present upgrade go on without these members, as long as they do not answer.
+    /// Lets the current upgrade skip these members for as long as they are unresponsive.
     pub async fn upgrade_without(&self, names: &[Name]) -> Result<(), LeaveOutError> {
         self.db.linearize().await?;
         if !self.db.has_version(Level::STATEMENTS) {
@@ -112,7 +113,7 @@ impl Node {
         }
         if !notes.is_empty() {
             self.db.batch(notes).await?;
-            tracing::warn!(members = ?names, "the upgrade goes on without members, as an operator asked");
+            tracing::warn!(members = ?names, "the upgrade proceeds without some members, as an operator requested");
         }
         Ok(())
     }
@@ -141,8 +142,9 @@ impl Node {
         Ok(!self.count_returned(view).await?)
     }
 
-    /// Has this member rebuilt if its replica is past an upgrade of the daemon's own tables that went on without it.
-    /// Such an upgrade can change what statements do. For the start, before the leader sends further entries.
+    /// Triggers a rebuild if this replica has applied entries past an internal schema migration that
+    /// skipped this member, because such a migration can change what statements do. Call it at startup,
+    /// before the leader sends more entries.
     pub async fn distrust_entries_of_old_version(&self) -> Result<(), db::Error> {
         let view = self.view().await?;
         if view.row(self.id).is_some_and(|row| row.versions.schema_internal < view.cluster.internal) {

@@ -1,4 +1,5 @@
-//! The triggers of the product's feeds: a member serves once it has them, so that no change is missing.
+//! Installs the triggers of the application's change feeds. A member serves only once they exist, so
+//! that no change is missed.
 
 use std::sync::Arc;
 
@@ -8,8 +9,8 @@ use crate::cluster::node::Node;
 use crate::db::{self, Consistency, Level, Upgrade, level};
 use crate::tasks::Tasks;
 
-/// Reads the feeds for the followers on this member. While it leads, shortens them, and makes their triggers anew after
-/// each change of the schema.
+/// Reads the feeds for this member's subscribers. On the leader, also trims the feeds and recreates
+/// their triggers after each schema change.
 pub(crate) async fn keep_feeds(node: Arc<Node>, tasks: Tasks) {
     if node.feeds.is_empty() {
         return;
@@ -24,20 +25,20 @@ pub(crate) async fn keep_feeds(node: Arc<Node>, tasks: Tasks) {
     tokio::select! {
         () = tasks.stopping() => {}
         ended = kept => if let Err(error) = ended {
-            tracing::debug!(%error, "the feeds have ended");
+            tracing::debug!(%error, "the feeds are closed");
         },
     }
 }
 
 impl Node {
-    /// Whether the cluster has all schema updates of this product and its modules. Until then the feeds keep the
-    /// triggers of the release before, because the tables of this release may be missing.
+    /// Whether the cluster has all schema migrations of this application and its modules. Until then
+    /// the feeds keep the previous release's triggers, because this release's tables may be missing.
     fn has_product_schema(&self, cluster: &Level) -> bool {
         let Level { external, modules, .. } = self.versions.level();
         cluster.is_same(&Level { external, modules, ..cluster.clone() })
     }
 
-    /// What a member that could serve otherwise waits for; `None` if it has its triggers.
+    /// The feed triggers that keep this member from serving; `None` if they all exist.
     pub(super) async fn waits_for_feeds(&self, cluster: &Level) -> Result<Option<WaitsForUpgrade>, db::Error> {
         if !self.has_product_schema(cluster) {
             return Ok(None);
@@ -54,7 +55,7 @@ impl Node {
         {
             tracing::error!(
                 error,
-                "this member waits, because a feed cannot be made; install a version that mends that"
+                "this member is waiting because a feed cannot be created; install a version that fixes the feed"
             );
         }
         Ok(Some(waits))
@@ -98,7 +99,7 @@ impl Node {
         }
     }
 
-    /// Makes the triggers anew when SQL from outside of the schema updates has changed a table.
+    /// Recreates the triggers when SQL outside the schema migrations has altered a table.
     async fn follow_schema(&self) -> Result<(), db::Error> {
         // Without a table, it wakes up for changes of the schema alone.
         let mut watch = self.db.watch([""; 0]);
@@ -107,7 +108,7 @@ impl Node {
             if self.db.status().is_leader()
                 && let Err(error) = self.make_feeds().await
             {
-                tracing::warn!(%error, "the triggers of a feed cannot be made anew");
+                tracing::warn!(%error, "cannot recreate the triggers of a feed");
             }
         }
     }

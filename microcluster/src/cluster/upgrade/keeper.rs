@@ -1,5 +1,5 @@
-//! The upgrade task of a member: records its versions, follows those of the cluster, and applies updates while it
-//! leads.
+//! A member's background upgrade task. It records the member's versions, tracks the cluster's, and
+//! applies schema migrations while the member is the leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -129,8 +129,8 @@ impl Keeper {
             .map_or(usual, |update| update.next.saturating_duration_since(Instant::now()).clamp(PAUSE, INTERVAL))
     }
 
-    /// Hands over to one of the voters in `serving`, if one answers, so that the product's work on the leader
-    /// continues. Returns whether it did.
+    /// Transfers leadership to a responsive voter in `serving`, so that the application's work on the
+    /// leader continues. Returns whether it did.
     async fn hand_over(&mut self, serving: &BTreeSet<NodeId>) -> Result<bool, db::Error> {
         if serving.is_empty() || self.handed_over.is_some_and(|at| at.elapsed() < INTERVAL) {
             return Ok(false);
@@ -144,9 +144,9 @@ impl Keeper {
             return Ok(false);
         }
         self.handed_over = Some(Instant::now());
-        tracing::info!(to = ?answering, "this member waits for an upgrade, and hands over to a member that serves");
+        tracing::info!(to = ?answering, "transferring leadership while this member waits for an upgrade");
         if let Err(e) = node.db.transfer_leadership_to(&answering).await {
-            tracing::warn!(error = %e, "cannot hand over the leadership");
+            tracing::warn!(error = %e, "cannot transfer leadership");
             return Ok(false);
         }
         Ok(true)
@@ -190,19 +190,19 @@ impl Keeper {
                 if is_applied {
                     tracing::info!(%from, %to, "the cluster was upgraded");
                     for row in view.rows.iter().filter(|row| view.absent.contains_key(&row.id)) {
-                        tracing::warn!(member = %row.identity.name, "the upgrade went on without a member");
+                        tracing::warn!(member = %row.identity.name, "the upgrade proceeded without a member");
                     }
                 }
                 Ok(())
             }
             Err(e) if is_transient(&e) => Err(e),
-            // The cluster stays as it is until an operator mends the rows or installs another version.
+            // The cluster stays as it is until an operator fixes the rows or installs another version.
             Err(e) => {
                 let failed = Postponed::again(self.postponed.take(), to.clone(), Instant::now());
                 tracing::error!(%from, %to, error = %e, again_in = ?failed.pause, "an upgrade cannot be applied");
                 self.postponed = Some(failed);
                 node.note_upgrade_error(Some(format!(
-                    "{e}; go back to the version before, or install one with another update"
+                    "{e}; roll back to the previous version, or install one with a corrected migration"
                 )));
                 Ok(())
             }
@@ -291,7 +291,7 @@ impl Node {
         for row in view.delaying_joiners(&self.versions.level()) {
             if !self.answers(row).await {
                 let member = &row.identity.name;
-                tracing::warn!(%member, "dropping a joiner that does not answer and delays an upgrade");
+                tracing::warn!(%member, "dropping an unresponsive joiner that delays an upgrade");
                 let _membership = self.changes.turn.lock().await;
                 is_any_dropped |= self.drop_pending(row.id).await?;
             }

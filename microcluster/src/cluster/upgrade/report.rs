@@ -1,4 +1,5 @@
-//! Where an upgrade stands, for operators: the next member, what blocks, and the pauses that clients will see.
+//! The upgrade report for operators: the next member to upgrade, what blocks the upgrade, and the
+//! downtime that clients will see.
 
 use std::time::Duration;
 
@@ -79,12 +80,12 @@ fn pauses(changes_sqlite: bool, next: Option<&UpgradeMember>, members: &[Upgrade
     }
     let upgraded = || members.iter().filter(|member| member.is_upgraded && member.answers);
     if upgraded().next().is_some() && !upgraded().any(|member| member.serves) {
-        let until = if changes_sqlite { "the members have compared their rows" } else { "the updates are applied" };
-        pauses
-            .push(format!("Upgraded members wait. No member serves from the stop of the last old one until {until}."));
+        let until =
+            if changes_sqlite { "the members have compared their rows" } else { "the schema migrations are applied" };
+        pauses.push(format!("Upgraded members wait. After the last old member stops, no member serves until {until}."));
     }
     if changes_sqlite {
-        pauses.push("SQLite changes. At the end, writes wait while all indexes are rebuilt.".to_owned());
+        pauses.push("The SQLite version changes. At the end, writes wait while all indexes are rebuilt.".to_owned());
     }
     pauses
 }

@@ -1,10 +1,10 @@
-//! Upgrades to another version of SQLite. Two versions may store different rows for the same statement. So a member
-//! whose SQLite differs from the cluster's serves only if its product says that the two agree, and is not rebuilt if
-//! its rows differ.
+//! Upgrades to another SQLite version. Two versions may store different rows for the same statement, so
+//! a member whose SQLite differs from the cluster's serves only if the application declares the two
+//! compatible, and is not rebuilt if its rows differ.
 //!
-//! As soon as all members have the new version, the rows of the member that was upgraded last become the cluster's,
-//! because that member has served with the old version for longest. Members with other rows are rebuilt. Then the
-//! cluster changes its version.
+//! Once all members have the new version, the rows of the member that was upgraded last become
+//! authoritative, because it served longest with the old version. Members whose rows differ are
+//! rebuilt, and then the cluster switches its version.
 
 use std::collections::BTreeSet;
 
@@ -35,15 +35,15 @@ impl Node {
         let verification = self.db.verify_against(last.id).await?;
         if verification.verdict(last.id) != Some(&Verdict::Same) {
             self.note_upgrade_error(Some(format!(
-                "the cluster needs the rows of {0}, which was upgraded last and does not answer; start {0}, or run \
-                 `microctl cluster remove {0} --force` if it is gone for good",
+                "the cluster needs the rows of {0}, which was upgraded last and does not respond; start {0}, or \
+                 run `microctl cluster remove {0} --force` if it is permanently lost",
                 last.identity.name
             )));
             return Ok(None);
         }
         if verification.verdict(self.id) != Some(&Verdict::Same) {
             // Members are rebuilt from the leader's rows.
-            tracing::info!(to = %last.identity.name, "handing over to the member whose rows the cluster will keep");
+            tracing::info!(to = %last.identity.name, "transferring leadership to the member whose rows will be kept");
             self.db.transfer_leadership_to(&BTreeSet::from([last.id])).await?;
             return Ok(None);
         }

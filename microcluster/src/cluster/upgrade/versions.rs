@@ -1,4 +1,4 @@
-//! What the members of a cluster must have in common: schema updates, API extensions, and SQLite.
+//! The versions that all members must share: schema migrations, API extensions and SQLite.
 
 use crate::db::{Level, ModuleVersions};
 

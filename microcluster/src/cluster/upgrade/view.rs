@@ -1,4 +1,4 @@
-//! The state that the steps of an upgrade follow from, and the decisions without I/O.
+//! The state of an upgrade and the decisions that follow from it, without I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The valid credentials of all users, in memory.
+//! An in-memory cache of all valid user credentials.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,15 +16,16 @@ use crate::oidc::Verified;
 /// The most letters and digits that the [`User::name`] of an issuer's user takes from the full name.
 const READABLE_MAX: usize = 30;
 
-/// A user of the cluster: a person or a program that is no member.
+/// A user of the cluster: a person or client that is not a cluster member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct User {
-    /// The name of the user. The user of an [issuer](crate::Issuers) can have a name that is no [`Name`]. Then this is
-    /// a substitute that is the same on each sign-in and unique, and [`User::full_name`] is the name for people.
+    /// The user's name. An OIDC user (see [`Issuers`](crate::Issuers)) may have a name that is not a
+    /// valid [`Name`]. This field then holds a unique, stable substitute, and [`User::full_name`]
+    /// returns the display name.
     pub name: Name,
-    /// The groups of the user. What a group may do is up to the product, except for `admins`, `viewers` and
-    /// `approvers`, which have rights on the Core API.
+    /// The user's groups. The application defines what each group may do, except that `admins`,
+    /// `viewers` and `approvers` have built-in permissions on the Core API.
     pub groups: Vec<Name>,
     /// Boxed, because each request has a user.
     pub(crate) issued: Option<Box<Issued>>,
@@ -62,14 +63,14 @@ impl User {
         User { name, groups, issued: None }
     }
 
-    /// The name for people and for roles: [`User::name`], or for the user of an issuer such a text as
-    /// `corp:alice@example.com`.
+    /// The name to use for display and for RBAC: [`User::name`], or a string such as
+    /// `corp:alice@example.com` for an OIDC user.
     #[must_use]
     pub fn full_name(&self) -> &str {
         self.issued.as_ref().map_or(self.name.as_str(), |issued| &issued.name)
     }
 
-    /// [`User::groups`], and for the user of an issuer also the groups there, such as `corp:developers`.
+    /// Returns [`User::groups`] and, for an OIDC user, the groups from the issuer, such as `corp:developers`.
     pub fn all_groups(&self) -> impl Iterator<Item = &str> {
         let at_issuer = self.issued.iter().flat_map(|issued| &issued.groups).map(String::as_str);
         self.groups.iter().map(Name::as_str).chain(at_issuer)
@@ -108,7 +109,7 @@ impl Credential {
         }
     }
 
-    /// Done when the credential is not valid any more.
+    /// Completes when the credential expires or is revoked.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
         let (ended, ends_at) = (self.ended.clone(), self.ends_at);
         async move {
@@ -131,7 +132,7 @@ fn substitute(full_name: &str) -> Name {
 }
 
 impl Users {
-    /// Whether there is no user, which makes every other question needless.
+    /// Whether there are no users, in which case no lookup is needed.
     pub fn is_empty(&self) -> bool {
         self.credentials.read().is_empty()
     }

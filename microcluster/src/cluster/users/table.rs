@@ -1,4 +1,4 @@
-//! The tables of users and their credentials.
+//! The tables of users and credentials.
 
 use microcluster_client::{CredentialKind, CredentialRecord, Fingerprint, Name, SignedIn, Timestamp};
 use rusqlite::types::Type;

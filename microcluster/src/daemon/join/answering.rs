@@ -1,5 +1,5 @@
-//! Completes TLS handshakes at a joiner's cluster address during its admission, because the leader checks that it can
-//! connect there before it admits the joiner.
+//! Completes TLS handshakes on a joiner's cluster address during admission, so that the leader's
+//! reachability check succeeds.
 
 use std::io;
 use std::net::SocketAddr;
@@ -45,14 +45,14 @@ async fn answer(acceptor: &TlsAcceptor, accepted: io::Result<(TcpStream, SocketA
     let (stream, peer) = match accepted {
         Ok(accepted) => accepted,
         Err(e) => {
-            tracing::warn!(error = %e, "a connection cannot be accepted");
+            tracing::warn!(error = %e, "cannot accept a connection");
             return tokio::time::sleep(ACCEPT_PAUSE).await;
         }
     };
     let answered = async { acceptor.accept(stream).await?.shutdown().await };
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, answered).await {
-        Ok(Ok(())) => tracing::debug!(%peer, "answered a connection to this joiner's address"),
+        Ok(Ok(())) => tracing::debug!(%peer, "accepted a connection on this joiner's address"),
         Ok(Err(e)) => tracing::debug!(%peer, error = %e, "a TLS handshake failed"),
-        Err(_) => tracing::debug!(%peer, "a TLS handshake took too long"),
+        Err(_) => tracing::debug!(%peer, "a TLS handshake timed out"),
     }
 }

@@ -1,4 +1,4 @@
-//! Presents a joiner's token to the members that it names, one after the other.
+//! Presents a joiner's token to each member that the token lists, in turn.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -165,7 +165,7 @@ impl Failures {
 /// cluster can replace its certificate.
 fn checked(response: JoinResponse) -> Result<JoinResponse, InitError> {
     if response.member_id == 0 {
-        let reason = "it gives no id to the new member; does it run another implementation?".into();
+        let reason = "it assigned no id to the new member; does it run another implementation?".into();
         return Err(InitError::BadAnswer { reason });
     }
     Ok(response)
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     fn status(code: u16) -> Error {
-        Error::Status { code, message: format!("refused with {code}"), retry_after: None }
+        Error::Status { code, message: format!("rejected with {code}"), retry_after: None }
     }
 
     #[test]

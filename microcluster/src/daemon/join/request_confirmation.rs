@@ -1,5 +1,5 @@
-//! Asks the members to confirm a joiner, one after the other. If an answer takes long, the next member is asked at the
-//! same time.
+//! Asks the members to confirm a joiner, with hedged requests: if one is slow to respond, the next is
+//! asked too.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -79,8 +79,8 @@ async fn ask_all(record: &JoinRecord, claim: &Claim, node: &Node, timeout: Durat
                 let members: Vec<_> = record.members.iter().map(|member| member.address.to_string()).collect();
                 tracing::warn!(
                     ?members,
-                    "the join waits for an answer of one of these members; if all of them are gone for good, stop this \
-                     daemon, delete its state directory, and join again"
+                    "the join is waiting for a response from one of these members; if all of them are permanently \
+                     lost, stop this daemon, delete its state directory, and join again"
                 );
             }
             () = tokio::time::sleep(NEXT_CALL_AFTER), if !to_ask.is_empty() => {}

@@ -1,4 +1,4 @@
-//! The file that describes a new cluster.
+//! The bootstrap file, which describes a new cluster.
 
 use microcluster_client::{Address, CertificateName, InitConfig, Name};
 use serde::Deserialize;

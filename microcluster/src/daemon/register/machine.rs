@@ -1,5 +1,5 @@
-//! The key of a machine that registers. It stays over restarts, joins and removals, so that the cluster knows the
-//! machine again; the key of a member is made anew with each name.
+//! The key of a machine that registers. It survives restarts, joins and removals, so that the cluster
+//! recognises the machine. A member's key, in contrast, is regenerated for each name.
 
 use microcluster_client::Secret;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ pub(super) fn load_or_make(dir: &StateDir) -> Result<KeyPair, JoinError> {
     let wrong = |reason: String| JoinError::Content { path: path.display().to_string(), reason };
     if let Some(text) = read_file(&path)? {
         // Without the text of the JSON parser, which may quote the key.
-        let stored = serde_json::from_str::<Stored>(&text).map_err(|_| wrong("it is damaged; delete it".into()))?;
+        let stored = serde_json::from_str::<Stored>(&text).map_err(|_| wrong("it is corrupt; delete it".into()))?;
         return KeyPair::parse(&stored.certificate, &stored.key).map_err(|e| wrong(format!("{e}; delete it")));
     }
     let pair = KeyPair::generate(&Generate { name: NAME, addresses: &[] })?;

@@ -1,4 +1,4 @@
-//! The requests of a machine that registers.
+//! The requests that a registering machine sends.
 
 use std::collections::HashMap;
 use std::io;
@@ -27,13 +27,13 @@ pub(super) enum RequestError {
     #[error("{message}")]
     Refused { message: String },
     #[error(
-        "the server at {address} does not have the key of the ticket: it belongs to another cluster, or all tickets of \
-         its cluster were revoked since this one was made"
+        "the server at {address} does not have the ticket's key: it belongs to another cluster, or all tickets of \
+         its cluster were revoked after this one was created"
     )]
     OtherCluster { address: Address },
     #[error("no member of the cluster can be reached; tried {}", .tried.join("; "))]
     Unreachable { tried: Vec<String> },
-    #[error("this machine has no address towards the cluster: {0}")]
+    #[error("this machine has no address on a route to the cluster: {0}")]
     NoAddress(io::Error),
     #[error("the name of this machine cannot be used: {0}")]
     Name(#[from] microcluster_client::NameError),

@@ -1,4 +1,4 @@
-//! The certificate of an additional server: its own, else the cluster's, else that of the daemon.
+//! Selects an additional server's certificate: its own, otherwise the cluster's, otherwise the daemon's.
 
 use std::fmt;
 use std::sync::Arc;
@@ -58,19 +58,19 @@ impl ServerCertificate {
         match blocking("server certificate", move || tls::load(&dir, name.as_str())).await {
             Ok(Ok(pair)) => self.set(pair),
             Ok(Err(e)) => self.log_problem(Chain(&e).to_string()),
-            Err(lost) => tracing::error!(error = %lost, "a certificate was not read again"),
+            Err(lost) => tracing::error!(error = %lost, "cannot reload a certificate"),
         }
     }
 
     fn set(&self, pair: Option<KeyPair>) {
         if self.dedicated && pair.is_none() {
             let path = self.state.dir().key_pair(self.name.as_str()).certificate;
-            return self.log_problem(format!("{} and its key are gone", path.display()));
+            return self.log_problem(format!("{} and its key are missing", path.display()));
         }
         let mut current = self.dedicated_pair.write();
         let fingerprint = |pair: &Option<KeyPair>| pair.as_ref().map(KeyPair::fingerprint);
         if fingerprint(&current) != fingerprint(&pair) {
-            tracing::info!(server = %self.name, current = pair.is_some(), "a server presents another certificate");
+            tracing::info!(server = %self.name, current = pair.is_some(), "a server now presents a new certificate");
             *current = pair;
         }
         self.logged.write().clear();
@@ -81,7 +81,7 @@ impl ServerCertificate {
         let mut logged = self.logged.write();
         if *logged != problem {
             let server = &self.name;
-            tracing::error!(%server, error = problem, "a certificate cannot be used; the one in use is kept");
+            tracing::error!(%server, error = problem, "a certificate cannot be used; keeping the current one");
             *logged = problem;
         }
     }

@@ -1,4 +1,4 @@
-//! What the leader remembers of the requests of waiting machines, so that asking again writes nothing to the log.
+//! The leader's in-memory record of polls from waiting machines, so that a poll writes nothing to the log.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

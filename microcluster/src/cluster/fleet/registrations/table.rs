@@ -1,4 +1,4 @@
-//! The statements on the table of registrations.
+//! SQL statements for the registrations table.
 
 use std::collections::BTreeSet;
 
