@@ -1,5 +1,5 @@
-//! The handbook in `doc/` builds, lists all of its pages, and has no broken links. Its programs are
-//! tested in `tests/src/handbook.rs`.
+//! Checks that the handbook in `doc/` builds, lists all its pages and has no broken links. Its Rust examples are
+//! doctests in `tests/src/handbook.rs`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,9 +35,7 @@ fn every_link_has_a_target() {
     let root = doc().parent().unwrap().to_owned();
     let mut texts: Vec<_> = pages().into_iter().map(|page| doc().join(page)).collect();
     texts.push(root.join("README.md"));
-    texts.extend(
-        ["extended", "inventory", "kv", "notes"].map(|example| root.join("example").join(example).join("README.md")),
-    );
+    texts.extend(fs::read_dir(root.join("example")).unwrap().map(|example| example.unwrap().path().join("README.md")));
     let mut checked = 0;
     let mut broken = Vec::new();
     for file in texts {
@@ -53,6 +51,16 @@ fn every_link_has_a_target() {
     }
     assert!(checked > 100, "only {checked} links were found");
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn every_page_with_rust_code_is_a_doctest() {
+    let doctests = include_str!("../../src/handbook.rs");
+    let untested: Vec<_> = pages()
+        .into_iter()
+        .filter(|page| read(&doc().join(page)).contains("```rust") && !doctests.contains(&format!("/doc/{page}\"")))
+        .collect();
+    assert!(untested.is_empty(), "add these pages to tests/src/handbook.rs: {untested:?}");
 }
 
 #[test]
@@ -76,11 +84,11 @@ fn resolve(from: &Path, link: &str) -> Result<(), String> {
     }
 }
 
-/// The link targets in a text, in their order.
+/// Returns the link targets in a page, in order.
 fn links(text: &str) -> Vec<String> {
     let mut links = Vec::new();
     for line in prose(text) {
-        // Every second part is between backquotes and therefore code.
+        // Every second part is inline code.
         let outside: String = line.split('`').step_by(2).collect::<Vec<_>>().join("");
         for rest in outside.split("](").skip(1) {
             links.push(rest.split_once(')').map_or(rest, |(target, _)| target).to_owned());
@@ -89,7 +97,7 @@ fn links(text: &str) -> Vec<String> {
     links
 }
 
-/// The anchors of the headings in a text.
+/// Returns the anchors of a page's headings.
 fn anchors(text: &str) -> BTreeSet<String> {
     let mut seen = BTreeMap::new();
     let headings =
@@ -104,7 +112,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
     headings.map(anchor).collect()
 }
 
-/// The lines outside of code blocks.
+/// Returns the lines outside code blocks.
 fn prose(text: &str) -> impl Iterator<Item = &str> {
     let mut is_code = false;
     text.lines().filter(move |line| {
