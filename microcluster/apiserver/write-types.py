@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Writes src/wire/types/types.txt: the names, numbers and types of the fields of Kubernetes' kinds.
+"""Generates src/wire/types/types.txt: the field names, numbers and types of the built-in kinds.
 
     write-types.py API APIMACHINERY APIEXTENSIONS AGGREGATOR
 
-The arguments are the folders of the Go modules k8s.io/api, k8s.io/apimachinery, k8s.io/apiextensions-apiserver and
+The arguments are the directories of the Go modules k8s.io/api, k8s.io/apimachinery, k8s.io/apiextensions-apiserver and
 k8s.io/kube-aggregator. The table has the kinds that src/kind/definition/builtin/ lists, the types in OTHERS, and all
 types within these.
 """

@@ -1,4 +1,4 @@
-//! Where requests come in, and what runs beside them: the builder, the checks of each request, the controllers.
+//! Entry points and background tasks: the builder, per-request checks, and the built-in controllers.
 
 pub(crate) mod api_server;
 pub(crate) mod beside;

@@ -1,4 +1,4 @@
-//! What a kind is: its definition and schema, and how its objects are converted, selected and shown.
+//! Kinds: CRDs, schemas, version conversion, selectors and table output.
 
 #[cfg_attr(not(feature = "kube"), allow(dead_code))]
 pub(crate) mod conversion;

@@ -1,12 +1,12 @@
-//! Resources in the style of Kubernetes, on the replicated database: kubectl and other clients drive them unchanged.
+//! A Kubernetes-compatible API server on the replicated database. kubectl and other clients work with it unchanged.
 //!
-//! [`ApiServer`] adds the server to a daemon, with the kinds of the product. Clients can add others with a
-//! `CustomResourceDefinition`, and work with the objects of all.
+//! [`ApiServer`] adds the server, with the application's kinds, to a daemon. Clients can add more kinds with a
+//! `CustomResourceDefinition` (CRD).
 //!
-//! With the feature `kube`, controllers and handlers of the product use the same objects through `kube::Client`,
-//! without a network. With the feature `test-server`, `TestServer` starts a server for the tests of an operator.
+//! The `kube` feature gives the application's controllers and handlers an in-process `kube::Client`. The `test-server`
+//! feature adds `TestServer`, an API server for operator tests.
 
-// Each room uses only rooms below it in this list: `microcluster/tests/layers.rs` checks that.
+// Each module uses only the modules below it in this list: `microcluster/tests/layers.rs` checks that.
 mod front;
 
 mod verb;

@@ -1,4 +1,4 @@
-//! Where objects come from: the tables, the sources of a product, and the kinds of the server itself.
+//! Object storage: database tables, application sources and built-in kinds.
 
 pub(crate) mod accounts;
 pub(crate) mod kinds;

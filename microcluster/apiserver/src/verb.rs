@@ -1,4 +1,4 @@
-//! What clients do with objects: read, follow and write them, and find out which kinds there are.
+//! The API verbs: get, list, watch, writes and discovery.
 
 pub(crate) mod apply;
 pub(crate) mod catalog;

@@ -1,4 +1,4 @@
-//! Who sends a request, what they may do, and what the product and the audit log have to say about it.
+//! Authentication, authorization, application admission rules and audit logging.
 
 pub(crate) mod admission;
 pub(crate) mod audit;

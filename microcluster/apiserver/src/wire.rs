@@ -1,4 +1,4 @@
-//! What goes over the network: requests, answers, errors and patches, with their bounds.
+//! Wire formats and their limits: requests, responses, errors and patches.
 
 pub(crate) mod answer;
 pub(crate) mod depth;

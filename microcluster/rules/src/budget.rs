@@ -1,8 +1,8 @@
-//! What a rule may cost while it runs.
+//! The runtime cost budget of rules.
 
 use crate::EvaluationError;
 
-/// The work that is left to rules. A unit is about one operation, or ten characters of a text that is read.
+/// A limit on the cost of evaluating rules. One unit is about one operation, or reading ten characters of a string.
 #[derive(Debug)]
 pub struct Budget {
     limit: u64,
@@ -10,17 +10,18 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// A budget of `limit` units.
+    /// Creates a budget of `limit` units.
     pub fn new(limit: u64) -> Self {
         Self { limit, spent: 0 }
     }
 
-    /// The units that rules have used so far.
+    /// Returns the units spent so far.
     pub fn spent(&self) -> u64 {
         self.spent
     }
 
-    /// The units that are left.
+    /// Returns the remaining units.
+    #[doc(alias = "remaining")]
     pub fn left(&self) -> u64 {
         self.limit - self.spent
     }

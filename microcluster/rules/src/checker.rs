@@ -1,4 +1,4 @@
-//! Finds out what the names of a rule stand for, and whether the types fit.
+//! Resolves the names in a rule and checks its types.
 
 mod calls;
 mod estimate;
@@ -96,7 +96,7 @@ impl Checker<'_> {
             let declared = self.environment.name(position).map_or(Type::any(), |name| name.declared.clone());
             return Ok(Node::new(NodeKind::Variable(position), declared));
         }
-        type_named(name).ok_or_else(|| expression.error(format!("there is no '{name}'")))
+        type_named(name).ok_or_else(|| expression.error(format!("unknown name '{name}'")))
     }
 
     /// Is this the name of a variable? Names with dots are those of types and functions otherwise.
@@ -153,8 +153,8 @@ impl Checker<'_> {
             Kind::Dyn | Kind::Free => Some(Type::any()),
             _ => None,
         };
-        let value =
-            value.ok_or_else(|| expression.error(format!("{} has no element for {}", operand.result, index.result)))?;
+        let value = value
+            .ok_or_else(|| expression.error(format!("{} cannot be indexed by {}", operand.result, index.result)))?;
         let result = operand.result.wrapping(self.part(&operand, value), optional);
         Ok(Node::new(NodeKind::Index { operand: Box::new(operand), index: Box::new(index), optional }, result))
     }
@@ -186,17 +186,19 @@ impl Checker<'_> {
         let node = self.check(expression)?;
         match node.result.kind {
             Kind::Bool | Kind::Dyn | Kind::Free => Ok(node),
-            _ => Err(expression.error(format!("'{user}' takes true or false, not {}", node.result))),
+            _ => Err(expression.error(format!("'{user}' requires a bool, not {}", node.result))),
         }
     }
 
     fn conditional(&mut self, expression: &Expression, parts: &[Expression; 3]) -> Result<Node, CompileError> {
         let [condition, then, otherwise] = parts;
         let parts = [self.condition(condition, "?")?, self.check(then)?, self.check(otherwise)?];
-        let result = parts[1]
-            .result
-            .join(&parts[2].result)
-            .ok_or_else(|| expression.error(format!("'? :' gives {} or {}", parts[1].result, parts[2].result)))?;
+        let result = parts[1].result.join(&parts[2].result).ok_or_else(|| {
+            expression.error(format!(
+                "the branches of '? :' have different types: {} and {}",
+                parts[1].result, parts[2].result
+            ))
+        })?;
         Ok(Node::new(NodeKind::Conditional(Box::new(parts)), result))
     }
 
@@ -226,7 +228,7 @@ impl Checker<'_> {
         for (name, expression, optional) in entries {
             let nodes_of_entry = (self.check(name)?, self.element(expression, *optional)?, *optional);
             if !matches!(nodes_of_entry.0.result.kind, Kind::Bool | Kind::Int | Kind::Uint | Kind::String | Kind::Dyn) {
-                return Err(name.error(format!("a map has no keys of type {}", nodes_of_entry.0.result)));
+                return Err(name.error(format!("a map cannot have keys of type {}", nodes_of_entry.0.result)));
             }
             key = self.common(name, &key, &nodes_of_entry.0.result)?;
             value = self.common(expression, &value, nodes_of_entry.1.result.value_of(*optional))?;
@@ -244,7 +246,7 @@ impl Checker<'_> {
     ) -> Result<Node, CompileError> {
         let is_known = name == "JSONPatch" || name.split('.').next() == Some("Object");
         if !is_known || !self.environment.is_for_admission {
-            return Err(expression.error(format!("there is no type '{name}'")));
+            return Err(expression.error(format!("unknown type '{name}'")));
         }
         let mut nodes = Vec::with_capacity(fields.len());
         for (field, value, optional) in fields {
@@ -267,7 +269,7 @@ impl Checker<'_> {
         match known.join(added) {
             Some(common) => Ok(common),
             None if self.mixed_lists => Ok(Type::any().at_most(size_of(known).max(size_of(added)))),
-            None => Err(expression.error(format!("{added} stands beside {known}"))),
+            None => Err(expression.error(format!("cannot mix {added} and {known}"))),
         }
     }
 }

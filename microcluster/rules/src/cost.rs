@@ -1,11 +1,10 @@
-//! What a function costs, for declared sizes before a rule runs and for real ones while it does.
+//! The cost model of functions, used with declared sizes for estimates and with actual sizes at run time.
 //!
-//! A function costs one unit. Those that read texts or collections cost a unit for ten bytes that they read, or for an
-//! element that they look at.
+//! A call costs one unit. Functions that read strings or collections cost one unit per ten bytes or per element.
 //!
-//! Estimates are not above those of Kubernetes, which has no cost for `has`, `&&`, `||` and the length of a text, and
-//! takes the elements of what a rule makes for empty. Where that is too little, the [`Budget`](crate::Budget) of a run
-//! ends the rule. Estimates are below those of Kubernetes where Kubernetes loses track of a size and assumes no limit,
+//! Estimates never exceed those of Kubernetes, which charges nothing for `has`, `&&`, `||` and string length, and
+//! assumes that the elements of computed values are empty. Where that underestimates, the [`Budget`](crate::Budget)
+//! aborts the evaluation. Estimates are lower than in Kubernetes where it loses track of a size and assumes no limit,
 //! as for `string(7)`.
 
 use crate::types::{Kind, Type};

@@ -1,43 +1,44 @@
-//! Why a rule is refused, and why it has no result.
+//! Compilation and evaluation errors.
 
-/// A rule that cannot be used, and the place of the mistake.
+/// A syntax or type error in a rule, with its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}, at character {}", .position + 1)]
 pub struct CompileError {
-    /// What is wrong.
+    /// A description of the error.
     pub message: String,
-    /// The characters before the mistake.
+    /// The zero-based character offset of the error.
     pub position: usize,
 }
 
-/// Why a rule ended without a result.
+/// The reason why evaluating a rule failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvaluationError {
-    /// The rule costs more than its budget. No other part of the rule makes up for this error.
-    #[error("the rule costs more than it may")]
+    /// The rule exceeded its cost budget. Unlike other errors, this one cannot be absorbed by another part of the rule.
+    #[error("the rule costs more than its budget allows")]
     BudgetExceeded,
-    /// The caller gave no value for a name of the environment.
+    /// The caller supplied no value for a variable of the environment.
     #[error("'{0}' has no value")]
     NoValue(String),
-    /// An object lacks a field, or a map a key.
+    /// An object field or a map key is missing.
     #[error("no such key: {0}")]
     NoSuchKey(String),
-    /// A position is not in a list or a text.
+    /// An index is outside a list or string.
     #[error("index out of bounds: {0}")]
     OutOfBounds(i64),
-    /// An operator or function got values of a type that it does not take. Types that are known are checked earlier.
+    /// An operator or function received arguments of unsupported types. Statically known types are checked at compile
+    /// time.
     #[error("'{0}' does not take these values")]
     NoSuchOverload(String),
     /// The value does not have the type that the environment declares.
-    #[error("a value is no {0}")]
+    #[error("a value is not a valid {0}")]
     WrongType(&'static str),
-    /// A result is beyond the range of its type.
+    /// A result overflowed its type.
     #[error("the result of '{0}' is out of range")]
     Overflow(&'static str),
-    /// A division or a remainder by zero.
+    /// Division or modulo by zero.
     #[error("division by zero")]
     DivisionByZero,
-    /// A function cannot use the text or number that it got.
+    /// A function received an invalid string or number.
     #[error("{0}")]
     InvalidArgument(String),
 }

@@ -1,4 +1,4 @@
-//! Runs a checked rule.
+//! Evaluates a type-checked rule.
 
 mod loops;
 
@@ -238,7 +238,7 @@ impl<'a, 'b> Machine<'a, 'b> {
         self.budget.spend(30)?;
         let mut values = BTreeMap::new();
         for (key, value, optional) in entries {
-            let key = Key::new(&self.evaluate(key)?).ok_or(EvaluationError::WrongType("key of a map"))?;
+            let key = Key::new(&self.evaluate(key)?).ok_or(EvaluationError::WrongType("map key"))?;
             let value = self.evaluate(value)?;
             values.extend(present(value, *optional).map(|value| (key, value)));
         }

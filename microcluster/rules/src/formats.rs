@@ -1,4 +1,4 @@
-//! Formats of texts, as rules and schemas name them.
+//! String formats that rules and schemas refer to by name.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -9,7 +9,7 @@ use crate::value::network::Cidr;
 use crate::value::url::Url;
 use crate::value::{quantity, time};
 
-/// An amount as Kubernetes writes it. `None` for a text that is no amount.
+/// Returns the canonical form of a Kubernetes quantity, or `None` if `text` is not a quantity.
 ///
 /// ```
 /// assert_eq!(microcluster_rules::formats::canonical_quantity("0.5").as_deref(), Some("500m"));
@@ -18,7 +18,7 @@ pub fn canonical_quantity(text: &str) -> Option<String> {
     quantity::canonical(text)
 }
 
-/// An amount in billionths. `None` for a text that is no amount.
+/// Returns a Kubernetes quantity in billionths, or `None` if `text` is not a quantity.
 ///
 /// ```
 /// assert_eq!(microcluster_rules::formats::quantity_nanos("500m"), Some(500_000_000));
@@ -27,7 +27,7 @@ pub fn quantity_nanos(text: &str) -> Option<i128> {
     quantity::Quantity::parse(text).map(quantity::Quantity::nanos)
 }
 
-/// The check for a `format` of a schema. `None` for formats that are not checked.
+/// Returns the validator for a schema `format`, or `None` if the format is not validated.
 ///
 /// ```
 /// let is_uuid = microcluster_rules::formats::by_name("uuid").unwrap();

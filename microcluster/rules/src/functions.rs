@@ -1,6 +1,6 @@
 //! The functions and operators that rules may use.
 //!
-//! Each file has a table: the signature of a function, how its cost grows, and what the function does.
+//! Each file has a table that gives each function's signature, cost and implementation.
 
 mod admission;
 mod arguments;

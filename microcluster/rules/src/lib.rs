@@ -1,7 +1,7 @@
-//! Rules and filters in the Common Expression Language (CEL), with bounds on what they may cost.
+//! Validation rules and filters in the Common Expression Language (CEL), with cost limits.
 //!
-//! A rule is compiled once, against the types of the names that it may use: mistakes come to light before the first
-//! value does. It then runs over JSON values, within a budget.
+//! A rule is compiled once and type-checked against its variables, so mistakes surface before it sees any data. It is
+//! then evaluated over JSON values, within a cost budget.
 //!
 //! ```
 //! use microcluster_rules::{Budget, Environment, Rule, Type};
@@ -21,8 +21,9 @@
 //! # Ok::<(), microcluster_rules::CompileError>(())
 //! ```
 //!
-//! The functions and their results are those of the Kubernetes API server; `tests/rules.jsonl` has its answers.
-//! Sizes that the types declare ([`Type::at_most`]) bound [`Rule::cost_estimate`], and a [`Budget`] bounds each run.
+//! The functions and their results match the Kubernetes API server, whose responses are recorded in
+//! `tests/rules.jsonl`. Declared sizes ([`Type::at_most`]) bound [`Rule::cost_estimate`], and a [`Budget`] bounds each
+//! evaluation.
 
 mod budget;
 mod checker;

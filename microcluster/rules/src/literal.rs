@@ -1,4 +1,4 @@
-//! Reads the escapes of quoted texts.
+//! Decodes escape sequences in string and bytes literals.
 
 /// The text that a quoted text stands for.
 pub(crate) fn text(body: &str) -> Result<String, String> {
@@ -20,7 +20,7 @@ pub(crate) fn bytes(body: &str) -> Result<Vec<u8>, String> {
         match part {
             Part::Char(next) => bytes.extend_from_slice(next.encode_utf8(&mut [0; 4]).as_bytes()),
             Part::Byte(byte) => bytes.push(byte),
-            Part::Point(_) => return Err("bytes have no escapes '\\u' and '\\U'".into()),
+            Part::Point(_) => return Err("bytes literals do not support '\\u' and '\\U'".into()),
         }
         Ok(())
     })?;
@@ -44,7 +44,7 @@ fn read(body: &str, mut add: impl FnMut(Part) -> Result<(), String>) -> Result<(
             add(Part::Char(next))?;
             continue;
         }
-        let Some(escape) = rest.chars().next() else { return Err("a text ends with a backslash".into()) };
+        let Some(escape) = rest.chars().next() else { return Err("a string ends with a backslash".into()) };
         let (part, length) = escaped(escape, rest).ok_or_else(|| format!("unknown escape '\\{escape}'"))?;
         add(part)?;
         rest = &rest[length..];

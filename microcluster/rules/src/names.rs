@@ -1,4 +1,4 @@
-//! The names that rules may use.
+//! Identifiers, reserved words and field name escaping.
 
 /// Words that CEL keeps for itself.
 pub(crate) const RESERVED: [&str; 21] = [
@@ -25,9 +25,10 @@ pub(crate) const RESERVED: [&str; 21] = [
     "while",
 ];
 
-/// The name by which rules reach a field: `namespace` is `__namespace__`, and `in-dash` is `in__dash__dash`.
+/// Returns the identifier by which rules access a field: `namespace` becomes `__namespace__`, and `in-dash` becomes
+/// `in__dash__dash`.
 ///
-/// Returns `None` for names with other characters: rules cannot reach these fields.
+/// Returns `None` if the name has characters that cannot be escaped. Rules cannot access such fields.
 pub fn escape(name: &str) -> Option<String> {
     if RESERVED.contains(&name) {
         return Some(format!("__{name}__"));

@@ -1,6 +1,6 @@
 //! Builds the syntax tree of a rule.
 //!
-//! The parser recurses for what brackets, arguments and `? :` enclose, and no deeper than [`HEIGHT_MAX`].
+//! The parser recurses into brackets, arguments and `? :`, to a depth of at most [`HEIGHT_MAX`].
 
 use crate::CompileError;
 use crate::names::{RESERVED, unescape};
@@ -12,7 +12,7 @@ const TEXT_MAX: usize = 100_000;
 
 pub(crate) fn parse(text: &str) -> Result<Expression, CompileError> {
     if text.len() > TEXT_MAX {
-        return Err(CompileError { message: format!("a rule has at most {TEXT_MAX} bytes"), position: 0 });
+        return Err(CompileError { message: format!("a rule may have at most {TEXT_MAX} bytes"), position: 0 });
     }
     let mut parser = Parser { tokens: tokens(text)?, next: 0, depth: 0 };
     let expression = parser.expression()?;
@@ -255,7 +255,7 @@ impl<'s> Parser<'s> {
             Some(number) => i64::from_str_radix(&format!("{sign}{number}"), 16),
             None => digits.parse(),
         };
-        parsed.map_err(|_| self.error(format!("'{digits}' is no whole number of 64 bits")))
+        parsed.map_err(|_| self.error(format!("'{digits}' is not a 64-bit integer")))
     }
 
     fn uint(&self, digits: &str) -> Result<u64, CompileError> {
@@ -263,12 +263,12 @@ impl<'s> Parser<'s> {
             Some(number) => u64::from_str_radix(number, 16),
             None => digits.parse(),
         };
-        parsed.map_err(|_| self.error(format!("'{digits}u' is no whole number of 64 bits")))
+        parsed.map_err(|_| self.error(format!("'{digits}u' is not a 64-bit unsigned integer")))
     }
 
     fn double(&self, digits: &str) -> Result<f64, CompileError> {
         let finite = digits.parse().ok().filter(|number: &f64| number.is_finite());
-        finite.ok_or_else(|| self.error(format!("'{digits}' is no number of 64 bits")))
+        finite.ok_or_else(|| self.error(format!("'{digits}' is not a finite double")))
     }
 
     fn peek(&self) -> &Token<'s> {
@@ -297,7 +297,7 @@ impl<'s> Parser<'s> {
 
     fn unexpected(&self) -> CompileError {
         self.error(match self.peek() {
-            Token::End => "the rule ends too early".into(),
+            Token::End => "unexpected end of the rule".into(),
             Token::Symbol(symbol) => format!("unexpected '{symbol}'"),
             _ => "expected an operator".into(),
         })

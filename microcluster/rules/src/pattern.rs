@@ -1,8 +1,7 @@
-//! Regular expressions as the Kubernetes API server reads them, which is as Go does.
+//! Regular expressions in Go's syntax, which the Kubernetes API server uses.
 //!
-//! The crate `regex` has the same operators and the same promise of linear time. What differs is written anew before it
-//! gets there: `\w`, `\d`, `\s` and `\b` stand for ASCII characters, and some signs that are special in one syntax
-//! stand for themselves in the other one.
+//! The `regex` crate has the same operators and also guarantees linear time. This module translates the differences:
+//! `\w`, `\d`, `\s` and `\b` are ASCII-only, and some characters are special in one syntax but literal in the other.
 
 use std::iter::Peekable;
 use std::str::{Chars, FromStr};
@@ -14,17 +13,18 @@ const REPETITIONS_MAX: u32 = 1000;
 /// What a compiled pattern may use of memory, in bytes.
 const SIZE_MAX: usize = 4 << 20;
 
-/// A regular expression that is ready for use.
+/// A compiled regular expression.
+#[doc(alias = "Regex")]
 #[derive(Clone, Debug)]
 pub struct Pattern(Regex);
 
-/// Why a text is no regular expression.
+/// The error returned for an invalid regular expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no valid regular expression: {0}")]
+#[error("invalid regular expression: {0}")]
 pub struct PatternError(String);
 
 impl Pattern {
-    /// Does any part of the text match?
+    /// Returns whether the pattern matches anywhere in `text`.
     pub fn is_match(&self, text: &str) -> bool {
         self.0.is_match(text)
     }
@@ -76,7 +76,7 @@ impl Translation<'_> {
             };
             // `a*?` is a lazy repetition. `a**` and `a???` are none.
             if repeats && repeated {
-                return Err(PatternError("a repetition follows a repetition".into()));
+                return Err(PatternError("nested repetition operator".into()));
             }
             if repeats && self.rest.next_if_eq(&'?').is_some() {
                 self.written.push('?');
@@ -88,7 +88,7 @@ impl Translation<'_> {
 
     /// What follows a backslash, within brackets or not.
     fn escape(&mut self, in_class: bool) -> Result<bool, PatternError> {
-        let Some(next) = self.rest.next() else { return Err(PatternError("a backslash at the end".into())) };
+        let Some(next) = self.rest.next() else { return Err(PatternError("trailing backslash".into())) };
         match next {
             'd' => self.written.push_str("[0-9]"),
             'D' => self.written.push_str("[^0-9]"),
@@ -148,7 +148,7 @@ impl Translation<'_> {
             }
             after_hyphen = next == '-' && !after_hyphen;
         }
-        Err(PatternError("a bracket is not closed".into()))
+        Err(PatternError("unclosed bracket".into()))
     }
 
     /// `{2,5}` repeats. Braces with anything else stand for themselves.

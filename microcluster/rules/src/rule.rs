@@ -1,4 +1,4 @@
-//! A compiled rule, and the names that it may use.
+//! Compiled rules and their environments.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::evaluate::Machine;
 use crate::parser::parse;
 use crate::{Budget, CompileError, EvaluationError, Type};
 
-/// The names that a rule may use, with their types.
+/// The variables that a rule may use, with their types.
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
     names: Vec<Arc<Name>>,
@@ -25,31 +25,31 @@ pub(crate) struct Name {
 }
 
 impl Environment {
-    /// No names.
+    /// Creates an empty environment.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a name.
+    /// Declares a variable.
     #[must_use]
     pub fn with(mut self, name: impl Into<String>, value: Type) -> Self {
         self.names.push(Arc::new(Name { name: name.into(), declared: value, rule: None }));
         self
     }
 
-    /// Adds a name, such as `variables.size`, for the result of a rule over the names so far. That rule runs when it is
-    /// used first, so its errors count only then.
+    /// Defines a variable, such as `variables.size`, as an expression over the variables declared so far. The
+    /// expression is evaluated on first use, so it can only fail if a rule uses it.
     ///
     /// # Errors
-    /// If the rule cannot be compiled. The environment is then as before.
+    /// Fails if the expression does not compile. The environment is then unchanged.
     pub fn define(&mut self, name: impl Into<String>, text: &str) -> Result<(), CompileError> {
         let Rule { root, .. } = Rule::compile(text, self)?;
         self.names.push(Arc::new(Name { name: name.into(), declared: root.result.clone(), rule: Some(root) }));
         Ok(())
     }
 
-    /// Allows what Kubernetes has in admission policies alone: `Object{…}`, `JSONPatch{…}`, `jsonpatch.escapeKey`, and
-    /// the methods of an authorizer, which [`Rule::evaluate_authorized`] answers.
+    /// Enables the features that Kubernetes offers only in admission policies: `Object{…}`, `JSONPatch{…}`,
+    /// `jsonpatch.escapeKey`, and the authorizer methods (see [`Rule::evaluate_authorized`]).
     #[must_use]
     pub fn for_admission(self) -> Self {
         Self { is_for_admission: true, ..self }
@@ -70,7 +70,7 @@ impl Environment {
     }
 }
 
-/// A rule that has been read and whose types fit.
+/// A parsed and type-checked CEL expression.
 #[derive(Debug)]
 pub struct Rule {
     root: Node,
@@ -79,7 +79,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Reads a rule and checks its types.
+    /// Parses and type-checks a rule.
     pub fn compile(text: &str, environment: &Environment) -> Result<Self, CompileError> {
         let compile = || {
             let syntax =
@@ -93,42 +93,45 @@ impl Rule {
         })
     }
 
-    /// Reads a rule whose result must have this type: `bool` for a condition, `string` for a message.
+    /// Compiles a rule that must return the given type, such as `bool` for a condition or `string` for a message.
     pub fn compile_as(text: &str, environment: &Environment, result: &Type) -> Result<Self, CompileError> {
         let rule = Self::compile(text, environment)?;
         match std::mem::discriminant(&rule.root.result.kind) == std::mem::discriminant(&result.kind) {
             true => Ok(rule),
-            false => {
-                Err(CompileError { message: format!("the rule gives {}, not {result}", rule.root.result), position: 0 })
-            }
+            false => Err(CompileError {
+                message: format!("the rule returns {}, not {result}", rule.root.result),
+                position: 0,
+            }),
         }
     }
 
-    /// The most that a run costs, if all texts, lists and maps are as large as their types allow.
+    /// Returns the worst-case cost of one evaluation, with all strings, lists and maps at their maximum sizes.
     pub fn cost_estimate(&self) -> u64 {
         self.cost_estimate
     }
 
-    /// Can the result have this type? It can also if its type is known only when the rule runs.
+    /// Returns whether the result can have this type. This is always true for a dynamically typed result.
     pub fn may_give(&self, result: &Type) -> bool {
         self.root.result.join(result).is_some()
     }
 
-    /// Does the rule use this name of its environment? The rules of [`Environment::define`] count too.
+    /// Returns whether the rule uses this variable, directly or through an expression from [`Environment::define`].
     pub fn uses(&self, name: &str) -> bool {
         let Some(wanted) = self.environment.position(name) else { return false };
         let mut named_rules = self.environment.names.iter().filter_map(|name| name.rule.as_ref());
         self.root.uses(wanted) || named_rules.any(|rule| rule.uses(wanted))
     }
 
-    /// Runs the rule. A name whose type is optional may be left out of `values`.
+    /// Evaluates the rule. Variables of an optional type may be omitted from `values`.
     pub fn evaluate(&self, values: &[(&str, &Json)], budget: &mut Budget) -> Result<Json, EvaluationError> {
         self.evaluate_authorized(values, budget, &|_| false)
     }
 
-    /// The same for a rule that asks an authorizer, which is a map among the `values`. `authorize` gets that map with
-    /// an entry for each method that the rule has called: `authorizer.group('apps').check('get')` adds `group` and
-    /// `verb`, and `serviceAccount` adds `accountNamespace` and `accountName`.
+    /// Evaluates a rule that calls an authorizer, which is a map in `values`.
+    ///
+    /// `authorize` receives that map with an entry for each method that the rule called:
+    /// `authorizer.group('apps').check('get')` adds `group` and `verb`, and `serviceAccount` adds `accountNamespace`
+    /// and `accountName`.
     pub fn evaluate_authorized(
         &self,
         values: &[(&str, &Json)],

@@ -1,6 +1,6 @@
-//! The signatures of functions, as the tables of functions write them: `(string).startsWith(string) -> bool`.
+//! Parses the signatures in the function tables, such as `(string).startsWith(string) -> bool`.
 //!
-//! `A` and `B` stand for any type, `T` for any type that has an order, and `number` for the three types of numbers.
+//! `A` and `B` stand for any type, `T` for any ordered type, and `number` for the three numeric types.
 
 use crate::types::{Kind, Type};
 

@@ -1,4 +1,4 @@
-//! The syntax tree of a rule, before its names and types are known.
+//! The syntax tree of a rule, before name resolution and type checking.
 
 use crate::CompileError;
 

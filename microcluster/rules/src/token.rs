@@ -1,4 +1,4 @@
-//! Splits the text of a rule into tokens.
+//! Splits a rule into tokens.
 
 use crate::CompileError;
 use crate::literal;
@@ -84,7 +84,7 @@ fn number(text: &str) -> Result<(Token<'_>, usize), String> {
     if text[length..].starts_with(['e', 'E']) {
         let sign = usize::from(text[length + 1..].starts_with(['+', '-']));
         match digits(length + 1 + sign) {
-            0 => return Err("a number ends in the middle of its exponent".into()),
+            0 => return Err("a number has an incomplete exponent".into()),
             exponent => length += 1 + sign + exponent,
         }
         real = true;
@@ -111,7 +111,7 @@ impl Quoted {
 
     fn read<'s>(&self, text: &'s str) -> Result<(Token<'s>, usize), String> {
         let start = self.prefix + self.quote.len();
-        let end = start + self.end(&text[start..]).ok_or("a text has no closing quote")?;
+        let end = start + self.end(&text[start..]).ok_or("a string has no closing quote")?;
         let body = &text[start..end];
         let token = match (self.bytes, self.raw) {
             (false, true) => Token::Text(body.into()),

@@ -1,4 +1,4 @@
-//! The types of values, with the sizes that bound what a rule costs.
+//! CEL types, with the size limits that bound a rule's cost.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use crate::names::escape;
 /// The size of a text or collection that declares no maximum.
 pub(crate) const UNLIMITED: u64 = u64::MAX;
 
-/// The type of a value, and how large the value may be.
+/// The type of a value, with its maximum size.
 #[derive(Clone, Debug)]
 pub struct Type {
     pub(crate) kind: Kind,
@@ -92,7 +92,8 @@ impl Type {
         Self { kind, size_max: UNLIMITED }
     }
 
-    /// A value whose type is known when the rule runs.
+    /// A dynamically typed value (`dyn` in CEL).
+    #[doc(alias = "dyn")]
     pub fn any() -> Self {
         Self::of(Kind::Dyn)
     }
@@ -102,32 +103,32 @@ impl Type {
         Self::of(Kind::Bool)
     }
 
-    /// A whole number of 64 bits.
+    /// A signed 64-bit integer.
     pub fn int() -> Self {
         Self::of(Kind::Int)
     }
 
-    /// A real number of 64 bits.
+    /// A 64-bit floating-point number.
     pub fn double() -> Self {
         Self::of(Kind::Double)
     }
 
-    /// A text.
+    /// A string.
     pub fn string() -> Self {
         Self::of(Kind::String)
     }
 
-    /// Bytes, which are a text in Base64 in JSON.
+    /// A byte string, encoded as base64 in JSON.
     pub fn bytes() -> Self {
         Self::of(Kind::Bytes)
     }
 
-    /// A point in time: a text such as `2024-02-29T12:30:45Z` or `2024-02-29` in JSON.
+    /// A timestamp. In JSON, a string such as `2024-02-29T12:30:45Z` or `2024-02-29`.
     pub fn timestamp() -> Self {
         Self::of(Kind::Timestamp).at_most(32)
     }
 
-    /// A length of time: a text such as `1h30m` in JSON.
+    /// A duration. In JSON, a string such as `1h30m`.
     pub fn duration() -> Self {
         Self::of(Kind::Duration).at_most(32)
     }
@@ -142,13 +143,13 @@ impl Type {
         Self::of(Kind::List(Arc::new(ListType { element, order: Order::Set })))
     }
 
-    /// A list of objects that the values of `keys` tell apart. Its order does not matter.
+    /// An unordered list of objects that are identified by their `keys` fields.
     pub fn keyed_list(element: Type, keys: impl IntoIterator<Item = String>) -> Self {
         Self::of(Kind::List(Arc::new(ListType { element, order: Order::Keyed(keys.into_iter().collect()) })))
     }
 
-    /// A map from texts to values of one type. Cost estimates take its keys for empty: what all of them have together
-    /// does not grow with their number.
+    /// A map from strings to values of one type. Cost estimates treat the keys as empty, because their total size does
+    /// not grow with their number.
     pub fn map(value: Type) -> Self {
         Self::map_of(Self::string().at_most(0), value)
     }
@@ -157,7 +158,7 @@ impl Type {
         Self::of(Kind::Map(Arc::new(MapType { key, value })))
     }
 
-    /// An object with named fields. Rules use their [escaped](escape) names; other fields stay out of their reach.
+    /// An object with named fields. Rules access fields by their [escaped](escape) names, and cannot access any others.
     pub fn object<N: Into<String>>(fields: impl IntoIterator<Item = (N, Type)>) -> Self {
         let field = |(name, value): (N, Type)| {
             let key = name.into();
@@ -166,12 +167,12 @@ impl Type {
         Self::of(Kind::Object(Arc::new(ObjectType { fields: fields.into_iter().filter_map(field).collect() })))
     }
 
-    /// A value that may be missing: rules ask with `hasValue()` first.
+    /// An optional value. Rules test it with `hasValue()` before they use it.
     pub fn optional(value: Type) -> Self {
         Self::of(Kind::Optional(Arc::new(value)))
     }
 
-    /// The same type with at most this many bytes, elements or entries.
+    /// Limits the type to this many bytes, elements or entries.
     #[must_use]
     pub fn at_most(mut self, size: u64) -> Self {
         self.size_max = size;

@@ -1,4 +1,4 @@
-//! Values while a rule runs. What comes from JSON stays there: fields and elements are read when a rule asks for them.
+//! Runtime values. JSON input is not copied: fields and elements are read on demand.
 
 mod compare;
 mod from_json;

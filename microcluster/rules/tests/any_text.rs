@@ -1,4 +1,4 @@
-//! Any text is a rule or has an error: the compiler never panics, and its stack stays small.
+//! Fuzz tests: the compiler accepts or rejects any input without panicking, and its stack use is bounded.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -147,7 +147,7 @@ fn rules_of_admission_make_objects_and_ask_an_authorizer() {
     assert_eq!(run(object, &environment), Ok(json!({"a-b": {"n": 1024, "t": "x"}})));
     assert_eq!(run("[7].map(y, variables.sum + y)", &environment), Ok(json!([12])));
     assert_eq!(run("variables.broken", &environment), Err("division by zero".into()));
-    assert_eq!(run("variables.other", &environment), Err("there is no 'variables.other'".into()));
+    assert_eq!(run("variables.other", &environment), Err("unknown name 'variables.other'".into()));
     let questions = "['get', 'list'].map(verb, authorizer.group('apps').check(verb).allowed())";
     assert_eq!(run(questions, &environment), Ok(json!([true, false])));
     for text in [questions, "Object{}", "jsonpatch.escapeKey('/')"] {

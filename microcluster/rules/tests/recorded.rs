@@ -1,4 +1,4 @@
-//! What the Kubernetes API server answers to 214 rules, and what this crate does.
+//! Compares this crate with the recorded responses of the Kubernetes API server for 214 rules.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 

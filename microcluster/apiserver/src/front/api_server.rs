@@ -1,4 +1,4 @@
-//! What a product calls to serve the API.
+//! The builder that an application uses to serve the Kubernetes API.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -48,18 +48,18 @@ const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often old events are deleted.
 const EVENTS_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A server for resources in the style of Kubernetes.
+/// A Kubernetes-compatible API server that stores its objects in the replicated database.
 ///
 /// ```no_run
 /// use microcluster::Daemon;
 /// use microcluster_apiserver::ApiServer;
 ///
 /// # async fn example() -> Result<(), microcluster::RunError> {
-/// Daemon::builder("/var/lib/product").module(ApiServer::new().listen("127.0.0.1:6443")).run().await
+/// Daemon::builder("/var/lib/app").module(ApiServer::new().listen("127.0.0.1:6443")).run().await
 /// # }
 /// ```
 ///
-/// A daemon has one API server. Other modules add their kinds to it with [`Kinds`].
+/// A daemon has at most one API server. Other modules add their kinds to it with [`Kinds`].
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct ApiServer {
@@ -89,19 +89,21 @@ impl ApiServer {
     /// The name of the module, for [`Builder::without_module`](microcluster::Builder::without_module).
     pub const MODULE: &str = "apiserver";
 
-    /// An API server for this process alone, until [`ApiServer::listen`] gives it an address.
+    /// Creates an API server. Only in-process clients can reach it until [`ApiServer::listen`] sets an address.
     pub fn new() -> ApiServer {
         ApiServer::default()
     }
 
-    /// Serves on an address of its own, `ip:port`, with the cluster's certificate. An operator can change the address
-    /// with `microctl servers set apiserver=ADDRESS`.
+    /// Listens on a dedicated address, `ip:port`, with the cluster certificate. An operator can change the address with
+    /// `microctl servers set apiserver=ADDRESS`.
     pub fn listen(self, address: impl Into<String>) -> ApiServer {
         ApiServer { address: Some(address.into()), ..self }
     }
 
-    /// Serves Kubernetes' own kinds too: pods, deployments, services, nodes and the others. The server stores their
-    /// objects, with the defaults of Kubernetes, and runs no pod. Webhooks, admission policies and quotas are in force.
+    /// Also serves the built-in Kubernetes kinds: pods, deployments, services, nodes and so on.
+    ///
+    /// The server stores these objects with the Kubernetes defaults, but does not run pods. It enforces admission
+    /// webhooks, admission policies and resource quotas.
     pub fn kubernetes_kinds(self) -> ApiServer {
         ApiServer { builtin: Builtin::Kubernetes, ..self }
     }
@@ -112,19 +114,23 @@ impl ApiServer {
         ApiServer { is_bare, ..self }
     }
 
-    /// Sets other limits.
+    /// Overrides the default [`Limits`].
     pub fn limits(self, limits: Limits) -> ApiServer {
         ApiServer { limits, ..self }
     }
 
-    /// Says which requests the audit log of the daemon tells of, and how much. Without a policy, changes and refusals
-    /// have a line, except those of leases and events, and what objects hold is never written.
+    /// Sets which requests the daemon's audit log records, and in how much detail.
+    ///
+    /// Without a policy, it records writes and denied requests, except those for leases and events. It never records
+    /// the contents of objects.
     pub fn audit_policy(self, policy: AuditPolicy) -> ApiServer {
         ApiServer { audit: policy, ..self }
     }
 
-    /// Has the product say who sends a request, such as by a token of a company. `None` leaves that to the cluster, and
-    /// an error refuses the request. Members and the control socket are not asked.
+    /// Sets a custom authenticator, for example to accept company SSO tokens.
+    ///
+    /// Return `None` to fall back to the cluster's authentication, or an error to reject the request. The authenticator
+    /// is not called for members or for the control socket.
     ///
     /// ```
     /// use microcluster_apiserver::{ApiServer, Requester, SignIn};
@@ -142,7 +148,7 @@ impl ApiServer {
         ApiServer { authenticate: Some(Authenticate::new(check)), ..self }
     }
 
-    /// Has the product say what a user may do, or leave the answer to the roles. Members may do everything.
+    /// Sets a custom authorizer, which allows a request, denies it, or defers to RBAC. Members are always allowed.
     ///
     /// ```
     /// use microcluster_apiserver::{ApiServer, Question, Verdict};
@@ -160,8 +166,7 @@ impl ApiServer {
         ApiServer { authorize: Some(Authorize::new(check)), ..self }
     }
 
-    /// Serves resources of the product on the address of the API server, under the same rules: who sends a request,
-    /// what the audit log has of it, the limits, and the roles.
+    /// Serves application routes on the API server's address, with the same authentication, RBAC, audit log and limits.
     ///
     /// ```
     /// use microcluster::{Endpoint, Json, Resources};
@@ -176,17 +181,16 @@ impl ApiServer {
     /// # let _ = api;
     /// ```
     ///
-    /// A role allows it with the method in small letters as the verb, and the path:
-    /// `{verbs: [get], nonResourceURLs: [/reports/*]}`. An action with an
-    /// [`access`](microcluster::Action::access) of its own needs that as well. [`by_roles`](crate::by_roles) does the
-    /// same for other servers.
+    /// An RBAC rule grants access with the lowercase HTTP method as the verb, and the path:
+    /// `{verbs: [get], nonResourceURLs: [/reports/*]}`. If an action sets [`access`](microcluster::Action::access), the
+    /// caller must satisfy that too. [`by_roles`](crate::by_roles) applies RBAC to other servers.
     pub fn resources(mut self, resources: Resources) -> ApiServer {
         self.resources.push(resources);
         self
     }
 
-    /// Puts a layer of `tower` around all requests from the network, such as one for CORS or tracing. Of several
-    /// layers, the last one gets a request first. Clients in the process do without them.
+    /// Wraps all network requests in a `tower` layer, for example for CORS or tracing. The layer added last sees a
+    /// request first. In-process clients bypass the layers.
     ///
     /// ```
     /// use microcluster::axum::extract::Request;
@@ -194,14 +198,15 @@ impl ApiServer {
     /// use microcluster::axum::response::Response;
     /// use microcluster_apiserver::ApiServer;
     ///
-    /// async fn tell(request: Request, next: Next) -> Response {
+    /// async fn log_request(request: Request, next: Next) -> Response {
     ///     println!("{} {}", request.method(), request.uri());
     ///     next.run(request).await
     /// }
     ///
-    /// let api = ApiServer::new().listen("127.0.0.1:6443").layer(from_fn(tell));
+    /// let api = ApiServer::new().listen("127.0.0.1:6443").layer(from_fn(log_request));
     /// # let _ = api;
     /// ```
+    #[doc(alias = "middleware")]
     pub fn layer<L>(mut self, layer: L) -> ApiServer
     where
         L: Layer<Route> + Clone + Send + Sync + 'static,
@@ -214,12 +219,13 @@ impl ApiServer {
         self
     }
 
-    /// Adds a kind by its definition: see [`Kinds::definition`].
+    /// Registers a CRD. See [`Kinds::definition`].
+    #[doc(alias = "crd")]
     pub fn definition(self, definition: impl Serialize) -> ApiServer {
         ApiServer { kinds: self.kinds.definition(definition), ..self }
     }
 
-    /// Adds a rule for the objects of one kind: see [`Kinds::admit`].
+    /// Adds an admission rule for one kind. See [`Kinds::admit`].
     #[cfg(feature = "kube")]
     pub fn admit<K>(self, rule: impl Admit<K>) -> ApiServer
     where
@@ -228,7 +234,7 @@ impl ApiServer {
         ApiServer { kinds: self.kinds.admit(rule), ..self }
     }
 
-    /// Converts the objects of a kind between two of its versions: see [`Kinds::convert`].
+    /// Registers a conversion between two versions of a kind. See [`Kinds::convert`].
     #[cfg(feature = "kube")]
     pub fn convert<Old, New>(
         self,
@@ -242,7 +248,7 @@ impl ApiServer {
         ApiServer { kinds: self.kinds.convert(up, down), ..self }
     }
 
-    /// Adds an action on the objects of a kind: see [`Kinds::action`].
+    /// Adds an action subresource to a kind. See [`Kinds::action`].
     #[cfg(feature = "kube")]
     pub fn action<K, R>(
         self,
@@ -256,7 +262,7 @@ impl ApiServer {
         ApiServer { kinds: self.kinds.action(name, action), ..self }
     }
 
-    /// Adds a kind whose objects the product answers for itself: see [`Kinds::serve`].
+    /// Adds a kind whose objects the application provides. See [`Kinds::serve`].
     #[cfg(feature = "kube")]
     pub fn serve<K>(self, source: impl Source<K>) -> ApiServer
     where
@@ -270,7 +276,7 @@ impl ApiServer {
         ApiServer { kinds: self.kinds.serve(source), ..self }
     }
 
-    /// Adds a rule for the objects of all kinds: see [`Kinds::admit_all`].
+    /// Adds an admission rule for all kinds. See [`Kinds::admit_all`].
     pub fn admit_all(self, rule: impl Admit<Value>) -> ApiServer {
         ApiServer { kinds: self.kinds.admit_all(rule), ..self }
     }
@@ -382,7 +388,7 @@ async fn release(state: State) -> Result<()> {
             return Ok(());
         }
         if waiting != descriptions {
-            tracing::info!(?waiting, "new definitions wait until all members have them");
+            tracing::info!(?waiting, "new CRDs will be installed once all members have them");
             descriptions = waiting;
         }
         tokio::select! {

@@ -1,4 +1,4 @@
-//! The product's own resources behind the sign-in and the roles of the API server, on its address and on others.
+//! Applies the API server's authentication and RBAC to application routes, on its own address and on others.
 
 use microcluster::axum::extract::Request;
 use microcluster::axum::middleware::{Next, from_fn};
@@ -12,10 +12,10 @@ use crate::who::own_action::OwnAction;
 /// The first segments of the paths that belong to the API itself.
 const TAKEN: [&str; 8] = ["", "api", "apis", "healthz", "livez", "openapi", "readyz", "version"];
 
-/// Lets the roles of the [API server](crate::ApiServer) decide who may use the resources of another server of the
-/// product. Signing in works as there: [`ApiServer::authenticate`](crate::ApiServer::authenticate) and
-/// [`ApiServer::authorize`](crate::ApiServer::authorize) hold too, service accounts have their tokens, and programs can
-/// act for others.
+/// Protects the routes of another application server with the RBAC of the [API server](crate::ApiServer).
+///
+/// Authentication works as on the API server: [`ApiServer::authenticate`](crate::ApiServer::authenticate) and
+/// [`ApiServer::authorize`](crate::ApiServer::authorize) apply, and so do service account tokens and impersonation.
 ///
 /// ```
 /// use microcluster::{Daemon, Endpoint, Json, Resources, Server};
@@ -26,17 +26,18 @@ const TAKEN: [&str; 8] = ["", "api", "apis", "healthz", "livez", "openapi", "rea
 /// }
 ///
 /// let resources = Resources::at("1.0").endpoint(Endpoint::new("greeting").get(greeting));
-/// let daemon = Daemon::builder("/var/lib/product")
+/// let daemon = Daemon::builder("/var/lib/app")
 ///     .module(ApiServer::new())
 ///     .server("greeting", Server::core_api().serve_unix().resources(by_roles(resources)));
 /// # let _ = daemon;
 /// ```
 ///
-/// - A role allows it with the method in small letters as the verb, and the path:
-///   `{verbs: [get], nonResourceURLs: [/1.0/greeting]}`. Admins may use everything, and viewers may read.
-/// - An action with an [`access`](microcluster::Action::access) of its own needs that as well.
-/// - All users may read paths below `/api`, `/apis`, `/openapi` and `/version`, so the resources must be elsewhere.
-///   Requests for these paths are refused.
+/// - An RBAC rule grants access with the lowercase HTTP method as the verb, and the path:
+///   `{verbs: [get], nonResourceURLs: [/1.0/greeting]}`. Admins have full access, and viewers have read access.
+/// - If an action sets [`access`](microcluster::Action::access), the caller must satisfy that too.
+/// - Do not put routes under `/api`, `/apis`, `/openapi` or `/version`. Every user may read those paths, so RBAC cannot
+///   protect them, and requests for such routes are rejected.
+#[doc(alias = "rbac")]
 pub fn by_roles(resources: Resources) -> Resources {
     let check = |state: State, caller: Caller, address: ClientAddress, request: Request, next: Next| {
         pass(state, caller, address, request, OwnAction { next, is_elsewhere: true })
@@ -59,7 +60,7 @@ pub(crate) fn check_paths(paths: &[String]) -> Result<(), String> {
         TAKEN.contains(&first) || first.starts_with('{')
     };
     match paths.iter().find(is_taken) {
-        Some(path) => Err(format!("the API server has the path {path} itself, so a product cannot have it there")),
+        Some(path) => Err(format!("the path {path} is reserved by the API server; use another path")),
         None => Ok(()),
     }
 }
@@ -72,7 +73,7 @@ async fn pass(
     action: OwnAction,
 ) -> Response {
     let Some(gate) = state.shared::<Gate>() else {
-        return Error::internal("the roles are those of an API server: add the module ApiServer").into_response();
+        return Error::internal("by_roles requires an API server: add the ApiServer module").into_response();
     };
     request.extensions_mut().insert(address);
     request.extensions_mut().insert(action);

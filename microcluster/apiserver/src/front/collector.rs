@@ -1,6 +1,6 @@
-//! Deletes objects whose owners have gone, and the objects of namespaces that are being deleted. One member does it.
+//! Garbage collector: deletes objects whose owners are gone, and empties terminating namespaces. Runs on one member.
 //!
-//! Triggers of the database list what there is to look at, so a new leader continues where the last one has stopped.
+//! Database triggers maintain its work queue, so a new leader resumes where the previous one stopped.
 
 mod owners;
 
@@ -87,7 +87,7 @@ async fn collect_all(registry: &Registry, store: &Store) -> Result<()> {
                 Ok(false) => {}
                 Err(failure) => {
                     let pause = failed.get(&item.uid).map_or(RETRY_FIRST, |(_, pause)| (*pause * 2).min(RETRY_MAX));
-                    tracing::warn!(uid = item.uid, %failure, ?pause, "cannot collect what belongs to an object yet");
+                    tracing::warn!(uid = item.uid, %failure, ?pause, "garbage collection failed; will retry");
                     failed.insert(item.uid, (Instant::now() + pause, pause));
                 }
             }

@@ -1,4 +1,4 @@
-//! The errors of the daemon itself, such as a refused user or a request that a stop has cut off, as a `Status`.
+//! Converts daemon errors, such as a rejected user or a request cancelled by shutdown, to a `Status`.
 
 use microcluster::Error;
 use microcluster::axum::http::{HeaderMap, Method, StatusCode};

@@ -1,5 +1,4 @@
-//! Lets a request through if its caller may do what it asks for. All requests come this way, from the network and from
-//! the process itself.
+//! Authenticates and authorizes every request, whether it comes from the network or from an in-process client.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -134,7 +133,7 @@ impl Gate {
     ) -> Response {
         let is_elsewhere = parts.extensions.get::<OwnAction>().is_some_and(|own_action| own_action.is_elsewhere);
         if is_elsewhere && Roles::default().allow(&Requester::new("", []), &action) {
-            let message = format!("all users may read {}, so roles cannot protect it", parts.uri.path());
+            let message = format!("all users may read {}, so RBAC cannot protect it", parts.uri.path());
             return refuse(Failure::internal(message), &parts);
         }
         let user = match self.allowed(&state, own, &parts.headers, &action).await {
@@ -201,8 +200,8 @@ impl Gate {
         match bearer_token(headers) {
             Some(token) if matches!(caller, Caller::Certificate(_) | Caller::Anonymous) => {
                 let owner = accounts::owner(&Store::new(state.database()?), token, &[]).await?;
-                let wrong = "the token is wrong or has expired, or its service account is gone; `microctl kubeconfig` \
-                             makes one for a user, and `kubectl create token` one for a service account";
+                let wrong = "the token is invalid, has expired, or its service account is gone; `microctl kubeconfig` \
+                             creates a user token, and `kubectl create token` a token for a service account";
                 owner.map(|owner| owner.user).ok_or_else(|| Failure::unauthorized(wrong))
             }
             _ => match caller {

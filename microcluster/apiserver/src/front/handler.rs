@@ -1,4 +1,4 @@
-//! Answers the requests: reads what they ask for, and calls the part of the crate that does it.
+//! Parses each request and dispatches it to the module that implements its verb.
 
 mod discover;
 
@@ -66,9 +66,9 @@ impl Service {
         let time = self.limits.request_time;
         // Clients repeat a request after 504, also one that writes.
         let late = |_| match method.is_safe() {
-            true => Failure::timeout(format!("it took more than {} s", time.as_secs_f64())),
+            true => Failure::timeout(format!("the request took more than {} s", time.as_secs_f64())),
             false => Failure::internal(format!(
-                "it took more than {} s, and may still be done: look before you repeat it",
+                "the request took more than {} s and may still be applied; check before you retry",
                 time.as_secs_f64()
             )),
         };
@@ -179,7 +179,7 @@ impl Request<'_> {
             return self.resource(resource, body).await;
         }
         if self.parts.method != Method::GET && self.parts.method != Method::HEAD {
-            let message = format!("{} is not possible on {}", self.parts.method, self.parts.uri.path());
+            let message = format!("{} is not allowed on {}", self.parts.method, self.parts.uri.path());
             return Err(Failure::method_not_allowed(message));
         }
         Box::pin(self.discover(path)).await
@@ -208,7 +208,7 @@ impl Request<'_> {
             _ => None,
         };
         if write.is_some_and(|write| !served.kind.takes(write)) {
-            let message = format!("{} is not possible: the product answers for these objects", self.parts.method);
+            let message = format!("{} is not allowed: the application provides these objects", self.parts.method);
             return Err(Failure::method_not_allowed(message));
         }
         let objects = self.service.registry.computed(&served.kind.resource);
@@ -303,7 +303,7 @@ impl Request<'_> {
                 let options = write::with_default_policy(&target.served.kind, self.delete_options(body).await?);
                 write::delete_collection(target, &self.parameters.for_list()?, &options).await
             }
-            _ => Err(Failure::bad_request("the path needs the name of an object")),
+            _ => Err(Failure::bad_request("the path must include an object name")),
         }
     }
 
@@ -464,7 +464,7 @@ impl Request<'_> {
     }
 
     fn wrong_method(&self) -> Failure {
-        Failure::method_not_allowed(format!("{} is not possible here", self.parts.method))
+        Failure::method_not_allowed(format!("{} is not allowed on this path", self.parts.method))
     }
 }
 

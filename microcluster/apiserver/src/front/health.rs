@@ -1,4 +1,4 @@
-//! `/livez`, `/readyz` and `/healthz`: the checks of the daemon, in the form that clients of Kubernetes know.
+//! `/livez`, `/readyz` and `/healthz`: the daemon's health checks in the Kubernetes format.
 
 use microcluster::axum::http::StatusCode;
 use microcluster::{Caller, State};

@@ -1,4 +1,4 @@
-//! `kube::Client` for the API server of this process, without a network.
+//! An in-process `kube::Client` for this daemon's API server.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -21,8 +21,8 @@ use crate::wire::request::Encoding;
 /// The namespace of a client that names none, as in `kubectl`.
 const NAMESPACE: &str = "default";
 
-/// Clients of the `kube` crate for the API server of this daemon. Their requests stay in the process, and pass the same
-/// defaults, rules and checks as those from the network.
+/// Creates `kube` clients for this daemon's API server. Their requests stay in the process, but go through the same
+/// defaulting, admission and validation as network requests.
 ///
 /// ```
 /// use kube::{Api, CustomResource};
@@ -43,19 +43,19 @@ const NAMESPACE: &str = "default";
 /// }
 /// ```
 ///
-/// They work in handlers, hooks and jobs, also for watches. The writes of a job fail once another member has taken the
-/// job over. Make one client for a task and clone it, because each has a queue of its own.
+/// The clients work in handlers, hooks and jobs, and support watches. A job's writes are fenced: they fail once another
+/// member has taken over the job. Each client has its own request queue, so create one per task and clone it.
 pub trait Kube {
-    /// A client that may do everything.
+    /// Returns a client with full permissions.
     ///
     /// # Panics
-    /// Outside of an asynchronous runtime.
+    /// Panics if called outside a Tokio runtime.
     fn kube(&self) -> kube::Client;
 
-    /// A client that may do what the caller of a request may, for a product's own handlers.
+    /// Returns a client with the permissions of a request's caller, for use in application handlers.
     ///
     /// # Panics
-    /// Outside of an asynchronous runtime.
+    /// Panics if called outside a Tokio runtime.
     fn kube_as(&self, caller: &Caller) -> kube::Client;
 }
 
@@ -70,7 +70,7 @@ impl Kube for State {
 }
 
 impl Requester {
-    /// A client that may do what this user may, for handlers that take the user as an extractor.
+    /// Returns a client with this user's permissions, for handlers that extract a [`Requester`].
     ///
     /// ```
     /// use k8s_openapi::api::core::v1::ConfigMap;
@@ -86,7 +86,7 @@ impl Requester {
     /// ```
     ///
     /// # Panics
-    /// Outside of an asynchronous runtime.
+    /// Panics if called outside a Tokio runtime.
     #[must_use]
     pub fn kube(&self, state: &State) -> kube::Client {
         client(state, &Caller::Anonymous, Some(self.clone()))
@@ -121,7 +121,7 @@ impl Service<Request<KubeBody>> for InProcess {
         let InProcess { state, caller, user } = self.clone();
         Box::pin(async move {
             let Some(gate) = state.shared::<Gate>() else {
-                let missing = Failure::internal("this daemon has no API server: add the module ApiServer to it");
+                let missing = Failure::internal("this daemon has no API server: add the ApiServer module");
                 return Ok(respond(Err(missing), Encoding::Json, request.headers()));
             };
             let mut request = request.map(Body::new);

@@ -1,4 +1,4 @@
-//! What users may do, for the routes of a product that are no objects.
+//! RBAC checks for application routes that do not serve objects.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use crate::front::gate::Gate;
 use crate::who::caller::Requester;
 use crate::who::rights::{Action, KINDS, Roles};
 
-/// What users may do, by the roles and bindings of one moment. A product asks it in its own routes, so that they follow
-/// the same roles as the objects.
+/// A snapshot of the RBAC roles and bindings. Use it in application routes to enforce the same permissions as the API
+/// server.
 ///
 /// ```
 /// use microcluster::{Result, State};
@@ -21,23 +21,24 @@ use crate::who::rights::{Action, KINDS, Roles};
 ///     Ok(permissions.allow(&Requester::new(user, []), "get", "namespaces", Some(namespace)))
 /// }
 /// ```
+#[doc(alias = "rbac")]
 #[derive(Clone, Debug)]
 pub struct Permissions(Arc<Roles>);
 
 impl Permissions {
-    /// Reads the roles, with all changes that this member has answered.
+    /// Reads the roles and bindings, including every change that this member has acknowledged.
     ///
     /// # Errors
-    /// If the daemon has no API server, or the database cannot be read.
+    /// Fails if the daemon has no API server or the database cannot be read.
     pub async fn read(state: &State) -> Result<Permissions> {
         let gate = state.shared::<Gate>();
-        let gate = gate.ok_or_else(|| Error::internal("this daemon has no API server: add the module ApiServer"))?;
+        let gate = gate.ok_or_else(|| Error::internal("this daemon has no API server: add the ApiServer module"))?;
         let roles = gate.rights.roles(&state.database()?).await;
         roles.map(Permissions).map_err(|failure| Error::unavailable(failure.to_string()))
     }
 
-    /// Whether a user may do this with an object of the whole cluster, or with all objects of its kind. `resource` is
-    /// the plural name of the kind, with its group and subresource: `hosts/status.fleet.example`.
+    /// Returns whether `user` may perform `verb` on the named cluster-scoped object or, without a name, on all objects
+    /// of the kind. `resource` is the plural name with subresource and group, such as `hosts/status.fleet.example`.
     #[must_use]
     pub fn allow(&self, user: &Requester, verb: &str, resource: &str, name: Option<&str>) -> bool {
         let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
@@ -46,22 +47,23 @@ impl Permissions {
         self.0.allow(user, &Action::on_resource(verb, group, plural, namespace, name))
     }
 
-    /// Whether a user may act for another one, in all groups of the other.
+    /// Returns whether `user` may impersonate `other`, including all of that user's groups.
+    #[doc(alias = "impersonate")]
     #[must_use]
     pub fn allow_acting_for(&self, user: &Requester, other: &Requester) -> bool {
         Action::to_act_for(other).iter().all(|action| self.0.allow(user, action))
     }
 
-    /// Whether both are from the same roles and bindings.
+    /// Returns whether both snapshots come from the same roles and bindings.
     #[must_use]
     pub fn is_same(&self, other: &Permissions) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Whether a role or a binding was changed or deleted after a version (`resourceVersion`).
+    /// Returns whether a role or binding was changed or deleted after the given `resourceVersion`.
     ///
     /// # Errors
-    /// If the database cannot be read.
+    /// Fails if the database cannot be read.
     pub async fn changed_after(state: &State, version: i64) -> Result<bool> {
         let [first, second, third, fourth] = KINDS;
         let sql = "SELECT 1 FROM apiserver_changes WHERE version > ?1 AND resource IN (?2, ?3, ?4, ?5) LIMIT 1";

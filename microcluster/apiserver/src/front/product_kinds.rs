@@ -1,5 +1,4 @@
-//! The kinds that the modules of a daemon bring along: checks them before the start, and adds their definitions to the
-//! cluster once all members have them.
+//! Kinds registered by modules: validates them at startup, and installs their CRDs once all members have them.
 
 mod description;
 mod install;
@@ -107,7 +106,7 @@ impl ProductKinds {
             return Ok(());
         }
         Err(Failure::unavailable(format!(
-            "the kind {} is new in this release, and comes once all members have it; {} not yet",
+            "the kind {} is new in this release and is unavailable until all members have it; waiting for {}",
             name(&product_kind.definition),
             lacking.join(", ")
         )))
@@ -142,9 +141,9 @@ fn protection(definitions: Arc<BTreeMap<String, Own>>) -> Rule {
         let is_refused = is_own && spec(&change.old) != spec(&change.new);
         async move {
             match is_refused {
-                true => {
-                    Err(Refused::forbidden(format!("the definition {name} belongs to the product, which changes it")))
-                }
+                true => Err(Refused::forbidden(format!(
+                    "the CRD {name} is managed by the application and cannot be changed"
+                ))),
                 false => Ok(change),
             }
         }

@@ -1,5 +1,5 @@
-//! Writes the status of the kinds that admission has: the usage of quotas, the type checks of policies, and the
-//! certificates of approved requests. One member does it. No write waits for it.
+//! Status controller for quota usage, policy type checks and the certificates of approved signing requests. Runs on one
+//! member and never blocks a write.
 
 use std::collections::HashSet;
 use std::time::Duration;

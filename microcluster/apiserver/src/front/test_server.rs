@@ -1,4 +1,4 @@
-//! Kubernetes' API for the tests of an operator: a cluster of one member, in this process and a temporary directory.
+//! An in-process API server for operator tests: a single-member cluster in a temporary directory.
 
 mod credentials;
 mod listener;
@@ -26,8 +26,8 @@ const ATTEMPTS_MAX: usize = 3;
 
 type Cause = Box<dyn Error + Send + Sync>;
 
-/// An API server for a test, with Kubernetes' own kinds, webhooks, policies and quotas. It needs the feature
-/// `test-server`, and ends when it is dropped.
+/// An API server for tests, with the built-in Kubernetes kinds, webhooks, policies and quotas. Requires the
+/// `test-server` feature. The server stops when it is dropped.
 ///
 /// ```
 /// use k8s_openapi::api::apps::v1::Deployment;
@@ -41,6 +41,7 @@ type Cause = Box<dyn Error + Send + Sync>;
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias = "envtest")]
 #[derive(Debug)]
 pub struct TestServer {
     address: SocketAddr,
@@ -50,7 +51,7 @@ pub struct TestServer {
     _dir: TempDir,
 }
 
-/// The options of a [`TestServer`].
+/// Configures a [`TestServer`].
 #[derive(Debug, Default)]
 #[must_use]
 pub struct TestServerBuilder {
@@ -62,7 +63,7 @@ pub struct TestServerBuilder {
     client_authorities: String,
 }
 
-/// Why a [`TestServer`] has not started.
+/// The error returned when a [`TestServer`] fails to start.
 #[derive(Debug, thiserror::Error)]
 #[error("the test server cannot {step}")]
 pub struct TestServerError {
@@ -71,40 +72,40 @@ pub struct TestServerError {
 }
 
 impl TestServer {
-    /// Starts a server on a free port of loopback, without controllers.
+    /// Starts a server on a free loopback port, without controllers.
     ///
     /// # Errors
-    /// If the machine has no temporary directory or no free port.
+    /// Fails if no temporary directory or free port is available.
     pub async fn start() -> Result<TestServer, TestServerError> {
         TestServer::builder().start().await
     }
 
-    /// For a server with other options.
+    /// Returns a builder for a server with custom options.
     pub fn builder() -> TestServerBuilder {
         TestServerBuilder::default()
     }
 
-    /// A client that may do everything, without a network.
+    /// Returns an in-process client with full permissions.
     #[cfg(feature = "kube")]
     #[must_use]
     pub fn kube(&self) -> kube::Client {
         crate::Kube::kube(self.state())
     }
 
-    /// The daemon behind the server.
+    /// Returns the state of the underlying daemon.
     #[must_use]
     pub fn state(&self) -> &State {
         self.daemon.state()
     }
 
-    /// Where the server listens.
+    /// Returns the address that the server listens on.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The text of a kubeconfig for a user who may do everything. It trusts the server's own certificate, and not one
-    /// from [`TestServerBuilder::certificate`].
+    /// Returns a kubeconfig for a user with full permissions. It trusts the server's generated certificate, not one set
+    /// with [`TestServerBuilder::certificate`].
     #[must_use]
     pub fn kubeconfig(&self) -> String {
         let Credentials { authority, admin: (certificate, key), .. } = &self.credentials;
@@ -121,7 +122,7 @@ impl TestServer {
         config.to_string()
     }
 
-    /// Stops the server, and waits until its directory is gone.
+    /// Stops the server and waits until its directory is removed.
     pub async fn stop(mut self) {
         self.listener.shutdown().await;
         self.daemon.shutdown().await;
@@ -130,13 +131,13 @@ impl TestServer {
 }
 
 impl TestServerBuilder {
-    /// Also runs what a cluster has beside its API server: the garbage collector, the deletion of namespaces, default
-    /// accounts, the status of quotas and policies. Tests that were written for `envtest` often rely on their absence.
+    /// Also runs the built-in controllers: garbage collection, namespace deletion, default service accounts, and the
+    /// status of quotas and policies. Tests written for `envtest` often assume that these do not run.
     pub fn controllers(self, has_controllers: bool) -> TestServerBuilder {
         TestServerBuilder { has_controllers, ..self }
     }
 
-    /// Serves the kinds and rules of a product too.
+    /// Also serves an application's kinds and admission rules.
     pub fn api(self, api: ApiServer) -> TestServerBuilder {
         TestServerBuilder { api, ..self }
     }
@@ -146,29 +147,30 @@ impl TestServerBuilder {
         TestServerBuilder { address: Some(address), ..self }
     }
 
-    /// Has the temporary directory within this one.
+    /// Creates the temporary directory inside `dir`.
     pub fn within(self, dir: impl Into<PathBuf>) -> TestServerBuilder {
         TestServerBuilder { parent_dir: Some(dir.into()), ..self }
     }
 
-    /// Shows clients this certificate. Both texts are PEM.
+    /// Sets the server's TLS certificate and private key, both in PEM.
     pub fn certificate(self, certificate: impl Into<String>, key: impl Into<String>) -> TestServerBuilder {
         TestServerBuilder { certificate: Some((certificate.into(), key.into())), ..self }
     }
 
-    /// Accepts the client certificates of these authorities, in PEM. The common name is the user, and the organisations
-    /// are the groups.
+    /// Accepts client certificates signed by these CAs, given in PEM. A certificate's common name (CN) is the user, and
+    /// its organizations (O) are the groups.
+    #[doc(alias = "client_ca")]
     pub fn client_authorities(self, certificates: impl Into<String>) -> TestServerBuilder {
         TestServerBuilder { client_authorities: certificates.into(), ..self }
     }
 
-    /// Starts the server. It answers requests when this returns.
+    /// Starts the server and returns once it is ready for requests.
     ///
     /// # Errors
-    /// If the directory, the address or a certificate cannot be used.
+    /// Fails if the directory, the address or a certificate is unusable.
     pub async fn start(self) -> Result<TestServer, TestServerError> {
         let address = self.address.unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
-        let credentials = Credentials::new(address.ip()).map_err(failed("make its certificates"))?;
+        let credentials = Credentials::new(address.ip()).map_err(failed("generate its certificates"))?;
         let authorities = format!("{}\n{}", credentials.authority, self.client_authorities);
         let tls = listener::tls(self.certificate.as_ref().unwrap_or(&credentials.server), &authorities);
         let tls = tls.map_err(failed("use its certificates"))?;
@@ -177,12 +179,12 @@ impl TestServerBuilder {
         let address = socket.local_addr().map_err(failed("listen"))?;
 
         let parent = self.parent_dir.unwrap_or_else(std::env::temp_dir);
-        let dir = TempDir::new_in(&parent).map_err(failed(format!("make a directory in {}", parent.display())))?;
+        let dir = TempDir::new_in(&parent).map_err(failed(format!("create a directory in {}", parent.display())))?;
         let api = self.api.kubernetes_kinds().bare(!self.has_controllers);
         let daemon = Daemon::builder(dir.path()).stop_signals([]).module(api).start().await;
         let daemon = daemon.map_err(failed("start its daemon"))?;
-        bootstrap(&App::new(dir.path())).await.map_err(failed("begin its cluster"))?;
-        provide(daemon.state()).await.map_err(failed("create its first objects"))?;
+        bootstrap(&App::new(dir.path())).await.map_err(failed("bootstrap its cluster"))?;
+        provide(daemon.state()).await.map_err(failed("create its initial objects"))?;
         let mut listener = JoinSet::new();
         listener.spawn(listener::serve(socket, tls, daemon.state().clone()));
         Ok(TestServer { address, credentials, listener, daemon, _dir: dir })

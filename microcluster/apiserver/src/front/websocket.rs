@@ -1,4 +1,4 @@
-//! Watches over a websocket: some clients ask for them in this way first. Each event is a message.
+//! Watches over WebSocket, which some clients try first. Each event is one message.
 
 use futures_util::StreamExt as _;
 use microcluster::axum::extract::FromRequestParts as _;

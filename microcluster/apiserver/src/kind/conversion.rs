@@ -1,4 +1,4 @@
-//! Converts objects between the versions of a kind with functions of the product, or with a webhook.
+//! Converts objects between the versions of a kind, using application functions or a webhook.
 
 mod webhook;
 
@@ -65,7 +65,7 @@ impl Conversions {
         });
         Some(converted.map_err(|error: serde_json::Error| {
             let name = crate::wire::object::name(object);
-            tracing::error!(name, from, to, %error, "the product cannot convert an object");
+            tracing::error!(name, from, to, %error, "the application failed to convert an object");
             Failure::internal(format!("{name:?} cannot be converted from {from} to {to}: {error}"))
         }))
     }

@@ -1,4 +1,4 @@
-//! The kinds of objects, as their definitions describe them.
+//! Kinds, as described by their CRDs.
 
 mod builtin;
 mod check;
@@ -72,14 +72,14 @@ pub(crate) struct Kind {
     pub actions: Vec<String>,
 }
 
-/// A change that clients can make to the objects of a [`Source`](crate::Source).
+/// A write operation that clients can perform on the objects of a [`Source`](crate::Source).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Write {
-    /// New objects.
+    /// Create an object.
     Create,
-    /// Updates and patches.
+    /// Update or patch an object.
     Update,
-    /// Deletions.
+    /// Delete an object.
     Delete,
 }
 

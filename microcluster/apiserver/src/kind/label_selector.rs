@@ -1,25 +1,26 @@
-//! Label selectors for what a product keeps outside of its objects.
+//! Label selectors for application data that is not stored as objects.
 
 use microcluster::{Error, Result};
 use serde_json::Value;
 
 use crate::kind::selector::Selector;
 
-/// A label selector as in the requests for objects, such as `tier=gold,!old`.
+/// A Kubernetes label selector, such as `tier=gold,!old`.
 #[derive(Clone, Debug, Default)]
 pub struct LabelSelector(Selector);
 
 impl LabelSelector {
-    /// Reads a selector. An empty one accepts everything.
+    /// Parses a selector. An empty selector matches everything.
     ///
     /// # Errors
-    /// 400 for a text that is none.
+    /// Returns a 400 error if `text` is not a valid selector.
     pub fn parse(text: &str) -> Result<LabelSelector> {
         let selector = Selector::parse(text, "", &[]);
         selector.map(LabelSelector).map_err(|failure| Error::bad_request(failure.to_string()))
     }
 
-    /// Whether the selector accepts something with these labels, a JSON object of texts.
+    /// Returns whether the selector matches `labels`, a JSON object of strings.
+    #[doc(alias = "matches")]
     #[must_use]
     pub fn accepts(&self, labels: &Value) -> bool {
         self.0.accepts_labels(labels)

@@ -1,4 +1,4 @@
-//! The label selector in an object, in the form that requests have.
+//! Converts a structured label selector to the string form used in requests.
 
 use serde_json::Value;
 

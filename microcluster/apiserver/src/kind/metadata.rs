@@ -1,4 +1,4 @@
-//! The metadata of objects: its types, its unknown fields, and what names and labels may look like.
+//! Validates object metadata: field types, unknown fields, names and labels.
 
 use serde_json::{Map, Value};
 
@@ -53,7 +53,7 @@ pub(crate) fn normalize(object: &mut Value) -> Result<Vec<String>> {
         if let Some((_, wanted)) = known
             && !has_type(value, *wanted)
         {
-            return Err(Failure::bad_request(format!("metadata.{field} has a wrong type: {value}")));
+            return Err(Failure::bad_request(format!("metadata.{field} has the wrong type: {value}")));
         }
     }
     let is_known = |field: &String| is_field(field);
@@ -87,7 +87,7 @@ pub(crate) fn check(object: &Value, has_free_names: bool) -> Vec<FieldError> {
     let (is_right, message) = if has_free_names {
         (!name.contains(['/', '%']) && ![".", ".."].contains(&name), "cannot have / and %, or be . or ..")
     } else {
-        (is_dns_name(name), "must have small letters, digits, hyphens and dots, at most 253, like a host name")
+        (is_dns_name(name), "must be a DNS name: at most 253 lowercase letters, digits, hyphens and dots")
     };
     if name.is_empty() {
         refuse("name".into(), Cause::Required, "an object needs a name or a generateName");
@@ -100,22 +100,27 @@ pub(crate) fn check(object: &Value, has_free_names: bool) -> Vec<FieldError> {
     };
     for (key, value) in texts("labels") {
         if !is_qualified_name(key) || !is_label_value(value) {
-            let message = format!("{key:?}: {value:?} is no label: letters, digits, -, _ and ., at most 63");
+            let message =
+                format!("{key:?}: {value:?} is not a valid label: use at most 63 letters, digits, -, _ and .");
             refuse("labels".into(), Cause::Invalid, &message);
         }
     }
     for (key, _) in texts("annotations").filter(|(key, _)| !is_qualified_name(&key.to_lowercase())) {
-        refuse("annotations".into(), Cause::Invalid, &format!("{key:?} cannot be the key of an annotation"));
+        refuse("annotations".into(), Cause::Invalid, &format!("{key:?} is not a valid annotation key"));
     }
     if has_long_annotations(object) {
-        let message = format!("all annotations together have more than {ANNOTATIONS_MAX} bytes");
+        let message = format!("the total size of the annotations exceeds {ANNOTATIONS_MAX} bytes");
         refuse("annotations".into(), Cause::TooLong, &message);
     }
     let owners = object["metadata"]["ownerReferences"].as_array().map(Vec::as_slice).unwrap_or_default();
     for (index, owner) in owners.iter().enumerate() {
         for field in ["apiVersion", "kind", "name", "uid"] {
             if text(owner, &format!("/{field}")).is_empty() {
-                refuse(format!("ownerReferences[{index}].{field}"), Cause::Required, "an owner needs this field");
+                refuse(
+                    format!("ownerReferences[{index}].{field}"),
+                    Cause::Required,
+                    "is required in an owner reference",
+                );
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Structural schemas of `apiextensions.k8s.io/v1`: what the objects of a kind look like.
+//! Structural schemas of `apiextensions.k8s.io/v1`: pruning, defaulting and validation.
 //!
 //! ```
 //! use microcluster_apiserver::{Cause, Schema};
@@ -59,9 +59,9 @@ pub struct Schema {
 }
 
 impl Schema {
-    /// Reads the value of `openAPIV3Schema`, and compiles its patterns and rules.
+    /// Parses the value of `openAPIV3Schema`, and compiles its patterns and CEL rules.
     ///
-    /// Errors name the place inside the value: `properties[spec].type`.
+    /// Each error has a path within the schema, such as `properties[spec].type`.
     pub fn parse(schema: &Value) -> Result<Self, Vec<FieldError>> {
         Self::read(schema, Costs::Limited)
     }
@@ -93,7 +93,7 @@ impl Schema {
     /// In place of a schema with errors: it leaves stored objects as they are, and takes no new ones.
     pub(crate) fn unusable(errors: Vec<FieldError>) -> Self {
         let reason = errors.first().map(ToString::to_string).unwrap_or_default();
-        let message = format!("the definition of this kind has to be corrected first: {reason}");
+        let message = format!("the CRD of this kind must be fixed first: {reason}");
         let root = Node { keeps_unknown: true, ..Node::default() };
         Self { root, problem: Some(Path::Root.error(Cause::Forbidden, message)) }
     }
@@ -103,16 +103,16 @@ impl Schema {
         self.root.has_rules
     }
 
-    /// Drops the fields that the schema does not know, and returns their paths in order: at most a hundred of them.
+    /// Removes the fields that the schema does not declare, and returns up to 100 of their paths, in order.
     ///
-    /// `apiVersion`, `kind` and `metadata` stay as they are, in the object and in objects within it.
+    /// `apiVersion`, `kind` and `metadata` are left unchanged, in the object and in embedded resources.
     pub fn prune(&self, object: &mut Value) -> Vec<String> {
         prune::prune(&self.root, object)
     }
 
-    /// Sets the defaults of missing fields. `null` counts as missing where the schema does not allow it.
+    /// Applies defaults to missing fields. `null` counts as missing unless the field is nullable.
     ///
-    /// Defaults that would add more than 16 MiB are left out.
+    /// Defaults that would add more than 16 MiB are skipped.
     pub fn apply_defaults(&self, object: &mut Value) {
         self.complete(object);
     }
@@ -124,10 +124,10 @@ impl Schema {
         !room.is_full()
     }
 
-    /// Checks an object and, for an update, the transition from the stored one. What an update leaves as it was may
-    /// have any value: the schema can have become stricter since.
+    /// Validates an object and, for an update, the transition from `old`. Values that an update leaves unchanged are
+    /// accepted even if the schema has since become stricter (validation ratcheting).
     ///
-    /// Rules run only if types, enums, required fields and maximum sizes are right: they may rely on them.
+    /// CEL rules run only if types, enums, required fields and maximum sizes are valid, so rules can rely on those.
     pub fn validate(&self, new: &Value, old: Option<&Value>) -> Vec<FieldError> {
         let mut errors: Vec<FieldError> = self.problem.iter().cloned().collect();
         values::check(&self.root, new, old, &Path::Root, &mut errors);

@@ -144,7 +144,7 @@ fn parse_field(part: &str, selectable: &[Selectable]) -> Result<FieldRequirement
     let value = value.strip_prefix('=').unwrap_or(value);
     let common = ["metadata.name", "metadata.namespace"].into_iter().find(|name| *name == field).map(Selectable::new);
     let Some(known) = common.or_else(|| selectable.iter().find(|known| known.name == field).cloned()) else {
-        let message = format!("objects cannot be selected by the field {field:?}; the definition must declare it");
+        let message = format!("objects cannot be selected by the field {field:?}; the CRD must declare it");
         return Err(Failure::bad_request(message));
     };
     Ok(FieldRequirement {
@@ -160,7 +160,7 @@ fn parse_labels(text: &str) -> Result<Vec<Requirement>> {
 }
 
 fn parse_label(part: &str) -> Result<Requirement> {
-    let wrong = || Failure::bad_request(format!("the label selector {part:?} cannot be read"));
+    let wrong = || Failure::bad_request(format!("cannot parse the label selector {part:?}"));
     let (key, test) = if let Some(key) = part.strip_prefix('!') {
         (key, Test::Missing)
     } else if let Some((key, value)) = part.split_once("!=") {

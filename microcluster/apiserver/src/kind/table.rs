@@ -1,4 +1,4 @@
-//! Objects as tables for people.
+//! Renders objects as a `Table` for `kubectl get`.
 
 use serde_json::{Value, json};
 use time::OffsetDateTime;

@@ -1,4 +1,4 @@
-//! Service accounts: programs that sign in with a token for one of them, as `kubectl create token` makes it.
+//! Service accounts and their tokens, as issued by `kubectl create token`.
 
 mod certificate;
 mod claims;
@@ -76,7 +76,7 @@ pub(crate) async fn create_token(
     }
     let bound = spec.bound_object_ref;
     if bound.as_ref().is_some_and(|bound| bound.kind != "Secret") {
-        let message = "tokens can be bound to a Secret alone".into();
+        let message = "tokens can only be bound to a Secret".into();
         return Err(invalid(name, "spec.boundObjectRef.kind", Cause::NotSupported, message));
     }
     let secret = bound.as_ref().map_or("", |bound| &bound.name);

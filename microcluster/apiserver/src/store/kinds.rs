@@ -1,4 +1,4 @@
-//! What Kubernetes' kinds need beside their rows in the table of kinds.
+//! Behaviour of built-in kinds that the kind table cannot express.
 
 pub(crate) mod certificates;
 mod data;

@@ -1,4 +1,4 @@
-//! The members of the cluster as objects: `kubectl get members`.
+//! Exposes cluster members as objects, for `kubectl get members`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The objects in the replicated database. Each write is one conditional statement, or a short batch: closures would
-//! conflict with the writes of all other kinds.
+//! Stores objects in the replicated database. Each write is one conditional statement or a short batch, so that it does
+//! not contend with writes to other kinds as a closure transaction would.
 
 mod accounts;
 mod admission;

@@ -1,4 +1,4 @@
-//! Where the objects of a kind come from that the product answers for itself.
+//! The trait through which an application provides the objects of a kind.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ type Result<T, E = Error> = std::result::Result<T, E>;
 /// How often watches compare the objects of a source that does not tell of its changes.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The objects of a kind that the product answers for itself: for [`Kinds::serve`](crate::Kinds::serve).
+/// Provides the objects of a kind that the server does not store. See [`Kinds::serve`](crate::Kinds::serve).
 ///
-/// An async function that takes a [`State`] and returns the objects is a source. The server finds single objects,
-/// selects, pages and watches by itself: it lists the objects again and compares. While there are watches, it does so
-/// every second, or when [`Source::changed`] says so:
+/// Any async function that takes a [`State`] and returns the objects is a source. The server implements get, selectors,
+/// pagination and watches by listing the objects and comparing the results. While a watch is open, it lists every
+/// second, or whenever [`Source::changed`] returns:
 ///
 /// ```
 /// use kube::CustomResource;
@@ -40,7 +40,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 ///     hosts: i64,
 /// }
 ///
-/// /// The zones, counted in a table of the product.
+/// /// The zones, counted in an application table.
 /// struct Zones;
 ///
 /// impl Source<Zone> for Zones {
@@ -60,22 +60,21 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// # let _ = kinds;
 /// ```
 pub trait Source<K>: Send + Sync + 'static {
-    /// The changes that clients can make: none by default, so that they get the answer 405. [`Source::write`] carries
-    /// them out.
+    /// The operations that [`Source::write`] supports. Empty by default, so that all writes fail with 405.
     const WRITES: &'static [Write] = &[];
 
-    /// All objects as they are now. An object needs a name, and may have other metadata such as labels and the time of
-    /// its creation.
+    /// Returns all current objects. Each needs a name, and may have other metadata such as labels and a creation
+    /// timestamp.
     ///
     /// # Errors
-    /// The request fails with it. A watch goes on, and lists again after a while.
+    /// An error fails the request. Watches stay open and retry after a delay.
     fn list(&self, state: &State) -> impl Future<Output = Result<Vec<K>>> + Send;
 
-    /// Waits until the objects may have changed: a second by default. The server calls it before each
-    /// [`Source::list`], so it misses no change in between.
+    /// Waits until the objects may have changed. The default waits one second. The server calls this before each
+    /// [`Source::list`], so that no change is missed in between.
     ///
     /// # Errors
-    /// The watches list again after a while.
+    /// After an error, watches list the objects again after a delay.
     fn changed(&self, _state: &State) -> impl Future<Output = Result<()>> + Send {
         async {
             tokio::time::sleep(INTERVAL).await;
@@ -83,13 +82,13 @@ pub trait Source<K>: Send + Sync + 'static {
         }
     }
 
-    /// Carries out a change of a client, which has passed the schema and the rules. [`Change::old`] is `None` for a new
-    /// object, and [`Change::new`] for a deletion. [`Source::list`] shows the outcome.
+    /// Applies a client's write, after schema validation and admission. [`Change::old`] is `None` on create, and
+    /// [`Change::new`] is `None` on delete. [`Source::list`] must reflect the result.
     ///
     /// # Errors
-    /// The client gets the refusal.
+    /// The error is returned to the client.
     fn write(&self, _change: Change<K>) -> impl Future<Output = Result<(), Refused>> + Send {
-        async { Err(Refused::forbidden("the product does not take changes of these objects")) }
+        async { Err(Refused::forbidden("the application does not accept writes to these objects")) }
     }
 }
 
@@ -136,7 +135,7 @@ impl AnySource {
             Box::pin(async move {
                 let objects = source.list(&state).await?;
                 let objects: serde_json::Result<_> = objects.iter().map(serde_json::to_value).collect();
-                objects.map_err(|error| Error::internal(format!("an object of {name} is no JSON: {error}")))
+                objects.map_err(|error| Error::internal(format!("cannot serialize an object of {name}: {error}")))
             })
         };
         let waiter = source.clone();

@@ -1,5 +1,5 @@
-//! Server-side apply: several managers share an object, and each owns the fields that it sets. `metadata.managedFields`
-//! is the record of them.
+//! Server-side apply: several field managers share an object, and each owns the fields that it sets.
+//! `metadata.managedFields` records the ownership.
 
 mod compare;
 mod fields;

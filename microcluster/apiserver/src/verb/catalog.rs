@@ -1,4 +1,4 @@
-//! All kinds that clients can use, between two changes of the definitions.
+//! A snapshot of all served kinds, valid until a CRD changes.
 
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,4 @@
-//! Tells clients which groups, versions and resources there are.
+//! API discovery: lists the groups, versions and resources.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

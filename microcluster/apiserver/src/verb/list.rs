@@ -1,4 +1,4 @@
-//! Lists of objects. A long list is read in pages and sent while it is read, all of it at one version.
+//! List requests. A long list is read in pages and streamed, all at one resource version.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -111,7 +111,7 @@ fn start(options: &ListParameters) -> Result<(Freshness, Option<u64>, Option<Key
         let read: Option<Continuation> = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let read = read.filter(|token| i64::try_from(token.version).is_ok());
         let Continuation { version, namespace, name } =
-            read.ok_or_else(|| Failure::bad_request("the parameter continue is no token of this server"))?;
+            read.ok_or_else(|| Failure::bad_request("the continue token is not valid for this server"))?;
         let after = Some(Key { namespace, name });
         return Ok(match version {
             0 => (Freshness::Newest, None, after),

@@ -1,4 +1,4 @@
-//! The documents of OpenAPI, which `kubectl explain` shows, and by which clients learn what the server supports.
+//! OpenAPI documents, used by `kubectl explain` and by clients that detect server features.
 
 mod version_2;
 
@@ -16,11 +16,11 @@ pub(crate) use version_2::{Format, version_2};
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 /// Refusals that tell a client what is wrong with its request. `default` stands for all others.
 const REFUSALS: [(&str, &str); 5] = [
-    ("400", "The request cannot be read"),
-    ("404", "There is no such object"),
-    ("409", "The object has changed meanwhile, or there is one of this name"),
-    ("422", "The object or a parameter is wrong"),
-    ("default", "The request was refused, or has failed"),
+    ("400", "The request is malformed"),
+    ("404", "The object does not exist"),
+    ("409", "The object was modified concurrently, or already exists"),
+    ("422", "The object or a parameter is invalid"),
+    ("default", "The request was rejected or failed"),
 ];
 
 /// The list of all documents. Each has a hash that changes with the definitions in it, so that clients can keep the
@@ -188,7 +188,7 @@ fn list_schema(kind: &Kind, version: &str, item: &str) -> Value {
     let items = json!({"type": "array", "items": {"$ref": format!("#/components/schemas/{item}")}});
     json!({
         "type": "object",
-        "description": format!("Several objects of the kind {}", kind.names.kind),
+        "description": format!("A list of {} objects", kind.names.kind),
         "required": ["items"],
         "properties": {"apiVersion": text, "kind": text, "metadata": {"type": "object"}, "items": items},
         "x-kubernetes-group-version-kind": [{"group": kind.group, "version": version, "kind": kind.names.list}],
@@ -201,14 +201,14 @@ fn schema(kind: &Kind, version: &KindVersion) -> Value {
     drop_empty_properties(&mut schema);
     let properties = as_map(as_map(&mut schema).entry("properties").or_insert(Value::Null));
     let texts = [
-        ("apiVersion", "APIVersion defines the group of the kind, and the version of this form"),
+        ("apiVersion", "APIVersion defines the API group and version of this representation"),
         ("kind", "The name of the kind"),
     ];
     for (field, description) in texts {
         properties.insert(field.into(), json!({"type": "string", "description": description}));
     }
     let reference = json!({"$ref": format!("#/components/schemas/{OBJECT_META}")});
-    let description = "Standard object's metadata: its name, its labels, and what the server knows of it";
+    let description = "Standard object's metadata: name, labels and the fields that the server sets";
     properties.insert("metadata".into(), json!({"description": description, "allOf": [reference], "default": {}}));
     schema["x-kubernetes-group-version-kind"] = json!([group_version_kind(kind, &version.name)]);
     if !version.selectable.is_empty() {

@@ -1,4 +1,4 @@
-//! All paths that the server has, for `GET /`.
+//! Lists all served paths, for `GET /`.
 
 use std::collections::BTreeSet;
 

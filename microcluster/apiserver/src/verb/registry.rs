@@ -1,4 +1,4 @@
-//! The kinds of this member, read from their definitions when those change.
+//! This member's registry of kinds, reloaded when CRDs change.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -168,11 +168,11 @@ async fn parse(definition: &Stored) -> Option<Kind> {
     match parsed.await {
         Ok(Ok(kind)) => Some(kind),
         Ok(Err(error)) => {
-            tracing::error!(name, error, "a stored definition cannot be used");
+            tracing::error!(name, error, "a stored CRD is invalid");
             None
         }
         Err(error) => {
-            tracing::error!(name, %error, "failed to read a definition");
+            tracing::error!(name, %error, "failed to read a CRD");
             None
         }
     }

@@ -1,4 +1,4 @@
-//! A kind in the version that a request names: shows stored objects in it, and turns objects into stored ones.
+//! A kind in the requested API version: converts objects from and to the storage version.
 
 mod webhook;
 
@@ -78,7 +78,7 @@ impl Served {
     pub fn show(&self, stored: &Stored) -> Result<Value> {
         let mut object: Value = serde_json::from_str(&stored.body).unwrap_or_else(|error| {
             let Stored { namespace, name, .. } = stored;
-            tracing::error!(resource = self.kind.resource, namespace, name, %error, "a stored object is no JSON");
+            tracing::error!(resource = self.kind.resource, namespace, name, %error, "a stored object is invalid JSON");
             // Its name is enough to find it in a list, and to delete it.
             let metadata = json!({"name": name, "namespace": Some(namespace).filter(|namespace| !namespace.is_empty())});
             json!({"apiVersion": self.api_version(), "kind": self.kind.names.kind, "metadata": without_nulls(&metadata)})

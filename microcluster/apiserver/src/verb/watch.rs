@@ -1,4 +1,4 @@
-//! Watches: the objects of a kind, and then every change of them, one JSON object a line.
+//! Watch requests: streams the objects of a kind and then every change, one JSON object per line.
 
 use std::time::Duration;
 

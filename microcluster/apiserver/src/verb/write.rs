@@ -1,4 +1,4 @@
-//! Changes objects: create, update, patch, delete. What all of them check is here.
+//! Checks shared by create, update, patch and delete.
 
 pub(crate) mod admit;
 mod apply;
@@ -207,13 +207,13 @@ fn check_growth(stored: &Stored, current: &Value, new: &Value) -> Result<()> {
     if stored.body.len() <= PATCHED_BYTES_MAX || bytes(new) <= bytes(current) {
         return Ok(());
     }
-    Err(Failure::too_large(format!("the object has more than {PATCHED_BYTES_MAX} bytes: a patch can only remove some")))
+    Err(Failure::too_large(format!("the object exceeds {PATCHED_BYTES_MAX} bytes, so a patch may only shrink it")))
 }
 
 /// Sets the defaults, and refuses an object that they make very large.
 fn apply_defaults(served: &Served, object: &mut Value) -> Result<()> {
     kinds::normalize(&served.kind, object);
-    let message = "the defaults of the schema would make the object too large: it has too many values without them";
+    let message = "the schema's defaults would make the object too large: too many values need defaults";
     if served.version().schema.complete(object) { Ok(()) } else { Err(Failure::too_large(message)) }
 }
 
@@ -224,10 +224,10 @@ fn check_type(served: &Served, object: &Value) -> Result<Option<FieldError>> {
     }
     let (given, kind) = (text(object, "/apiVersion"), text(object, "/kind"));
     if given.is_empty() || kind.is_empty() {
-        return Err(Failure::bad_request("the object needs apiVersion and kind"));
+        return Err(Failure::bad_request("the object must have apiVersion and kind"));
     }
     if given != served.api_version() {
-        let message = format!("the object has the apiVersion {given}, and the path {}", served.api_version());
+        let message = format!("the object has the apiVersion {given}, but the path has {}", served.api_version());
         let mut failure = Failure::bad_request(message);
         let (versions, group) = (&served.kind.versions, given.split_once('/').map_or("", |(group, _)| group));
         if group == served.kind.group
@@ -297,7 +297,7 @@ fn set_namespace(target: &Target, object: &mut Value) -> Result<()> {
         return Ok(());
     }
     if !given.is_empty() && given != target.namespace {
-        let message = format!("the object has the namespace {given:?}, and the path {:?}", target.namespace);
+        let message = format!("the object has the namespace {given:?}, but the path has {:?}", target.namespace);
         return Err(Failure::bad_request(message));
     }
     metadata(object).insert("namespace".into(), target.namespace.as_str().into());

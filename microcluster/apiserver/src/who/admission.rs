@@ -1,4 +1,4 @@
-//! The rules of a product for objects: defaults and checks in Rust, before anything is stored.
+//! Application admission rules: defaulting and validation in Rust, before an object is stored.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,24 +32,24 @@ const FIXED: [&str; 9] = [
     "managedFields",
 ];
 
-/// What a request is about to do with an object. A rule of the product gets it, may change [`Change::new`], and returns
-/// it.
+/// A pending write to an object. An admission rule receives it, may modify [`Change::new`], and returns it.
+#[doc(alias = "AdmissionRequest")]
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Change<K> {
-    /// The plural name of the kind with its group: `hosts.fleet.example`.
+    /// The plural name and group of the kind, such as `hosts.fleet.example`.
     pub resource: String,
-    /// The part of the object that the request names, such as `status`.
+    /// The subresource of the request, such as `status`.
     pub subresource: Option<String>,
-    /// The stored object; `None` for a new one.
+    /// The stored object, or `None` on create.
     pub old: Option<K>,
-    /// The object as it is to be stored; `None` for a deletion. Its name and what the server sets cannot be changed.
+    /// The object to store, or `None` on delete. A rule cannot change its name or the fields that the server sets.
     pub new: Option<K>,
-    /// The user who wants the change.
+    /// The user who made the request.
     pub user: Requester,
-    /// Whether the request only asks what would happen.
+    /// Whether the request is a dry run.
     pub is_dry_run: bool,
-    /// The daemon.
+    /// The daemon's state.
     pub state: State,
 }
 
@@ -63,10 +63,10 @@ impl Change<Value> {
     }
 }
 
-/// A function that checks and completes changes. Async functions and closures that take a [`Change`] and return it
-/// implement this.
+/// An admission rule, which validates or mutates a write. Implemented for async functions and closures that take a
+/// [`Change`] and return it.
 pub trait Admit<K>: Fn(Change<K>) -> Self::Answer + Send + Sync + 'static {
-    /// What the function returns.
+    /// The future that the function returns.
     type Answer: Future<Output = Result<Change<K>, Refused>> + Send + 'static;
 }
 
@@ -201,7 +201,7 @@ impl Admission {
             };
             let done = tokio::time::timeout(RULE_TIME, (rule.work)(change)).await;
             let done = done.map_err(|_| {
-                Failure::internal(format!("a rule of the product for {resource} takes longer than {RULE_TIME:?}"))
+                Failure::internal(format!("an admission rule for {resource} timed out after {RULE_TIME:?}"))
             })?;
             let done = done.map_err(|refused| refused.into_failure(subject.clone()))?;
             if let (Some(new), Some(changed)) = (new.as_deref_mut(), done.new) {

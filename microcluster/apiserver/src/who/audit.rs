@@ -1,4 +1,4 @@
-//! The audit log of the API server, in the form of Kubernetes: who did what, as far as the policy wants to know.
+//! The API server's audit log, in the Kubernetes format and filtered by the audit policy.
 
 mod event;
 mod policy;

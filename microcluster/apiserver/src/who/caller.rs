@@ -1,4 +1,4 @@
-//! Who sends a request: the name and the groups that roles and rules know.
+//! The identity behind a request: the user name and groups that RBAC and admission rules see.
 
 use std::collections::BTreeMap;
 
@@ -27,19 +27,21 @@ const ACT_AS_GROUP: &str = "impersonate-group";
 const ACT_AS_UID: &str = "impersonate-uid";
 const ACT_AS_EXTRA: &str = "impersonate-extra-";
 
-/// The user on whose behalf a request is done. Handlers take it as an extractor: behind [`by_roles`](crate::by_roles)
-/// and in [`ApiServer::resources`](crate::ApiServer::resources) it is the user whom the roles know, and elsewhere the
-/// user, the member or the control socket behind the connection.
+/// The user on whose behalf a request runs. Handlers can take it as an extractor.
+///
+/// Behind [`by_roles`](crate::by_roles) and in [`ApiServer::resources`](crate::ApiServer::resources), it is the user
+/// that RBAC authorized. Elsewhere it is the user, member or control socket that opened the connection.
+#[doc(alias = "UserInfo")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Requester {
-    /// The name of the user. Members are `system:node:` and their name, and the daemon itself is `system:admin`.
+    /// The user name. A member is `system:node:NAME`, and the daemon itself is `system:admin`.
     pub name: String,
-    /// The uid of a service account. Empty for all others.
+    /// The UID of a service account. Empty for other users.
     pub uid: String,
     /// The groups of the user.
     pub groups: Vec<String>,
-    /// What a program that acts for others has said about the user.
+    /// Extra attributes supplied by an impersonating client.
     pub extra: BTreeMap<String, Vec<String>>,
 }
 
@@ -76,14 +78,14 @@ impl Requester {
         }
     }
 
-    /// A user that has proven who it is.
+    /// Creates an authenticated user.
     #[must_use]
     pub fn new<'a>(name: impl Into<String>, groups: impl IntoIterator<Item = &'a str>) -> Requester {
         let groups = groups.into_iter().chain([AUTHENTICATED]).map(Into::into).collect();
         Requester { name: name.into(), groups, ..Requester::default() }
     }
 
-    /// Whether the user is in a group.
+    /// Returns whether the user belongs to `group`.
     #[must_use]
     pub fn is_in(&self, group: &str) -> bool {
         self.groups.iter().any(|joined| joined == group)
@@ -143,7 +145,7 @@ impl Requester {
                 }
                 Ok(Some(user))
             }
-            _ => Err(Failure::bad_request("to act for another user, name exactly one with Impersonate-User")),
+            _ => Err(Failure::bad_request("impersonation requires exactly one Impersonate-User header")),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Actions of a product on its objects: `POST …/hosts/h1/reboot`.
+//! Application-defined actions on objects, such as `POST …/hosts/h1/reboot`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use serde_json::Value;
 use crate::who::caller::Requester;
 use crate::wire::refused::Refused;
 
-/// What a client wants to do with an object, for [`Kinds::action`](crate::Kinds::action).
+/// A client's call to an action. See [`Kinds::action`](crate::Kinds::action).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Invocation<K> {
-    /// The object as it is now.
+    /// The current object.
     pub object: K,
-    /// What the client has sent. `null` for an empty body.
+    /// The request body, or `null` if it is empty.
     pub body: Value,
-    /// The user who asks for it.
+    /// The user who made the request.
     pub user: Requester,
-    /// Whether the request only asks what would happen.
+    /// Whether the request is a dry run.
     pub is_dry_run: bool,
-    /// The daemon.
+    /// The daemon's state.
     pub state: State,
 }
 

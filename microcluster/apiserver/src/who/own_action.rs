@@ -1,4 +1,4 @@
-//! An action of the product on a path that is no object.
+//! Runs an application action on a non-resource path.
 
 use std::io;
 
@@ -24,7 +24,7 @@ pub(crate) fn break_off(response: Response, lost: impl Future<Output = ()> + Sen
             let (mut pieces, mut lost) = rest?;
             tokio::select! {
                 biased;
-                () = &mut lost => Some((Err(io::Error::other("the user has lost the right to this")), None)),
+                () = &mut lost => Some((Err(io::Error::other("the user's permission was revoked")), None)),
                 piece = pieces.next() => Some((piece?.map_err(io::Error::other), Some((pieces, lost)))),
             }
         }))

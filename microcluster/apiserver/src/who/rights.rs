@@ -1,4 +1,4 @@
-//! Decides what a user may do: by the groups `admins` and `viewers`, and by roles and their bindings.
+//! Authorization, based on the `admins` and `viewers` groups and on RBAC roles and bindings.
 
 mod action;
 mod grant;

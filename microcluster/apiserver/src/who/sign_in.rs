@@ -1,4 +1,4 @@
-//! A product that says itself who sends a request, or what its users may do.
+//! Types for custom authenticators and authorizers.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,46 +9,51 @@ use microcluster::{Caller, Result, State};
 
 use crate::who::caller::Requester;
 
-/// What a request proves about its sender, for [`ApiServer::authenticate`](crate::ApiServer::authenticate).
+/// The credentials of a request, passed to [`ApiServer::authenticate`](crate::ApiServer::authenticate).
+#[doc(alias("authentication", "credentials"))]
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SignIn {
-    /// The member or the user of the cluster that the connection or the token belongs to, if there is one.
+    /// The member or cluster user that the connection or token belongs to, if any.
     pub caller: Caller,
-    /// The headers of the request.
+    /// The request headers.
     pub headers: HeaderMap,
-    /// The daemon.
+    /// The daemon's state.
     pub state: State,
 }
 
-/// What a user wants to do, for [`ApiServer::authorize`](crate::ApiServer::authorize).
+/// An authorization request, passed to [`ApiServer::authorize`](crate::ApiServer::authorize).
+#[doc(alias("AuthorizationRequest", "SubjectAccessReview"))]
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Question {
-    /// The user, or the one for whom a program acts.
+    /// The user. With impersonation, this is the impersonated user.
     pub user: Requester,
-    /// `get`, `list`, `watch`, `create` and so on; for paths the method of HTTP in small letters.
+    /// `get`, `list`, `watch`, `create` and so on. For a non-resource path, the lowercase HTTP method.
     pub verb: String,
-    /// The plural name of the kind, with its subresource and group: `hosts/status.fleet.example`. `None` for a path.
+    /// The plural name with subresource and group, such as `hosts/status.fleet.example`. `None` for a non-resource
+    /// path.
     pub resource: Option<String>,
-    /// `None` for all namespaces, and for kinds without them.
+    /// The namespace. `None` for requests across all namespaces and for cluster-scoped kinds.
     pub namespace: Option<String>,
-    /// `None` for lists and new objects.
+    /// The object name. `None` for list and create requests.
     pub name: Option<String>,
-    /// A path that is no object, such as `/metrics`.
+    /// A non-resource path, such as `/metrics`.
     pub path: Option<String>,
-    /// The daemon.
+    /// The daemon's state.
     pub state: State,
 }
 
-/// The answer to a [`Question`].
+/// An authorizer's decision on a [`Question`].
+#[doc(alias = "Decision")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The user may do it, whatever the roles say.
+    /// Allow the request, regardless of RBAC.
     Allow,
-    /// The user must not do it, whatever the roles say.
+    /// Deny the request, regardless of RBAC.
     Deny,
-    /// The roles and groups decide.
+    /// Defer to RBAC and the user's groups.
+    #[doc(alias = "NoOpinion")]
     AskRoles,
 }
 

@@ -1,4 +1,4 @@
-//! The user that the subject of a client certificate names.
+//! Extracts the user from the subject of a client certificate.
 
 use x509_parser::x509::X509Name;
 

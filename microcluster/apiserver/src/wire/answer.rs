@@ -1,4 +1,4 @@
-//! Turns values into HTTP answers: JSON, YAML or protobuf, with warnings, compressed if they are large.
+//! Encodes HTTP responses as JSON, YAML or protobuf, adds warnings, and compresses large bodies.
 
 use std::io::{self, Read as _, Write};
 

@@ -1,4 +1,4 @@
-//! How deep values may be: one bound for all that clients send, and for all that is stored.
+//! The nesting limit for all request bodies and stored objects.
 
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ const CUT: &str = r#""(left out: it was nested too deep)""#;
 const STORED_MAX: usize = 120;
 
 /// What is wrong with a value that has more levels.
-pub(crate) const TOO_DEEP: &str = "more than 100 lists and maps are within each other";
+pub(crate) const TOO_DEEP: &str = "lists and maps are nested more than 100 levels deep";
 
 /// Whether the value has at most so many levels.
 pub(crate) fn fits(value: &Value, levels: usize) -> bool {

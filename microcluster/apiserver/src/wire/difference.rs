@@ -1,4 +1,4 @@
-//! Transfers a change of a typed value to the JSON that it was read from.
+//! Applies the changes made to a typed value to the JSON that it was parsed from.
 
 use serde_json::{Map, Value};
 

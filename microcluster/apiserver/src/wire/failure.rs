@@ -1,7 +1,6 @@
-//! The errors of requests, as `Status` objects of Kubernetes.
+//! Request errors, as Kubernetes `Status` objects.
 //!
-//! Programs look for words in the messages, so these are those of Kubernetes where it has one:
-//! `tests/contract/words.rs`.
+//! Clients match on the messages, so they use the Kubernetes text wherever there is one. See `tests/contract/words.rs`.
 
 use microcluster::axum::http::StatusCode;
 use serde_json::{Map, Value, json};
@@ -156,12 +155,12 @@ impl Failure {
     }
 
     pub fn not_acceptable(possible: &str) -> Failure {
-        let message = format!("the answer cannot be given in the types of the Accept header; possible are {possible}");
+        let message = format!("no media type in the Accept header is supported; supported types: {possible}");
         Failure::new(StatusCode::NOT_ACCEPTABLE, "NotAcceptable", message)
     }
 
     pub fn unsupported_media_type(possible: &str) -> Failure {
-        let message = format!("the body has an unsupported Content-Type; possible are {possible}");
+        let message = format!("the body has an unsupported Content-Type; supported types: {possible}");
         Failure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UnsupportedMediaType", message)
     }
 
@@ -171,7 +170,7 @@ impl Failure {
 
     /// The history has lost the version. `continuation` is a token for the newest objects after the same key.
     pub fn expired(continuation: Option<String>) -> Failure {
-        let message = "too old resource version: the history does not have it any more; list again";
+        let message = "too old resource version: it has been compacted; list again";
         Failure { continuation: continuation.map(Into::into), ..Failure::new(StatusCode::GONE, "Expired", message) }
     }
 

@@ -1,20 +1,20 @@
-//! What is wrong with one field of an object, as the answer to a request lists it.
+//! Per-field validation errors, as listed in an error response.
 
 /// The most errors of one object that an answer has. Nobody reads more, and each has a text of its own.
 pub(crate) const ERRORS_MAX: usize = 100;
 
-/// Why a field is refused, in the words that Kubernetes uses in `details.causes[].reason`.
+/// The reason why a field was rejected, as Kubernetes reports it in `details.causes[].reason`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// `FieldValueRequired`: the field is missing.
     Required,
-    /// `FieldValueInvalid`: the value does not fit, or a rule refuses it.
+    /// `FieldValueInvalid`: the value violates a constraint or a rule.
     Invalid,
-    /// `FieldValueTypeInvalid`: the value has another type than the schema says.
+    /// `FieldValueTypeInvalid`: the value's type does not match the schema.
     TypeInvalid,
     /// `FieldValueNotSupported`: the value is not one of those that the schema lists.
     NotSupported,
-    /// `FieldValueDuplicate`: a list that must not have the value twice has it twice.
+    /// `FieldValueDuplicate`: the value is repeated in a list that must be unique.
     Duplicate,
     /// `FieldValueForbidden`: the field may not be set here.
     Forbidden,
@@ -22,19 +22,19 @@ pub enum Cause {
     TooLong,
     /// `FieldValueTooMany`: there are more items than the schema allows.
     TooMany,
-    /// `FieldManagerConflict`: another manager has applied the field with another value.
+    /// `FieldManagerConflict`: another field manager has applied a different value.
     Conflict,
 }
 
-/// A field and what is wrong with it.
+/// A validation error for one field.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}{}{message}", separator(.field))]
 pub struct FieldError {
     /// The path of the field: `spec.hosts[0].name`. Empty for the whole object.
     pub field: String,
-    /// The reason, for programs.
+    /// The machine-readable reason.
     pub cause: Cause,
-    /// The reason, for people.
+    /// The human-readable message.
     pub message: String,
 }
 
@@ -43,7 +43,7 @@ impl FieldError {
         Self { field: field.into(), cause, message: message.into() }
     }
 
-    /// The same error, for an object that is itself the value of the field `parent`.
+    /// Prefixes the field path with `parent`, for an object that is nested in that field.
     #[must_use]
     pub fn within(mut self, parent: &str) -> Self {
         let separator = if self.field.is_empty() || self.field.starts_with('[') { "" } else { "." };

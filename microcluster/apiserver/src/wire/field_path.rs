@@ -1,4 +1,4 @@
-//! The place of a field in an object, or of a part in a schema.
+//! Paths to fields in an object or a schema.
 
 use std::fmt::{self, Write};
 

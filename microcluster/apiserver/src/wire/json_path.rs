@@ -1,5 +1,5 @@
-//! The part of JSONPath that definitions use: fields, items such as `[0]`, `[-1:]` and `[*]`, filters such as
-//! `[?(@.type=="Ready")]`, and `..` for everything below a value.
+//! The subset of JSONPath that CRDs use: fields, indexes such as `[0]`, `[-1:]` and `[*]`, filters such as
+//! `[?(@.type=="Ready")]`, and recursive descent (`..`).
 
 use std::cmp::Ordering;
 
@@ -48,7 +48,7 @@ impl JsonPath {
     /// Reads a path that begins with a dot: `.spec.hosts[0].name`.
     pub fn parse(text: &str) -> Result<JsonPath, PathError> {
         if !text.starts_with(['.', '[']) {
-            return Err(wrong("a path begins with a dot, such as .spec.replicas"));
+            return Err(wrong("a path must start with a dot, such as .spec.replicas"));
         }
         let (mut steps, mut rest) = (Vec::new(), text);
         while !rest.is_empty() {
@@ -69,7 +69,7 @@ impl JsonPath {
             steps.push(step);
             rest = after;
             if steps.len() > DEPTH_MAX {
-                return Err(wrong("the path has more steps than objects have levels"));
+                return Err(wrong("the path exceeds the maximum nesting depth"));
             }
         }
         Ok(JsonPath(steps))
@@ -171,7 +171,7 @@ fn field(text: &str) -> Result<(Step, &str), PathError> {
         }
     }
     match name.as_str() {
-        "" => Err(wrong("a dot has no field after it")),
+        "" => Err(wrong("expected a field name after the dot")),
         "*" => Ok((Step::All, &text[end..])),
         _ => Ok((Step::Field(name), &text[end..])),
     }
@@ -228,15 +228,15 @@ fn filter(text: &str) -> Result<Step, PathError> {
             let value = match quoted(value) {
                 Some(text) => text.into(),
                 None => {
-                    serde_json::from_str(value).map_err(|_| wrong(&format!("{value} is neither text nor number")))?
+                    serde_json::from_str(value).map_err(|_| wrong(&format!("{value} is not a string or a number")))?
                 }
             };
             (&text[..place], Some((name, value)))
         }
     };
-    let path = path.trim().strip_prefix('@').ok_or_else(|| wrong("the left side of a filter begins with @"))?;
+    let path = path.trim().strip_prefix('@').ok_or_else(|| wrong("the left side of a filter must start with @"))?;
     if path.contains("?(") {
-        return Err(wrong("a filter cannot have another one"));
+        return Err(wrong("filters cannot be nested"));
     }
     Ok(Step::Filter { path: JsonPath::parse(path)?, test })
 }

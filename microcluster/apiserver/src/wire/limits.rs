@@ -1,4 +1,4 @@
-//! The limits of an API server, and how many requests it answers at the same time.
+//! The API server's limits, including the number of concurrent requests.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::wire::failure::{Failure, Result};
 
-/// What an API server allows: for [`ApiServer::limits`](crate::ApiServer::limits).
+/// Concurrency, size and time limits. See [`ApiServer::limits`](crate::ApiServer::limits).
 ///
 /// ```
 /// use microcluster_apiserver::{ApiServer, Limits};
@@ -20,17 +20,19 @@ use crate::wire::failure::{Failure, Result};
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Requests that read at the same time, 400 at first. Watches do not count. Further requests get a 429.
+    /// The maximum number of concurrent reads, excluding watches. Further requests get a 429. Default: 400.
     pub reads: usize,
-    /// Requests that write at the same time, 200 at first.
+    /// The maximum number of concurrent writes. Default: 200.
     pub writes: usize,
-    /// How long a request may take, a minute at first. Watches do not count.
+    /// The timeout for requests other than watches. Default: 1 minute.
     pub request_time: Duration,
-    /// The bytes of a request's body, 3 MiB at first.
+    /// The maximum size of a request body in bytes. Default: 3 MiB.
     pub body_bytes: usize,
-    /// A watch for which the client names no time ends after this one, half an hour at first, and up to as much again.
+    /// The minimum duration of a watch for which the client sets no timeout. The server closes the watch after one to
+    /// two times this duration. Default: 30 minutes.
     pub watch_time: Duration,
-    /// How long watches and lists can continue from an older version: at first 5 minutes, 100,000 changes and 256 MiB.
+    /// How much history is retained for resuming watches and lists from an older resource version. Default: 5 minutes,
+    /// 100,000 changes and 256 MiB.
     pub history: Kept,
 }
 
@@ -76,7 +78,7 @@ impl Places {
     /// Takes a place for as long as the work on a request takes.
     pub async fn hold<T>(&self, method: &Method, work: impl Future<Output = T>) -> Result<T> {
         let (places, what) = if method.is_safe() { (&self.reads, "read") } else { (&self.writes, "write") };
-        let full = |_| Failure::too_many(format!("too many requests {what} at the moment; try again"));
+        let full = |_| Failure::too_many(format!("too many concurrent {what} requests; try again"));
         let place = places.clone().try_acquire_owned().map_err(full)?;
         Ok(PLACE.scope(Cell::new(Some(place)), work).await)
     }

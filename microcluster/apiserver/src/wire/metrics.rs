@@ -1,4 +1,4 @@
-//! The metrics of requests, under the names that dashboards for Kubernetes know.
+//! Request metrics, under the names that Kubernetes dashboards expect.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -80,7 +80,7 @@ fn series(metrics: &Metrics, subject: &Subject, code: u16) -> (Counter, Histogra
         ("scope", scope),
     ];
     let count = metrics.counter("apiserver_request_total", "Requests to the API server").with("code", code);
-    let times = metrics.histogram("apiserver_request_duration_seconds", "Time until the answer began");
+    let times = metrics.histogram("apiserver_request_duration_seconds", "Time until the response started");
     labels.into_iter().fold((count, times), |(count, times), (label, value): (&str, &str)| {
         (count.with(label, value), times.with(label, value))
     })
@@ -89,7 +89,7 @@ fn series(metrics: &Metrics, subject: &Subject, code: u16) -> (Counter, Histogra
 /// Shows how many requests are being answered, without watches.
 pub(crate) fn show_inflight(metrics: &Metrics, reads: usize, writes: usize) {
     for (kind, count) in [("readOnly", reads), ("mutating", writes)] {
-        let gauge = metrics.gauge("apiserver_current_inflight_requests", "Requests that are being answered");
+        let gauge = metrics.gauge("apiserver_current_inflight_requests", "Requests in flight");
         gauge.with("request_kind", kind).set(count as f64);
     }
 }

@@ -1,4 +1,4 @@
-//! Reads and changes fields of objects, which are plain JSON.
+//! Accessors for the fields of objects, which are plain JSON.
 
 use serde_json::{Map, Value, json};
 use time::OffsetDateTime;

@@ -1,4 +1,4 @@
-//! Patches: the merge patch of RFC 7396, and the operations of RFC 6902.
+//! JSON Merge Patch (RFC 7396) and JSON Patch (RFC 6902).
 //!
 //! Like Kubernetes, and unlike the RFC, an operation may replace a missing field, and a missing field equals `null`.
 //! Clients rely on both.
@@ -67,7 +67,7 @@ pub(crate) fn apply(target: &mut Value, operations: &[Value]) -> Result<(), Patc
                 remove(target, text("from"), &mut work_left).and_then(|value| add(target, path, value, &mut work_left))
             }
             "copy" => match target.pointer(text("from")).cloned() {
-                None => Err("there is nothing at the path in from"),
+                None => Err("the path in from does not exist"),
                 Some(value) => {
                     copied += value.to_string().len();
                     match copied > COPIED_MAX {
@@ -94,7 +94,7 @@ fn check(path: &str, value: &Value, work_left: &mut usize) -> Result<(), &'stati
     }
 }
 
-const TOO_MUCH: &str = "all operations together are too much work; replace the whole list or object instead";
+const TOO_MUCH: &str = "the patch is too expensive to apply; replace the whole list or object instead";
 
 /// Notes that the elements of a list from an index on move by one place.
 fn shift(list: &[Value], index: usize, work_left: &mut usize) -> Result<(), &'static str> {
@@ -108,7 +108,7 @@ fn add(target: &mut Value, path: &str, value: Value, work_left: &mut usize) -> R
         (Value::Object(map), key) => drop(map.insert(key, value)),
         (Value::Array(list), key) if key == "-" => list.push(value),
         (Value::Array(list), key) => {
-            let index = index(&key).filter(|index| *index <= list.len()).ok_or("the list has no such place")?;
+            let index = index(&key).filter(|index| *index <= list.len()).ok_or("the index is out of range")?;
             shift(list, index, work_left)?;
             list.insert(index, value);
         }
@@ -150,13 +150,13 @@ fn test(target: &mut Value, path: &str, expected: &Value) -> Result<(), &'static
         Some(actual) => actual == expected,
         None => expected.is_null() && matches!(parent(target, path), Ok((Value::Object(_), _))),
     };
-    if is_equal { Ok(()) } else { Err("the value is another one") }
+    if is_equal { Ok(()) } else { Err("the value does not match") }
 }
 
 /// The value that has the last segment of the path, and that segment.
 fn parent<'a>(target: &'a mut Value, path: &str) -> Result<(&'a mut Value, String), &'static str> {
-    let (parent, key) = path.rsplit_once('/').ok_or("the path must begin with a slash")?;
-    let parent = target.pointer_mut(parent).ok_or("there is no parent at the path")?;
+    let (parent, key) = path.rsplit_once('/').ok_or("the path must start with a slash")?;
+    let parent = target.pointer_mut(parent).ok_or("the parent of the path does not exist")?;
     Ok((parent, key.replace("~1", "/").replace("~0", "~")))
 }
 

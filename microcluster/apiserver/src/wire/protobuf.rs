@@ -1,6 +1,7 @@
-//! Kubernetes' kinds in protobuf, which clients in Go send and ask for by default.
+//! Protobuf encoding of built-in kinds, which Go clients use by default.
 //!
-//! The server works with JSON. Bodies in protobuf are translated when they come, and answers when they go.
+//! The server works with JSON internally. It decodes protobuf requests on arrival, and encodes responses when it sends
+//! them.
 
 mod message;
 mod openapi;
@@ -29,7 +30,7 @@ const MAGIC: [u8; 4] = *b"k8s\0";
 /// Why a body cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MessageError {
-    #[error("it does not begin with the bytes 'k8s' and 0")]
+    #[error("it does not start with the bytes 'k8s' and 0")]
     Magic,
     #[error("objects of the kind {kind} in {api_version:?} must be sent as JSON")]
     Kind { api_version: String, kind: String },
@@ -37,11 +38,11 @@ pub(crate) enum MessageError {
     Fields(usize),
     #[error("{TOO_DEEP}")]
     Depth,
-    #[error("{0} is no UTF-8")]
+    #[error("{0} is not valid UTF-8")]
     Text(&'static str),
-    #[error("{0} is no JSON")]
+    #[error("{0} is not valid JSON")]
     Json(&'static str),
-    #[error("{0} is no time")]
+    #[error("{0} is not a valid time")]
     Time(&'static str),
     #[error(transparent)]
     Wire(WireError),

@@ -1,11 +1,12 @@
-//! Why a rule of the product refuses a change.
+//! The error with which an admission rule rejects a write.
 
 use crate::wire::failure::{Failure, Subject};
 use crate::{Cause, FieldError};
 
-/// Why a rule of the product refuses a change. The client gets it as a `Status`.
+/// An admission rule's rejection of a write. The client receives it as a `Status`.
 ///
-/// A [`FieldError`] and a [`microcluster::Error`] become one with `?` or `into`.
+/// [`FieldError`] and [`microcluster::Error`] convert to this type with `?` or `into`.
+#[doc(alias("Rejected", "Denied"))]
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Refused(Reason);
@@ -19,18 +20,18 @@ enum Reason {
 }
 
 impl Refused {
-    /// The value of a field is wrong: 422, with the path of the field, such as `spec.zone`.
+    /// Rejects an invalid field value with 422. `field` is a path such as `spec.zone`.
     pub fn field(field: impl Into<String>, message: impl Into<String>) -> Refused {
         FieldError { field: field.into(), cause: Cause::Invalid, message: message.into() }.into()
     }
 
-    /// The user must not do this: 403.
+    /// Rejects the request with 403.
     pub fn forbidden(message: impl Into<String>) -> Refused {
         microcluster::Error::forbidden(message).into()
     }
 
     pub(crate) fn unreadable(error: serde_json::Error) -> Refused {
-        Refused::field("", format!("the object does not fit the type of the product: {error}"))
+        Refused::field("", format!("the object does not match the application's type: {error}"))
     }
 
     pub(crate) fn into_failure(self, subject: Subject) -> Failure {

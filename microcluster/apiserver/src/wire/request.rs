@@ -1,4 +1,4 @@
-//! What a request asks for: its path, its parameters, the type of its answer, its body.
+//! Request parsing: path, query parameters, `Accept` header and body.
 
 mod accept;
 mod body;

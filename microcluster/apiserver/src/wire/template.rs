@@ -1,4 +1,4 @@
-//! Texts with values of an object in them: `{.status.readyReplicas|0}/{.spec.replicas}`.
+//! String templates with object fields, such as `{.status.readyReplicas|0}/{.spec.replicas}`.
 
 use serde_json::Value;
 

@@ -1,15 +1,15 @@
-//! The types of Kubernetes' own kinds: each field with its name in JSON, its number in protobuf, and how patches merge
-//! it. Protobuf, schemas, patches and defaults all read this table.
+//! The type table of the built-in kinds: each field's JSON name, protobuf number and patch strategy. Protobuf, schemas,
+//! patches and defaults all use it.
 //!
-//! `write-types.py` writes `types/types.txt`. A line `[apps/v1]` begins the types of a group in one version, a line
-//! with a name begins a type, and each indented line is a field:
+//! `write-types.py` generates `types/types.txt`. A line such as `[apps/v1]` starts a group version, a line with a name
+//! starts a type, and each indented line is a field:
 //!
 //! ```text
 //! 6 ports []ContainerPort keys=containerPort,protocol merge=containerPort
 //! ```
 //!
-//! A field has a number, a name, a type and marks. The name `-` stands for a message whose fields JSON has in the
-//! surrounding object. Before the type, `*` makes it optional, `[]` a list, and `{}` a map.
+//! A field has a number, a name, a type and markers. The name `-` marks a message that is inlined in JSON. The type
+//! prefix `*` means optional, `[]` a list, and `{}` a map.
 
 mod canonical;
 

@@ -1,4 +1,4 @@
-//! The forms of names, labels and annotations.
+//! Syntax checks for names, labels and annotations.
 
 /// A part of a host name: small letters, digits, hyphens.
 pub(crate) fn is_dns_label(text: &str) -> bool {

@@ -1,4 +1,4 @@
-//! Calls a webhook: JSON over HTTPS, with bounds on time, size and the number of calls.
+//! Calls webhooks with JSON over HTTPS, and limits their duration, response size and concurrency.
 
 use std::error::Error;
 use std::sync::OnceLock;
@@ -37,7 +37,7 @@ pub(crate) struct Endpoint {
 /// Why a call has no result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
-    #[error("{CALLS_MAX} requests wait for this webhook already; try again")]
+    #[error("{CALLS_MAX} requests are already waiting for this webhook; try again")]
     Busy,
     #[error("{0}")]
     Failed(String),
@@ -60,7 +60,7 @@ impl Endpoint {
         let _call = self.calls.try_acquire().map_err(|_| CallError::Busy)?;
         let answer = without_place(tokio::time::timeout(timeout, self.post(url, review, timeout))).await;
         // Programs look for the words of Go.
-        let late = |_| Err(format!("context deadline exceeded: no answer within {} s", timeout.as_secs()));
+        let late = |_| Err(format!("context deadline exceeded: no response within {} s", timeout.as_secs()));
         answer.unwrap_or_else(late).map_err(|reason| CallError::Failed(format!("Post \"{url}\": {reason}")))
     }
 
@@ -72,10 +72,10 @@ impl Endpoint {
         let (head, body) = client.start(request).await.map_err(|error| causes(&error))?.into_parts();
         let body = to_bytes(Body::new(body), ANSWER_BYTES_MAX).await.map_err(|error| causes(&error))?;
         if !head.status.is_success() {
-            return Err(format!("the answer is {}: {:.200}", head.status, String::from_utf8_lossy(&body).trim()));
+            return Err(format!("the response is {}: {:.200}", head.status, String::from_utf8_lossy(&body).trim()));
         }
         worker::announce(body.len()).await;
-        serde_json::from_slice(&body).map_err(|error| format!("the answer is no JSON: {error}"))
+        serde_json::from_slice(&body).map_err(|error| format!("the response is not valid JSON: {error}"))
     }
 }
 
@@ -105,10 +105,10 @@ fn url(config: &Value) -> Result<Uri, FieldError> {
 }
 
 fn client(bundle: &str) -> Result<Web, String> {
-    let bundle = STANDARD.decode(bundle).map_err(|error| format!("the caBundle is no Base64: {error}"))?;
+    let bundle = STANDARD.decode(bundle).map_err(|error| format!("the caBundle is not valid base64: {error}"))?;
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(&bundle).flatten().collect();
     if certificates.is_empty() && !bundle.is_empty() {
-        return Err("the caBundle has no certificate in PEM".into());
+        return Err("the caBundle contains no PEM certificate".into());
     }
     Web::trusting(certificates)
 }

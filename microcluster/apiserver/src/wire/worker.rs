@@ -1,4 +1,4 @@
-//! Leaves the threads of the runtime to others while a request computes much: a small machine has one such thread.
+//! Keeps CPU-heavy requests from blocking the runtime, which has only one worker thread on a small machine.
 
 use std::cell::Cell;
 use std::future::poll_fn;

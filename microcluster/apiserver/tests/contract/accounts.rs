@@ -1,4 +1,4 @@
-//! Service accounts: programs that sign in with a token.
+//! Service accounts and token authentication.
 
 use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster_apiserver::ApiServer;

@@ -1,4 +1,4 @@
-//! The audit log in the form of Kubernetes.
+//! The audit log in the Kubernetes format.
 
 use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster_apiserver::{ApiServer, AuditPolicy};

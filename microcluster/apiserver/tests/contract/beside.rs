@@ -1,4 +1,4 @@
-//! Resources and layers of a product on the address of the API server, and its roles on other servers.
+//! Application routes and layers on the API server's address, and RBAC on other servers.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Requests for client certificates.
+//! Certificate signing requests.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -48,7 +48,7 @@ async fn an_approved_certificate_signs_in_until_it_is_revoked() {
         request(&api, &key, group).await;
     }
     assert_eq!([approve(&api, "admins").await, approve(&api, "staff").await], [200, 200]);
-    assert!(outcome(&api, "admins", "/status/conditions/1/message").await.contains("no admins"));
+    assert!(outcome(&api, "admins", "/status/conditions/1/message").await.contains("cannot create admins"));
     let certificate = STANDARD.decode(outcome(&api, "staff", "/status/certificate").await).expect("Base64");
     let identity = Identity::new(String::from_utf8(certificate).expect("PEM"), key.serialize_pem());
     let ann = Api::with_identity(member, address, &identity);

@@ -1,4 +1,4 @@
-//! Owners and their dependents.
+//! Garbage collection of dependents.
 
 use futures_util::future::join_all;
 use microcluster::db::Consistency;

@@ -1,5 +1,5 @@
-//! Compares answers, without what differs between two right servers: times, wording, and the values of uids and
-//! versions, of which only the equality counts.
+//! Compares responses, ignoring what may differ between correct servers: timestamps, wording, and the values of UIDs
+//! and resource versions, for which only equality matters.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,4 +1,4 @@
-//! Kinds whose versions a webhook converts.
+//! Conversion webhooks.
 
 use http_body_util::BodyExt as _;
 use microcluster::testing::eventually;

@@ -1,4 +1,4 @@
-//! Which definitions are refused for the cost of their rules. The verdicts and factors are those of Kubernetes 1.34.
+//! CEL cost limits on CRDs. The expected results and factors come from Kubernetes 1.34.
 
 use microcluster_apiserver::Schema;
 use serde_json::{Value, json};

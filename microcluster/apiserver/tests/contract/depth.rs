@@ -1,4 +1,4 @@
-//! Objects that are nested deep: none is stored that cannot be read again, and those of earlier releases can be.
+//! Deeply nested objects: every stored object can be read back, including those from earlier releases.
 
 use microcluster::testing::eventually;
 use microcluster_apiserver::Limits;

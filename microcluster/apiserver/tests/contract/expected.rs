@@ -1,4 +1,4 @@
-//! What clients of Kubernetes expect of a cluster and of its answers, beside the recorded requests.
+//! Behaviour that Kubernetes clients expect and that the recorded requests do not cover.
 
 use microcluster::testing::eventually;
 use microcluster_apiserver::Limits;

@@ -1,4 +1,4 @@
-//! Objects and definitions of the largest size that clients rely on.
+//! The largest objects and CRDs that clients rely on.
 
 use microcluster_apiserver::Limits;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Sends recorded requests, and compares the answers with those of Kubernetes 1.37.
+//! Replays recorded requests, and compares the responses with those of Kubernetes 1.37.
 
 #![allow(clippy::expect_used)]
 

@@ -1,4 +1,4 @@
-//! Several members, and more objects than one read has.
+//! Multi-member clusters, and lists that span several reads.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,4 +1,4 @@
-//! What dashboards and load balancers ask.
+//! Metrics and health endpoints for dashboards and load balancers.
 
 use http_body_util::BodyExt;
 use microcluster::axum::body::Bytes;

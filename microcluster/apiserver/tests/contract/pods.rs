@@ -1,4 +1,4 @@
-//! What a pod gets from its service account, and what becomes of a pod without its owner.
+//! Service account injection into pods, and pods whose owner is deleted.
 
 use microcluster::testing::eventually;
 use serde_json::{Value, json};

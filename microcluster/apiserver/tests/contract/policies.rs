@@ -1,4 +1,4 @@
-//! Admission policies in CEL.
+//! CEL admission policies.
 
 use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster_apiserver::ApiServer;

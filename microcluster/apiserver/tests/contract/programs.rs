@@ -1,4 +1,4 @@
-//! What programs that were written for Kubernetes rely on.
+//! Behaviour that existing Kubernetes clients and operators rely on.
 
 use microcluster::client::Message;
 use microcluster::testing::eventually;

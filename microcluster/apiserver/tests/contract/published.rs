@@ -1,5 +1,5 @@
-//! The definitions that nine projects have published, and objects of their kinds. They are too large for this
-//! repository: the folder `shared` beside it has them, or another one that `PUBLISHED_DEFINITIONS` names.
+//! CRDs published by nine projects, and objects of those kinds. They are too large for this repository, so the test
+//! reads them from the sibling directory `shared`, or from the directory in `PUBLISHED_DEFINITIONS`.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Quotas, also with many clients on three members.
+//! Resource quotas, including concurrent clients on three members.
 
 use std::collections::HashMap;
 use std::sync::Arc;

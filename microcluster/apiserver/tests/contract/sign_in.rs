@@ -1,4 +1,4 @@
-//! A product that says itself who sends a request, and what users may do.
+//! Custom authenticators and authorizers.
 
 use microcluster::testing::{Cluster, address_free};
 use microcluster_apiserver::{ApiServer, Question, Requester, SignIn, Verdict};

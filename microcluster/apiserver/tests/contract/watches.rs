@@ -1,4 +1,4 @@
-//! Watches: where they can begin, and when they end. And the limits of requests.
+//! Watch resumption and timeouts, and request limits.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};

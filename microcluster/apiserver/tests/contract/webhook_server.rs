@@ -1,4 +1,4 @@
-//! The server of a webhook, on loopback.
+//! A webhook server on loopback.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Admission webhooks, also those that fail.
+//! Admission webhooks, including their failures.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -112,10 +112,10 @@ async fn a_broken_webhook_is_named_and_can_be_removed() {
     let path = format!("{MUTATING}/shop");
     for (index, (called, failure)) in [
         ("/deny", (403, "denied the request")),
-        ("/wrong-patch", (500, "its patch does not fit")),
-        ("/nonsense", (500, "the answer is no JSON")),
+        ("/wrong-patch", (500, "its patch cannot be applied")),
+        ("/nonsense", (500, "the response is not valid JSON")),
         ("/other-uid", (500, "`kubectl edit mutatingwebhookconfiguration shop`")),
-        ("/hang", (500, "no answer within 1 s")),
+        ("/hang", (500, "no response within 1 s")),
         ("/check", (500, "invalid peer certificate")),
     ]
     .into_iter()

@@ -1,5 +1,5 @@
-//! Messages that programs look into where the status does not tell them enough. They are those of Kubernetes, to the
-//! letter.
+//! Error messages that clients match on when the status code is not enough. They must be identical to those of
+//! Kubernetes.
 
 use microcluster::testing::eventually;
 use microcluster_apiserver::Limits;

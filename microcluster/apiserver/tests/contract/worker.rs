@@ -1,4 +1,4 @@
-//! Requests with much to compute leave the threads of the runtime to others.
+//! CPU-heavy requests do not block the runtime.
 
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! Kubernetes' own kinds, on a server that serves them.
+//! The built-in Kubernetes kinds.
 
 use futures_util::future::join_all;
 use microcluster::testing::{Cluster, address_free, eventually};

@@ -1,4 +1,4 @@
-//! Rules of the product: they see each change, complete it or refuse it.
+//! Application admission rules, which mutate or reject writes.
 
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, CustomResourceExt};

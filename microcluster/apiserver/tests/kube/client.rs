@@ -1,4 +1,4 @@
-//! The typed client and its watcher, in the process and over TLS.
+//! The typed client and its watcher, in-process and over TLS.
 
 use std::pin::pin;
 
@@ -101,7 +101,7 @@ async fn clients_cannot_change_the_definition_of_the_product() {
     let definitions: Api<CustomResourceDefinition> = Api::all(client);
     let name = Host::crd_name();
     let refused = definitions.delete(name, &DeleteParams::default()).await.expect_err("a refusal");
-    assert!(refused.to_string().contains("belongs to the product"), "{refused}");
+    assert!(refused.to_string().contains("is managed by the application"), "{refused}");
     let label = Patch::Merge(json!({"metadata": {"labels": {"a": "b"}}}));
     definitions.patch(name, &PatchParams::default(), &label).await.expect("a label changes nothing of the kind");
     let scope = Patch::Merge(json!({"spec": {"names": {"shortNames": ["h"]}}}));
@@ -147,7 +147,7 @@ async fn two_modules_cannot_have_one_kind() {
         (builder.clone(), "the module inventory has a part for another module"),
         (
             builder.module(ApiServer::new().definition(Host::crd())),
-            "the modules apiserver and inventory both have the kind hosts.fleet.example",
+            "the modules apiserver and inventory both register the kind hosts.fleet.example",
         ),
     ] {
         let refused = builder.start().await.map(drop).expect_err("a refusal").to_string();

@@ -1,4 +1,4 @@
-//! A controller as a task of the leader: one binary is the whole control plane.
+//! A controller that runs as a leader task, so that one binary is the whole control plane.
 
 use std::future::ready;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! Programs with the `kube` crate: clients and controllers in the process and over the network, rules of the product,
-//! and rights.
+//! Tests with the `kube` crate: in-process and remote clients, controllers, admission rules and RBAC.
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 

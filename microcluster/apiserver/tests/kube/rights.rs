@@ -1,4 +1,4 @@
-//! Who may do what: users, verbs and kinds.
+//! RBAC by user, verb and kind.
 
 use std::pin::pin;
 use std::time::Duration;

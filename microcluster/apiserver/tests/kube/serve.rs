@@ -1,4 +1,4 @@
-//! Kinds that the product answers for itself.
+//! Kinds whose objects the application provides.
 
 use std::pin::pin;
 use std::time::Duration;

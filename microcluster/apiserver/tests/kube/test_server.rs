@@ -1,4 +1,4 @@
-//! The server for the tests of operators.
+//! `TestServer`, the API server for operator tests.
 
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::config::{KubeConfigOptions, Kubeconfig};

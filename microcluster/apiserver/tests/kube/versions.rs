@@ -1,4 +1,4 @@
-//! A kind in two versions, which the product converts.
+//! A kind with two versions and conversion functions.
 
 use std::pin::pin;
 

@@ -1,4 +1,4 @@
-//! Calls of functions and operators.
+//! Type-checks function and operator calls.
 
 use super::sizes::result_size;
 use super::{Call, Checker, Node, NodeKind};
@@ -44,7 +44,7 @@ impl Checker<'_> {
         nodes.extend(arguments?);
         let is_for_admission = self.environment.is_for_admission;
         if functions::is_for_admission(name) && !is_for_admission {
-            return Err(expression.error(format!("'{name}' is only for the rules of admission")));
+            return Err(expression.error(format!("'{name}' is only available in admission rules")));
         }
         resolve(expression, (name, receiver.is_some()), nodes, if is_for_admission { no_overload } else { refusal })
     }
@@ -83,7 +83,7 @@ fn resolve(
 
 fn refusal(name: &str, method: bool, types: &[Type]) -> String {
     if functions::named(name, method).next().is_none() {
-        return format!("there is no {} '{name}'", if method { "method" } else { "function" });
+        return format!("unknown {} '{name}'", if method { "method" } else { "function" });
     }
     match types {
         [] => format!("'{name}' takes arguments"),

@@ -1,4 +1,4 @@
-//! What a checked rule costs at most, in the units of Kubernetes.
+//! Estimates the worst-case cost of a checked rule, in Kubernetes cost units.
 
 use super::{Call, Loop, LoopKind, Node, NodeKind};
 use crate::cost::{Cost, Size};

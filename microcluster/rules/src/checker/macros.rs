@@ -1,4 +1,4 @@
-//! Macros: calls whose arguments are not values but expressions, such as `list.all(x, x > 0)`.
+//! Macros: calls whose arguments are unevaluated expressions, such as `list.all(x, x > 0)`.
 
 use std::sync::Arc;
 
@@ -79,7 +79,7 @@ impl Checker<'_> {
             Kind::List(list) => (list.element.clone(), Type::any()),
             Kind::Map(map) => (map.key.clone(), map.value.clone()),
             Kind::Dyn | Kind::Free => (Type::any(), Type::any()),
-            _ => return Err(expression.error(format!("{} has no elements", range.result))),
+            _ => return Err(expression.error(format!("{} is not iterable", range.result))),
         };
         let (first, second) = (self.part(&range, first), self.part(&range, second));
         let before = self.locals.len();
@@ -143,7 +143,7 @@ impl Checker<'_> {
         let value = match &optional.result.kind {
             Kind::Optional(value) => (**value).clone(),
             Kind::Dyn => Type::any(),
-            _ => return Err(expression.error(format!("{} is no optional", optional.result))),
+            _ => return Err(expression.error(format!("{} is not an optional", optional.result))),
         };
         self.locals.push(Local { name: variable_name(variable)?.into(), value, is_made: true });
         let checked = self.check(result);
@@ -162,6 +162,6 @@ impl Checker<'_> {
 fn variable_name(variable: &Expression) -> Result<&str, CompileError> {
     match &variable.kind {
         ExpressionKind::Name(name) => Ok(name),
-        _ => Err(variable.error("a macro needs the name of a variable here")),
+        _ => Err(variable.error("expected a variable name")),
     }
 }

@@ -1,4 +1,4 @@
-//! The checked tree of a rule: what runs.
+//! The type-checked syntax tree that the evaluator runs.
 
 use crate::Pattern;
 use crate::functions::Function;

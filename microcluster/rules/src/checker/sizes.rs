@@ -1,4 +1,4 @@
-//! How large the result of a function may be, for the estimate of what follows.
+//! Upper bounds on the size of function results, for cost estimation.
 
 use super::{Node, NodeKind};
 use crate::cost::{Size, joined, size_of};

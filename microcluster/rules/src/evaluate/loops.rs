@@ -1,4 +1,4 @@
-//! Macros that go through a list or map.
+//! Comprehension macros, which iterate over a list or map.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
-//! What only the rules of admission have: questions to the authorizer, and keys in JSON patches.
+//! Functions available only in admission rules: authorizer checks and JSON Patch key escaping.
 //!
-//! A question is a map. Each method adds an entry, and `check` passes the map to the caller of the rule.
+//! An authorizer check is a map. Each method adds an entry, and `check` passes the map to the rule's caller.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

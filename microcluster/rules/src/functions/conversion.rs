@@ -1,4 +1,4 @@
-//! Functions that make a value of another type.
+//! Type conversion functions.
 
 use super::{Arguments, Row};
 use crate::EvaluationError;
@@ -49,7 +49,8 @@ pub(super) const CONVERSIONS: &[Row] = &[
     ("string(uint) -> string", Fixed, |a| Ok(Value::text(a.uint(0)?.to_string()))),
     ("string(double) -> string", Fixed, |a| Ok(Value::text(double(a.double(0)?)))),
     ("string(bytes) -> string", Read, |a| {
-        let text = std::str::from_utf8(a.bytes(0)?).map_err(|_| EvaluationError::invalid("the bytes are no text"))?;
+        let text =
+            std::str::from_utf8(a.bytes(0)?).map_err(|_| EvaluationError::invalid("the bytes are not valid UTF-8"))?;
         Ok(Value::text(text))
     }),
     ("string(timestamp) -> string", Fixed, |a| Ok(Value::text(a.timestamp(0)?.to_string()))),
@@ -83,7 +84,7 @@ fn unreadable_argument(a: &Arguments<'_, '_>, wanted: &str) -> EvaluationError {
 
 fn unreadable(text: &str, wanted: &str) -> EvaluationError {
     let start: String = text.chars().take(40).collect();
-    EvaluationError::invalid(format!("'{start}' is no {wanted}"))
+    EvaluationError::invalid(format!("'{start}' is not a valid {wanted}"))
 }
 
 /// The shortest text that reads as this number. Very large and small numbers have an exponent.

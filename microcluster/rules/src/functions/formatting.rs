@@ -1,4 +1,4 @@
-//! `'%s has %d'.format([name, count])`.
+//! String formatting: `'%s has %d'.format([name, count])`.
 
 use super::texts::quote;
 use super::{Arguments, Row, conversion};
@@ -21,7 +21,7 @@ fn format<'a>(a: &mut Arguments<'a, '_>) -> Result<Value<'a>, EvaluationError> {
         }
         let (precision, clause) = precision(clause)?;
         let mut letters = clause.chars();
-        let letter = letters.next().ok_or_else(|| EvaluationError::invalid("a format ends with '%'"))?;
+        let letter = letters.next().ok_or_else(|| EvaluationError::invalid("the format string ends with '%'"))?;
         let value = values.get(used).ok_or(EvaluationError::OutOfBounds(used as i64))??;
         let written = write(letter, precision, &value)?;
         a.budget.spend(written.len() as u64 / 10)?;
@@ -31,7 +31,7 @@ fn format<'a>(a: &mut Arguments<'a, '_>) -> Result<Value<'a>, EvaluationError> {
     }
     match values.len() - used {
         0 => Ok(Value::text(text + rest)),
-        more => Err(EvaluationError::invalid(format!("a format has no place for {more} of its values"))),
+        more => Err(EvaluationError::invalid(format!("the format string leaves {more} of its arguments unused"))),
     }
 }
 
@@ -40,7 +40,7 @@ fn precision(clause: &str) -> Result<(usize, &str), EvaluationError> {
     let Some(clause) = clause.strip_prefix('.') else { return Ok((6, clause)) };
     let length = clause.bytes().take_while(u8::is_ascii_digit).count();
     let places = clause[..length].parse().ok().filter(|places| *places <= 100);
-    let places = places.ok_or_else(|| EvaluationError::invalid("a format has no valid number of decimal places"))?;
+    let places = places.ok_or_else(|| EvaluationError::invalid("the format string has an invalid precision"))?;
     Ok((places, &clause[length..]))
 }
 
@@ -63,7 +63,7 @@ fn write(letter: char, precision: usize, value: &Value<'_>) -> Result<String, Ev
         ('d' | 'f' | 'e' | 'b' | 'o' | 'x' | 'X', value) => {
             return Err(EvaluationError::invalid(format!("'%{letter}' does not take {}", value.type_name())));
         }
-        _ => return Err(EvaluationError::invalid(format!("a format has no clause '%{letter}'"))),
+        _ => return Err(EvaluationError::invalid(format!("unknown format clause '%{letter}'"))),
     };
     Ok(text)
 }

@@ -1,4 +1,4 @@
-//! Formats that rules check texts with: `format.dns1123Label().validate(name)`.
+//! Named string formats: `format.dns1123Label().validate(name)`.
 
 use super::Row;
 use crate::cost::Cost::*;
@@ -16,7 +16,7 @@ pub(crate) struct NamedFormat {
 const LABEL: &str = "at most 63 lower case letters, digits and '-', with a letter or digit at both ends";
 const SUBDOMAIN: &str = "at most 253 lower case letters, digits, '-' and '.', with a letter or digit around each '.'";
 const OLD_LABEL: &str = "at most 63 lower case letters, digits and '-', with a letter first and no '-' at the end";
-const PREFIX: &str = "the beginning of a name of lower case letters, digits and '-'";
+const PREFIX: &str = "a name prefix of lower case letters, digits and '-'";
 const QUALIFIED: &str = "a name of at most 63 letters, digits, '-', '_' and '.', after a domain and '/' if it has one";
 const LABEL_VALUE: &str = "empty, or at most 63 letters, digits, '-', '_' and '.', with a letter or digit at both ends";
 

@@ -35,5 +35,5 @@ fn ip(text: &str) -> Result<std::net::IpAddr, EvaluationError> {
 }
 
 fn cidr(text: &str) -> Result<Cidr, EvaluationError> {
-    Cidr::parse(text).ok_or_else(|| EvaluationError::invalid(format!("'{text:.40}' is no network")))
+    Cidr::parse(text).ok_or_else(|| EvaluationError::invalid(format!("'{text:.40}' is not a valid CIDR")))
 }

@@ -1,4 +1,4 @@
-//! Values that may be missing.
+//! Functions on optional values.
 
 use super::{Arguments, Row};
 use crate::EvaluationError;

@@ -1,4 +1,4 @@
-//! Amounts with a unit, such as `1.5Gi`.
+//! Functions on Kubernetes quantities, such as `1.5Gi`.
 
 use super::{Arguments, Row};
 use crate::EvaluationError;
@@ -9,7 +9,7 @@ use crate::value::quantity::Quantity;
 pub(super) const QUANTITIES: &[Row] = &[
     ("isQuantity(string) -> bool", Read, |a| Ok(Value::Bool(Quantity::parse(a.text(0)?).is_some()))),
     ("quantity(string) -> quantity", Read, |a| {
-        let invalid = || EvaluationError::invalid(format!("'{:.40}' is no quantity", a.text(0).unwrap_or_default()));
+        let invalid = || EvaluationError::invalid(format!("'{:.40}' is not a quantity", a.text(0).unwrap_or_default()));
         Quantity::parse(a.text(0)?).map(Value::Quantity).ok_or_else(invalid)
     }),
     ("sign(quantity) -> int", Fixed, |a| Ok(Value::Int(a.quantity(0)?.sign()))),

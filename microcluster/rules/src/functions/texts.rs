@@ -1,4 +1,4 @@
-//! Functions over texts. Positions count characters.
+//! String functions. Indexes count characters, not bytes.
 
 use super::{Arguments, Row};
 use crate::EvaluationError;

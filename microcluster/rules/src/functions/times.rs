@@ -1,4 +1,4 @@
-//! Parts of timestamps and durations.
+//! Accessors for timestamps and durations.
 
 use jiff::civil::DateTime;
 
@@ -41,7 +41,7 @@ fn calendar<'a>(a: &Arguments<'a, '_>, part: fn(DateTime) -> i64) -> Result<Valu
         return Ok(Value::Int(part(time.in_utc())));
     }
     let zone = a.text(1)?;
-    let unknown = || EvaluationError::invalid(format!("there is no time zone '{zone:.40}'"));
+    let unknown = || EvaluationError::invalid(format!("unknown time zone '{zone:.40}'"));
     time.in_zone(zone).map(|time| Value::Int(part(time))).ok_or_else(unknown)
 }
 

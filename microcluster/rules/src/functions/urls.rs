@@ -1,4 +1,4 @@
-//! The parts of URLs.
+//! URL functions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

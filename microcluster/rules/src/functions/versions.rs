@@ -27,7 +27,7 @@ pub(super) const VERSIONS: &[Row] = &[
 fn parse<'a>(a: &Arguments<'a, '_>, lenient: bool) -> Result<Value<'a>, EvaluationError> {
     let text = a.text(0)?;
     let version = if lenient { complete(text).parse::<Version>() } else { text.parse() };
-    let invalid = |_| EvaluationError::invalid(format!("'{text:.40}' is no version"));
+    let invalid = |_| EvaluationError::invalid(format!("'{text:.40}' is not a semantic version"));
     version.map(|version| Value::Semver(Arc::new(version))).map_err(invalid)
 }
 

@@ -1,4 +1,4 @@
-//! Equality and order of values.
+//! Equality and ordering of values.
 
 use std::cmp::Ordering;
 

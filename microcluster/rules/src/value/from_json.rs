@@ -1,4 +1,4 @@
-//! Reads a JSON value as the type that is declared for it.
+//! Converts a JSON value to its declared type.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

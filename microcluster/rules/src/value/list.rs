@@ -1,4 +1,4 @@
-//! Lists: of JSON values, or of values that a rule made.
+//! Lists, backed by JSON or by computed values.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Maps and objects: of JSON values, or of values that a rule made.
+//! Maps and objects, backed by JSON or by computed values.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

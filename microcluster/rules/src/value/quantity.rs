@@ -1,4 +1,4 @@
-//! Amounts with a unit, such as `1.5Gi` or `200m`.
+//! Kubernetes quantities, such as `1.5Gi` or `200m`.
 
 use std::fmt;
 

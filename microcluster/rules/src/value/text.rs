@@ -1,4 +1,4 @@
-//! A text that is cheap to copy.
+//! A string that is cheap to clone.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Points in time and lengths of time.
+//! Timestamps and durations.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The parts of a URL, as they are written.
+//! Splits a URL into its components, without normalizing them.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What happens to the dependents of an owner that goes.
+//! Cascading deletion: handles the dependents of a deleted owner.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Answers the requests that name no object: the version, discovery, and the documents of OpenAPI.
+//! Handles version, discovery and OpenAPI requests.
 
 use microcluster::axum::http::header::ACCEPT;
 use serde_json::{Value, json};

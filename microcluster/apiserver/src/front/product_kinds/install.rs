@@ -1,4 +1,4 @@
-//! Writes the definitions of the product, as a client would.
+//! Installs the application's CRDs through the API, like any other client.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -60,7 +60,7 @@ pub(super) async fn install(
         };
         match status {
             StatusCode::OK | StatusCode::CREATED => {
-                tracing::info!(kind = name(&product_kind.definition), "the cluster has the definition of this release");
+                tracing::info!(kind = name(&product_kind.definition), "installed the CRD of this release");
             }
             // Another member was quicker.
             StatusCode::CONFLICT => {}
@@ -73,7 +73,7 @@ pub(super) async fn install(
             }
         }
     }
-    Err(Failure::unavailable(format!("the definition {} changes all the time", name(&product_kind.definition))))
+    Err(Failure::unavailable(format!("the CRD {} keeps changing concurrently", name(&product_kind.definition))))
 }
 
 /// A definition of a client can have taken a name before.
@@ -105,7 +105,7 @@ async fn call(
     body: Value,
 ) -> Result<(StatusCode, Value)> {
     let body = if body.is_null() { Body::empty() } else { Body::from(body.to_string()) };
-    let wrong = |error: &dyn std::fmt::Display| Failure::internal(format!("cannot ask the API server: {error}"));
+    let wrong = |error: &dyn std::fmt::Display| Failure::internal(format!("cannot call the API server: {error}"));
     let request = Request::builder().method(method).uri(path).body(body).map_err(|error| wrong(&error))?;
     let (parts, body) = request.into_parts();
     let response = worker::spare(handler::serve(service, state, Path::parse(path), parts, body)).await;

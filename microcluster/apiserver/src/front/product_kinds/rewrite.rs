@@ -1,4 +1,4 @@
-//! Writes the objects of earlier releases anew, in the version that new objects are stored in.
+//! Storage version migration: rewrites objects from earlier releases in the current storage version.
 
 use microcluster::State;
 
@@ -29,7 +29,7 @@ pub(super) async fn rewrite(service: &Service, state: &State, resource: &str) ->
         store.replace_all(new).await?;
     }
     if count > 0 {
-        tracing::info!(resource, count, version = served.api_version(), "objects are stored in another version now");
+        tracing::info!(resource, count, version = served.api_version(), "migrated objects to the storage version");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The certificates that a test server makes for itself and its admin.
+//! Generates the test server's TLS certificate and its admin's client certificate.
 
 use std::net::IpAddr;
 

@@ -1,5 +1,5 @@
-//! The listener of a test server. The daemon knows a client certificate by its fingerprint, but tests make users by
-//! signing certificates with an authority of their own.
+//! The test server's TLS listener. The daemon identifies client certificates by fingerprint, whereas tests create users
+//! by signing certificates with their own CA.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub(super) async fn serve(socket: TcpListener, tls: TlsAcceptor, state: State) {
         let (tls, state) = (tls.clone(), state.clone());
         connections.spawn(async move {
             if let Err(error) = converse(stream, tls, state).await {
-                tracing::debug!(%error, "a connection to the test server has failed");
+                tracing::debug!(%error, "a connection to the test server failed");
             }
         });
     }

@@ -1,4 +1,4 @@
-//! The webhook that a definition names for the conversion of its objects.
+//! Calls the conversion webhook of a CRD.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ impl ConversionWebhook {
 
     /// What is wrong with the webhook in the definition.
     pub fn errors(&self) -> impl Iterator<Item = FieldError> {
-        let versions = || FieldError::new("conversionReviewVersions", Cause::Required, "must have v1 or v1beta1");
+        let versions = || FieldError::new("conversionReviewVersions", Cause::Required, "must include v1 or v1beta1");
         let errors = self.endpoint.error().into_iter().chain(self.review_version.is_none().then(versions));
         errors.map(|error| error.within("spec.conversion.webhook"))
     }
@@ -59,18 +59,18 @@ impl ConversionWebhook {
         let answer = self.endpoint.call(&review, TIMEOUT).await?;
         let response = &answer["response"];
         if !response.is_object() || (version == "v1" && response["uid"] != uid) {
-            return wrong("the answer has no response with the uid of the request".into());
+            return wrong("response.uid does not match the request".into());
         }
         if response["result"]["status"] != "Success" {
             return wrong(response["result"]["message"].as_str().unwrap_or("the result is not Success").into());
         }
         let (sent, converted) = (items(&review["request"]["objects"]), items(&response["convertedObjects"]));
         if converted.len() != sent.len() {
-            return wrong(format!("the answer has {} objects, and the request {}", converted.len(), sent.len()));
+            return wrong(format!("the response has {} objects, expected {}", converted.len(), sent.len()));
         }
         let accept = |(before, after): (&Value, &Value)| {
             if after["apiVersion"] != to || after["kind"] != before["kind"] || name(after) != name(before) {
-                return Err(CallError::Failed(format!("the answer does not have {:?} in {to}", name(before))));
+                return Err(CallError::Failed(format!("the response does not contain {:?} in {to}", name(before))));
             }
             let mut after = after.clone();
             keep_metadata(json!({"metadata": before["metadata"]}), &mut after);

@@ -1,4 +1,4 @@
-//! The kinds that need no definition in the database, read from the table of kinds.
+//! Loads the built-in kinds, which need no stored CRD, from the kind table.
 
 mod autoscaler;
 mod cells;

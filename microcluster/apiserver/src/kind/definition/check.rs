@@ -1,4 +1,4 @@
-//! Completes definitions, and checks what their own schema cannot say.
+//! Applies defaults to CRDs, and validates the constraints that the CRD schema cannot express.
 
 use std::collections::BTreeSet;
 
@@ -37,26 +37,30 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
         refuse("metadata.name", Cause::Invalid, "must be spec.names.plural, a dot and spec.group");
     }
     if old.is_none() && builtin.has(text(definition, "/metadata/name")) {
-        refuse("metadata.name", Cause::Forbidden, "the server has this kind without a definition");
+        refuse("metadata.name", Cause::Forbidden, "conflicts with a built-in kind");
     }
     if !is_dns_name(group) || !group.contains('.') {
         refuse("spec.group", Cause::Invalid, "must be a domain of your own, such as shop.example");
     }
     for (field, name) in [("plural", &names.plural), ("singular", &names.singular)] {
         if !is_dns_label(name) {
-            refuse(&format!("spec.names.{field}"), Cause::Invalid, "must have small letters, digits and hyphens");
+            refuse(
+                &format!("spec.names.{field}"),
+                Cause::Invalid,
+                "must consist of lowercase letters, digits and hyphens",
+            );
         }
     }
     for (field, name) in [("kind", &names.kind), ("listKind", &names.list)] {
         if !is_dns_label(&name.to_lowercase()) {
-            refuse(&format!("spec.names.{field}"), Cause::Invalid, "must have letters, digits and hyphens");
+            refuse(&format!("spec.names.{field}"), Cause::Invalid, "must consist of letters, digits and hyphens");
         }
     }
     if names.kind == names.list {
         refuse("spec.names.listKind", Cause::Invalid, "must differ from spec.names.kind");
     }
     for (index, short) in names.short.iter().enumerate().filter(|(_, short)| !is_dns_label(short)) {
-        let message = format!("{short:?} must have small letters, digits and hyphens");
+        let message = format!("{short:?} must consist of lowercase letters, digits and hyphens");
         refuse(&format!("spec.names.shortNames[{index}]"), Cause::Invalid, &message);
     }
     if spec["preserveUnknownFields"] == true {
@@ -66,7 +70,7 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
     let webhook = &spec["conversion"]["webhook"];
     match text(spec, "/conversion/strategy") {
         "None" if webhook.is_null() => {}
-        "None" => refuse("spec.conversion.webhook", Cause::Forbidden, "is for the strategy Webhook"),
+        "None" => refuse("spec.conversion.webhook", Cause::Forbidden, "requires the strategy Webhook"),
         "Webhook" => {
             let faults = ConversionWebhook::of(definition).map(|webhook| webhook.errors().collect::<Vec<_>>());
             faults.into_iter().flatten().for_each(|fault| refuse(&fault.field, fault.cause, &fault.message));
@@ -83,7 +87,7 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
     let stored = definition["status"]["storedVersions"].as_array().into_iter().flatten();
     for version in stored.filter_map(Value::as_str).filter(|name| before.contains(*name) && !after.contains(*name)) {
         let message = format!(
-            "must have {version}, because objects can be stored in it: write them all anew, and take it out of \
+            "must include {version}, because objects may be stored in it: rewrite them all, and remove it from \
              status.storedVersions first"
         );
         refuse("spec.versions", Cause::Invalid, &message);
@@ -113,10 +117,10 @@ fn check_versions(spec: &Value, refuse: &mut impl FnMut(&str, Cause, &str)) {
     for (index, version) in versions.iter().enumerate() {
         let (name, field) = (text(version, "/name"), format!("spec.versions[{index}].name"));
         if !is_dns_label(name) {
-            refuse(&field, Cause::Invalid, "must have small letters, digits and hyphens, such as v1beta1");
+            refuse(&field, Cause::Invalid, "must be lowercase letters, digits and hyphens, such as v1beta1");
         }
         if !names.insert(name) {
-            refuse(&field, Cause::Duplicate, "there is another version of this name");
+            refuse(&field, Cause::Duplicate, "another version has the same name");
         }
     }
 }

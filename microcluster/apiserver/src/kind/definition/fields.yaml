@@ -1,4 +1,4 @@
-# What types.txt does not say about the fields of Kubernetes' types: keywords of a schema, by group, type and field.
+# Schema keywords of built-in types that types.txt lacks, by group, type and field.
 # `$` stands for the type itself. Defaults that depend on other fields are in store/kinds/defaults.rs.
 
 admissionregistration.k8s.io/v1:
@@ -100,15 +100,15 @@ certificates.k8s.io/v1:
     maxExpirationSeconds: {default: 86400, minimum: 3600, maximum: 7862400}
 
 coordination.k8s.io/v1:
-  Lease: {$: {description: "Which of several programs leads, and until when"}, spec: {description: The lease}}
+  Lease: {$: {description: "A time-limited lock, used for leader election"}, spec: {description: The lease}}
   LeaseSpec:
-    acquireTime: {description: When the holder got the lease}
-    holderIdentity: {description: The program that has the lease}
-    leaseDurationSeconds: {description: How long the others wait after renewTime, minimum: 1}
-    leaseTransitions: {description: How often the holder has changed, minimum: 0}
-    preferredHolder: {description: The program that should get the lease next}
-    renewTime: {description: When the holder renewed it last}
-    strategy: {description: "How the holder is chosen, if programs coordinate that"}
+    acquireTime: {description: When the holder acquired the lease}
+    holderIdentity: {description: The identity of the current holder}
+    leaseDurationSeconds: {description: How long candidates wait after renewTime, minimum: 1}
+    leaseTransitions: {description: The number of times the holder has changed, minimum: 0}
+    preferredHolder: {description: The candidate that should get the lease next}
+    renewTime: {description: When the holder last renewed the lease}
+    strategy: {description: The strategy for coordinated leader election}
 
 discovery.k8s.io/v1:
   EndpointPort: {name: {default: ""}, protocol: &protocol {default: TCP, enum: [SCTP, TCP, UDP]}}
@@ -116,16 +116,16 @@ discovery.k8s.io/v1:
 
 events.k8s.io/v1:
   Event:
-    $: &event {description: What happened to an object. The server deletes it an hour after its last change}
-    action: &action {description: What was done}
-    eventTime: &first {description: When it happened first}
-    note: &message {description: "What happened, for people"}
-    reason: &reason {description: "Why, as one word for programs"}
-    regarding: &regarding {description: The object that it happened to}
-    related: &related {description: Another object that has to do with it}
-    reportingController: &reporter {description: The program that reports it}
-    reportingInstance: &instance {description: Which of several such programs reports it}
-    series: &series {description: How often the same happened again}
+    $: &event {description: A report about an object. It is deleted an hour after its last change}
+    action: &action {description: The action that was taken}
+    eventTime: &first {description: When the event first occurred}
+    note: &message {description: A human-readable description}
+    reason: &reason {description: "A short, machine-readable reason"}
+    regarding: &regarding {description: The object that the event is about}
+    related: &related {description: A related object}
+    reportingController: &reporter {description: The controller that reported the event}
+    reportingInstance: &instance {description: The controller instance that reported the event}
+    series: &series {description: Repetitions of the event}
     type: &severity {description: Normal or Warning}
 
 meta.k8s.io/v1:
@@ -185,10 +185,10 @@ v1:
   AzureDiskVolumeSource:
     {cachingMode: {default: ReadWrite}, fsType: {default: ext4}, kind: {default: Shared}, readOnly: {default: false}}
   ConfigMap:
-    $: {description: "Settings for programs, as texts and bytes"}
-    binaryData: {description: Bytes in base64 by their keys}
-    data: {description: Texts by their keys}
-    immutable: &immutable {description: Whether the content can never change. Then only a new object can have another}
+    $: {description: Configuration data for applications}
+    binaryData: {description: Base64-encoded values by key}
+    data: {description: String values by key}
+    immutable: &immutable {description: Whether the data is immutable. To change it you must recreate the object}
   ConfigMapVolumeSource: &files {defaultMode: {default: 420}}
   Container: &container
     $: {required: [name]}
@@ -204,18 +204,18 @@ v1:
   Event:
     $: *event
     action: *action
-    count: {description: "How often it happened, in older events"}
+    count: {description: "The number of occurrences, in legacy events"}
     eventTime: *first
-    firstTimestamp: {description: "When it happened first, in older events"}
+    firstTimestamp: {description: "The first occurrence, in legacy events"}
     involvedObject: *regarding
-    lastTimestamp: {description: "When it happened last, in older events"}
+    lastTimestamp: {description: "The last occurrence, in legacy events"}
     message: *message
     reason: *reason
     related: *related
     reportingComponent: *reporter
     reportingInstance: *instance
     series: *series
-    source: {description: "The program that reports it, in older events"}
+    source: {description: "The reporting component, in legacy events"}
     type: *severity
   GRPCAction: {service: {default: ""}}
   HTTPGetAction: {path: {default: /}, scheme: {default: HTTP}}
@@ -223,17 +223,17 @@ v1:
   ISCSIPersistentVolumeSource: &iscsi {iscsiInterface: {default: default}}
   ISCSIVolumeSource: *iscsi
   Namespace:
-    $: {description: A space for names. Its deletion deletes all objects in it}
-    spec: {description: What the deletion waits for}
+    $: {description: A scope for names. Deleting it deletes all its objects}
+    spec: {description: The finalizers that deletion waits for}
     status: {description: The state of the namespace}
   NamespaceSpec:
     {finalizers: {description: The server removes kubernetes when no objects are left, default: [kubernetes]}}
   NamespaceStatus: {phase: {description: "Active, or Terminating while it is being deleted", default: Active}}
   ObjectFieldSelector: {apiVersion: {default: v1}}
   ObjectReference:
-    apiVersion: {description: The group and the version of the kind}
+    apiVersion: {description: The API group and version of the object}
     fieldPath: {description: "A part of the object, such as spec.disks[0]"}
-    resourceVersion: {description: The version of the object}
+    resourceVersion: {description: The resource version of the object}
   PersistentVolumeClaimSpec: {$: {required: [accessModes]}, volumeMode: {default: Filesystem}}
   PersistentVolumeClaimStatus: {phase: {default: Pending}}
   PersistentVolumeSpec:
@@ -262,16 +262,16 @@ v1:
   ResourceFieldSelector: {divisor: {default: "0"}}
   Secret:
     $: {description: "Passwords, tokens and keys"}
-    data: {description: Bytes in base64 by their keys}
+    data: {description: Base64-encoded values by key}
     immutable: *immutable
-    stringData: {description: "Texts by their keys. The server adds them to data, and never shows this field"}
-    type: {description: What the secret is for. Some types need certain keys; Opaque needs none, default: Opaque}
+    stringData: {description: "Write-only string values by key, which the server merges into data"}
+    type: {description: The type of the secret. Types other than Opaque may require certain keys, default: Opaque}
   SecretVolumeSource: *files
   ServiceAccount:
-    $: {description: A program that uses the API}
-    automountServiceAccountToken: {description: Whether the program gets a token by itself}
-    imagePullSecrets: {description: Secrets for registries of images}
-    secrets: {description: Secrets that the program may use}
+    $: {description: An identity for an application that uses the API}
+    automountServiceAccountToken: {description: Whether pods get a token mounted automatically}
+    imagePullSecrets: {description: Secrets for pulling container images}
+    secrets: {description: Secrets that the account may use}
   ServiceAccountTokenProjection: {expirationSeconds: {default: 3600}}
   ServicePort: {$: {required: [port]}, port: *port, protocol: *protocol}
   ServiceSpec:

@@ -1,5 +1,5 @@
-//! The schema of a kind, read when it is used first. A cluster can have thousands of kinds, and most requests need no
-//! schema: the text of a stored object is sent as it is.
+//! Parses a kind's schema on first use. A cluster can have thousands of kinds, and most requests need no schema because
+//! stored JSON is sent unchanged.
 
 use std::io::{Read as _, Write as _};
 use std::ops::Deref;
@@ -75,7 +75,7 @@ impl Deref for LazySchema {
             let parse =
                 if matches!(self.source, Source::Type(_)) { Schema::of_kubernetes } else { Schema::parse_stored };
             parse(&self.source()).unwrap_or_else(|errors| {
-                tracing::error!(?errors, "the schema of a stored definition cannot be used");
+                tracing::error!(?errors, "the schema of a stored CRD is invalid");
                 Schema::unusable(errors)
             })
         })

@@ -1,4 +1,4 @@
-//! Decides which names a definition gets: two kinds of a group cannot have the same one.
+//! Computes the accepted names of a CRD. Two kinds in a group cannot share a name.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,4 @@
-//! A row of the table of kinds: what the server knows about one of Kubernetes' kinds beside its fields.
+//! A row of the kind table: the properties of a built-in kind other than its fields.
 
 use serde::Deserialize;
 

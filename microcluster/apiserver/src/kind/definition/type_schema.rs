@@ -1,4 +1,4 @@
-//! The schema of one of Kubernetes' kinds, made from the table of types and the keywords in `fields.yaml`.
+//! Builds the schema of a built-in kind from the type table and the keywords in `fields.yaml`.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,4 @@
-//! One version of a kind: its schema, its columns, its subresources.
+//! One version of a kind: its schema, printer columns and subresources.
 
 use serde_json::Value;
 
@@ -127,7 +127,7 @@ fn check_replicas(new: &Value, old: Option<&Value>, path: &[String]) -> Option<F
     let value = at_path(new).filter(|value| !value.is_null())?;
     let is_right = value.as_i64().is_some_and(|number| (0..=i64::from(i32::MAX)).contains(&number))
         || old.and_then(at_path) == Some(value);
-    let message = format!("must be a whole number from 0 to {}, because the scale shows it", i32::MAX);
+    let message = format!("must be an integer from 0 to {} for the scale subresource", i32::MAX);
     (!is_right).then(|| FieldError { field: path.join("."), cause: Cause::Invalid, message })
 }
 
@@ -137,7 +137,7 @@ fn parse_columns(columns: &Value, errors: &mut Vec<FieldError>) -> Vec<Column> {
         let place = format!("additionalPrinterColumns[{index}]");
         let type_name = text(column, "/type");
         if !["boolean", "date", "integer", "number", "string"].contains(&type_name) {
-            let message = "possible are boolean, date, integer, number, string".into();
+            let message = "must be one of boolean, date, integer, number, string".into();
             errors.push(FieldError { field: format!("{place}.type"), cause: Cause::NotSupported, message });
         }
         if text(column, "/name").is_empty() {
@@ -180,7 +180,7 @@ fn parse_scale(scale: &Value, errors: &mut Vec<FieldError>) -> Option<Scale> {
         match fields.filter(|fields| within.contains(&fields[0])) {
             Some(fields) => fields.into_iter().map(Into::into).collect(),
             None => {
-                let reason = format!("must be a path of fields below .{}", within.join(" or ."));
+                let reason = format!("must be a field path under .{}", within.join(" or ."));
                 errors.push(wrong_path(format!("subresources.scale.{field}"), scale, field, reason));
                 Vec::new()
             }
@@ -207,7 +207,7 @@ fn parse_selectable(fields: &Value, schema: &Value, errors: &mut Vec<FieldError>
                 parsed.push(Selectable::new(names.join(".")))
             }
             _ => {
-                let reason = "must be a field of the schema with a text, a whole number or a boolean".into();
+                let reason = "must be a string, integer or boolean field of the schema".into();
                 errors.push(wrong_path(format!("selectableFields[{index}].jsonPath"), field, "jsonPath", reason));
             }
         }

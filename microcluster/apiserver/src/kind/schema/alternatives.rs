@@ -1,4 +1,4 @@
-//! `allOf`, `anyOf`, `oneOf` and `not`: they restrict values, and never say what fields there are.
+//! `allOf`, `anyOf`, `oneOf` and `not`, which constrain values but never declare fields.
 
 use serde_json::{Value, json};
 
@@ -62,7 +62,7 @@ fn node(reader: &mut Reader, source: Source<'_>, outer: &Node) -> Node {
     for keyword in OUTSIDE {
         let empty = [Value::Null, json!(""), json!(false), json!([])];
         if source.keywords.get(keyword).is_some_and(|value| !empty.contains(value)) {
-            reader.refuse(source, keyword, Cause::Forbidden, "belongs to the schema outside of the alternatives");
+            reader.refuse(source, keyword, Cause::Forbidden, "must be set outside allOf, anyOf, oneOf and not");
         }
     }
     let unknown = Node::default();
@@ -71,7 +71,7 @@ fn node(reader: &mut Reader, source: Source<'_>, outer: &Node) -> Node {
     for (name, schema) in reader.object(source, "properties").into_iter().flatten() {
         let path = Path::Key(&properties, name);
         if name == "metadata" {
-            reader.errors.push(path.error(Cause::Forbidden, "alternatives cannot restrict metadata"));
+            reader.errors.push(path.error(Cause::Forbidden, "allOf, anyOf, oneOf and not cannot restrict metadata"));
         }
         if let Some(source) = reader.schema(schema, &path) {
             merged

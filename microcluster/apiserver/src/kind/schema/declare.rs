@@ -1,7 +1,7 @@
-//! Gives the values of a schema the types that rules are checked against, and compiles the rules.
+//! Derives CEL types from a schema, and compiles its rules against them.
 //!
-//! Types carry maximum sizes, so that a rule whose cost may get out of hand is refused with its schema. Where the
-//! schema names no maximum, the size of a request is one.
+//! Types carry maximum sizes, so a schema with a potentially too expensive rule is rejected. Where the schema sets no
+//! maximum, the request size limit is used.
 
 use std::collections::BTreeSet;
 
@@ -85,7 +85,7 @@ impl Declarer {
             match &declared {
                 Some(declared) => self.compile_all(node, &definitions, declared, path, count),
                 None => {
-                    let message = "rules need a value whose type the schema names";
+                    let message = "rules require a value with a declared type";
                     self.errors.push(Path::Field(path, KEYWORD).error(Cause::Invalid, message));
                 }
             }

@@ -1,4 +1,4 @@
-//! Values of fields that an object leaves out.
+//! Applies default values to missing fields.
 
 use serde_json::Value;
 

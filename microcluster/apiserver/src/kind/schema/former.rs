@@ -1,4 +1,4 @@
-//! The former elements of a list, by their keys. Elements of other lists have no former values.
+//! Looks up the old elements of a list by key. Elements of lists without keys have no old value.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Reads what a value must be beyond its type.
+//! Parses the constraints on a value other than its type.
 
 use microcluster_rules::formats;
 

@@ -1,4 +1,4 @@
-//! The schema of one value, ready for use.
+//! The compiled schema of one value.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};

@@ -1,4 +1,4 @@
-//! Reads a structural schema. What is not structural or not supported is refused by name.
+//! Parses a structural schema. Non-structural and unsupported keywords are rejected by name.
 
 use std::collections::BTreeMap;
 
@@ -83,7 +83,7 @@ pub(super) fn kind(reader: &mut Reader, source: Source<'_>) -> Option<Kind> {
     match (kind, name) {
         (Some((_, kind)), _) => return Some(kind),
         (None, "null") => reader.refuse(source, "type", Cause::Forbidden, "use 'nullable' for values that may be null"),
-        (None, _) => reader.refuse(source, "type", Cause::NotSupported, format!("there is no type '{name}'")),
+        (None, _) => reader.refuse(source, "type", Cause::NotSupported, format!("unknown type '{name}'")),
     }
     None
 }
@@ -112,7 +112,7 @@ fn properties(reader: &mut Reader, source: Source<'_>, place: Place, node: &Node
             level: Level::Field,
             in_metadata: place.in_metadata || metadata,
             no_defaults: match (metadata, place.level) {
-                (true, Level::Root) => Some("the metadata of an object has no defaults"),
+                (true, Level::Root) => Some("object metadata cannot have defaults"),
                 _ => place.no_defaults,
             },
             has_former: place.has_former && !node.atomic_map,
@@ -131,7 +131,7 @@ fn additional(reader: &mut Reader, source: Source<'_>, place: Place) -> Option<A
         Value::Null | Value::Bool(false) => None,
         schema => {
             let no_defaults =
-                place.in_metadata.then_some("a map within metadata has no defaults").or(place.no_defaults);
+                place.in_metadata.then_some("a map within metadata cannot have defaults").or(place.no_defaults);
             let place = Place { level: Level::Field, no_defaults, ..place };
             let source = reader.schema(schema, &path)?;
             Some(Additional::Node(Box::new(node(reader, source, place))))

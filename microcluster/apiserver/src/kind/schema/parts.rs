@@ -1,5 +1,5 @@
-//! Which parts of an object can have owners of their own. Server-side apply merges those, and replaces all other values
-//! as a whole.
+//! Determines which parts of an object can have separate field managers. Server-side apply merges those, and replaces
+//! all other values atomically.
 
 use std::sync::LazyLock;
 

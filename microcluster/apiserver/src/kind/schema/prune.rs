@@ -1,4 +1,4 @@
-//! Drops fields that the schema does not know.
+//! Prunes fields that the schema does not declare.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! The rules of a schema, `x-kubernetes-validations`.
+//! The CEL validation rules of a schema (`x-kubernetes-validations`).
 
 mod field_path;
 mod run;
@@ -76,7 +76,7 @@ impl Definition {
                 reader.refuse(source, "message", Cause::Invalid, "must be a single line");
             }
             None if rule.contains(['\n', '\r']) => {
-                reader.refuse(source, "message", Cause::Required, "is missing for a rule of several lines");
+                reader.refuse(source, "message", Cause::Required, "is required for a multi-line rule");
             }
             _ => {}
         }
@@ -111,7 +111,7 @@ pub(super) fn find_fields(reader: &mut Reader, source: Source<'_>, node: &mut No
             Some(field) => definition.field = field,
             None => {
                 let path = Path::Index(&parent, index);
-                reader.errors.push(Path::Field(&path, "fieldPath").error(Cause::Invalid, "names no field"));
+                reader.errors.push(Path::Field(&path, "fieldPath").error(Cause::Invalid, "does not refer to a field"));
             }
         }
     }

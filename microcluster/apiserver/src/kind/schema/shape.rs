@@ -1,4 +1,4 @@
-//! What a schema must have to be structural, and what it must not have.
+//! Checks that a schema is structural.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ pub(super) fn refuse_unsupported(reader: &mut Reader, source: Source<'_>, place:
         reader.refuse(source, "default", Cause::Forbidden, reason);
     }
     if source.keywords.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(false)) {
-        reader.refuse(source, "x-kubernetes-preserve-unknown-fields", Cause::Invalid, "must be true or missing");
+        reader.refuse(source, "x-kubernetes-preserve-unknown-fields", Cause::Invalid, "must be true or unset");
     }
 }
 
@@ -59,7 +59,7 @@ fn check_type(reader: &mut Reader, source: Source<'_>, place: Place, node: &Node
         reader.refuse(source, "nullable", Cause::Forbidden, "an object cannot be null");
     }
     if node.int_or_string && (node.keeps_unknown || node.embedded) {
-        let message = "does not go with fields: an integer or text has none";
+        let message = "cannot be combined with fields: an integer or string has none";
         reader.refuse(source, "x-kubernetes-int-or-string", Cause::Invalid, message);
     }
 }
@@ -68,17 +68,17 @@ fn check_fields(reader: &mut Reader, source: Source<'_>, place: Place, node: &No
     if source.keywords.contains_key("additionalProperties") {
         let any = matches!(node.additional, Some(Additional::Any));
         if place.level == Level::Root || node.embedded {
-            reader.refuse(source, "additionalProperties", Cause::Forbidden, "an object with metadata is no map");
+            reader.refuse(source, "additionalProperties", Cause::Forbidden, "a resource cannot be a map");
         } else if !node.properties.is_empty() && !any {
-            let message = "does not go with 'properties': a value is an object or a map";
+            let message = "cannot be combined with 'properties': a value is either an object or a map";
             reader.refuse(source, "additionalProperties", Cause::Forbidden, message);
         }
     }
     if node.embedded && place.in_metadata {
-        reader.refuse(source, "x-kubernetes-embedded-resource", Cause::Forbidden, "metadata contains no objects");
+        reader.refuse(source, "x-kubernetes-embedded-resource", Cause::Forbidden, "is not allowed in metadata");
     }
     if node.embedded && !node.keeps_unknown && node.properties.is_empty() {
-        reader.refuse(source, "properties", Cause::Required, "an object without them could have no fields");
+        reader.refuse(source, "properties", Cause::Required, "is required, or the object can have no fields");
     }
     if let Some(map_type) = reader.text(source, "x-kubernetes-map-type") {
         if node.kind != Some(Kind::Object) {
@@ -146,13 +146,13 @@ fn check_list(reader: &mut Reader, source: Source<'_>, node: &Node) {
 fn check_keys(reader: &mut Reader, source: Source<'_>, item: Source<'_>, items: &Node, keys: &[String]) {
     const KEYS: &str = "x-kubernetes-list-map-keys";
     if keys.is_empty() {
-        return reader.refuse(source, KEYS, Cause::Required, "is missing for a list of type 'map'");
+        return reader.refuse(source, KEYS, Cause::Required, "is required for a list of type 'map'");
     }
     if items.kind != Some(Kind::Object) {
         return reader.refuse(item, "type", Cause::Invalid, "must be 'object' for elements with keys");
     }
     if keys.iter().collect::<BTreeSet<_>>().len() < keys.len() {
-        reader.refuse(source, KEYS, Cause::Invalid, "names a key twice");
+        reader.refuse(source, KEYS, Cause::Invalid, "contains a duplicate key");
     }
     let required: BTreeSet<&String> = items.limits.iter().flat_map(|limits| &limits.required).collect();
     let properties = Path::Field(item.path, "properties");
@@ -164,10 +164,10 @@ fn check_keys(reader: &mut Reader, source: Source<'_>, item: Source<'_>, items: 
         let path = Path::Key(&properties, key);
         let source = Source { path: &path, ..source };
         if matches!(node.kind, Some(Kind::Array | Kind::Object)) {
-            reader.refuse(source, "type", Cause::Invalid, "a key is no list or object");
+            reader.refuse(source, "type", Cause::Invalid, "a key must be a scalar");
         }
         if node.default.is_none() && !required.contains(key) {
-            reader.refuse(source, "default", Cause::Required, "a key is required, or it has a default");
+            reader.refuse(source, "default", Cause::Required, "a key must be required or have a default");
         }
         if node.nullable {
             reader.refuse(source, "nullable", Cause::Forbidden, "a key cannot be null");

@@ -1,4 +1,4 @@
-//! Reads the keywords of a schema. A value of the wrong type is an error that names the keyword.
+//! Reads schema keywords. A value of the wrong type produces an error that names the keyword.
 
 use std::collections::HashMap;
 
@@ -44,7 +44,7 @@ impl Reader {
     }
 
     pub(super) fn text<'s>(&mut self, source: Source<'s>, keyword: &str) -> Option<&'s str> {
-        self.read(source, keyword, "a text", Value::as_str).filter(|text| !text.is_empty())
+        self.read(source, keyword, "a string", Value::as_str).filter(|text| !text.is_empty())
     }
 
     pub(super) fn flag(&mut self, source: Source<'_>, keyword: &str) -> bool {
@@ -56,7 +56,7 @@ impl Reader {
     }
 
     pub(super) fn size(&mut self, source: Source<'_>, keyword: &str) -> Option<i64> {
-        self.read(source, keyword, "a whole number", Value::as_i64)
+        self.read(source, keyword, "an integer", Value::as_i64)
     }
 
     pub(super) fn array<'s>(&mut self, source: Source<'s>, keyword: &str) -> &'s [Value] {
@@ -71,7 +71,7 @@ impl Reader {
         let texts: Option<_> =
             self.array(source, keyword).iter().map(|text| text.as_str().map(str::to_owned)).collect();
         texts.unwrap_or_else(|| {
-            self.refuse(source, keyword, Cause::TypeInvalid, "must be a list of texts");
+            self.refuse(source, keyword, Cause::TypeInvalid, "must be a list of strings");
             Vec::new()
         })
     }

@@ -1,4 +1,4 @@
-//! Checks that elements of sets and of lists with keys differ, and that objects within objects are complete.
+//! Checks that sets and map lists have no duplicates, and that embedded resources are complete.
 
 use std::collections::BTreeMap;
 
@@ -87,7 +87,7 @@ fn check_embedded(fields: &Map<String, Value>, path: &Path<'_>, errors: &mut Vec
             Some(Value::String(text)) if !text.is_empty() => {
                 let is_kind = text.bytes().all(|next| next.is_ascii_alphanumeric() || next == b'-');
                 if name == "kind" && !is_kind {
-                    errors.push(path.error(Cause::Invalid, "must have letters, digits and '-' alone"));
+                    errors.push(path.error(Cause::Invalid, "must consist of letters, digits and '-'"));
                 }
             }
             None | Some(Value::String(_)) => errors.push(path.error(Cause::Required, "is missing")),
@@ -99,7 +99,7 @@ fn check_embedded(fields: &Map<String, Value>, path: &Path<'_>, errors: &mut Vec
         None => {}
         Some(Value::Object(metadata)) => {
             let wrong = wrong_types(metadata);
-            errors.extend(wrong.map(|name| Path::Field(&path, name).error(Cause::TypeInvalid, "has a wrong type")));
+            errors.extend(wrong.map(|name| Path::Field(&path, name).error(Cause::TypeInvalid, "has the wrong type")));
         }
         Some(_) => errors.push(path.error(Cause::TypeInvalid, "must be of type object")),
     }

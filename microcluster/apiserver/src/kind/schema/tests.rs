@@ -1,4 +1,4 @@
-//! What the Kubernetes API server answers for these schemas and objects.
+//! Compares schema handling with the responses of the Kubernetes API server.
 
 use serde_json::{Value, json};
 

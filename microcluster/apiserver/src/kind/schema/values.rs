@@ -1,4 +1,4 @@
-//! Checks types and limits of values.
+//! Validates the types and constraints of values.
 
 use serde_json::{Map, Number, Value};
 
@@ -178,7 +178,9 @@ fn check_alternatives(limits: &Limits, value: &Value, path: &Path<'_>, errors: &
         match compare(&limits.one_of, value, path) {
             (0 | 1, nearest) => errors.extend(nearest),
             (valid, _) => {
-                errors.push(path.error(Cause::Invalid, format!("must fit one alternative alone, but fits {valid}")));
+                errors.push(
+                    path.error(Cause::Invalid, format!("must match exactly one oneOf schema, but matches {valid}")),
+                );
             }
         }
     }
@@ -186,7 +188,7 @@ fn check_alternatives(limits: &Limits, value: &Value, path: &Path<'_>, errors: &
         let mut refusals = Vec::new();
         check(node, value, None, path, &mut refusals);
         if refusals.is_empty() {
-            errors.push(path.error(Cause::Invalid, "must not be what the schema excludes"));
+            errors.push(path.error(Cause::Invalid, "must not match the schema in 'not'"));
         }
     }
 }

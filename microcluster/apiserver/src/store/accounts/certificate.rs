@@ -1,4 +1,4 @@
-//! Gives each namespace the certificate of the cluster, in the config map from which programs take it.
+//! Publishes the cluster certificate to each namespace, in the config map where clients expect it.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! The content of a token, and its signature: a JSON web token, as clients of Kubernetes may read it.
+//! Encodes, signs and verifies service account tokens, which are JWTs with the Kubernetes claims.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,5 +1,5 @@
-//! Gives each namespace what clients expect in it: the service account `default` and the certificate of the cluster.
-//! One member does it.
+//! Creates the `default` service account and the cluster certificate's config map in each namespace. Runs on one
+//! member.
 
 use std::time::Duration;
 

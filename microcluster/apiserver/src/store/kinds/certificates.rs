@@ -1,4 +1,4 @@
-//! Requests for certificates. A signer has to trust their requester and their approver.
+//! Certificate signing requests (CSRs). A signer must be able to trust the recorded requester and approver.
 
 mod sign;
 
@@ -47,6 +47,6 @@ pub(super) fn check_status(new: &Value, old: &Value) -> Option<FieldError> {
         let conditions = items(&request["status"]["conditions"]).iter();
         conditions.filter(|condition| condition["type"] == "Approved" || condition["type"] == "Denied")
     }
-    let message = "Approved and Denied change only through the subresource approval";
+    let message = "Approved and Denied can only be changed through the approval subresource";
     decisions(new).ne(decisions(old)).then(|| FieldError::new("status.conditions", Cause::Forbidden, message))
 }

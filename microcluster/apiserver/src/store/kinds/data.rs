@@ -59,7 +59,7 @@ pub(super) fn check_secret(object: &Value, old: Option<&Value>) -> Vec<FieldErro
     let secret_type = text(object, "/type");
     let needed = NEEDED.iter().find(|(name, _)| *name == secret_type).map_or(&[][..], |(_, keys)| keys);
     for key in needed.iter().filter(|key| object["data"].get(**key).is_none()) {
-        errors.push(FieldError::new(format!("data[{key}]"), Cause::Required, "secrets of this type need this key"));
+        errors.push(FieldError::new(format!("data[{key}]"), Cause::Required, "is required for secrets of this type"));
     }
     errors
 }
@@ -78,7 +78,7 @@ fn check(object: &Value, old: Option<&Value>, fields: &[&str], is_encoded: bool)
     for field in fields {
         for (key, value) in object[field].as_object().into_iter().flatten() {
             if !is_key(key) {
-                let message = "a key has letters, digits, -, _ and ., at most 253, and does not begin with two dots";
+                let message = "a key must be at most 253 letters, digits, -, _ and ., and must not start with two dots";
                 errors.push(FieldError::new(format!("{field}[{key}]"), Cause::Invalid, message));
             }
             let text = value.as_str().unwrap_or_default();
@@ -94,7 +94,7 @@ fn check(object: &Value, old: Option<&Value>, fields: &[&str], is_encoded: bool)
         }
     }
     if bytes > BYTES_MAX {
-        errors.push(FieldError::new("data", Cause::TooLong, "all values together have at most 1 MiB"));
+        errors.push(FieldError::new("data", Cause::TooLong, "the total size of the values must not exceed 1 MiB"));
     }
     if let Some(old) = old.filter(|old| old["immutable"] == true) {
         let changed = fields.iter().filter(|field| object[**field] != old[**field]);

@@ -1,7 +1,7 @@
-//! The defaults of Kubernetes' types that depend on other fields. `kind/definition/fields.yaml` has the constant ones.
+//! Defaults of built-in types that depend on other fields. Constant defaults are in `kind/definition/fields.yaml`.
 //!
-//! Controllers compare what they want with what they read, so these are the values of Kubernetes. The schema has not
-//! checked the objects yet: any field can have any type.
+//! Controllers compare desired and stored state, so the values must match those of Kubernetes. Defaulting runs before
+//! validation, so any field can have any type.
 
 use serde_json::{Value, json};
 

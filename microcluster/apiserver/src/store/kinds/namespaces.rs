@@ -1,4 +1,4 @@
-//! Namespaces. The first object in a namespace creates it, and its deletion deletes all objects in it.
+//! Namespaces. A namespace is created with its first object, and deleting it deletes all its objects.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Pods. The server stores them, and runs none.
+//! Pods. The server stores them but does not run them.
 
 use serde_json::{Value, json};
 

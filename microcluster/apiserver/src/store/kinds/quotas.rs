@@ -1,4 +1,4 @@
-//! Quotas: how much the objects of a namespace use, and whether a write fits in.
+//! Resource quotas: computes the usage of a namespace, and checks whether a write fits.
 
 mod usage;
 
@@ -67,7 +67,7 @@ pub(super) fn check(quota: &Value) -> Vec<FieldError> {
     let selected = items(&quota["spec"]["scopeSelector"]["matchExpressions"]).iter().map(|scope| &scope["scopeName"]);
     for scope in items(&quota["spec"]["scopes"]).iter().chain(selected) {
         if !SCOPES.iter().any(|known| scope == known) {
-            let message = format!("{scope} is none of the scopes {}", SCOPES.join(", "));
+            let message = format!("{scope} is not one of the scopes {}", SCOPES.join(", "));
             errors.push(FieldError::new("spec.scopes", Cause::NotSupported, message));
         }
     }

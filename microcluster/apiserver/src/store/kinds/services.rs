@@ -1,4 +1,4 @@
-//! Services. Each gets an address and ports on the nodes that no other one has. Nothing listens on them.
+//! Services. Each is allocated a unique cluster IP and node ports, although nothing listens on them.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -68,7 +68,7 @@ pub(super) fn check(service: &Value, old: Option<&Value>) -> Vec<FieldError> {
     let mut refuse = |field: &str, cause, message: &str| errors.push(FieldError::new(field, cause, message));
     let (spec, address) = (&service["spec"], text(service, "/spec/clusterIP"));
     if !is_dns_label(name(service)) {
-        refuse("metadata.name", Cause::Invalid, "must have small letters, digits and hyphens, at most 63");
+        refuse("metadata.name", Cause::Invalid, "must be at most 63 lowercase letters, digits and hyphens");
     }
     if !["", HEADLESS].contains(&address) && address.parse::<IpAddr>().is_err() {
         refuse("spec.clusterIP", Cause::Invalid, "must be an IP address, or None");
@@ -85,12 +85,12 @@ pub(super) fn check(service: &Value, old: Option<&Value>) -> Vec<FieldError> {
     }
     for (index, port) in ports.iter().enumerate() {
         if ports.len() > 1 && port["name"].is_null() {
-            refuse(&format!("spec.ports[{index}].name"), Cause::Required, "each of several ports needs a name");
+            refuse(&format!("spec.ports[{index}].name"), Cause::Required, "is required with multiple ports");
         }
         let Some(number) = port["nodePort"].as_i64() else { continue };
         let field = format!("spec.ports[{index}].nodePort");
         if !is_on_nodes(spec) {
-            refuse(&field, Cause::Forbidden, "needs the type NodePort or LoadBalancer");
+            refuse(&field, Cause::Forbidden, "requires the type NodePort or LoadBalancer");
         } else if !u32::try_from(number).is_ok_and(|number| NODE_PORTS.contains(&number)) {
             refuse(&field, Cause::Invalid, "must be from 30000 to 32767");
         }
@@ -140,7 +140,7 @@ pub(crate) async fn allocate(
     let mut free = from_random(NODE_PORTS).filter(|number| !ports.contains(&u64::from(*number)));
     for port in items_mut(&mut service["spec"], "ports") {
         if wants_ports && port["nodePort"].is_null() {
-            provide(port, &["nodePort"], free.next().ok_or_else(|| full("ports on the nodes"))?);
+            provide(port, &["nodePort"], free.next().ok_or_else(|| full("node ports"))?);
         }
     }
     Ok(Condition::AddressesFree)

@@ -1,5 +1,5 @@
-//! Strategic merge patches, which clients send for the kinds of Kubernetes itself: merge patches that can also change
-//! single elements of some lists.
+//! Strategic merge patches, which clients send for built-in kinds. Unlike merge patches, they can change individual
+//! list elements.
 
 use std::collections::{HashMap, HashSet};
 

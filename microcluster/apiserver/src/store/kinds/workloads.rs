@@ -1,4 +1,4 @@
-//! Kinds with pods or templates of pods: checks of what people get wrong in them.
+//! Validates kinds that contain pods or pod templates, to catch common mistakes.
 
 use std::collections::HashSet;
 
@@ -71,7 +71,7 @@ fn check_containers(spec: &Value, claims: &[Value]) -> Vec<FieldError> {
                 // The schema refuses that.
                 "" => {}
                 name if !is_dns_label(name) => {
-                    refuse("name", Cause::Invalid, "must have small letters, digits and hyphens, at most 63");
+                    refuse("name", Cause::Invalid, "must be at most 63 lowercase letters, digits and hyphens");
                 }
                 name if !names.insert(name) => refuse("name", Cause::Duplicate, "another container has this name"),
                 _ => {}

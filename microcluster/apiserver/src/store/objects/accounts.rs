@@ -1,4 +1,4 @@
-//! What the tokens of service accounts need: the key, and whether the objects are still there that a token names.
+//! Queries for service account tokens: the signing key, and whether a token's bound objects still exist.
 
 use microcluster::db::rusqlite::Row;
 use microcluster::db::{Consistency, Watch};

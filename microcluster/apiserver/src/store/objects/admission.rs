@@ -1,4 +1,4 @@
-//! Reads the objects that configure admission, and tells which kinds have changed.
+//! Reads the admission configuration objects, and reports which kinds have changed.
 
 use microcluster::db::Consistency;
 use microcluster::db::rusqlite::{self, Connection, Row};

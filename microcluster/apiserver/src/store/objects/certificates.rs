@@ -1,4 +1,4 @@
-//! The client certificates that the server has signed, and their users.
+//! Stores the client certificates that the server has signed, with their users.
 
 use microcluster::client::Fingerprint;
 use microcluster::db::Statement;

@@ -1,4 +1,4 @@
-//! The changes of a kind, for watches. One task of a member reads each change once, for all its watches.
+//! Change streams for watches. One task per member reads each change once and shares it among all watches.
 
 use std::sync::Arc;
 

@@ -1,8 +1,7 @@
-//! The objects of a kind that the product answers for itself. This member compares each list with the one before, and
-//! numbers the differences, so that lists in pages and watches work as for stored objects.
+//! Objects that the application provides. Each member diffs successive lists and numbers the changes, so that
+//! pagination and watches work as for stored objects.
 //!
-//! The versions of two members have nothing to do with each other: a client that comes from another member gets the
-//! answer "expired", and lists again.
+//! Resource versions are local to a member. A client that switches members gets an "expired" error and relists.
 
 mod follow;
 mod known;
@@ -147,7 +146,7 @@ impl Computed {
         let mut object = without_nulls(&object);
         let name = name(&object).to_owned();
         if name.is_empty() {
-            tracing::error!(resource = self.source.resource, "the product lists an object without a name");
+            tracing::error!(resource = self.source.resource, "the application listed an object without a name");
             return None;
         }
         let namespace = match text(&object, "/metadata/namespace") {

@@ -1,4 +1,4 @@
-//! Reads parts of the definitions, because all of them together can have hundreds of megabytes.
+//! Reads selected parts of CRDs, because the full set can take hundreds of megabytes.
 
 use microcluster::db::rusqlite::Row;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! What a watch follows: the history of stored objects, or what the product lists.
+//! The event source of a watch: the history of stored objects, or the application's lists.
 
 use std::sync::Arc;
 

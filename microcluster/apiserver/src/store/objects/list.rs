@@ -1,4 +1,4 @@
-//! Pages of objects, all at one version.
+//! Reads pages of objects at a single resource version.
 
 use microcluster::db::Consistency;
 use microcluster::db::rusqlite::{self, Connection, named_params};

@@ -1,4 +1,4 @@
-//! What the collector needs: which objects it has to look at, their dependents, and what is in a namespace.
+//! Queries for the garbage collector: its work queue, the dependents of an object, and the contents of a namespace.
 
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;

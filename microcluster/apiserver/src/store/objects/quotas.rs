@@ -1,8 +1,8 @@
-//! Keeps the writes of all members within the quotas of a namespace, without a lock.
+//! Enforces namespace quotas across all members without a lock.
 //!
-//! A request reads the usage and a counter in one snapshot, and works out how much room its write leaves. The write
-//! succeeds only if the counter has grown by no more than that room, and adds its own share to the counter. So writes
-//! far from a limit do not conflict, and no write exceeds a limit.
+//! A request reads the usage and a counter in one snapshot, and computes the headroom left after its write. The write
+//! succeeds only if the counter has grown by no more than that headroom, and adds its own usage to the counter. Writes
+//! far from a limit therefore do not conflict, and no write exceeds a limit.
 
 use microcluster::db::rusqlite::{self, Connection};
 use microcluster::db::{Consistency, Statement};

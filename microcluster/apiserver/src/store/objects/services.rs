@@ -1,4 +1,4 @@
-//! The addresses and ports that services have.
+//! Reads the cluster IPs and node ports allocated to services.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,4 @@
-//! Finds stored objects that an earlier release wrote in another version of their kind.
+//! Finds objects that an earlier release stored in another API version.
 
 use microcluster::db::Consistency;
 

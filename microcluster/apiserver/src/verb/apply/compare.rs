@@ -1,4 +1,4 @@
-//! Finds the fields of an object, and the fields in which two objects differ.
+//! Computes the field set of an object, and the fields in which two objects differ.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,4 @@
-//! A set of fields, as a tree. In objects it has the form `FieldsV1`:
-//! `{"f:spec": {"f:tags": {".": {}, "v:\"a\"": {}}}}`.
+//! A field set as a tree, serialized as `FieldsV1`: `{"f:spec": {"f:tags": {".": {}, "v:\"a\"": {}}}}`.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! Takes over the objects of `kubectl apply`, which keeps its last configuration in an annotation.
+//! Migrates objects from client-side `kubectl apply`, which keeps the last applied configuration in an annotation.
 //!
-//! With `--server-side`, the same command owns these fields already, although another entry has them. The annotation
-//! stays up to date, so that its users can go back.
+//! With `--server-side`, kubectl is treated as the owner of those fields, even though another entry lists them. The
+//! annotation is kept up to date, so that users can return to client-side apply.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! The managers of an object with the fields that each owns: the entries of `metadata.managedFields`.
+//! The entries of `metadata.managedFields`: an object's field managers and the fields that each owns.
 
 use std::collections::HashMap;
 use std::fmt;

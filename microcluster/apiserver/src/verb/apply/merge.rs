@@ -1,4 +1,4 @@
-//! Merges an applied value into the present one, and removes what its manager does not apply any more.
+//! Merges an applied value into the current one, and removes fields that the manager no longer sends.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 

@@ -1,5 +1,5 @@
-//! The names of the parts of a value, as `FieldsV1` writes them: `f:size` is a field, `v:"a"` an element of a set, and
-//! `k:{"name":"a"}` an element of a list with keys.
+//! Path elements in `FieldsV1` notation: `f:size` is a field, `v:"a"` a set element, and `k:{"name":"a"}` an element of
+//! a map list.
 
 use serde_json::{Map, Value};
 

@@ -1,3 +1,5 @@
+//! Tests of server-side apply: merging, field ownership and conflicts.
+
 use std::sync::Arc;
 
 use proptest::collection::{btree_map, btree_set, vec};

@@ -1,4 +1,4 @@
-//! The document of version 2, with all kinds in one. Older tools read the schemas of lists and maps from it.
+//! The OpenAPI v2 document, which covers all kinds. Older tools read list and map schemas from it.
 
 use std::collections::HashSet;
 use std::io::{self, BufWriter, Write};

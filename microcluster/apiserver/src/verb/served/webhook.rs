@@ -1,7 +1,7 @@
-//! The versions of a kind that a webhook converts.
+//! Version conversion through a webhook.
 //!
-//! A stored object names its version. Requests convert it after the read and before the write. The collector changes
-//! only metadata and keeps the version, so it works while the webhook is down.
+//! Each stored object records its version. Requests convert it after reading and before writing. The garbage collector
+//! changes only metadata and keeps the version, so it works while the webhook is down.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -54,7 +54,8 @@ impl Served {
         let Some(webhook) = &self.kind.webhook else { return Ok(objects) };
         let mut converted = webhook.convert(objects, &self.api_version()).await?;
         for object in &mut converted {
-            let wrong = |failure| Failure::internal(format!("the conversion webhook gives wrong metadata: {failure}"));
+            let wrong =
+                |failure| Failure::internal(format!("the conversion webhook returned invalid metadata: {failure}"));
             metadata::normalize(object).map_err(wrong)?;
             self.fit(object);
         }

@@ -1,7 +1,7 @@
-//! The admission that clients configure: policies in CEL and webhooks.
+//! Dynamic admission control: CEL policies and webhooks.
 //!
-//! A write passes mutating policies, mutating webhooks, the rules of the product, the schema, validating policies,
-//! validating webhooks and quotas, in this order.
+//! A write passes through these stages in order: mutating policies, mutating webhooks, the application's admission
+//! rules, schema validation, validating policies, validating webhooks and quotas.
 
 mod account;
 mod attempt;

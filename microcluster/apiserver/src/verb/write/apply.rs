@@ -1,4 +1,4 @@
-//! Server-side apply: creates an object from a configuration, or merges the configuration into the present object.
+//! Server-side apply: creates an object from a configuration, or merges the configuration into the existing object.
 
 use microcluster::axum::http::StatusCode;
 use serde_json::Value;
@@ -33,7 +33,7 @@ pub(super) async fn apply_config(
         return Err(Failure::bad_request(wrong.to_string()));
     }
     if config.pointer("/metadata/managedFields").is_some_and(|managers| !managers.is_null()) {
-        return Err(Failure::bad_request("metadata.managedFields must be missing: the server writes it"));
+        return Err(Failure::bad_request("metadata.managedFields must be unset: the server manages it"));
     }
     if name(&config).is_empty() {
         metadata(&mut config).insert("name".into(), wanted.into());

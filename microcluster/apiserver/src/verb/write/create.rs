@@ -57,7 +57,7 @@ pub(super) async fn create_applied(
     refuse_if_deleting(target)?;
     target.require_namespace().await?;
     if !text(config, "/metadata/uid").is_empty() {
-        let reason = "there is no object with the uid that the configuration names";
+        let reason = "no object has the uid given in the configuration";
         return Err(Failure::conflict(target.subject(name(config)), reason));
     }
     let mut object = apply(target, options, Part::Object, &json!({}), config)?;
@@ -70,7 +70,7 @@ pub(super) async fn create_applied(
 
 fn refuse_if_deleting(target: &Target) -> Result<()> {
     let kind = &target.served.kind;
-    let message = || format!("the definition of {} is being deleted, so it takes no new objects", kind.resource);
+    let message = || format!("cannot create {} while the CRD is being deleted", kind.resource);
     if kind.is_deleting { Err(Failure::forbidden(message())) } else { Ok(()) }
 }
 
@@ -128,8 +128,7 @@ async fn insert(
         namespaces::provide(&target.store, target.subject(name(&object)), &target.namespace, false).await?;
     }
     let resource = &target.served.kind.resource;
-    let message =
-        format!("the definition of {resource}, the namespace or its quotas have changed meanwhile; try again");
+    let message = format!("the CRD of {resource}, the namespace or its quotas changed concurrently; try again");
     Err(Failure::unavailable(message))
 }
 

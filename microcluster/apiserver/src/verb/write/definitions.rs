@@ -1,4 +1,4 @@
-//! What definitions need beside the steps for all objects.
+//! Additional steps for writes to CRDs.
 
 use serde_json::Value;
 

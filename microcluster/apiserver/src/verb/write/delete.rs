@@ -1,4 +1,4 @@
-//! Deletes objects. An object with finalizers is only marked, and goes with the last of them.
+//! Deletes objects. An object with finalizers is only marked, and is removed together with its last finalizer.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ pub(crate) async fn delete_collection(
 ) -> Result<Answer> {
     let served = &target.served;
     if served.kind.resource == NAMESPACES {
-        return Err(Failure::method_not_allowed("namespaces are deleted one by one"));
+        return Err(Failure::method_not_allowed("namespaces must be deleted individually"));
     }
     let selector = Selector::parse(&list.labels, &list.fields, &served.version().selectable)?;
     // As text, because values take several times as much memory.
@@ -135,7 +135,7 @@ pub(crate) async fn delete_free(target: &Target, objects: &[&Stored]) -> Result<
 pub(crate) async fn finalize(target: &Target, name: &str, body: &Value) -> Result<Answer> {
     let finalizers = &body["spec"]["finalizers"];
     if !finalizers.is_null() && !finalizers.as_array().is_some_and(|list| list.iter().all(Value::is_string)) {
-        return Err(Failure::bad_request("spec.finalizers must be a list of texts"));
+        return Err(Failure::bad_request("spec.finalizers must be a list of strings"));
     }
     for _ in 0..ATTEMPTS_MAX {
         let stored = target.read(Freshness::Newest, name).await?;

@@ -1,4 +1,4 @@
-//! The patches that clients send.
+//! Parses and applies the supported patch types.
 
 use serde_json::Value;
 
@@ -46,7 +46,9 @@ impl Patch {
                 Value::Array(operations) if operations.len() <= OPERATIONS_MAX => {
                     Ok(Patch::Edit(Edit::Json(operations)))
                 }
-                Value::Array(_) => Err(Failure::too_large(format!("a patch has at most {OPERATIONS_MAX} operations"))),
+                Value::Array(_) => {
+                    Err(Failure::too_large(format!("a patch may have at most {OPERATIONS_MAX} operations")))
+                }
                 _ => Err(Failure::bad_request("a JSON patch must be a list of operations")),
             },
             // Most clients send JSON, which is read faster.

@@ -1,4 +1,4 @@
-//! What schedulers and `kubectl drain` ask of a pod.
+//! The pod subresources used by schedulers and `kubectl drain`: binding and eviction.
 
 use microcluster::axum::http::StatusCode;
 use serde_json::{Value, json};

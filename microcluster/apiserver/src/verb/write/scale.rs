@@ -1,4 +1,4 @@
-//! The number of replicas of an object, as a `Scale` that tools can change without knowing the kind.
+//! The `scale` subresource, through which tools change a replica count without knowing the kind.
 
 use serde_json::{Map, Value, json};
 
@@ -120,7 +120,7 @@ async fn apply_scale(target: &Target, name: &str, options: WriteParameters, want
 /// Checks the scale of a client, and returns its replicas.
 fn check(target: &Target, stored: &Stored, wanted: &Value) -> Result<i64> {
     if name(wanted) != stored.name {
-        let message = format!("the scale has the name {:?}, and the path {:?}", name(wanted), stored.name);
+        let message = format!("the scale has the name {:?}, but the path has {:?}", name(wanted), stored.name);
         return Err(Failure::bad_request(message));
     }
     let version = text(wanted, "/metadata/resourceVersion");
@@ -128,9 +128,7 @@ fn check(target: &Target, stored: &Stored, wanted: &Value) -> Result<i64> {
         return Err(Failure::modified(target.subject(&stored.name)));
     }
     match wanted["spec"]["replicas"].as_i64() {
-        None if !wanted["spec"]["replicas"].is_null() => {
-            Err(Failure::bad_request("spec.replicas must be a whole number"))
-        }
+        None if !wanted["spec"]["replicas"].is_null() => Err(Failure::bad_request("spec.replicas must be an integer")),
         Some(replicas) if replicas < 0 => {
             let message = "must not be negative".into();
             let error = FieldError { field: "spec.replicas".into(), cause: Cause::Invalid, message };

@@ -1,4 +1,4 @@
-//! Replaces and patches objects, and their status.
+//! Updates and patches objects and their status.
 
 use std::collections::BTreeSet;
 
@@ -173,8 +173,7 @@ impl Lost {
     pub fn warnings(self, target: &Target, written: &Written) -> Vec<String> {
         let is_same = text(&written.object, "/metadata/resourceVersion") == self.from.to_string();
         let version = &target.served.version().name;
-        let warn =
-            |field| format!("the stored object had the field \"{field}\", which {version} does not know: it is lost");
+        let warn = |field| format!("dropped the stored field \"{field}\", which {version} does not declare");
         self.fields.into_iter().filter(|_| !is_same).map(warn).collect()
     }
 }
@@ -195,7 +194,9 @@ pub(super) fn check_versions(target: &Target, stored: &Stored, current: &Value, 
 pub(super) fn check_name(object: &Value, expected: &str) -> Result<()> {
     match name(object) {
         found if found == expected => Ok(()),
-        actual => Err(Failure::bad_request(format!("the object has the name {actual:?}, and the path {expected:?}"))),
+        actual => {
+            Err(Failure::bad_request(format!("the object has the name {actual:?}, but the path has {expected:?}")))
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! A line of the audit log, as Kubernetes writes it.
+//! An audit event in the Kubernetes format.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Which requests the audit log tells of, and how much: a policy as Kubernetes has it, in a file.
+//! Parses and evaluates Kubernetes audit policies.
 
 use serde::{Deserialize, Serialize};
 
@@ -29,8 +29,8 @@ pub(super) enum Stage {
     Panic,
 }
 
-/// Which requests the audit log tells of, and how much, for
-/// [`ApiServer::audit_policy`](crate::ApiServer::audit_policy). The first rule that fits a request decides.
+/// Selects which requests the audit log records, and in how much detail. The first matching rule applies. See
+/// [`ApiServer::audit_policy`](crate::ApiServer::audit_policy).
 ///
 /// ```
 /// use microcluster_apiserver::{ApiServer, AuditPolicy};
@@ -107,23 +107,23 @@ struct Resources {
     resource_names: Vec<String>,
 }
 
-/// Why a policy cannot be used.
+/// The error returned for an invalid audit policy.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AuditPolicyError {
-    /// The text is no policy.
-    #[error("the audit policy cannot be read: {0}")]
+    /// The input cannot be parsed as a policy.
+    #[error("cannot parse the audit policy: {0}")]
     Text(String),
-    /// The text describes something else.
+    /// The input has the wrong `apiVersion` or `kind`.
     #[error("the audit policy must be a Policy of audit.k8s.io/v1, not a {kind} of {api_version}")]
     Kind {
-        /// The `apiVersion` of the text.
+        /// The `apiVersion` of the input.
         api_version: String,
-        /// The `kind` of the text.
+        /// The `kind` of the input.
         kind: String,
     },
-    /// Without rules nothing would ever be written.
-    #[error("the audit policy has no rules, so nothing would be written")]
+    /// The policy has no rules, so nothing would be logged.
+    #[error("the audit policy has no rules, so nothing would be logged")]
     Empty,
 }
 
@@ -164,10 +164,10 @@ impl Default for AuditPolicy {
 }
 
 impl AuditPolicy {
-    /// Reads a policy in YAML or JSON.
+    /// Parses a policy from YAML or JSON.
     ///
     /// # Errors
-    /// The text is no policy of `audit.k8s.io/v1`, or has unknown fields.
+    /// Fails if `text` is not an `audit.k8s.io/v1` policy, or has unknown fields.
     pub fn parse(text: &str) -> Result<AuditPolicy, AuditPolicyError> {
         let file: PolicyFile =
             serde_norway::from_str(text).map_err(|error| AuditPolicyError::Text(error.to_string()))?;

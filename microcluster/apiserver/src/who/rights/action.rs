@@ -1,4 +1,4 @@
-//! What a request wants to do, in the words that roles use.
+//! The attributes of a request that RBAC rules match.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Nobody gives away more rights than they have.
+//! Prevents privilege escalation: users can grant only permissions that they hold.
 
 use microcluster::State;
 use serde::Deserialize as _;
@@ -60,7 +60,7 @@ pub(crate) async fn check_grant(
             Err(Failure::not_found(Subject { group: GROUP.into(), kind: resource, name: name.unwrap_or_default() }))
         }
         Some(missing) => Err(Failure::forbidden(format!(
-            "{:?} cannot give away rights that the user does not have: {missing}. The verb {verb:?} on {resource} \
+            "{:?} cannot grant permissions that the user does not hold: {missing}. The verb {verb:?} on {resource} \
              allows it",
             user.name
         ))),

@@ -1,4 +1,4 @@
-//! The one right that a node has without a role: to get the secrets and config maps that its pods name.
+//! Node authorization: without any role, a node may get the secrets and config maps that its pods reference.
 
 use microcluster::db::{Consistency, Database};
 

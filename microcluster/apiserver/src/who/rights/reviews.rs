@@ -1,4 +1,4 @@
-//! Questions about rights, which clients ask by creating an object that is not stored: `kubectl auth can-i`, `whoami`.
+//! Access and token reviews, as used by `kubectl auth can-i` and `whoami`. Review objects are not stored.
 
 use microcluster::State;
 use serde::Deserialize as _;
@@ -95,7 +95,7 @@ pub(crate) async fn answer_review(
             Some((user, audiences)) => {
                 json!({"authenticated": true, "user": user_info(&user), "audiences": audiences})
             }
-            None => json!({"authenticated": false, "error": "no user and no service account has this token now"}),
+            None => json!({"authenticated": false, "error": "the token is not valid for any user or service account"}),
         },
     };
     map(&mut object, "metadata");
@@ -146,7 +146,7 @@ async fn rules(rights: &Rights, state: &State, user: &Requester, namespace: &str
     if !except.is_empty() {
         // Rules have no words for what they leave out.
         status["incomplete"] = true.into();
-        status["evaluationError"] = format!("a rule for all kinds leaves out {}", except.join(", ")).into();
+        status["evaluationError"] = format!("a wildcard rule excludes {}", except.join(", ")).into();
     }
     Ok(status)
 }

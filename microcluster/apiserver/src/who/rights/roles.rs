@@ -1,4 +1,4 @@
-//! Roles and their bindings, read from their objects.
+//! Loads RBAC roles and bindings from their objects.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
@@ -132,7 +132,7 @@ impl Roles {
     /// Adds a stored object of one of the [`KINDS`].
     pub fn add(&mut self, resource: &str, namespace: String, name: String, body: &str) {
         let unreadable = |error: serde_json::Error| {
-            tracing::error!(resource, name, %error, "a stored role or binding cannot be read, and gives no rights");
+            tracing::error!(resource, name, %error, "a stored role or binding is invalid and grants no permissions");
         };
         match resource.split('.').next() {
             Some("clusterroles") => match serde_json::from_str::<ClusterRole>(body) {

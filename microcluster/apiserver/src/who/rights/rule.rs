@@ -1,4 +1,4 @@
-//! One rule of a role.
+//! One rule of an RBAC role.
 
 use serde::{Deserialize, Serialize};
 

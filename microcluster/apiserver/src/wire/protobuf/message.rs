@@ -1,4 +1,4 @@
-//! Translates between protobuf and JSON, by the table of types.
+//! Converts between protobuf and JSON, using the type table.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,4 @@
-//! A document of OpenAPI version 2 in protobuf, which clients in Go ask for.
+//! Encodes the OpenAPI v2 document as protobuf for Go clients.
 
 use std::borrow::Borrow;
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! Times: seconds and nanoseconds in protobuf, texts in JSON.
+//! Timestamps: seconds and nanoseconds in protobuf, strings in JSON.
 
 use serde_json::Value;
 use time::OffsetDateTime;

@@ -1,4 +1,4 @@
-//! Watches in protobuf: each event has its length before it, in four bytes.
+//! Protobuf watch streams. Each event has a four-byte length prefix.
 
 use futures_util::StreamExt as _;
 use microcluster::axum::body::{Body, Bytes};

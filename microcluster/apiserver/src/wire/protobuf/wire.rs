@@ -1,20 +1,20 @@
-//! The wire format of protobuf: numbered fields, each with a number or with bytes.
+//! The protobuf wire format: numbered fields that hold a varint or bytes.
 //!
-//! All its numbers are written like lengths, so the functions of `prost` for lengths are enough. Its derived messages
-//! would need a Rust type for each message, and have no limit on what a short body takes in memory.
+//! Varints are encoded like length delimiters, so the length functions of `prost` are enough. Its derived messages
+//! would need a Rust type per message, and do not limit how much memory a short body can allocate.
 
 use prost::{decode_length_delimiter, encode_length_delimiter};
 
 /// Why bytes are no message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WireError {
-    #[error("it ends within a field")]
+    #[error("a field is truncated")]
     End,
     #[error("a number is too large")]
     Number,
     #[error("a field has the unknown type {0}")]
     Type(u64),
-    #[error("a field has another type than its kind says")]
+    #[error("a field has the wrong wire type")]
     OtherType,
 }
 

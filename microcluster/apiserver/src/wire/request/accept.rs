@@ -1,4 +1,4 @@
-//! The type of an answer, as the `Accept` header asks for it.
+//! Content negotiation with the `Accept` header.
 
 use microcluster::axum::http::HeaderMap;
 use microcluster::axum::http::header::ACCEPT;

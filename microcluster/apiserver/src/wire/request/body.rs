@@ -1,4 +1,4 @@
-//! Reads the body of a request, with a bound.
+//! Reads a request body, up to the size limit.
 
 use microcluster::axum::body::{Body, Bytes, to_bytes};
 use microcluster::axum::http::HeaderMap;
@@ -36,7 +36,7 @@ pub(crate) fn parse_object(media_type: &str, body: &[u8]) -> Result<Document> {
         "application/yaml" => parse_yaml(body),
         protobuf::MEDIA_TYPE => {
             let value = protobuf::decode(body);
-            let value = value.map_err(|e| Failure::bad_request(format!("the body cannot be read as protobuf: {e}")))?;
+            let value = value.map_err(|e| Failure::bad_request(format!("cannot parse the body as protobuf: {e}")))?;
             depth::check(&value)?;
             Ok(Document { value, repeated: Vec::new(), bytes: body.len() })
         }
@@ -45,5 +45,5 @@ pub(crate) fn parse_object(media_type: &str, body: &[u8]) -> Result<Document> {
 }
 
 fn too_large(most: usize) -> Failure {
-    Failure::too_large(format!("the body has more than {most} bytes"))
+    Failure::too_large(format!("the body exceeds {most} bytes"))
 }

@@ -1,4 +1,4 @@
-//! Reads JSON and YAML, and notes the fields that an object has twice.
+//! Parses JSON and YAML, and records duplicate fields.
 
 use std::{fmt, thread};
 
@@ -30,7 +30,7 @@ pub(crate) fn parse_json(bytes: &[u8]) -> Result<Document> {
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let document = parse(&mut deserializer).and_then(|document| deserializer.end().map(|()| document));
     let document = document.map(|document| Document { bytes: bytes.len(), ..document });
-    document.map_err(|e| Failure::bad_request(format!("the body cannot be read as JSON: {e}")))
+    document.map_err(|e| Failure::bad_request(format!("cannot parse the body as JSON: {e}")))
 }
 
 /// Reads the first document of a stream.
@@ -39,8 +39,8 @@ pub(crate) fn parse_yaml(bytes: &[u8]) -> Result<Document> {
     thread::scope(|scope| {
         let reader = thread::Builder::new().name("yaml".into()).stack_size(STACK_BYTES);
         let read = reader.spawn_scoped(scope, || read_yaml(bytes));
-        let read = read.map_err(|e| Failure::unavailable(format!("cannot start a thread to read YAML: {e}")))?;
-        read.join().unwrap_or_else(|_| Err(Failure::internal("the reader of YAML panicked")))
+        let read = read.map_err(|e| Failure::unavailable(format!("cannot start a thread to parse YAML: {e}")))?;
+        read.join().unwrap_or_else(|_| Err(Failure::internal("the YAML parser panicked")))
     })
 }
 
@@ -48,7 +48,7 @@ fn read_yaml(bytes: &[u8]) -> Result<Document> {
     let mut document = match first_document(bytes, DuplicateKeyPolicy::PassThrough) {
         Ok(Some(document)) => Document { bytes: bytes.len(), ..document },
         Ok(None) => return Err(Failure::bad_request("the body is empty")),
-        Err(e) => return Err(Failure::bad_request(format!("the body cannot be read as YAML: {e}"))),
+        Err(e) => return Err(Failure::bad_request(format!("cannot parse the body as YAML: {e}"))),
     };
     // The reader names a line only when it refuses the key.
     if let [only] = &mut document.repeated[..]
@@ -117,7 +117,7 @@ impl<'de> Visitor<'de> for Node<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a value that JSON has")
+        f.write_str("a JSON value")
     }
 
     fn visit_bool<E>(self, value: bool) -> Result<Value, E> {

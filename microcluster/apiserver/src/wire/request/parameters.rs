@@ -1,4 +1,4 @@
-//! The parameters of a URL, and the options that they stand for.
+//! Parses query parameters into request options.
 
 use form_urlencoded::parse;
 use microcluster::axum::http::HeaderMap;
@@ -158,7 +158,7 @@ impl Parameters {
         };
         match is_apply {
             true if self.get("fieldManager").is_none() => {
-                refuse("fieldManager", Cause::Required, "server-side apply needs the name of the manager")?;
+                refuse("fieldManager", Cause::Required, "is required for server-side apply")?;
             }
             false if self.get("force").is_some() => {
                 refuse("force", Cause::Forbidden, "is only for server-side apply")?;
@@ -185,17 +185,17 @@ impl Parameters {
         };
         let continuation = self.get("continue").map(Into::into);
         match version_match {
-            Some(_) if version.is_none() => forbid("resourceVersionMatch", "needs a resourceVersion"),
-            Some(_) if continuation.is_some() => forbid("resourceVersionMatch", "excludes continue"),
+            Some(_) if version.is_none() => forbid("resourceVersionMatch", "requires a resourceVersion"),
+            Some(_) if continuation.is_some() => forbid("resourceVersionMatch", "cannot be used with continue"),
             Some(Match::Exact) if version == Some(0) => forbid("resourceVersionMatch", "excludes resourceVersion 0"),
             _ => {}
         }
         if self.get("sendInitialEvents").is_some() {
-            forbid("sendInitialEvents", "is for watches");
+            forbid("sendInitialEvents", "is only for watches");
         }
         refuse("ListOptions", causes)?;
         if continuation.is_some() && version.is_some_and(|version| version > 0) {
-            return Err(Failure::bad_request("continue excludes resourceVersion, because the token has a version"));
+            return Err(Failure::bad_request("resourceVersion cannot be used with continue"));
         }
         Ok(ListParameters {
             limit: self.number("limit")?.filter(|limit| *limit > 0).map(|limit| limit as usize),
@@ -213,7 +213,7 @@ impl Parameters {
         let message = match (initial, given) {
             (Some(_), Some("NotOlderThan")) | (None, None) => None,
             (Some(_), _) => Some("must be NotOlderThan with sendInitialEvents"),
-            (None, Some(_)) => Some("needs sendInitialEvents in a watch"),
+            (None, Some(_)) => Some("requires sendInitialEvents in a watch"),
         };
         let cause = message.map(|message| FieldError {
             field: "resourceVersionMatch".into(),
@@ -237,7 +237,7 @@ impl Parameters {
             Some("None") => Ok(IncludeObject::None),
             Some("Object") => Ok(IncludeObject::Object),
             Some(other) => {
-                let message = format!("includeObject cannot be {other:?}; possible are None, Metadata, Object");
+                let message = format!("includeObject cannot be {other:?}; supported values: None, Metadata, Object");
                 Err(Failure::bad_request(message))
             }
         }
@@ -294,7 +294,7 @@ pub(crate) fn delete_options(options: &Value) -> Result<DeleteOptions> {
     let given = options["propagationPolicy"].as_str();
     let policy = match options["orphanDependents"].as_bool() {
         Some(_) if given.is_some() => {
-            let message = "orphanDependents says it already".into();
+            let message = "cannot be used with orphanDependents".into();
             causes.push(FieldError { field: "propagationPolicy".into(), cause: Cause::Invalid, message });
             given
         }
@@ -338,7 +338,7 @@ fn dry_run_of<'a>(values: impl Iterator<Item = &'a str>, causes: &mut Vec<FieldE
 }
 
 fn unsupported(field: &str, value: &str, possible: &str) -> FieldError {
-    let message = format!("cannot be {value:?}; possible are {possible}");
+    let message = format!("cannot be {value:?}; supported values: {possible}");
     FieldError { field: field.into(), cause: Cause::NotSupported, message }
 }
 

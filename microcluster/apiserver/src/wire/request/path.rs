@@ -1,4 +1,4 @@
-//! The paths of the API.
+//! Parses API paths.
 
 use std::borrow::Cow;
 

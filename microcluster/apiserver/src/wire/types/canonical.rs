@@ -1,5 +1,5 @@
-//! One form for each object of Kubernetes' types. Clients send the same object in several forms: with or without empty
-//! fields, with `0.5` or `500m`. Stored as they come, each of these would be a change.
+//! Canonicalizes objects of built-in types. Clients send equivalent objects in different forms: with or without empty
+//! fields, or with `0.5` or `500m`. Without this step, each difference would count as a change.
 
 use microcluster_rules::formats::canonical_quantity;
 use serde_json::Value;

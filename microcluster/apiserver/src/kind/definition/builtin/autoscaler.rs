@@ -1,4 +1,4 @@
-//! Converts autoscalers between `v2`, in which they are stored, and `v1`, which knows only the use of processors.
+//! Converts autoscalers between the storage version `v2` and `v1`, which supports only CPU utilization.
 
 use serde_json::{Value, json};
 

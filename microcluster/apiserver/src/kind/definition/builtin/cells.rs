@@ -1,4 +1,4 @@
-//! The cells of Kubernetes' kinds that a template cannot describe.
+//! Table cells of built-in kinds that a template cannot express.
 
 use serde_json::Value;
 

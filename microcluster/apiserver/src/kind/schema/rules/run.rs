@@ -1,4 +1,4 @@
-//! Runs rules over an object.
+//! Evaluates validation rules against an object.
 
 use microcluster_rules::{Budget, EvaluationError};
 use serde_json::Value;
@@ -120,7 +120,7 @@ impl Run<'_> {
                 self.errors.push(error);
             }
             Err(error) => {
-                let message = format!("a rule has no result, because of {error}: {}", rule.message);
+                let message = format!("rule evaluation failed with {error}: {}", rule.message);
                 self.errors.push(path.error(Cause::Invalid, message));
             }
         }

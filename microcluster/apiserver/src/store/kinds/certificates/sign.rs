@@ -1,7 +1,7 @@
-//! Signs approved requests for client certificates.
+//! Signs approved CSRs for client certificates.
 //!
-//! The server knows a certificate by its fingerprint, as the cluster knows those of its users. The signature alone
-//! opens nothing.
+//! The server identifies a certificate by its fingerprint, as the cluster does for its users. A valid signature alone
+//! grants no access.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -70,16 +70,16 @@ fn sign(
 ) -> Result<(rcgen::Certificate, Requester), String> {
     let usages = items(&spec["usages"]);
     if !usages.contains(&USAGES[0].into()) || !usages.iter().all(|usage| USAGES.iter().any(|known| usage == known)) {
-        return Err(format!("spec.usages must have client auth, and can only have {}", USAGES.join(", ")));
+        return Err(format!("spec.usages must include client auth, and may only include {}", USAGES.join(", ")));
     }
-    let unreadable = |error: &dyn std::fmt::Display| format!("spec.request is no certificate request in PEM: {error}");
+    let unreadable = |error: &dyn std::fmt::Display| format!("spec.request is not a PEM-encoded CSR: {error}");
     let pem = STANDARD.decode(text(spec, "/request")).map_err(|error| unreadable(&error))?;
     let der = CertificateSigningRequestDer::from_pem_slice(&pem).map_err(|error| unreadable(&error))?;
     // This also checks that the requester has the key.
     let request = CertificateSigningRequestParams::from_der(&der).map_err(|error| unreadable(&error))?;
-    let user = subject(&der).ok_or("the subject of the request needs a common name, which is the user")?;
+    let user = subject(&der).ok_or("the subject of the request needs a common name, which becomes the user name")?;
     if user.may_everything() {
-        return Err("this signer makes no admins: bind a role to the user, or use `microctl users add`".into());
+        return Err("this signer cannot create admins: bind a role to the user, or use `microctl users add`".into());
     }
     // Nothing but the subject comes from the request.
     let mut params = CertificateParams::default();

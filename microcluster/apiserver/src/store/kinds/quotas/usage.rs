@@ -1,4 +1,4 @@
-//! What one object counts for in a quota.
+//! Computes the quota usage of one object.
 
 use std::collections::BTreeMap;
 

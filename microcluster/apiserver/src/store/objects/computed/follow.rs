@@ -1,4 +1,4 @@
-//! Watches of computed objects. One task of a member lists them for all its watches of the kind.
+//! Watches on computed objects. One task per member lists a kind for all its watches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,7 +124,7 @@ async fn keep_listing(objects: &Computed, state: &State) {
             Err(error) => {
                 if !std::mem::replace(&mut is_failing, true) {
                     let resource = &objects.source.resource;
-                    tracing::warn!(resource, %error, "the product cannot list its objects; watches of them wait");
+                    tracing::warn!(resource, %error, "the application failed to list its objects; watches are stalled");
                 }
                 RETRY
             }

@@ -1,4 +1,4 @@
-//! The objects of one kind on this member, with the changes that watches can still need.
+//! This member's cache of one computed kind, with the changes that watches may still need.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

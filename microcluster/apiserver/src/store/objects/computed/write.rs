@@ -1,4 +1,4 @@
-//! Changes of computed objects, which the product carries out.
+//! Passes writes to computed objects on to the application.
 
 use microcluster::State;
 use serde_json::Value;
@@ -40,7 +40,9 @@ impl Writer<'_> {
         let resource = self.objects.resource();
         let allowed = self.admission.filter(|_| self.objects.writes().contains(&write));
         let Some(admission) = allowed else {
-            return Err(Failure::method_not_allowed(format!("the product does not take this change of {resource}")));
+            return Err(Failure::method_not_allowed(format!(
+                "the application does not support this write to {resource}"
+            )));
         };
         let read = |body: &str| {
             let mut object: Value = serde_json::from_str(body).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Gives a new pod its service account, and a volume with the token of that account.
+//! Adds the service account and its token volume to a new pod.
 
 use serde_json::{Value, json};
 

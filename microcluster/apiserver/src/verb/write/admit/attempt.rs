@@ -1,4 +1,4 @@
-//! A write as webhooks and policies see it.
+//! The admission request that webhooks and policies receive.
 
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
@@ -127,7 +127,7 @@ impl Attempt<'_> {
             return Ok(mutated);
         }
         if !mutated.is_object() || before.is_null() {
-            return Err(Failure::internal("a mutation has removed the object, or has changed one that is deleted"));
+            return Err(Failure::internal("a mutation removed the object or modified a delete request"));
         }
         check_depth(&mutated, Some(before))?;
         if !self.is_part {

@@ -1,7 +1,7 @@
-//! The webhooks and policies of the cluster, compiled when their objects change.
+//! The cluster's webhooks and policies, recompiled when their objects change.
 //!
-//! The same code checks an object when a client writes it. An earlier version has stored such objects without a check,
-//! so a part with errors stays in the configuration, and fails by its `failurePolicy`.
+//! The same code validates these objects when a client writes them. An earlier version stored them without validation,
+//! so an invalid entry stays in the configuration and fails according to its `failurePolicy`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -139,7 +139,7 @@ impl Errors {
     pub fn require_some_of(&mut self, parent: &Value, field: &str, known: &[&str]) {
         let given = items(&parent[field]);
         if given.is_empty() || !given.iter().all(|value| known.iter().any(|known| value == known)) {
-            self.add(field, Cause::NotSupported, format!("must have some of {}", known.join(", ")));
+            self.add(field, Cause::NotSupported, format!("must contain values from {}", known.join(", ")));
         }
     }
 }

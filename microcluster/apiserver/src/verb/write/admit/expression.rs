@@ -1,4 +1,4 @@
-//! The expressions of policies and match conditions, and the values that they see.
+//! CEL expressions in policies and match conditions, and the variables available to them.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -102,7 +102,7 @@ impl<'a> Scope<'a> {
     }
 
     pub async fn holds(&mut self, condition: &Expression) -> Result<Result<bool, String>> {
-        let wrong = || format!("expression '{}' resulted in error: it gives no bool", condition.text);
+        let wrong = || format!("expression '{}' resulted in error: the result is not a bool", condition.text);
         Ok(self.evaluate(condition).await?.and_then(|value| value.as_bool().ok_or_else(wrong)))
     }
 
@@ -131,7 +131,7 @@ impl<'a> Scope<'a> {
                 return Ok(result.map_err(|error| failed(&error)));
             }
         }
-        Ok(Err(failed(&"too many questions to the authorizer")))
+        Ok(Err(failed(&"too many authorizer checks")))
     }
 
     /// The result, its cost, and the questions to the authorizer that have no answer yet.

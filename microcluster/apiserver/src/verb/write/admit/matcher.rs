@@ -1,4 +1,4 @@
-//! Which writes a webhook, a policy or a binding is for.
+//! Matches writes against a webhook, policy or binding.
 
 use serde_json::Value;
 

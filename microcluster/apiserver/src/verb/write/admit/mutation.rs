@@ -49,7 +49,7 @@ impl Mutation {
             Value::Object(_) if !self.is_patch => {
                 merge_fields(view.served.version().schema.shape(), &mut view.object, &result)
             }
-            _ => return Err(format!("expression '{}' gives a value of the wrong type", self.expression.text())),
+            _ => return Err(format!("expression '{}' returned a value of the wrong type", self.expression.text())),
         }
         Ok(())
     }

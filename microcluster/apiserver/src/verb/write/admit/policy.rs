@@ -1,4 +1,4 @@
-//! Admission policies and their bindings: what validating and mutating ones have in common.
+//! Logic shared by validating and mutating admission policies and their bindings.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Checks the expressions of a policy against the schemas of the kinds that it names.
+//! Type-checks a policy's expressions against the schemas of the kinds that it matches.
 
 use std::sync::Arc;
 

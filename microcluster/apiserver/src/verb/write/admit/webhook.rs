@@ -1,4 +1,4 @@
-//! Sends an `AdmissionReview` to a webhook, and reads its verdict. The texts of errors begin as those of Kubernetes.
+//! Sends an `AdmissionReview` to a webhook and parses the response. Errors start with the same text as in Kubernetes.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl Webhook {
         errors.each(configuration, "webhooks", |source, errors| {
             let webhook = Webhook::parse(source, owner.clone(), errors);
             if !names.insert(webhook.name.clone()) {
-                errors.add("name", Cause::Duplicate, "there is another webhook of this name");
+                errors.add("name", Cause::Duplicate, "another webhook has the same name");
             }
             webhook
         })
@@ -92,7 +92,7 @@ impl Webhook {
         }
         match patch::apply(&mut view.object, &operations) {
             Ok(()) => Ok(Some(view.object)),
-            Err(error) => Err(self.failure(&format!("its patch does not fit the object: {error}"))),
+            Err(error) => Err(self.failure(&format!("its patch cannot be applied: {error}"))),
         }
     }
 
@@ -107,7 +107,7 @@ impl Webhook {
         match scope.meets(&self.conditions).await? {
             Ok(true) => {}
             Err(error) if !self.ignores_errors => {
-                let reason = format!("a match condition of the webhook {:?} has failed: {error}", self.name);
+                let reason = format!("a match condition of the webhook {:?} failed: {error}", self.name);
                 return Err(Failure::forbidden_for(attempt.subject(), &reason));
             }
             Ok(false) | Err(_) => return Ok(None),
@@ -117,11 +117,7 @@ impl Webhook {
             // A client must not get past the webhook by overloading it.
             Err(error @ CallError::Busy) => return Err(Failure::too_many(format!("webhook {:?}: {error}", self.name))),
             Err(CallError::Failed(error)) if self.ignores_errors => {
-                tracing::warn!(
-                    webhook = self.name,
-                    error,
-                    "a webhook has failed, and its failurePolicy admits the write"
-                );
+                tracing::warn!(webhook = self.name, error, "a webhook failed, but its failurePolicy admits the write");
                 return Ok(None);
             }
             Err(CallError::Failed(error)) => return Err(self.failure(&error)),
@@ -154,11 +150,11 @@ impl Webhook {
         let response = answer.get("response").filter(|response| response.is_object()).cloned();
         let response = response.ok_or_else(|| wrong("webhook response was absent"))?;
         if self.review_version == "v1" && (response["uid"] != uid || answer["apiVersion"] != api_version) {
-            return Err(wrong("it needs the apiVersion of the review, and the uid of the request in response.uid"));
+            return Err(wrong("apiVersion and response.uid must match the request"));
         }
-        let patch = STANDARD.decode(text(&response, "/patch")).map_err(|_| wrong("the patch is no Base64"))?;
+        let patch = STANDARD.decode(text(&response, "/patch")).map_err(|_| wrong("the patch is not valid base64"))?;
         let operations = if patch.is_empty() { Ok(None) } else { serde_json::from_slice::<Option<Vec<Value>>>(&patch) };
-        let operations = operations.map_err(|_| wrong("the patch is no JSON patch"))?.unwrap_or_default();
+        let operations = operations.map_err(|_| wrong("the patch is not a JSON patch"))?.unwrap_or_default();
         if operations.len() > OPERATIONS_MAX {
             return Err(wrong("the patch has too many operations"));
         }
@@ -168,7 +164,7 @@ impl Webhook {
     fn failure(&self, reason: &str) -> Failure {
         let Webhook { name, configuration, .. } = self;
         Failure::internal(format!(
-            "Internal error occurred: failed calling webhook {name:?}: {reason}; repair the webhook, or change it with \
+            "Internal error occurred: failed calling webhook {name:?}: {reason}; fix the webhook, or change it with \
              `kubectl edit {configuration}`"
         ))
     }
