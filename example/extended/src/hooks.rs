@@ -1,4 +1,4 @@
-//! Hooks that log when they run, and with what.
+//! Hooks that log each call with its arguments.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The product: a resource that fans out to all members, a table, API extensions, and hooks that log when they run.
+//! The application: a route that fans out to all members, a table, API extensions, and hooks that log their calls.
 
 mod hooks;
 
@@ -9,10 +9,10 @@ use microcluster::client::Address;
 use microcluster::{Builder, Endpoint, Error, Json, Notification, Resources, Result, Server, State};
 use serde::{Deserialize, Serialize};
 
-/// How long one member may take to answer.
+/// The timeout for a request to one member.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The schema updates, oldest first. A new version of the product adds to the end.
+/// The schema migrations, oldest first. New releases append to the list.
 const SCHEMA: [&str; 1] = [
     "CREATE TABLE extended_table (id INTEGER PRIMARY KEY AUTOINCREMENT, key TEXT NOT NULL UNIQUE, value TEXT NOT NULL)",
 ];
@@ -26,7 +26,7 @@ pub struct Extended {
     pub message: String,
 }
 
-/// Adds the product to the builder of a daemon.
+/// Adds the application to a daemon builder.
 pub fn product(builder: Builder) -> Builder {
     let resources = Resources::at("1.0").endpoint(Endpoint::new("extended").post(extended_post));
     builder
@@ -37,7 +37,7 @@ pub fn product(builder: Builder) -> Builder {
         .server("extended", Server::core_api().serve_unix().resources(resources))
 }
 
-/// POST `/1.0/extended`: sends the message to all other members, and answers with a line for each of them.
+/// POST `/1.0/extended`: sends the message to all other members, and returns one line per member.
 async fn extended_post(
     state: State,
     Notification(is_notification): Notification,

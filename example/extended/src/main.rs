@@ -1,15 +1,15 @@
-//! `extendedd`: the daemon of the product. It takes the flags of `microclusterd`; `microctl` drives it.
+//! `extendedd`: the example daemon. It accepts the flags of `microclusterd`, and you manage it with `microctl`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
 
-/// A member of a microcluster with a resource of its own
+/// A microcluster member with a custom route
 #[derive(Parser)]
 #[command(name = "extendedd", version)]
 struct Extendedd {
-    /// Directory that holds everything of this member; created if it is missing
+    /// Directory for this member's state; created if missing
     #[arg(long, value_name = "DIR", env = "MICROCLUSTERD_STATE_DIR")]
     state_dir: PathBuf,
     #[command(flatten)]

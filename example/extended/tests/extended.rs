@@ -1,4 +1,4 @@
-//! The product on members in this process.
+//! Tests the application on in-process members.
 #![allow(clippy::unwrap_used)]
 
 use extended::Extended;

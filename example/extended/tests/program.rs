@@ -1,4 +1,4 @@
-//! The program `extendedd`: the log lines of its hooks, and its flags.
+//! Tests the `extendedd` binary: its flags, and the log lines of its hooks.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `/alert`: what monitoring tells the tenants, in a table.
+//! `/alert`: stores monitoring alerts for tenants in a table.
 
 use std::collections::BTreeMap;
 
@@ -140,7 +140,7 @@ fn read(mut body: Value) -> Result<Vec<NewAlert>> {
         None => one_or_more(body, "alert", POSTED_MAX)?,
     };
     match alerts.iter().any(|alert| alert.namespace.is_empty() || alert.alert.is_empty()) {
-        true => Err(Refusal::bad_request("an alert needs its namespace and its name in \"alert\"")),
+        true => Err(Refusal::bad_request("an alert needs a namespace, and a name in \"alert\"")),
         false => Ok(alerts),
     }
 }
@@ -149,7 +149,7 @@ impl NewAlert {
     fn of_webhook(Fired { labels, mut annotations, .. }: Fired) -> Result<NewAlert> {
         let label = |name: &str| {
             let value = labels.get(name).cloned();
-            value.ok_or_else(|| Refusal::bad_request(format!("an alert of Alertmanager has no label {name:?}")))
+            value.ok_or_else(|| Refusal::bad_request(format!("an Alertmanager alert has no label {name:?}")))
         };
         let (alert, namespace) = (label("alertname")?, label("namespace")?);
         let name = label("pod").or(label("instance")).unwrap_or_else(|_| alert.clone());

@@ -1,4 +1,4 @@
-//! How errors look to the callers: a status and a text, without an envelope.
+//! Error responses: a status code and a message, without an envelope.
 
 use microcluster::axum::http::StatusCode;
 use microcluster::axum::response::{IntoResponse, Response};
@@ -15,16 +15,16 @@ pub(crate) const TRIES: usize = 8;
 
 /// The error after so many tries.
 pub(crate) fn overtaken(object: &str) -> Error {
-    Error::conflict(format!("others change {object} all the time; try again"))
+    Error::conflict(format!("{object} keeps changing concurrently; try again"))
 }
 
 impl Refusal {
-    /// 400: the request itself is wrong.
+    /// 400: the request is invalid.
     pub fn bad_request(message: impl Into<String>) -> Refusal {
         Error::bad_request(message).into()
     }
 
-    /// 403: no role allows it.
+    /// 403: RBAC denies the request.
     pub fn forbidden(message: impl Into<String>) -> Refusal {
         Error::forbidden(message).into()
     }
@@ -70,6 +70,6 @@ pub(crate) fn of_kube(error: kube::Error) -> Error {
         kube::Error::HttpError(_) | kube::Error::BuildRequest(_) => {
             Error::bad_request("a name is not valid: use letters, digits, '-' and '.'")
         }
-        other => Error::internal("the API server cannot be used; the log says why").caused_by(other),
+        other => Error::internal("a call to the API server failed; see the log").caused_by(other),
     }
 }

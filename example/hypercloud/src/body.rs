@@ -1,4 +1,4 @@
-//! Bodies of requests, which hold one thing or an array of them.
+//! Parses request bodies that hold one item or an array of items.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -10,7 +10,7 @@ pub(crate) fn json(body: &[u8]) -> Result<Value> {
     match serde_json::from_slice(body) {
         Ok(body) => Ok(body),
         Err(_) if body.is_empty() => Err(Refusal::bad_request("the request has no body; JSON is needed")),
-        Err(error) => Err(Refusal::bad_request(format!("the body is no JSON: {error}"))),
+        Err(error) => Err(Refusal::bad_request(format!("the body is not valid JSON: {error}"))),
     }
 }
 
@@ -21,7 +21,7 @@ pub(crate) fn one_or_more<T: DeserializeOwned>(body: Value, what: &str, count_ma
         body => vec![body],
     };
     if bodies.len() > count_max {
-        return Err(Refusal::bad_request(format!("a request has {count_max} of type {what} at most")));
+        return Err(Refusal::bad_request(format!("a request may have at most {count_max} items of type {what}")));
     }
     let read = |(place, body)| {
         let read = serde_json::from_value(body);

@@ -1,4 +1,4 @@
-//! Claims: a user asks for a namespace, and an operator approves or rejects it.
+//! Namespace claims: a user requests a namespace, and an operator approves or rejects the request.
 
 mod control;
 mod decision;
@@ -68,7 +68,7 @@ pub(crate) async fn admit(mut change: Change<NamespaceClaim>) -> Result<Change<N
     match &change.old {
         None => {
             if claim.name_any().len() > NAME_LENGTH_MAX {
-                let message = format!("the name of a claim has {NAME_LENGTH_MAX} characters at most");
+                let message = format!("a claim name may have at most {NAME_LENGTH_MAX} characters");
                 return Err(Refused::field("metadata.name", message));
             }
             if !is_operator || claim.owner().is_empty() {
@@ -81,7 +81,7 @@ pub(crate) async fn admit(mut change: Change<NamespaceClaim>) -> Result<Change<N
             return Err(Refused::forbidden("only operators may give a claim to another owner"));
         }
         Some(old) if old.resource_name != claim.resource_name => {
-            return Err(Refused::field("resourceName", "cannot change; make another claim"));
+            return Err(Refused::field("resourceName", "is immutable; create a new claim"));
         }
         Some(_) => {}
     }

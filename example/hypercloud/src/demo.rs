@@ -1,5 +1,4 @@
-//! A cluster on this machine, in one command: three members, two users, their namespaces, and a year of metering. Then
-//! each route is called once.
+//! A local demo: three members, two users with their namespaces, and a year of metering data. Calls each route once.
 
 mod tour;
 
@@ -20,10 +19,10 @@ use tour::Tour;
 /// The members of the demo.
 const MEMBERS: [&str; 3] = ["h1", "h2", "h3"];
 
-/// Runs the demo. On a terminal the cluster then stays until Ctrl-C.
+/// Runs the demo. In a terminal, the cluster then keeps running until Ctrl-C.
 ///
 /// # Errors
-/// If the cluster cannot be started, or a route fails.
+/// Fails if the cluster does not start or a request fails.
 pub async fn demo() -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("hypercloud-demo-").tempdir()?;
     let mut members = Vec::new();
@@ -46,28 +45,28 @@ async fn show(dir: &Path, members: &mut Vec<Handle>) -> anyhow::Result<()> {
     let tour = Tour::new(members[0].state().clone(), console)?;
     tour.get("/version", &["name", "status", "version"]).await?;
 
-    say("Ann and Bob come. From now on they may claim namespaces.")?;
+    say("Ann and Bob sign up, which allows them to claim namespaces.")?;
     tour.send("POST", "/user?userId=ann", None).await?;
     tour.send("POST", "/user?userId=bob", None).await?;
 
-    say("Ann asks whether a name is free. Then both claim a namespace with kubectl.")?;
+    say("Ann checks whether a name is available. Then both claim a namespace with kubectl.")?;
     tour.send("PUT", "/namespaceClaim?userId=ann&namespace=shop", None).await?;
     tour.claim("shop", "ann", false).await?;
     tour.claim("lab", "bob", true).await?;
     tour.get("/namespaceClaim?userId=ann", &["metadata.name", "status.status", "status.reason"]).await?;
 
-    say("An operator approves both. The namespace of Bob is a trial of 30 days.")?;
+    say("An operator approves both. Bob's namespace is a 30-day trial.")?;
     tour.approve("shop").await?;
     tour.approve("lab").await?;
     tour.list_claims().await?;
     let trial = ["metadata.name", "metadata.labels.period"];
     tour.get("/namespace?userId=bob", &trial).await?;
 
-    say("The trial gets 30 days more. The console of Bob sees it at once.")?;
+    say("The trial is extended by 30 days. Bob's console sees the change immediately.")?;
     let change = "/namespace?userId=op&userGroup=admins&nsName=lab&period=1";
     tour.watch("/websocket/namespace?userId=bob&watch=true", change, &trial).await?;
 
-    say("Both namespaces have been used for a year. A collector sends one more minute.")?;
+    say("Both namespaces have a year of usage data. A collector sends one more sample.")?;
     invent_metering(&tour.state.database()?, &["shop".to_owned(), "lab".to_owned()], 365).await?;
     let sample = json!({"namespace": "shop", "cpu": 2.5, "memory": 4_u64 << 30});
     tour.send("POST", "/metering", Some(sample)).await?;
@@ -78,14 +77,14 @@ async fn show(dir: &Path, members: &mut Vec<Handle>) -> anyhow::Result<()> {
     tour.send("POST", "/alert", Some(alert)).await?;
     tour.get("/alert?userId=ann&namespace=shop", &["metadata.name", "spec.resource", "spec.message"]).await?;
 
-    say("Bob leaves, and with him his rights and his claims.")?;
+    say("Bob leaves. His permissions and claims are deleted.")?;
     tour.send("DELETE", "/user?userId=bob", None).await?;
     tour.list_claims().await?;
 
     if stdin().is_terminal() && stdout().is_terminal() {
         let state_dir = dir.join(MEMBERS[0]);
         say(&format!(
-            "The cluster is yours until Ctrl-C. In another terminal:\n\n\
+            "The cluster keeps running until Ctrl-C. In another terminal:\n\n\
              S={}\n\
              hypercloudctl --state-dir $S kubeconfig > kc\n\
              kubectl --kubeconfig kc get namespaceclaims,namespaces",
@@ -96,7 +95,7 @@ async fn show(dir: &Path, members: &mut Vec<Handle>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts the members, and returns the settings of the first one, which has all addresses.
+/// Starts the members, and returns the settings of the first, which serves the console and the API.
 async fn start(dir: &Path, members: &mut Vec<Handle>) -> anyhow::Result<Settings> {
     // All are bound at the same time, so that they differ.
     let ports = (0..MEMBERS.len() + 2).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;

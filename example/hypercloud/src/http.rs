@@ -1,4 +1,4 @@
-//! Plain HTTP to other programs.
+//! A plain HTTP client for other services.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 /// Sends a request, and returns the status and the text of its answer.
 pub(crate) async fn send(method: Method, address: &Uri, body: String) -> Result<(u16, String)> {
-    let failed = || Error::unavailable(format!("{address} gives no answer"));
+    let failed = || Error::unavailable(format!("{address} did not respond"));
     let exchange = async {
         let mut request = Request::new(Full::new(Bytes::from(body)));
         *request.method_mut() = method;
@@ -26,6 +26,6 @@ pub(crate) async fn send(method: Method, address: &Uri, body: String) -> Result<
         let body = body.map_err(|error| failed().caused_by(error))?.to_bytes();
         Ok((status, String::from_utf8_lossy(&body).into_owned()))
     };
-    let late = |_| Err(Error::timeout(format!("{address} gives no answer within {} s", TIMEOUT.as_secs())));
+    let late = |_| Err(Error::timeout(format!("{address} did not respond within {} s", TIMEOUT.as_secs())));
     tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or_else(late)
 }

@@ -1,5 +1,4 @@
-//! Self-service for the tenants of a cluster: namespaces, claims, metering and alerts. The product behind the daemon
-//! `hypercloudd`.
+//! The application behind `hypercloudd`: self-service namespaces, claims, metering and alerts for a cluster's tenants.
 
 mod alerts;
 mod answer;
@@ -33,31 +32,31 @@ pub use demo::demo;
 pub use metering::{Amount, Unit, Usage, invent_metering};
 pub use trials::end_trials;
 
-/// Users in this group send metering and alerts.
+/// The group whose users may submit metering samples and alerts.
 const COLLECTORS: &str = "collectors";
-/// A minute of a thousand namespaces has a quarter of this.
+/// About four times the size of one minute's samples for 1,000 namespaces.
 const BODY_BYTES_MAX: usize = 4 << 20;
 
-/// What an operator sets on the command line of a member.
+/// A member's command-line settings.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// The address for the proxy of the console, on loopback. It needs no credential, and may name any user.
+    /// The loopback address for the console's proxy. It has no authentication, and callers can act as any user.
     pub listen: Option<String>,
     /// The address for `kubectl`.
     pub apiserver: Option<String>,
-    /// The program that tells owners that their trials end. It gets the owner, the namespace and the end.
+    /// The command that notifies owners of expiring trials. It receives the owner, the namespace and the expiry time.
     pub notify: Option<PathBuf>,
-    /// The address of a Prometheus that knows what the namespaces use, `http://…`.
+    /// The `http://` URL of a Prometheus server to poll for namespace usage.
     pub prometheus: Option<Uri>,
 }
 
-/// The schema updates, oldest first. A new version of the product adds to the end.
+/// The schema migrations, oldest first. New releases append to the list.
 #[must_use]
 pub fn schema() -> [String; 3] {
     [metering::schema(), alerts::SCHEMA.to_owned(), alerts::SUBJECT.to_owned()]
 }
 
-/// Adds the product to the builder of a daemon.
+/// Adds the application to a daemon builder.
 pub fn product(builder: Builder, settings: Settings) -> Builder {
     let api =
         ApiServer::new().definition(claims::definition()).admit(claims::admit).serve::<usages::Usage>(usages::Usages);
@@ -88,7 +87,7 @@ pub fn product(builder: Builder, settings: Settings) -> Builder {
     builder.shared(Arc::new(settings))
 }
 
-/// The routes of the console, for callers who need a credential, and for the proxy of the console, which needs none.
+/// The console's routes, served both to authenticated callers and to the console's unauthenticated proxy.
 fn routes(tenants: &Access, collectors: &Access) -> Resources {
     fn to<M>(callers: &Access, handler: impl IntoAction<M>) -> Action {
         action(handler).access(callers.clone()).body_limit(BODY_BYTES_MAX)
@@ -115,7 +114,7 @@ fn routes(tenants: &Access, collectors: &Access) -> Resources {
         .endpoint(Endpoint::new("websocket/namespace").get(to(tenants, namespaces::namespaces_watch)))
 }
 
-/// The routes of `hypercloudctl`. Roles decide which users may use them.
+/// The routes for `hypercloudctl`, protected by RBAC.
 fn operators() -> Resources {
     fn to<M>(summary: &str, handler: impl IntoOperation<M>) -> Action {
         operation(summary, handler).access(Access::User)
@@ -142,7 +141,7 @@ impl Hooks for Zone {
     }
 }
 
-/// The time of the cluster, so that the wrong clock of one member ends no trial and drops no sample.
+/// Cluster time, so that one member's wrong clock cannot expire a trial or drop a sample.
 fn now(state: &State) -> Result<jiff::Timestamp> {
     jiff::Timestamp::try_from(state.database()?.now()).map_err(|e| microcluster::Error::internal(e.to_string()))
 }

@@ -1,4 +1,4 @@
-//! `/metering`: what the namespaces use, by hour, day, month and year.
+//! `/metering`: resource usage per namespace, by hour, day, month and year.
 
 mod buckets;
 mod invented;
@@ -36,29 +36,29 @@ const AGE_MAX: SignedDuration = SignedDuration::from_hours(24);
 /// How far the clock of a collector may be ahead.
 const AHEAD_MAX: SignedDuration = SignedDuration::from_mins(5);
 
-/// What a namespace uses. In a bucket these are averages.
+/// The resource usage of a namespace. In a bucket, the values are averages.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Usage {
-    /// Processors.
+    /// CPU cores.
     pub cpu: Amount,
     /// Bytes of memory.
     pub memory: Amount,
-    /// Bytes on disks.
+    /// Bytes of storage.
     pub storage: Amount,
-    /// Graphics processors.
+    /// GPUs.
     pub gpu: Amount,
-    /// Addresses that the internet reaches.
+    /// Public IP addresses.
     pub public_ip: Amount,
-    /// Other addresses.
+    /// Private IP addresses.
     pub private_ip: Amount,
-    /// Bytes that came in a second.
+    /// Inbound bytes per second.
     pub traffic_in: Amount,
-    /// Bytes that went out in a second.
+    /// Outbound bytes per second.
     pub traffic_out: Amount,
 }
 
-/// A number that is not negative. Whole ones are written without a point, as clients with whole numbers expect it.
+/// A non-negative number. Integers are serialized without a decimal point, for clients that parse them as integers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
 #[serde(try_from = "f64")]
 pub struct Amount(pub f64);
@@ -136,12 +136,14 @@ pub(crate) async fn metering_add(state: State, body: Bytes) -> Result<()> {
 impl NewSample {
     fn check(self, zone: &TimeZone, now: Timestamp) -> Result<Sample> {
         if self.namespace.is_empty() {
-            return Err(Refusal::bad_request("a sample needs its namespace"));
+            return Err(Refusal::bad_request("a sample needs a namespace"));
         }
         let at = self.metering_time.as_deref().map_or(Ok(now), |text| parse_time(text, zone))?;
         if at < now - AGE_MAX || at > now + AHEAD_MAX {
-            let message =
-                format!("a sample of {} is from {at}; it is now {now}, and samples may be a day old", self.namespace);
+            let message = format!(
+                "a sample of {} is from {at}; it is now {now}, and samples may be at most a day old",
+                self.namespace
+            );
             return Err(Refusal::bad_request(message));
         }
         Ok(Sample { namespace: self.namespace, at: at.as_second().div_euclid(60) * 60, usage: self.usage })
@@ -178,7 +180,7 @@ impl TryFrom<f64> for Amount {
     type Error = &'static str;
 
     fn try_from(number: f64) -> Result<Amount, &'static str> {
-        (number.is_finite() && number >= 0.0).then_some(Amount(number)).ok_or("an amount is 0 or more")
+        (number.is_finite() && number >= 0.0).then_some(Amount(number)).ok_or("an amount must be 0 or more")
     }
 }
 

@@ -1,4 +1,4 @@
-//! `/namespace`: the namespaces that a person may see, and trials that live longer.
+//! `/namespace`: lists the namespaces that a user may see, and extends trials.
 
 mod live;
 

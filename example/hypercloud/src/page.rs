@@ -1,4 +1,4 @@
-//! Lists of objects, as far as a person may see them, page by page.
+//! Paginated lists of the objects that a user may see.
 
 use kube::api::ObjectList;
 use kube::{Resource, ResourceExt};

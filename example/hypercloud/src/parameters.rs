@@ -1,4 +1,4 @@
-//! The query of a request, whose parameters can repeat.
+//! Query parameters, which can be repeated.
 
 use microcluster::Query;
 use microcluster::axum::extract::FromRequestParts;
@@ -21,11 +21,11 @@ impl Parameters {
         pairs.map(|(_, value)| value.as_str())
     }
 
-    /// The value of a parameter that is a count or a time.
+    /// Parses a parameter that is a count or a timestamp.
     pub fn number(&self, name: &str) -> Result<Option<i64>> {
         let Some(text) = self.text(name) else { return Ok(None) };
         let number = text.parse().ok().filter(|number| *number >= 0);
-        number.map(Some).ok_or_else(|| Refusal::bad_request(format!("{name}={text} is no whole number from 0")))
+        number.map(Some).ok_or_else(|| Refusal::bad_request(format!("{name}={text} is not a non-negative integer")))
     }
 }
 

@@ -1,4 +1,4 @@
-//! On whose behalf a request is done, and what that person may do.
+//! The user on whose behalf a request runs, and that user's permissions.
 
 use std::ops::Deref;
 
@@ -26,7 +26,7 @@ pub(crate) struct Person {
 pub(crate) struct Named(Person);
 
 impl Person {
-    /// Whether a role allows this. `resource` is as in [`Permissions::allow`].
+    /// Whether RBAC allows the action. `resource` is as in [`Permissions::allow`].
     pub fn may(&self, verb: &str, resource: &str, name: Option<&str>) -> bool {
         self.user.as_ref().is_none_or(|user| self.permissions.allow(user, verb, resource, name))
     }
@@ -64,7 +64,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Person {
         let Some(named) = named else { return Ok(Person { user: Some(own), permissions }) };
         let is_own = named.name == own.name && named.groups.iter().all(|group| own.is_in(group));
         if !is_own && !permissions.allow_acting_for(&own, &named) {
-            let message = format!("{} may not act for {}, or not in all of these groups", own.name, named.name);
+            let message = format!("{} may not act for {} with these groups", own.name, named.name);
             return Err(Refusal::forbidden(message));
         }
         Ok(Person { user: Some(named), permissions })
@@ -76,7 +76,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Named {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Named> {
         if Parameters::from_request_parts(parts, state).await?.text("userId").is_none() {
-            return Err(Refusal::bad_request("userId is missing: say on whose behalf you ask"));
+            return Err(Refusal::bad_request("userId is missing: name the user that the request is for"));
         }
         Person::from_request_parts(parts, state).await.map(Named)
     }

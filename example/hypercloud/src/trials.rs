@@ -1,4 +1,4 @@
-//! Trials: namespaces that end by themselves. Their owners are told a week before.
+//! Trials: namespaces that expire automatically. Owners are notified a week in advance.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -32,13 +32,13 @@ const PROGRAM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A namespace that ends by itself.
 pub(crate) struct Trial {
-    /// How long it lives, in units of 30 days.
+    /// The duration of the trial, in units of 30 days.
     pub period: i64,
     created: Timestamp,
 }
 
 impl Trial {
-    /// `None` if the namespace is no trial.
+    /// Returns `None` if the namespace is not a trial.
     pub fn of(namespace: &Namespace) -> Option<Trial> {
         let label = |name| namespace.labels().get(name).map(String::as_str);
         if label(TRIAL) != Some("t") {
@@ -58,11 +58,11 @@ pub(crate) async fn end_trials_now(state: State) -> Result<()> {
     end_trials(&state, crate::now(&state)?).await
 }
 
-/// Deletes the trials that are over at a time, and tells the owners of those that end within a week. A trial stays
-/// until its owner has been told.
+/// Deletes the trials that have expired by `now`, and notifies the owners of those that expire within a week. A trial
+/// is not deleted until its owner has been notified.
 ///
 /// # Errors
-/// If an owner cannot be told, or the database has no quorum. The other trials are done all the same.
+/// Fails if a notification fails or the database has no quorum. The other trials are still processed.
 pub async fn end_trials(state: &State, now: Timestamp) -> Result<()> {
     let namespaces: Api<Namespace> = Api::all(state.kube());
     let trials = namespaces.list(&ListParams::default().labels("trial=t")).await.map_err(of_kube)?;
@@ -94,13 +94,13 @@ async fn advance(
         if let Some(program) = settings.as_ref().and_then(|settings| settings.notify.as_deref()) {
             tell(program, &owner, &name, end).await?;
         }
-        tracing::info!(namespace = name, owner, %end, "a trial ends soon");
+        tracing::info!(namespace = name, owner, %end, "a trial expires soon");
         let annotation = Patch::Merge(json!({"metadata": {"annotations": BTreeMap::from([(TOLD, end.to_string())])}}));
         version =
             namespaces.patch(&name, &PatchParams::default(), &annotation).await.map_err(of_kube)?.resource_version();
     }
     if now >= end {
-        tracing::info!(namespace = name, "the trial is over, and the namespace is deleted");
+        tracing::info!(namespace = name, "the trial expired; deleted the namespace");
         // Refused if the trial was extended a moment ago.
         let unchanged = Preconditions { resource_version: version, uid: None };
         let deletion = DeleteParams::default().preconditions(unchanged);
@@ -115,7 +115,7 @@ async fn tell(program: &Path, owner: &str, namespace: &str, end: Timestamp) -> R
     command.args([owner, namespace, &end.to_string()]).kill_on_drop(true);
     let failed = |reason: String| {
         Error::internal(format!(
-            "{} could not tell {owner} that the trial {namespace} ends: {reason}",
+            "{} could not notify {owner} that the trial {namespace} expires: {reason}",
             program.display()
         ))
     };
@@ -123,6 +123,6 @@ async fn tell(program: &Path, owner: &str, namespace: &str, end: Timestamp) -> R
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(failed(status.to_string())),
         Ok(Err(error)) => Err(failed(error.to_string())),
-        Err(_) => Err(failed(format!("no end within {} s", PROGRAM_TIMEOUT.as_secs()))),
+        Err(_) => Err(failed(format!("timed out after {} s", PROGRAM_TIMEOUT.as_secs()))),
     }
 }

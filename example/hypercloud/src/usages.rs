@@ -1,4 +1,4 @@
-//! `kubectl get usages`: what each namespace uses in this hour. The roles in a namespace decide who sees it.
+//! `kubectl get usages`: each namespace's usage in the current hour, visible according to the namespace's RBAC.
 
 use kube::CustomResource;
 use microcluster::db::Consistency;
@@ -16,7 +16,7 @@ const MEBIBYTE: f64 = 1_048_576.0;
 #[kube(printcolumn = r#"{"name": "Memory (MiB)", "type": "integer", "jsonPath": ".spec.memoryMebibytes"}"#)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct UsageSpec {
-    /// Processors.
+    /// CPU cores.
     pub cpu: f64,
     /// Mebibytes of memory.
     pub memory_mebibytes: i64,

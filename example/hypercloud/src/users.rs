@@ -1,4 +1,4 @@
-//! `/user`: the first rights of a new user, and the end of all rights of a former one.
+//! `/user`: grants a new user's initial permissions, and revokes all permissions of a deleted user.
 
 use k8s_openapi::api::rbac::v1::{ClusterRoleBinding, RoleBinding, Subject};
 use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams};

@@ -1,4 +1,4 @@
-//! `/version`: the members of the cluster and the modules that operators have named, and whether they answer.
+//! `/version`: the version and health of the cluster members and of the configured modules.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The machines of a rack: which are up, and who uses them. The product behind the daemon `inventoryd`.
+//! The application behind `inventoryd`: tracks which machines in a rack are up, and who has reserved them.
 
 mod machines;
 mod page;
@@ -11,7 +11,7 @@ use microcluster::{Access, Action, Builder, Endpoint, IntoOperation, Resources, 
 pub use machines::{Beat, Machine, NewMachine, Status};
 pub use reservations::Reservation;
 
-/// The schema updates, oldest first. A new version of the product adds to the end.
+/// The schema migrations, oldest first. New releases append to the list.
 pub const SCHEMA: [&str; 2] = [
     "CREATE TABLE machines (
          name TEXT PRIMARY KEY,
@@ -27,7 +27,7 @@ pub const SCHEMA: [&str; 2] = [
     "ALTER TABLE machines ADD COLUMN rack TEXT NOT NULL DEFAULT ''",
 ];
 
-/// Adds the product to the builder of a daemon.
+/// Adds the application to a daemon builder.
 pub fn product(builder: Builder) -> Builder {
     builder
         .version(env!("CARGO_PKG_VERSION"))
@@ -50,13 +50,13 @@ fn api() -> Resources {
         )
         .endpoint(Endpoint::new("machines/{name}/beat").post(group(
             "agents",
-            "Say that a machine is up",
+            "Report that a machine is up",
             machines::machine_beat,
         )))
         .endpoint(
             Endpoint::new("machines/{name}/reservation")
                 .put(user("Reserve a machine", reservations::reservation_put))
-                .delete(user("End a reservation", reservations::reservation_end)),
+                .delete(user("Release a reservation", reservations::reservation_end)),
         )
         .endpoint(
             Endpoint::new("labels/{label}/{value}")
@@ -66,12 +66,12 @@ fn api() -> Resources {
         .endpoint(Endpoint::new("metrics").get(metrics().access(Access::User)))
 }
 
-/// An action for all users.
+/// An action that any authenticated user may call.
 fn user<M>(summary: &str, handler: impl IntoOperation<M>) -> Action {
     operation(summary, handler).access(Access::User)
 }
 
-/// An action for the users of a group.
+/// An action restricted to the users in `group`.
 fn group<M>(group: &str, summary: &str, handler: impl IntoOperation<M>) -> Action {
     operation(summary, handler).access(Access::group(group))
 }

@@ -13,45 +13,45 @@ use serde_json::json;
 /// A machine.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Machine {
-    /// Its name.
+    /// The machine's name.
     pub name: Name,
     /// The rack that it is in.
     pub rack: String,
-    /// Whether its agent has reported lately.
+    /// Whether its agent has sent a recent heartbeat.
     pub status: Status,
-    /// What it has, such as `gpu` with `a100`.
+    /// Its labels, such as `gpu=a100`.
     pub labels: BTreeMap<String, String>,
-    /// Who has reserved it.
+    /// The user who has reserved it.
     pub holder: Option<String>,
-    /// When the reservation ends.
+    /// When the reservation expires.
     pub until: Option<Timestamp>,
 }
 
-/// Whether the agent of a machine has reported lately.
+/// Whether a machine's agent has sent a recent heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
-    /// It has.
+    /// The last heartbeat is recent.
     Up,
-    /// It has not.
+    /// There is no recent heartbeat.
     Down,
 }
 
-/// What an operator says of a machine.
+/// The fields of a machine that an operator sets.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NewMachine {
     /// The rack that it is in.
     #[serde(default)]
     pub rack: String,
-    /// What it has.
+    /// Its labels.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
 }
 
-/// The report of an agent.
+/// An agent's heartbeat.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Beat {
-    /// The machine counts as down if the next report takes longer.
+    /// The machine is marked down if the next heartbeat does not arrive within this period.
     pub period_seconds: u64,
 }
 
@@ -121,7 +121,7 @@ pub(crate) async fn machine_beat(
     Ok(Json(Empty {}))
 }
 
-/// Runs on one member when a machine has not reported for its period.
+/// Runs on one member when a machine has sent no heartbeat for a whole period.
 pub(crate) async fn machine_absent(state: State, name: String) -> Result<()> {
     state.database()?.execute("UPDATE machines SET status = 'down' WHERE name = ?1", (name,)).await?;
     Ok(())

@@ -1,4 +1,4 @@
-//! `/inventory`: the live page for browsers, from files in the program. Their data needs a user, they do not.
+//! `/inventory`: the live web page, embedded in the binary. The files are public; the data requires authentication.
 
 use microcluster::axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use microcluster::{Access, Action, Endpoint, Resources, Response, action};

@@ -1,4 +1,4 @@
-//! `/1.0/machines/{name}/reservation`: one user at a time has a machine, until the reservation expires.
+//! `/1.0/machines/{name}/reservation`: exclusive reservations that expire.
 
 use microcluster::client::Empty;
 use microcluster::db::Consistency;
@@ -10,14 +10,14 @@ use crate::machines::{Machine, machine_show};
 
 const SECONDS_MAX: u32 = 30 * 24 * 3600;
 
-/// The wish to have a machine.
+/// A request to reserve a machine.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Reservation {
-    /// How long from now: 30 days at most.
+    /// The duration from now, at most 30 days.
     pub seconds: u32,
 }
 
-/// PUT `/1.0/machines/{name}/reservation`: the holder can reserve the machine for longer.
+/// PUT `/1.0/machines/{name}/reservation`: reserves the machine, or extends the caller's reservation.
 pub(crate) async fn reservation_put(
     state: State,
     caller: Caller,
@@ -35,7 +35,7 @@ pub(crate) async fn reservation_put(
     if reserved == 0 { Err(taken(&machine)) } else { Ok(Json(machine)) }
 }
 
-/// The refusal of a reservation. The other one may have ended since.
+/// The error for a machine that another user has reserved. That reservation may have expired in the meantime.
 fn taken(Machine { name, holder, until, .. }: &Machine) -> Error {
     Error::conflict(match (holder, until) {
         (Some(holder), Some(until)) => format!("{holder} has reserved {name} until {until}"),
@@ -52,7 +52,7 @@ pub(crate) async fn reservation_end(state: State, caller: Caller, Path(name): Pa
     }
 }
 
-/// The job that ends reservations.
+/// The job that removes expired reservations.
 pub(crate) async fn expire(state: State) -> Result<()> {
     let database = state.database()?;
     // A look at the own replica is free. A write costs each member a sync of its disk.

@@ -1,4 +1,4 @@
-//! What the followers of a feed cost a member, and what a feed costs those who write. Measurements, by hand:
+//! Benchmarks: the cost of feed subscribers to a member, and of a feed to writers. Run them manually:
 //!
 //! `cargo test --release --workspace --test followers -- --ignored --nocapture --test-threads=1`
 #![allow(clippy::unwrap_used)]

@@ -1,4 +1,4 @@
-//! The inventory on members in this process.
+//! Tests the inventory on in-process members.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;

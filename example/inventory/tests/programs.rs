@@ -1,4 +1,4 @@
-//! `inventoryd` and `inventoryctl` as processes, and the size of their code.
+//! Tests the `inventoryd` and `inventoryctl` binaries, and checks the example's line count.
 #![allow(clippy::unwrap_used)]
 
 use std::io::{BufRead, BufReader};

@@ -1,11 +1,11 @@
-//! What the product does when its cluster begins and grows.
+//! Hooks that run when the cluster is bootstrapped and when a member joins.
 
 use microcluster::client::{InitConfig, MemberLocal};
 use microcluster::{Hooks, Result, State};
 
 use crate::store;
 
-/// The key that every new store has. Its value is the owner.
+/// The key created at bootstrap. Its value is the store's owner.
 pub const CREATED: &str = "kv/created-by";
 
 pub(crate) struct KvHooks;
@@ -19,7 +19,7 @@ impl Hooks for KvHooks {
     }
 
     async fn on_new_member(&self, _state: &State, member: &MemberLocal) -> Result<()> {
-        tracing::info!(name = %member.name, address = %member.address, "the store has one more member");
+        tracing::info!(name = %member.name, address = %member.address, "a new member is joining the store");
         Ok(())
     }
 }

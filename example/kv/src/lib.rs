@@ -1,4 +1,4 @@
-//! A replicated key-value store: the product behind the daemon `kvd`.
+//! The application behind `kvd`: a replicated key-value store.
 
 mod hooks;
 mod resources;
@@ -12,7 +12,7 @@ use microcluster::{Access, Builder, Daemon, Endpoint, Feed, Resources, Server, a
 pub use hooks::CREATED;
 pub use resources::{Item, Put};
 
-/// The schema updates, oldest first. A new version of the product adds to the end.
+/// The schema migrations, oldest first. New releases append to the list.
 fn schema() -> [String; 3] {
     [
         "CREATE TABLE kv (key TEXT PRIMARY KEY, value TEXT NOT NULL, revision INTEGER NOT NULL) STRICT".into(),
@@ -28,15 +28,15 @@ fn schema() -> [String; 3] {
     ]
 }
 
-/// How many changes are kept for watches.
+/// The number of changes retained for watches.
 const CHANGES_KEPT: u64 = 10_000;
 
-/// The daemon of the product. `metrics` is the address for metrics, if it has any.
+/// Returns the daemon builder. `metrics` is the optional address of the metrics server.
 pub fn daemon(state_dir: impl Into<PathBuf>, metrics: Option<String>) -> Builder {
     product(Daemon::builder(state_dir), metrics)
 }
 
-/// Adds the product to the builder of a daemon.
+/// Adds the application to a daemon builder.
 pub fn product(builder: Builder, metrics_address: Option<String>) -> Builder {
     let resources = Resources::at("1.0")
         .endpoint(Endpoint::new("kv").get(resources::items_list))

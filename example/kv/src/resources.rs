@@ -1,4 +1,4 @@
-//! `/1.0/kv`: the store over REST.
+//! `/1.0/kv`: the store's REST API.
 
 use microcluster::db::Consistency;
 use microcluster::{Json, Path, Query, Response, Result, State};
@@ -13,7 +13,7 @@ pub struct Item {
     pub key: String,
     /// The value.
     pub value: String,
-    /// Grows with every change in the store.
+    /// The revision of the last write to the key. Revisions increase with every change in the store.
     pub revision: i64,
 }
 
@@ -51,7 +51,7 @@ pub(crate) async fn item_show(state: State, Path(key): Path<String>) -> Result<J
     stored.map(Json).ok_or_else(|| store::unknown(&key))
 }
 
-/// PUT `/1.0/kv/{key}`: answers with the new revision.
+/// PUT `/1.0/kv/{key}`: returns the new revision.
 pub(crate) async fn item_put(state: State, Path(key): Path<String>, Json(put): Json<Put>) -> Result<Json<i64>> {
     store::change(&state.database()?, key, Some(put.value), put.if_revision).await.map(Json)
 }

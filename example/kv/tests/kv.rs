@@ -1,4 +1,4 @@
-//! The store on members in this process.
+//! Tests the store on in-process members.
 #![allow(clippy::unwrap_used)]
 
 use http::Method;

@@ -1,4 +1,4 @@
-//! `kvd` and `kvctl` as processes, and the size of their code.
+//! Tests the `kvd` and `kvctl` binaries, and checks the example's line count.
 #![allow(clippy::unwrap_used)]
 
 use std::io::{BufRead, BufReader};

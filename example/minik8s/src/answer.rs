@@ -1,4 +1,4 @@
-//! The answers of all routes: an object with `data`, `message` or `error`.
+//! The response envelope of all routes: an object with `data`, `message` or `error`.
 
 use kube::core::Status;
 use microcluster::Error;
@@ -77,7 +77,7 @@ impl From<kube::Error> for Failure {
             kube::Error::Api(status) => (*status).into(),
             // The name cannot be in a path.
             kube::Error::BuildRequest(error) => Failure::bad_request(error.to_string()),
-            error => Error::internal("the objects cannot be used").caused_by(error).into(),
+            error => Error::internal("a call to the API server failed").caused_by(error).into(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The jobs of the leader, which make nodes and pods match the objects.
+//! The controllers, which run on the leader and reconcile nodes and pods with the desired state.
 
 mod endpoints;
 mod hpa;

@@ -1,5 +1,5 @@
-//! `minik8sd demo`: three members and two nodes on this machine. A replica set keeps its number while a node and the
-//! leader are killed.
+//! `minik8sd demo`: three members and two nodes on this machine. A replica set recovers after a node and the leader are
+//! killed.
 
 mod machines;
 
@@ -15,7 +15,7 @@ use crate::kinds::{PodSpec, PodStatus};
 use crate::node::{Api, ApiError, Form};
 use machines::Machines;
 
-/// How long the pods may take to be as they should, also on a machine under load.
+/// The timeout for pods to reach the desired state, generous enough for a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(50);
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -37,10 +37,10 @@ const SET: &str = r#"{
 
 type Pod = Form<PodSpec, PodStatus>;
 
-/// Runs the demo. On a terminal, everything then stays until Ctrl-C.
+/// Runs the demo. In a terminal, the cluster then keeps running until Ctrl-C.
 ///
 /// # Errors
-/// If a program does not start, or the pods do not become what they should.
+/// Fails if a process does not start, or the pods do not reach the desired state.
 pub async fn run() -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("minik8s-demo-").tempdir()?;
     let mut machines = Machines::new(dir.path())?;
@@ -54,7 +54,7 @@ pub async fn run() -> anyhow::Result<()> {
 }
 
 async fn tour(machines: &mut Machines) -> anyhow::Result<()> {
-    say("Three members, each with the whole database.")?;
+    say("Three members, each with a full copy of the database.")?;
     for name in ["c1", "c2", "c3"] {
         print(&format!("{name}  http://{}\n", machines.start_member(name).await?))?;
     }
@@ -63,7 +63,7 @@ async fn tour(machines: &mut Machines) -> anyhow::Result<()> {
     say("Two nodes. They know the addresses of all members.")?;
     for name in ["n1", "n2"] {
         machines.start_node(name)?;
-        wait_for("node that is ready", async || {
+        wait_for("a ready node", async || {
             let node: Value = api.read(&format!("/api/v1/nodes/{name}")).await?;
             Ok((node["status"]["condition"] == "Ready").then_some(()))
         })
@@ -71,14 +71,14 @@ async fn tour(machines: &mut Machines) -> anyhow::Result<()> {
         print(&format!("{name}  Ready\n"))?;
     }
 
-    say("A replica set wants three pods.")?;
+    say("Create a replica set with three pods.")?;
     let (_, member) = machines.member()?;
     print(&format!("$ curl http://{member}{SETS} -d '{SET}'\n"))?;
     api.send(Method::POST, SETS, serde_json::from_str(SET)?).await?;
     let pods = three_pods(&api, |_| true).await?;
 
     let lost = &pods[0].spec.node_name;
-    say(&format!("The node {lost} is killed. After 3 s of silence, its pods begin elsewhere."))?;
+    say(&format!("The node {lost} is killed. After 3 s without a heartbeat, its pods are replaced."))?;
     machines.kill(lost).await?;
     let pods = three_pods(&api, |pod| pod.spec.node_name != *lost).await?;
 
@@ -86,7 +86,7 @@ async fn tour(machines: &mut Machines) -> anyhow::Result<()> {
     let deleted = &pods[0].metadata.name;
     say(&format!("The leader, {leader}, is killed, and a user deletes the pod {deleted}."))?;
     machines.kill(&leader).await?;
-    wait_for("answer to a deletion", async || {
+    wait_for("the deletion", async || {
         match api.send(Method::DELETE, &format!("{PODS}/{deleted}"), json!(null)).await {
             // An attempt without an answer has deleted it.
             Err(ApiError::Refused { code: 404, .. }) => Ok(Some(())),
@@ -103,10 +103,10 @@ async fn tour(machines: &mut Machines) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until three pods run that are as they should be, and prints them.
+/// Waits for three running pods that satisfy `is_right`, and prints them.
 async fn three_pods(api: &Api, is_right: impl Fn(&Pod) -> bool) -> anyhow::Result<Vec<Pod>> {
     let started = Instant::now();
-    let pods = wait_for("set of three pods that run", async || {
+    let pods = wait_for("three running pods", async || {
         let pods: Vec<Pod> = api.read(PODS).await?;
         let is_done = pods.len() == 3 && pods.iter().all(|pod| pod.status.phase == "Running" && is_right(pod));
         Ok(is_done.then_some(pods))
@@ -119,15 +119,15 @@ async fn three_pods(api: &Api, is_right: impl Fn(&Pod) -> bool) -> anyhow::Resul
     Ok(pods)
 }
 
-/// Asks again until there is an answer. Between two leaders there are errors.
+/// Polls until there is a result. Errors are retried, because requests fail during a failover.
 async fn wait_for<T>(what: &str, ask: impl AsyncFn() -> Result<Option<T>, ApiError>) -> anyhow::Result<T> {
     let started = Instant::now();
     loop {
         match ask().await {
             Ok(Some(found)) => return Ok(found),
             _ if started.elapsed() < TIMEOUT => tokio::time::sleep(PAUSE).await,
-            Ok(None) => bail!("there is no {what} after {TIMEOUT:?}"),
-            Err(error) => return Err(error).context(format!("there is no {what} after {TIMEOUT:?}")),
+            Ok(None) => bail!("timed out after {TIMEOUT:?} waiting for {what}"),
+            Err(error) => return Err(error).context(format!("timed out after {TIMEOUT:?} waiting for {what}")),
         }
     }
 }
@@ -140,7 +140,7 @@ fn farewell(machines: &Machines) -> anyhow::Result<String> {
     let (name, address) = machines.member()?;
     let state_dir = machines.dir().join(name);
     Ok(format!(
-        "\nAll this is yours until Ctrl-C. In another terminal:\n\n  \
+        "\nThe cluster keeps running until Ctrl-C. In another terminal:\n\n  \
          curl http://{address}{PODS}\n  \
          microctl --state-dir {} kubeconfig > kc &&\n    \
          kubectl --kubeconfig kc get pods\n\n",

@@ -1,5 +1,5 @@
-//! Files of jobs and functions. They are in a table of their own, because an object cannot have megabytes. The object
-//! has the name of the file, which is the digest of its content.
+//! Files of jobs and functions. They have their own table because they can exceed the object size limit. The object
+//! refers to a file by the digest of its content.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,8 @@ pub(crate) async fn store<K: Kind>(state: &State, object: &mut Value) -> Result<
             continue;
         }
         let content = BASE64_STANDARD.decode(&text);
-        let content = content.map_err(|error| Failure::bad_request(format!("{pointer} is no base64: {error}")))?;
+        let content =
+            content.map_err(|error| Failure::bad_request(format!("{pointer} is not valid base64: {error}")))?;
         let digest = Sha256::digest(&content);
         *text = digest.iter().fold(PREFIX.to_owned(), |name, byte| format!("{name}{byte:02x}"));
         let sql = "INSERT INTO minik8s_files VALUES (?1, ?2, unixepoch())

@@ -1,4 +1,4 @@
-//! The objects as the routes show and take them.
+//! Converts between stored objects and the JSON of the routes.
 
 use std::sync::LazyLock;
 
@@ -20,7 +20,7 @@ pub(crate) struct Body {
 }
 
 impl Body {
-    /// Reads a body. The kind may be missing, and written in small letters.
+    /// Parses a request body. The kind is optional and may be lowercase.
     pub fn parse<K: Kind>(text: &[u8]) -> Result<Body> {
         let content = parse(text)?;
         let mut head = json!({"metadata": {}});
@@ -35,7 +35,7 @@ impl Body {
         }
     }
 
-    /// Writes what the body says into an object. What the body leaves out stays.
+    /// Merges the body into an object. Fields that the body omits are unchanged.
     pub fn write_to<K: Kind>(&self, object: &mut DynamicObject) {
         merge(schema::<K>(), &mut object.data, &self.content);
         let Metadata { labels, annotations, .. } = &self.metadata;
@@ -80,7 +80,7 @@ fn parse(text: &[u8]) -> Result<Value> {
     match serde_json::from_slice(text) {
         Ok(object @ Value::Object(_)) => Ok(object),
         Ok(_) => Err(Failure::bad_request("the body must be a JSON object")),
-        Err(error) => Err(Failure::bad_request(format!("the body is no JSON: {error}"))),
+        Err(error) => Err(Failure::bad_request(format!("the body is not valid JSON: {error}"))),
     }
 }
 

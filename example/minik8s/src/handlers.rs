@@ -1,4 +1,4 @@
-//! What the routes do. Most of it is the same for all kinds.
+//! The route handlers, most of which are generic over the kind.
 
 use kube::api::{ApiResource, DynamicObject, ListParams, Patch, PatchParams, PostParams};
 use microcluster::axum::body::Bytes;

@@ -1,4 +1,4 @@
-//! The API server of a small orchestrator, as a module for a daemon.
+//! The API server of a small orchestrator, as a daemon module.
 
 mod answer;
 mod controllers;
@@ -19,7 +19,7 @@ use microcluster::{Access, Module, Server};
 
 pub use process::keep;
 
-/// The schema updates, oldest first. A new version adds to the end.
+/// The schema migrations, oldest first. New releases append to the list.
 const SCHEMA: [&str; 2] = [
     "CREATE TABLE minik8s_files (name TEXT PRIMARY KEY, content BLOB NOT NULL, used INTEGER NOT NULL) STRICT",
     "CREATE TABLE minik8s_cluster_ips (last INTEGER NOT NULL) STRICT;
@@ -27,21 +27,21 @@ const SCHEMA: [&str; 2] = [
 ];
 const FILES_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The orchestrator. It needs an [`ApiServer`](microcluster_apiserver::ApiServer) beside it.
+/// The orchestrator module. The daemon must also have an [`ApiServer`](microcluster_apiserver::ApiServer).
 #[derive(Clone, Debug)]
 pub struct Minik8s {
-    /// The address for clients without TLS.
+    /// The address for plain HTTP clients.
     pub listen: String,
     /// The other settings.
     pub settings: Settings,
 }
 
-/// How the orchestrator behaves.
+/// The orchestrator's settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Whether `data` is a text with JSON in it, as clients of the first implementation expect.
+    /// Whether `data` is a JSON-encoded string, as clients of the original minik8s expect.
     pub data_as_text: bool,
-    /// A node that reports less often is `Unknown`.
+    /// A node is marked `Unknown` after this long without a heartbeat.
     pub node_timeout: Duration,
 }
 

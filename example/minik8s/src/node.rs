@@ -1,4 +1,4 @@
-//! A node: it reports to the API server, and runs the pods and jobs that the scheduler gives it.
+//! The node agent: sends heartbeats to the API server, and runs the pods and jobs assigned to the node.
 
 mod api;
 mod jobs;
@@ -35,22 +35,22 @@ const JOBS: &str = "minik8s-jobs";
 pub struct Settings {
     /// Its name.
     pub name: String,
-    /// Its address, which its pods have too.
+    /// Its IP address, shared by its pods.
     pub ip: String,
-    /// Its labels, for the selectors of pods.
+    /// Its labels, for pod node selectors.
     pub labels: BTreeMap<String, String>,
-    /// Members of the cluster. The node changes to the next one when one does not answer.
+    /// The cluster members. The node fails over to the next one when a member does not respond.
     pub servers: Vec<Address>,
     /// The directory for the files of pods and jobs.
     pub dir: PathBuf,
-    /// `minik8s-node`, which keeps the processes.
+    /// The path of `minik8s-node`, which supervises the processes.
     pub program: PathBuf,
 }
 
-/// Runs a node until a signal ends it. Its pods and jobs end with it.
+/// Runs a node until it receives a termination signal, and then stops its pods and jobs.
 ///
 /// # Errors
-/// If the directory cannot be used.
+/// Fails if the directory is unusable.
 pub async fn run(settings: Settings) -> io::Result<()> {
     // The processes of an earlier run have ended with it.
     for old in [PODS, JOBS].map(|name| settings.dir.join(name)).iter().filter(|old| old.exists()) {

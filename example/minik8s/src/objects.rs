@@ -1,4 +1,4 @@
-//! The stored objects, as the caller of a request may use them.
+//! Access to the stored objects, with the permissions of the request's caller.
 
 use kube::api::{Api, ApiResource, DynamicObject, PostParams};
 use kube::{Client, ResourceExt as _};
@@ -38,7 +38,7 @@ pub(crate) fn can_be_name(text: &str) -> bool {
 }
 
 impl Objects {
-    /// The objects of a kind in a namespace, or in all without one.
+    /// The objects of a kind in one namespace, or in all namespaces for `None`.
     pub fn of<K: Kind>(&self, namespace: Option<&str>) -> Api<DynamicObject> {
         let resource = ApiResource::erase::<K>(&());
         match namespace {
@@ -47,7 +47,7 @@ impl Objects {
         }
     }
 
-    /// The answer with objects. Clients of the first implementation parse them out of a text.
+    /// Builds a data response. Clients of the original minik8s expect the objects as a JSON-encoded string.
     pub fn data(&self, data: Value) -> Answer {
         match self.state.shared::<Settings>() {
             Some(settings) if settings.data_as_text => Answer::Data(data.to_string().into()),
@@ -55,12 +55,12 @@ impl Objects {
         }
     }
 
-    /// The object at a place.
+    /// Reads one object.
     pub async fn read<K: Kind>(&self, place: &Place) -> Result<K> {
         typed(self.of::<K>(place.namespace.as_deref()).get(&place.name).await?)
     }
 
-    /// Changes an object in one step: if it changes meanwhile, `edit` gets the newer one.
+    /// Updates an object atomically. After a conflict, `edit` runs again on the newer version.
     pub async fn change<K: Kind>(&self, place: &Place, edit: impl Fn(&mut DynamicObject)) -> Result<()> {
         let objects = self.of::<K>(place.namespace.as_deref());
         for _ in 0..ATTEMPTS_MAX {
@@ -71,7 +71,7 @@ impl Objects {
                 changed => return Ok(changed.map(drop)?),
             }
         }
-        Err(Failure::conflict(format!("{:?} changes all the time; try again", place.name)))
+        Err(Failure::conflict(format!("{:?} keeps changing concurrently; try again", place.name)))
     }
 }
 

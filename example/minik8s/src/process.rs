@@ -1,6 +1,6 @@
-//! Processes that end with the program that started them, also when that is killed.
+//! Child processes that exit with their parent, even if the parent is killed.
 //!
-//! Between the two is a keeper: `minik8s-node keep PROGRAM`. It holds a pipe from the program that started it.
+//! A supervisor, `minik8s-node keep PROGRAM`, runs between the two and holds a pipe from the parent.
 
 use std::ffi::OsString;
 use std::io::{self, Read as _};
@@ -25,7 +25,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// The command for a process. It needs arguments, and `Process::start`.
+    /// Returns a supervised command. Add its arguments, and pass it to `Process::start`.
     pub fn command(node_program: &Path, program: impl Into<OsString>) -> Command {
         let mut command = Command::new(node_program);
         // Ctrl-C is for the program that started it.
@@ -40,29 +40,29 @@ impl Process {
         Ok(Process { keeper, pipe })
     }
 
-    /// The id of the keeper, whose child the process is.
+    /// The process ID of the supervisor.
     pub fn id(&self) -> Option<u32> {
         self.keeper.id()
     }
 
-    /// What the process ended with; `None` while it runs.
+    /// The exit status, or `None` while the process is running.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.keeper.try_wait().ok().flatten()
     }
 
-    /// Waits until the process has ended.
+    /// Waits for the process to exit.
     pub async fn wait(&mut self) -> io::Result<ExitStatus> {
         self.keeper.wait().await
     }
 
-    /// Asks the process to end, and kills it after a while.
+    /// Asks the process to terminate, and kills it after `patience`.
     pub async fn stop(mut self, patience: Duration) {
         // The write fails only if the process has just ended.
         let _ = self.pipe.write_all(b"\n").await;
         let _ = tokio::time::timeout(patience, self.keeper.wait()).await;
     }
 
-    /// Kills the process, and waits until it has ended.
+    /// Kills the process, and waits for it to exit.
     pub async fn kill(self) {
         let Process { mut keeper, pipe } = self;
         drop(pipe);
@@ -70,7 +70,8 @@ impl Process {
     }
 }
 
-/// The keeper: runs a program, asks it to end when a byte comes, and kills it when standard input closes.
+/// The supervisor: runs a command, asks it to terminate when a byte arrives on standard input, and kills it when
+/// standard input closes.
 pub fn keep(command: &[OsString]) -> ExitCode {
     let [program, arguments @ ..] = command else { return ExitCode::from(CANNOT_START) };
     let started = StdCommand::new(program).args(arguments).stdin(Stdio::null()).process_group(0).spawn();

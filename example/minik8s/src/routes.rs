@@ -1,4 +1,4 @@
-//! The routes, kind by kind. Those of the API server, which kubectl uses, are on an address of their own.
+//! The routes for each kind. The Kubernetes API that kubectl uses has a separate address.
 
 use microcluster::axum::Router;
 use microcluster::axum::extract::{DefaultBodyLimit, Request};

@@ -1,4 +1,4 @@
-//! `hypercloudctl`: the claims of the tenants, and their cluster, from the command line.
+//! `hypercloudctl`: the CLI for namespace claims and cluster administration.
 
 use std::process::ExitCode;
 
@@ -8,7 +8,7 @@ use microcluster::axum::http::Method;
 use microcluster::client::Empty;
 use microclusterd::cli::{self, Output};
 
-/// Decide about the claims of tenants, and control the cluster
+/// Review namespace claims and manage the cluster
 #[derive(Parser)]
 #[command(name = "hypercloudctl", version, arg_required_else_help = true)]
 struct Hypercloudctl {
@@ -20,10 +20,10 @@ struct Hypercloudctl {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Approve or reject claims for namespaces
+    /// Approve or reject namespace claims
     #[command(subcommand)]
     Claims(Claims),
-    /// Print the configuration by which kubectl finds the API server, with a new token
+    /// Print a kubeconfig with a new token
     Kubeconfig(cli::Kubeconfig),
     #[command(flatten)]
     Cluster(cli::Command),
@@ -40,12 +40,12 @@ enum Claims {
         #[command(flatten)]
         output: Output,
     },
-    /// Give the owner of a claim the namespace
+    /// Approve a claim, which creates the namespace for its owner
     Approve { name: String },
-    /// Refuse a claim
+    /// Reject a claim
     Reject {
         name: String,
-        /// Why; the owner sees it
+        /// Reason shown to the owner
         #[arg(long, value_name = "TEXT")]
         reason: String,
     },

@@ -1,4 +1,4 @@
-//! `hypercloudd`: the daemon of the hypercloud.
+//! `hypercloudd`: the hypercloud daemon.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -8,7 +8,7 @@ use hypercloud::Settings;
 use microcluster::axum::http::Uri;
 use microcluster::client::Address;
 
-/// A member of a cluster whose tenants serve themselves
+/// A member of a multi-tenant, self-service cluster
 #[derive(Parser)]
 #[command(name = "hypercloudd", version, args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 // `--listen` is for the console, as in the first implementation.
@@ -16,21 +16,21 @@ use microcluster::client::Address;
 struct Hypercloudd {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Directory that holds everything of this member; created if it is missing
+    /// Directory for this member's state; created if missing
     #[arg(long, value_name = "DIR", env = "HYPERCLOUD_STATE_DIR", required = true)]
     state_dir: Option<PathBuf>,
-    /// Address on loopback for the proxy of the console, such as 127.0.0.1:8080
+    /// Loopback address for the console's proxy, such as 127.0.0.1:8080
     ///
-    /// This address serves plain HTTP without credentials, and its callers may name any user.
+    /// This address serves plain HTTP without authentication, and callers can act as any user.
     #[arg(long = "listen", value_name = "ADDRESS", env = "HYPERCLOUD_LISTEN", value_parser = loopback)]
     console: Option<Address>,
     /// Address to serve the Kubernetes API on, IP:PORT
     #[arg(long, value_name = "ADDRESS", env = "HYPERCLOUD_APISERVER")]
     apiserver: Option<Address>,
-    /// Program that tells an owner that a trial ends; gets the owner, the namespace and the end
+    /// Command that notifies an owner of an expiring trial; receives the owner, namespace and expiry time
     #[arg(long, value_name = "PROGRAM", env = "HYPERCLOUD_NOTIFY")]
     notify: Option<PathBuf>,
-    /// Prometheus that knows what the namespaces use, http://HOST:PORT; asked each minute
+    /// Prometheus server to poll every minute for namespace usage, http://HOST:PORT
     #[arg(long, value_name = "URL", env = "HYPERCLOUD_PROMETHEUS", value_parser = plain_http)]
     prometheus: Option<Uri>,
     #[command(flatten)]
@@ -39,7 +39,7 @@ struct Hypercloudd {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Show a cluster of three members with two tenants on this machine, and leave nothing behind
+    /// Run a temporary three-member demo cluster with two tenants on this machine
     Demo,
 }
 
@@ -53,12 +53,12 @@ fn main() -> ExitCode {
     options.run(state_dir, |builder| hypercloud::product(builder, settings))
 }
 
-/// Also with `--allow-plain-http`, because the callers may name any user.
+/// Requires loopback even with `--allow-plain-http`, because callers can act as any user.
 fn loopback(text: &str) -> Result<Address, String> {
     let address: Address = text.parse().map_err(|error| format!("{error}"))?;
     match address.socket_addr().ip().is_loopback() {
         true => Ok(address),
-        false => Err("only programs of this machine may name any user: give an address such as 127.0.0.1:8080".into()),
+        false => Err("callers can act as any user, so use a loopback address such as 127.0.0.1:8080".into()),
     }
 }
 
@@ -66,6 +66,6 @@ fn plain_http(text: &str) -> Result<Uri, String> {
     let address: Uri = text.parse().map_err(|error| format!("{error}"))?;
     match address.scheme_str() {
         Some("http") => Ok(address),
-        _ => Err("give an address that begins with http://; use a proxy for a Prometheus with TLS".into()),
+        _ => Err("the URL must start with http://; use a proxy if Prometheus requires TLS".into()),
     }
 }

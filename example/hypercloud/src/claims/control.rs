@@ -1,5 +1,5 @@
-//! Gives the owners of approved claims their namespaces. Each step finds what an earlier run has done, so the next
-//! leader finishes what a crash has left.
+//! The controller that creates the namespaces of approved claims. Each step is idempotent, so a new leader finishes the
+//! work after a crash.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -62,7 +62,7 @@ fn retry(claim: Arc<NamespaceClaim>, error: &kube::Error, _: Arc<Client>) -> Act
     match error {
         // The claim was newer than what the controller had seen. It sees the new version as well.
         kube::Error::Api(status) if status.is_conflict() => {}
-        error => tracing::warn!(claim = claim.name_any(), %error, "a claim waits for another try"),
+        error => tracing::warn!(claim = claim.name_any(), %error, "failed to reconcile a claim; will retry"),
     }
     Action::requeue(RETRY_AFTER)
 }

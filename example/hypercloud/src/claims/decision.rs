@@ -1,4 +1,4 @@
-//! `/1.0/claims`: what operators decide about claims, with `hypercloudctl claims`.
+//! `/1.0/claims`: the routes behind `hypercloudctl claims`, with which operators approve and reject claims.
 
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
@@ -17,22 +17,22 @@ use crate::person::Person;
 /// A claim as operators see it.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimRow {
-    /// Its name.
+    /// The name of the claim.
     pub name: String,
-    /// The namespace that the owner wants.
+    /// The requested namespace.
     pub namespace: String,
-    /// The user who has made the claim.
+    /// The user who created the claim.
     pub owner: String,
-    /// Where the claim stands.
+    /// The status of the claim.
     pub status: String,
-    /// Why.
+    /// The reason for the status.
     pub reason: String,
 }
 
-/// Why a claim is rejected.
+/// The request body for rejecting a claim.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Rejection {
-    /// The owner sees this.
+    /// The reason shown to the owner.
     pub reason: String,
 }
 
@@ -83,7 +83,7 @@ async fn decide(state: &State, person: &Person, name: &str, phase: ClaimPhase, r
             now if now == phase => return Ok(Json(Empty {})),
             ClaimPhase::Approved | ClaimPhase::NamespaceDeleted => {
                 let message =
-                    format!("the claim {name} was approved already; delete the namespace {}", claim.resource_name);
+                    format!("the claim {name} is already approved; delete the namespace {}", claim.resource_name);
                 return Err(Error::conflict(message));
             }
             _ => {}

@@ -1,4 +1,4 @@
-//! The kind `NamespaceClaim`: the wish of a user to have a namespace.
+//! The `NamespaceClaim` kind: a user's request for a namespace.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ const GROUP: &str = "claim.tmax.io";
 const VERSION: &str = "v1alpha1";
 const PLURAL: &str = "namespaceclaims";
 
-/// The wish of a user to have a namespace.
+/// A user's request for a namespace.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NamespaceClaim {
@@ -28,10 +28,10 @@ pub struct NamespaceClaim {
     /// The name of the namespace.
     #[serde(default)]
     pub resource_name: String,
-    /// What the namespace is for.
+    /// The requested resources.
     #[serde(default)]
     pub spec: ClaimSpec,
-    /// `limitCpu` and `limitMemory`, which manifests for the first implementation have beside `spec`.
+    /// `limitCpu` and `limitMemory`, which manifests for the original server set outside `spec`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub spec_limit: BTreeMap<String, String>,
     /// The decision on the claim.
@@ -39,10 +39,10 @@ pub struct NamespaceClaim {
     pub status: Option<ClaimStatus>,
 }
 
-/// What the user wants to use at most.
+/// The resource limits that the user requests.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClaimSpec {
-    /// Such as `limits.cpu` with `4`.
+    /// Limits by resource name, such as `limits.cpu: 4`.
     #[serde(default)]
     pub hard: BTreeMap<String, Value>,
 }
@@ -51,19 +51,19 @@ pub struct ClaimSpec {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClaimStatus {
-    /// Where the claim stands.
+    /// The phase of the claim.
     pub status: ClaimPhase,
-    /// Why.
+    /// The reason for the phase.
     pub reason: String,
-    /// Since when.
+    /// When the phase last changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_transition_time: Option<String>,
-    /// The uid of the namespace that was made for the claim, once its owner has the rights.
+    /// The UID of the namespace created for the claim. Set once the owner has been granted access.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace_uid: Option<String>,
 }
 
-/// Where a claim stands.
+/// The phase of a claim.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimPhase {
     /// An operator has to approve or reject it.
@@ -81,7 +81,7 @@ pub enum ClaimPhase {
 }
 
 impl NamespaceClaim {
-    /// A claim for a namespace.
+    /// Creates a claim for a namespace.
     #[must_use]
     pub fn new(name: &str, namespace: &str, owner: &str) -> NamespaceClaim {
         let annotations = BTreeMap::from([(OWNER.to_owned(), owner.to_owned())]);
@@ -100,13 +100,13 @@ impl NamespaceClaim {
         annotations.and_then(|annotations| annotations.get(OWNER)).map_or("", String::as_str)
     }
 
-    /// Where the claim stands.
+    /// The phase of the claim.
     #[must_use]
     pub fn phase(&self) -> ClaimPhase {
         self.status.as_ref().map_or(ClaimPhase::Awaiting, |status| status.status)
     }
 
-    /// Whether the claim waits for an operator, or for its namespace.
+    /// Whether the claim is waiting for approval or for its namespace.
     #[must_use]
     pub fn waits(&self) -> bool {
         let has_namespace = self.status.as_ref().is_some_and(|status| status.namespace_uid.is_some());

@@ -1,4 +1,4 @@
-//! Commands as a person would type them, with what they answer.
+//! Prints each demo step as a shell command with its output.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ impl Tour {
         Ok(Tour { state, console, operator })
     }
 
-    /// Shows some fields of each item in the answer, such as `metadata.name`.
+    /// Prints selected fields of each item in the response, such as `metadata.name`.
     pub async fn get(&self, path: &str, fields: &[&str]) -> anyhow::Result<()> {
         let answer: Value = serde_json::from_str(&self.ask("GET", path, None).await?)?;
         let (items, place) = match answer.get("items") {
@@ -44,11 +44,11 @@ impl Tour {
         };
         let filter = format!("| jq -c '{place} | [.{}]'", fields.join(", ."));
         print(&command(&[&format!("$ curl -s \"$H{path}\""), &filter]))?;
-        let items = items.as_array().with_context(|| format!("{path} answers {answer}"))?;
+        let items = items.as_array().with_context(|| format!("{path} returned {answer}"))?;
         items.iter().try_for_each(|item| print(&format!("{}\n", chosen(item, fields))))
     }
 
-    /// Shows a request that changes something, and its answer.
+    /// Sends a write request, and prints it with its response.
     pub async fn send(&self, method: &str, path: &str, body: Option<Value>) -> anyhow::Result<()> {
         // `curl` takes POST for a request with a body.
         let (option, body) = match body {
@@ -66,7 +66,7 @@ impl Tour {
         let (status, answer) = http::send(method.parse::<Method>()?, &address, body.unwrap_or_default()).await?;
         match status {
             200 => Ok(answer),
-            _ => bail!("{method} {path} answers {status}: {answer}"),
+            _ => bail!("{method} {path} returned {status}: {answer}"),
         }
     }
 
@@ -92,7 +92,9 @@ impl Tour {
             }
             anyhow::Ok(())
         };
-        tokio::time::timeout(CLAIM_TIMEOUT, wait).await.with_context(|| format!("the claim {name} gets no status"))?
+        tokio::time::timeout(CLAIM_TIMEOUT, wait)
+            .await
+            .with_context(|| format!("timed out waiting for the claim {name}"))?
     }
 
     pub async fn list_claims(&self) -> anyhow::Result<()> {
@@ -100,7 +102,7 @@ impl Tour {
         Output::default().print(&self.operator.query::<Vec<ClaimRow>>(Method::GET, "/1.0/claims", ()).await?)
     }
 
-    /// Shows what a websocket gets when a request changes a namespace.
+    /// Prints the WebSocket message caused by a change to a namespace.
     pub async fn watch(&self, path: &str, change: &str, fields: &[&str]) -> anyhow::Result<()> {
         let mut socket = self.operator.websocket(path).await?;
         self.send("PUT", change, None).await?;
@@ -108,11 +110,11 @@ impl Tour {
             if let Message::Text(frame) = message? {
                 let frame: Value = serde_json::from_str(&frame)?;
                 let object = chosen(&frame["object"], fields);
-                print(&format!("(the websocket gets {} {object})\n", frame["type"].as_str().unwrap_or_default()))?;
+                print(&format!("(the websocket receives {} {object})\n", frame["type"].as_str().unwrap_or_default()))?;
                 return Ok(socket.close().await?);
             }
         }
-        bail!("the websocket has ended")
+        bail!("the websocket was closed")
     }
 }
 

@@ -1,5 +1,5 @@
-//! The tables of metering. A write of samples also computes their buckets anew, in the same transaction. So the buckets
-//! are right at any time, for several writers, and for samples that come late or twice.
+//! The metering tables. Writing samples recomputes their buckets in the same transaction, so buckets stay correct with
+//! concurrent writers and with late or duplicate samples.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +50,7 @@ pub(crate) async fn set_zone(state: &State, name: &str) -> Result<()> {
 /// Reads the name of a zone, such as `Asia/Seoul`.
 pub(crate) fn parse_zone(name: &str) -> Result<TimeZone> {
     let zone = TimeZone::get(name);
-    zone.map_err(|error| Error::bad_request(format!("zone={name} is no time zone such as Asia/Seoul: {error}")))
+    zone.map_err(|error| Error::bad_request(format!("zone={name} is not a time zone like Asia/Seoul: {error}")))
 }
 
 /// Stores samples, and computes the buckets anew that have them.

@@ -1,4 +1,4 @@
-//! An invented past, for the demo and for measurements.
+//! Synthetic metering history, for the demo and for benchmarks.
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan as _};
@@ -12,10 +12,10 @@ use super::unit::Unit;
 /// Buckets in one statement.
 const BUCKETS_AT_ONCE: usize = 200_000;
 
-/// Fills the tables as they are after so many days with samples of these namespaces, up to the buckets that still run.
+/// Fills the tables with the given number of days of history for these namespaces, up to the current buckets.
 ///
 /// # Errors
-/// If the database cannot be written.
+/// Fails if the database cannot be written.
 pub async fn invent_metering(database: &Database, namespaces: &[String], days: u16) -> Result<()> {
     let zone = buckets::zone(database).await?;
     let now = Timestamp::now();

@@ -1,4 +1,4 @@
-//! Takes samples from a Prometheus that watches a Kubernetes: one query for each column.
+//! Collects samples from a Prometheus server that monitors Kubernetes, with one query per column.
 
 use std::collections::BTreeMap;
 
@@ -87,11 +87,10 @@ async fn ask(prometheus: &Uri) -> Result<BTreeMap<String, Usage>> {
     let base = prometheus.to_string();
     let mut usages: BTreeMap<String, Usage> = BTreeMap::new();
     for Column { query, of } in COLUMNS {
-        let wrong = |reason: String| Error::unavailable(format!("Prometheus answers {reason} to {query}"));
+        let wrong = |reason: String| Error::unavailable(format!("Prometheus returned {reason} for {query}"));
         let encoded = utf8_percent_encode(query, NON_ALPHANUMERIC);
         let address = format!("{}/api/v1/query?query={encoded}", base.trim_end_matches('/')).parse();
-        let address =
-            address.map_err(|error| Error::internal("the address of Prometheus is wrong").caused_by(error))?;
+        let address = address.map_err(|error| Error::internal("the Prometheus address is invalid").caused_by(error))?;
         let (status, text) = http::send(Method::GET, &address, String::new()).await?;
         if status != 200 {
             return Err(wrong(status.to_string()));

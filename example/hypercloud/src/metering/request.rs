@@ -1,4 +1,4 @@
-//! The query of GET `/metering` as one `SELECT`. What callers send are values in it, never SQL.
+//! Translates GET `/metering` into one `SELECT`. Caller input is only ever bound as parameters.
 
 use microcluster::db::Value;
 
@@ -40,7 +40,8 @@ impl Request {
         })
     }
 
-    /// The statement and its values. `visible` are the namespaces that the caller may see, or `None` for all.
+    /// Returns the statement and its parameters. `visible` lists the namespaces that the caller may see; `None` means
+    /// all.
     pub fn select(&self, visible: Option<&[String]>) -> (String, Vec<Value>) {
         let table = self.unit.table();
         // Addresses and bytes are whole numbers for clients, also on average.

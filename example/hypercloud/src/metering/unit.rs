@@ -1,4 +1,4 @@
-//! The buckets of time: where one begins in the zone of the cluster, and which smaller ones it is made of.
+//! Time buckets: where each starts in the cluster's time zone, and which smaller buckets it aggregates.
 
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, Zoned};
@@ -22,10 +22,10 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// All units, each after the one that it is made of.
+    /// All units, smallest first.
     pub const ALL: [Unit; 4] = [Unit::Hour, Unit::Day, Unit::Month, Unit::Year];
 
-    /// The unit of a request: days, unless it names another one.
+    /// Parses the unit of a request. The default is days.
     #[must_use]
     pub fn of_request(name: Option<&str>) -> Unit {
         match name {
@@ -36,7 +36,7 @@ impl Unit {
         }
     }
 
-    /// The table with its buckets.
+    /// The table that holds this unit's buckets.
     #[must_use]
     pub fn table(self) -> &'static str {
         match self {
@@ -47,7 +47,7 @@ impl Unit {
         }
     }
 
-    /// The table with the parts of its buckets.
+    /// The table that this unit's buckets are aggregated from.
     #[must_use]
     pub fn parts_table(self) -> &'static str {
         match self {
@@ -69,7 +69,7 @@ impl Unit {
         }
     }
 
-    /// The start of the bucket with this moment, in seconds since 1970.
+    /// The start of the bucket that contains `at`, in Unix seconds.
     #[must_use]
     pub fn start(self, at: i64, zone: &TimeZone) -> i64 {
         let Ok(moment) = Timestamp::from_second(at) else { return at };
@@ -99,7 +99,7 @@ impl Unit {
         }
     }
 
-    /// The starts of the parts of the bucket that begins at `start`.
+    /// The start times of the smaller buckets within the bucket that starts at `start`.
     #[must_use]
     pub fn parts(self, start: i64, zone: &TimeZone) -> Vec<i64> {
         let next = |at: &i64| match self {

@@ -1,4 +1,4 @@
-//! `/websocket/namespace`: the changes of the namespaces that a person may see.
+//! `/websocket/namespace`: streams changes to the namespaces that a user may see.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -41,7 +41,7 @@ pub(crate) async fn namespaces_watch(
     let live = Live { state, person: (*person).clone(), parameters, shown, version };
     Ok(upgrade.message_limit(MESSAGE_BYTES_MAX).break_off().on_upgrade(|socket| async move {
         if let Err(error) = live.run(socket).await {
-            tracing::warn!(?error, "the live list of namespaces ends; its client lists them anew");
+            tracing::warn!(?error, "closing a namespace watch; the client will relist");
         }
     }))
 }

@@ -1,5 +1,5 @@
-//! Metering against a plain computation over random samples: late ones, repeated ones, from several writers, and while
-//! the leader changes.
+//! Compares metering with a reference computation over random samples, including late and duplicate samples, concurrent
+//! writers and leader changes.
 
 use std::collections::BTreeMap;
 

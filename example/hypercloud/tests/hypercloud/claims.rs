@@ -1,4 +1,4 @@
-//! Claims from the wish to the namespace, and trials to their end.
+//! The lifecycle of claims and trials.
 
 use std::os::unix::fs::PermissionsExt as _;
 

@@ -1,4 +1,4 @@
-//! The requests that ended the process of the first implementation. Here the daemon answers, and goes on.
+//! Requests that crashed the original server. This daemon must respond and keep running.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;

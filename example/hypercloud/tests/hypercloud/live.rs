@@ -1,4 +1,4 @@
-//! The live list of namespaces.
+//! The namespace watch over WebSocket.
 
 use microcluster::client::{Client, Message};
 use microcluster::testing::Member;

@@ -1,4 +1,4 @@
-//! The hypercloud on members in this process.
+//! Tests hypercloud on in-process members.
 #![allow(clippy::unwrap_used)]
 
 mod buckets;

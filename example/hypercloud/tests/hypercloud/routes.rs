@@ -1,5 +1,5 @@
-//! Every route with its statuses and bodies. The cases are those that were recorded from the first implementation, with
-//! the answers that are right.
+//! Status codes and bodies of every route. The cases were recorded from the original server, with its wrong responses
+//! corrected.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};

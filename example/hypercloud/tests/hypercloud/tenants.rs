@@ -1,4 +1,4 @@
-//! Two tenants, their namespaces and claims, and requests as the console sends them.
+//! Test fixture: two tenants with namespaces and claims, and helpers that send requests as the console does.
 
 use hypercloud::{NamespaceClaim, Settings, product};
 use k8s_openapi::api::core::v1::Namespace;

@@ -1,4 +1,4 @@
-//! What the namespaces use, as objects.
+//! Namespace usage as Kubernetes objects.
 
 use kube::api::{Api, DynamicObject, ListParams};
 use kube::core::{ApiResource, GroupVersionKind};

@@ -1,4 +1,4 @@
-//! A measurement: each route with the buckets that a year of 1,000 namespaces leaves, beside those of a month.
+//! Benchmark: the latency of each route with a year of data for 1,000 namespaces, compared with a month of data.
 //!
 //! ```text
 //! cargo test --release --workspace --test hypercloud year -- --ignored --nocapture

@@ -1,4 +1,4 @@
-//! `inventoryctl`: the inventory and its cluster from the command line.
+//! `inventoryctl`: the CLI for the inventory and its cluster.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use microcluster::client::{Change, Client, Empty};
 use microclusterd::cli::{self, Output};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// Use and control an inventory of machines
+/// Manage a machine inventory and its cluster
 #[derive(Parser)]
 #[command(name = "inventoryctl", version, arg_required_else_help = true)]
 struct Inventoryctl {
@@ -25,7 +25,7 @@ struct Inventoryctl {
 enum Command {
     /// List the machines
     List {
-        /// Only those with this label
+        /// List only machines with this label
         #[arg(long, value_name = "LABEL=VALUE", value_parser = label)]
         label: Option<(String, String)>,
         #[command(flatten)]
@@ -41,18 +41,18 @@ enum Command {
     },
     /// Remove a machine
     Remove { name: Name },
-    /// Reserve a machine, or reserve it for longer
+    /// Reserve a machine, or extend your reservation
     Reserve {
         name: Name,
-        /// How long from now
+        /// Duration of the reservation, from now
         #[arg(long = "for", value_name = "DURATION", default_value = "8h", value_parser = cli::parse_duration)]
         duration: Duration,
     },
-    /// End your reservation of a machine
+    /// Release your reservation of a machine
     Release { name: Name },
-    /// Report a machine as up, until Ctrl-C; runs on the machine
+    /// Send heartbeats for a machine until Ctrl-C; run this on the machine
     Agent { name: Name },
-    /// Print every change from now on
+    /// Print changes as they happen
     Watch,
     #[command(flatten)]
     Cluster(cli::Command),
@@ -98,7 +98,7 @@ async fn machines(client: &Client, label: Option<(String, String)>) -> anyhow::R
     Ok(client.list(labelled.as_deref().unwrap_or("/1.0/machines")).await?)
 }
 
-/// Three reports fit into a period, so that one may be lost.
+/// Sends three heartbeats per period, so that one can be lost.
 async fn agent(client: &Client, name: &Name) {
     let path = format!("/1.0/machines/{name}/beat?period_seconds=30");
     loop {
@@ -119,6 +119,6 @@ async fn watch(client: &Client) -> anyhow::Result<()> {
 }
 
 fn label(text: &str) -> Result<(String, String), String> {
-    let (label, value) = text.split_once('=').ok_or("give a label and its value, such as gpu=a100")?;
+    let (label, value) = text.split_once('=').ok_or("expected LABEL=VALUE, such as gpu=a100")?;
     Ok((label.into(), value.into()))
 }

@@ -1,15 +1,15 @@
-//! `inventoryd`: the daemon of the inventory.
+//! `inventoryd`: the inventory daemon.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
 
-/// A member of a cluster that keeps the machines of a rack
+/// A member of a cluster that tracks the machines in a rack
 #[derive(Parser)]
 #[command(name = "inventoryd", version)]
 struct Inventoryd {
-    /// Directory that holds everything of this member; created if it is missing
+    /// Directory for this member's state; created if missing
     #[arg(long, value_name = "DIR", env = "INVENTORY_STATE_DIR")]
     state_dir: PathBuf,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-// Shows the machines, and each change when it happens.
+// Shows the machines, and updates them as they change.
 const [form, table, template] = ["form", "table", "template"].map((name) => document.querySelector(name));
 const [summary, rows] = [document.querySelector("#summary"), table.tBodies[0]];
 // One step at a time, so that an older answer never replaces a newer one.

@@ -1,4 +1,4 @@
-//! `kvctl`: the store and its cluster from the command line.
+//! `kvctl`: the CLI for the store and its cluster.
 
 use std::process::ExitCode;
 
@@ -8,7 +8,7 @@ use kv::{Item, Put};
 use microcluster::client::{Change, Client, Empty};
 use microclusterd::cli;
 
-/// Use and control a replicated key-value store
+/// Use and manage a replicated key-value store
 #[derive(Parser)]
 #[command(name = "kvctl", version, arg_required_else_help = true)]
 struct Kvctl {
@@ -32,12 +32,12 @@ enum KvCommand {
     },
     /// Delete a key
     Delete { key: String },
-    /// Print the keys that begin with a text, and their values
+    /// List the keys with a prefix, and their values
     List {
         #[arg(default_value = "")]
         prefix: String,
     },
-    /// Print every change from now on
+    /// Print changes as they happen
     Watch {
         #[arg(default_value = "")]
         prefix: String,
@@ -92,7 +92,7 @@ fn path(key: &str) -> String {
     format!("/1.0/kv/{}", encoded(key))
 }
 
-/// Encodes a text for a URL.
+/// Percent-encodes a string for a URL.
 fn encoded(text: &str) -> String {
     let keep = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte);
     text.bytes().map(|byte| if keep(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()

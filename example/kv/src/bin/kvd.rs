@@ -1,4 +1,4 @@
-//! `kvd`: the daemon of the store.
+//! `kvd`: the store's daemon.
 
 use std::path::PathBuf;
 
@@ -8,10 +8,10 @@ use clap::Parser;
 #[derive(Parser)]
 #[command(name = "kvd", version)]
 struct Kvd {
-    /// Directory that holds everything of this member; created if it is missing
+    /// Directory for this member's state; created if missing
     #[arg(long, value_name = "DIR", env = "KVD_STATE_DIR")]
     state_dir: PathBuf,
-    /// Address to serve metrics on, IP:PORT, with a certificate of its own
+    /// Address to serve metrics on, IP:PORT; uses a separate certificate
     #[arg(long, value_name = "ADDRESS")]
     metrics: Option<String>,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `minik8s-node`: a node for trying the orchestrator. It runs the commands of containers as processes.
+//! `minik8s-node`: a node agent for trying out the orchestrator. It runs container commands as plain processes.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -11,7 +11,7 @@ use clap::{Parser, Subcommand};
 use microcluster::client::Address;
 use minik8s::{keep, node};
 
-/// Runs the pods and jobs that the scheduler gives it
+/// Run the pods and jobs that the scheduler assigns to this node
 #[derive(Parser)]
 #[command(name = "minik8s-node", version, args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 struct MiniK8sNode {
@@ -20,23 +20,23 @@ struct MiniK8sNode {
     /// Name of the node
     #[arg(required = true)]
     name: Option<String>,
-    /// Address of a member of the cluster, IP:PORT; give several, and the node uses one that answers
+    /// Address of a cluster member, IP:PORT; repeat it so that the node can fail over
     #[arg(long = "server", value_name = "ADDRESS", default_value = "127.0.0.1:8090", value_delimiter = ',')]
     servers: Vec<Address>,
-    /// Address of the node, which its pods have too
+    /// IP address of the node, shared by its pods
     #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
     ip: String,
-    /// A label for the selectors of pods, NAME=VALUE
+    /// Node label for pod node selectors, NAME=VALUE
     #[arg(long = "label", value_name = "LABEL", value_parser = label)]
     labels: Vec<(String, String)>,
-    /// Directory for the files of pods and jobs [default: minik8s-node-NAME in the directory for temporary files]
+    /// Directory for pod and job files [default: minik8s-node-NAME in the temporary directory]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs a command that ends with the process that has started it
+    /// Run a command, and kill it when the parent process exits
     #[command(hide = true)]
     Keep {
         #[arg(last = true)]
@@ -52,13 +52,13 @@ fn main() -> ExitCode {
     microclusterd::cli::block_on(async move {
         let name = name.unwrap_or_default();
         let dir = dir.unwrap_or_else(|| env::temp_dir().join(format!("minik8s-node-{name}")));
-        let program = env::current_exe().context("cannot find the program of this process")?;
+        let program = env::current_exe().context("cannot find the current executable")?;
         let labels: BTreeMap<_, _> = labels.into_iter().collect();
         Ok(node::run(node::Settings { name, ip, labels, servers, dir, program }).await?)
     })
 }
 
 fn label(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("give a label and its value, such as disk=fast")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as disk=fast")?;
     Ok((name.into(), value.into()))
 }

@@ -1,4 +1,4 @@
-//! `minik8sd`: a member of the cluster that serves the API.
+//! `minik8sd`: a cluster member that serves the API.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -16,19 +16,19 @@ use minik8s::{Minik8s, Settings};
 struct Minik8sd {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Directory that holds everything of this member; created if it is missing
+    /// Directory for this member's state; created if missing
     #[arg(long, value_name = "DIR", env = "MINIK8S_STATE_DIR", required = true)]
     state_dir: Option<PathBuf>,
-    /// Address for clients without TLS, IP:PORT
+    /// Address for plain HTTP clients, IP:PORT
     #[arg(long = "listen", value_name = "ADDRESS", default_value = "127.0.0.1:8090")]
     http: Address,
     /// Address for kubectl, IP:PORT
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:6443")]
     apiserver: Address,
-    /// Give `data` as a text with JSON in it, as clients of the first implementation expect
+    /// Return `data` as a JSON-encoded string, as clients of the original minik8s expect
     #[arg(long)]
     data_as_text: bool,
-    /// A node that reports less often is Unknown
+    /// Mark a node Unknown after this long without a heartbeat
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = node_timeout)]
     node_timeout: Duration,
     #[command(flatten)]
@@ -37,7 +37,7 @@ struct Minik8sd {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Show three members and two nodes on this machine, and kill some of them
+    /// Run three members and two nodes on this machine, and kill some of them to show failover
     Demo,
 }
 
@@ -60,6 +60,6 @@ fn node_timeout(text: &str) -> Result<Duration, String> {
     let timeout = parse_duration(text).map_err(|error| error.to_string())?;
     match timeout.as_secs() {
         2..=86_400 => Ok(timeout),
-        _ => Err("nodes report once a second: give 2s or more, and a day at most".into()),
+        _ => Err("must be between 2s and one day, because nodes report once a second".into()),
     }
 }

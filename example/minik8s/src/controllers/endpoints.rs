@@ -1,4 +1,4 @@
-//! Tells services their pods.
+//! Keeps the endpoints of each service in sync with its pods.
 
 use kube::{Api, Client, ResourceExt as _};
 use serde_json::json;

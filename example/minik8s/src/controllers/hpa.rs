@@ -1,4 +1,4 @@
-//! Changes the size of replica sets by the load of their pods.
+//! Scales replica sets according to the load of their pods.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Nodes that fall silent.
+//! Detects unresponsive nodes.
 
 use kube::Api;
 use kube::api::ListParams;

@@ -1,4 +1,4 @@
-//! Keeps the number of pods that each replica set wants.
+//! Maintains the desired number of pods for each replica set.
 
 use kube::api::{DeleteParams, ObjectMeta};
 use kube::core::Status;

@@ -1,4 +1,4 @@
-//! Gives pods and jobs a node.
+//! Assigns pods and jobs to nodes.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The processes of the demo, with their files in one directory and their ports on loopback.
+//! The demo's processes, which share one directory and listen on loopback.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -26,7 +26,7 @@ pub(super) struct Machines {
 
 impl Machines {
     pub fn new(dir: &Path) -> anyhow::Result<Machines> {
-        let daemon_program = env::current_exe().context("cannot find the program of this process")?;
+        let daemon_program = env::current_exe().context("cannot find the current executable")?;
         let node_program = daemon_program.with_file_name("minik8s-node");
         anyhow::ensure!(node_program.exists(), "{} is missing: build it too", node_program.display());
         let (dir, members, running) = (dir.to_owned(), BTreeMap::new(), BTreeMap::new());
@@ -37,19 +37,19 @@ impl Machines {
         &self.dir
     }
 
-    /// The addresses of all members, for clients without TLS.
+    /// The plain HTTP addresses of all members.
     pub fn http_addresses(&self) -> Vec<Address> {
         self.members.values().copied().collect()
     }
 
-    /// A member that runs, and its address.
+    /// A running member and its address.
     pub fn member(&self) -> anyhow::Result<(&str, Address)> {
         let (name, address) =
-            self.members.iter().find(|(name, _)| self.running.contains_key(*name)).context("no member runs")?;
+            self.members.iter().find(|(name, _)| self.running.contains_key(*name)).context("no member is running")?;
         Ok((name, *address))
     }
 
-    /// Starts a member, which joins the others. The result is its address for clients without TLS.
+    /// Starts a member, joins it to the cluster, and returns its plain HTTP address.
     pub async fn start_member(&mut self, name: &str) -> anyhow::Result<Address> {
         let [cluster, http, apiserver] = free_addresses()?;
         let arguments = format!("--listen {http} --apiserver {apiserver} --node-timeout 3s --heartbeat 1s");
@@ -59,7 +59,7 @@ impl Machines {
         self.running.insert(name.into(), Process::start(&mut command)?);
 
         let client = self.client(name);
-        client.wait_ready(START_TIMEOUT).await.with_context(|| format!("the member {name} does not start"))?;
+        client.wait_ready(START_TIMEOUT).await.with_context(|| format!("the member {name} did not start"))?;
         let member: Name = name.parse()?;
         let begin = match others.first() {
             None => ControlRequest::bootstrap(member, cluster),
@@ -82,7 +82,7 @@ impl Machines {
         Ok(())
     }
 
-    /// The name of the member that leads.
+    /// The name of the leader.
     pub async fn leader(&self) -> anyhow::Result<String> {
         let status = self.client("c1").daemon_status().await?;
         Ok(status.leader.context("the cluster has no leader")?.name.to_string())
@@ -90,11 +90,11 @@ impl Machines {
 
     /// Kills a member or a node, as `kill -9` does.
     pub async fn kill(&mut self, name: &str) -> anyhow::Result<()> {
-        self.running.remove(name).with_context(|| format!("{name} does not run"))?.kill().await;
+        self.running.remove(name).with_context(|| format!("{name} is not running"))?.kill().await;
         Ok(())
     }
 
-    /// Kills everything that runs.
+    /// Kills all running processes.
     pub async fn stop(&mut self) {
         for process in std::mem::take(&mut self.running).into_values() {
             process.kill().await;

@@ -1,4 +1,4 @@
-//! Host names whose paths lead to services.
+//! DNS entries, which map the paths of a host name to services.
 
 use kube::{Api, CustomResource};
 use microcluster::client::Timestamp;
@@ -8,15 +8,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{Column, Kind, Service};
 
-/// A host name, and where its paths lead.
+/// A host name and its paths.
 #[derive(CustomResource, Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(group = "minik8s.example.org", version = "v1", kind = "Dns", plural = "dns", singular = "dns")]
 #[kube(namespaced, status = "DnsStatus")]
 #[serde(default)]
 pub struct DnsSpec {
-    /// The name.
+    /// The host name.
     pub host: String,
-    /// Where requests go.
+    /// The paths and their services.
     pub paths: Vec<DnsPath>,
 }
 
@@ -24,21 +24,21 @@ pub struct DnsSpec {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DnsPath {
-    /// How the paths of the requests begin.
+    /// The path prefix to match.
     pub sub_path: String,
     /// The service in the same namespace.
     pub svc_name: String,
-    /// The port of the service, as a text.
+    /// The port of the service, as a string.
     pub svc_port: String,
-    /// The address of the service, from the server.
+    /// The IP address of the service, set by the server.
     pub svc_ip: String,
 }
 
-/// How far a host name works.
+/// The status of a DNS entry.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DnsStatus {
-    /// Free for programs that serve the names.
+    /// Reserved for the component that serves the names.
     pub phase: String,
     /// When it was last changed.
     pub update_time: Timestamp,

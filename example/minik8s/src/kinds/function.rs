@@ -1,4 +1,4 @@
-//! Functions: programs that something else calls. They are only stored.
+//! Serverless functions. They are stored but not run.
 
 use kube::CustomResource;
 use schemars::JsonSchema;
@@ -11,7 +11,7 @@ use super::Kind;
 #[kube(group = "minik8s.example.org", version = "v1", kind = "Function", namespaced)]
 #[serde(default, rename_all = "camelCase")]
 pub struct FunctionSpec {
-    /// The program: base64 in requests, and the name of the file in the stored object.
+    /// The code: base64 in requests, and the file name in the stored object.
     pub user_upload_file: String,
     /// Where the file comes from.
     pub user_upload_file_path: String,

@@ -1,4 +1,4 @@
-//! Hpas: they change the size of a replica set by the load of its pods.
+//! Horizontal pod autoscalers (HPAs), which scale a replica set according to the load of its pods.
 
 use kube::CustomResource;
 use schemars::JsonSchema;
@@ -6,58 +6,58 @@ use serde::{Deserialize, Serialize};
 
 use super::{Column, Kind, Metadata, Selector};
 
-/// What to change, by which load, and how far.
+/// The workload to scale, the target load, and the replica limits.
 #[derive(CustomResource, Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(group = "minik8s.example.org", version = "v1", kind = "Hpa", plural = "hpa", singular = "hpa")]
 #[kube(namespaced, status = "HpaStatus")]
 #[serde(default, rename_all = "camelCase")]
 pub struct HpaSpec {
-    /// The smallest size.
+    /// The minimum number of replicas.
     pub min_replicas: i64,
-    /// The largest size.
+    /// The maximum number of replicas.
     pub max_replicas: i64,
     /// The replica set, or one of its pods.
     pub workload: Workload,
-    /// The shortest time between two changes, in nanoseconds.
+    /// The minimum interval between two changes, in nanoseconds.
     pub adjust_interval: i64,
-    /// The pods whose load counts; those of the workload if it is empty.
+    /// Selects the pods to measure. If empty, the workload's pods are used.
     pub selector: Selector,
-    /// The load that each pod should have.
+    /// The target load per pod.
     pub metrics: Metrics,
 }
 
-/// The object that has replicas.
+/// The object to scale.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Workload {
-    /// Its version.
+    /// Its API version.
     pub api_version: String,
     /// `ReplicaSet` or `Pod`.
     pub kind: String,
-    /// Its name, and its namespace if that is another one.
+    /// Its name, and its namespace if that differs.
     pub metadata: Metadata,
 }
 
-/// A load; 0 does not count.
+/// Target load values. A value of 0 is ignored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Metrics {
-    /// The part of a node's processors, from 0 to 1.
+    /// The fraction of a node's CPU, from 0 to 1.
     pub cpu_percent: f64,
-    /// The part of a node's memory, from 0 to 1.
+    /// The fraction of a node's memory, from 0 to 1.
     pub mem_percent: f64,
 }
 
-/// What an Hpa sees.
+/// The observed state of an HPA.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HpaStatus {
-    /// How many pods there are.
+    /// The current number of pods.
     pub current_replicas: i64,
-    /// Their mean processor load.
+    /// Their mean CPU usage.
     #[serde(rename = "curCPUPercent")]
     pub cur_cpu_percent: f64,
-    /// Their mean memory.
+    /// Their mean memory usage.
     pub cur_mem_percent: f64,
 }
 

@@ -16,53 +16,53 @@ pub(crate) const NODE_LABEL: &str = "minik8s.example.org/node";
 #[kube(group = "minik8s.example.org", version = "v1", kind = "Job", namespaced, status = "JobStatus")]
 #[serde(default, rename_all = "camelCase")]
 pub struct JobSpec {
-    /// The part of a cluster for it.
+    /// The cluster partition to run in.
     pub partition: String,
-    /// How many tasks it has.
+    /// The number of tasks.
     pub n_tasks: i64,
-    /// How many of them a node runs.
+    /// The number of tasks per node.
     pub n_tasks_per_node: i64,
     /// The directory for its files.
     pub submit_directory: String,
     /// The commands that run first.
     pub compile_commands: Vec<String>,
-    /// The commands that run then.
+    /// The commands that run after the compile commands.
     pub run_commands: Vec<String>,
     /// The file for its output.
     pub output_file: String,
     /// The file for its errors.
     pub error_file: String,
-    /// The account that it runs under elsewhere.
+    /// The account to use on a remote system.
     pub username: String,
     /// The password of this account.
     pub password: String,
-    /// How many graphics processors it needs.
+    /// The number of GPUs required.
     pub gpu_nums: i64,
 }
 
-/// How far a job is.
+/// The status of a job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct JobStatus {
-    /// The number that its node gave it.
+    /// The ID that its node assigned.
     #[serde(rename = "jobID")]
     pub job_id: String,
-    /// The part of the cluster that runs it.
+    /// The partition that runs it.
     pub partition: String,
     /// The account that it runs under.
     pub account: String,
-    /// How many processors it has.
+    /// The number of CPUs allocated.
     #[serde(rename = "allocCPUS")]
     pub alloc_cpus: String,
     /// Empty, `RUNNING`, `COMPLETED` or `FAILED`.
     pub state: String,
-    /// The exit code and the signal that ended it: `0:0`.
+    /// The exit code and the terminating signal, such as `0:0`.
     pub exit_code: String,
-    /// The lines of its output.
+    /// The lines of its standard output.
     pub output: Vec<String>,
-    /// The lines of its errors.
+    /// The lines of its standard error.
     pub error: Vec<String>,
-    /// When its node reported last.
+    /// When its node last reported.
     pub update_time: Timestamp,
 }
 
@@ -97,9 +97,9 @@ pub(super) async fn admit_file(mut change: Change<JobFile>) -> Result<Change<Job
 pub struct JobFileSpec {
     /// A zip archive with what the commands need.
     pub user_upload_file: String,
-    /// What the job wrote.
+    /// The job's standard output.
     pub output_file: String,
-    /// The errors that the job wrote.
+    /// The job's standard error.
     pub error_file: String,
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Column, Kind};
 
-/// What a user says of a node.
+/// The fields of a node that a user sets.
 #[derive(CustomResource, Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(group = "minik8s.example.org", version = "v1", kind = "Node", no_spec, status = "NodeStatus")]
 #[kube(shortname = "no")]
@@ -17,7 +17,7 @@ pub struct NodeSpec {
     pub ip: String,
 }
 
-/// What a node reports.
+/// The status that a node reports.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct NodeStatus {
@@ -27,13 +27,13 @@ pub struct NodeStatus {
     pub ip: String,
     /// `Ready`, or `Unknown` when the reports have stopped.
     pub condition: String,
-    /// The busy part of the processors, from 0 to 1.
+    /// CPU utilization, from 0 to 1.
     pub cpu_percent: f64,
-    /// The used part of the memory, from 0 to 1.
+    /// Memory utilization, from 0 to 1.
     pub mem_percent: f64,
     /// How many pods it runs.
     pub num_pods: i64,
-    /// When it reported last.
+    /// When it last reported.
     pub update_time: Timestamp,
 }
 

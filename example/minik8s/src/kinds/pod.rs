@@ -28,41 +28,41 @@ pub struct PodSpec {
     pub volumes: Vec<Volume>,
 }
 
-/// A program of a pod.
+/// A container in a pod.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Container {
     /// Its name, which is unique in the pod.
     pub name: String,
-    /// The image that it begins with.
+    /// The container image.
     pub image: String,
-    /// When to load the image.
+    /// When to pull the image.
     pub image_pull_policy: String,
-    /// The program and its first arguments.
+    /// The command and its initial arguments.
     pub command: Vec<String>,
     /// Further arguments.
     pub args: Vec<String>,
-    /// Variables of its environment.
+    /// Environment variables.
     #[serde(rename = "Env")]
     pub env: Vec<Variable>,
-    /// How much it may use, and how much it needs.
+    /// Resource limits and requests.
     #[serde(rename = "Resources")]
     pub resources: Resources,
     /// The ports that it listens on.
     #[serde(rename = "Ports")]
     pub ports: Vec<ContainerPort>,
-    /// How to find out whether it works.
+    /// The liveness probe.
     #[serde(rename = "LivenessProbe")]
     pub liveness_probe: Probe,
-    /// Commands around its life.
+    /// Lifecycle hooks.
     pub lifecycle: Lifecycle,
-    /// The volumes that it sees.
+    /// The volumes to mount.
     pub volume_mounts: Vec<VolumeMount>,
     /// Whether it has a terminal.
     pub tty: bool,
 }
 
-/// A variable of an environment.
+/// An environment variable.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Variable {
@@ -72,7 +72,7 @@ pub struct Variable {
     pub value: String,
 }
 
-/// How much a container may use, and how much it needs.
+/// The resource limits and requests of a container.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Resources {
@@ -82,17 +82,17 @@ pub struct Resources {
     pub requests: Amounts,
 }
 
-/// Processors and memory.
+/// CPU and memory amounts.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Amounts {
-    /// Processor time.
+    /// CPU time.
     pub cpu: i64,
-    /// Bytes.
+    /// Memory in bytes.
     pub memory: i64,
 }
 
-/// A port of a container. Its numbers are texts.
+/// A port of a container. Port numbers are strings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ContainerPort {
@@ -109,17 +109,17 @@ pub struct ContainerPort {
     pub host_ip: String,
 }
 
-/// How to find out whether a container works.
+/// A health check for a container.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Probe {
-    /// The request that it must answer.
+    /// The HTTP request that must succeed.
     pub http_get: HttpGet,
-    /// The time before the first request.
+    /// The delay before the first request.
     pub initial_delay_seconds: i64,
-    /// The time for an answer.
+    /// The request timeout.
     pub timeout_seconds: i64,
-    /// The time between two requests.
+    /// The interval between requests.
     pub period_seconds: i64,
 }
 
@@ -131,23 +131,23 @@ pub struct HttpGet {
     pub path: String,
     /// The port of the container.
     pub port: i64,
-    /// The host name to ask; without one, the address of the pod.
+    /// The host to connect to. Defaults to the pod's IP address.
     pub host: String,
     /// `http` or `https`.
     pub scheme: String,
 }
 
-/// Commands around the life of a container.
+/// The lifecycle hooks of a container.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Lifecycle {
-    /// Runs after the start.
+    /// Runs after the container starts.
     pub post_start: Handler,
-    /// Runs before the end.
+    /// Runs before the container stops.
     pub pre_stop: Handler,
 }
 
-/// An action at the start or the end of a container.
+/// The action of a lifecycle hook.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Handler {
@@ -163,7 +163,7 @@ pub struct Exec {
     pub command: Vec<String>,
 }
 
-/// A place for a volume.
+/// A volume mounted in a container.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct VolumeMount {
@@ -171,7 +171,7 @@ pub struct VolumeMount {
     pub name: String,
     /// The path in the container.
     pub mount_path: String,
-    /// Whether the container cannot write there.
+    /// Whether the mount is read-only.
     pub read_only: bool,
 }
 
@@ -196,22 +196,22 @@ pub struct HostPath {
     pub kind: String,
 }
 
-/// What the node of a pod reports.
+/// The status that a pod's node reports.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PodStatus {
     /// Its address.
     #[serde(rename = "podIP")]
     pub pod_ip: String,
-    /// `Pending`, `Running`, `Succeeded`, `Failed`, or `Unknown` when the node is.
+    /// `Pending`, `Running`, `Succeeded`, `Failed`, or `Unknown` if the node is unresponsive.
     pub phase: String,
     /// The state of each container.
     pub container_statuses: Vec<ContainerStatus>,
-    /// When the node reported last.
+    /// When the node last reported.
     pub last_update_time: Timestamp,
-    /// The part of the node's processors that it uses, from 0 to 1.
+    /// The fraction of the node's CPU that it uses, from 0 to 1.
     pub cpu_percent: f64,
-    /// The part of the node's memory that it uses, from 0 to 1.
+    /// The fraction of the node's memory that it uses, from 0 to 1.
     pub mem_percent: f64,
 }
 
@@ -228,32 +228,32 @@ impl Default for PodStatus {
     }
 }
 
-/// The state of a container, as Docker tells it.
+/// The state of a container, in Docker's format.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainerStatus {
     /// `created`, `running` or `exited`.
     pub status: String,
-    /// Whether it runs.
+    /// Whether it is running.
     pub running: bool,
     /// Whether it is paused.
     pub paused: bool,
-    /// Whether it is about to begin again.
+    /// Whether it is restarting.
     pub restarting: bool,
-    /// Whether it ended for lack of memory.
+    /// Whether it was killed because it ran out of memory.
     #[serde(rename = "OOMKilled")]
     pub oom_killed: bool,
     /// Whether it cannot be started or removed.
     pub dead: bool,
-    /// The id of its process.
+    /// The process ID.
     pub pid: i64,
     /// The exit code of the process.
     pub exit_code: i64,
-    /// Why it does not run.
+    /// Why it is not running.
     pub error: String,
-    /// When it began.
+    /// When it started.
     pub started_at: String,
-    /// When it ended.
+    /// When it exited.
     pub finished_at: String,
 }
 

@@ -1,4 +1,4 @@
-//! Replica sets: a number of equal pods.
+//! Replica sets, which maintain a number of identical pods.
 
 use kube::CustomResource;
 use microcluster::client::Timestamp;
@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{Column, Kind, Metadata, PodSpec, Selector};
 
-/// How many pods, and which.
+/// The desired number of pods, and their template.
 #[derive(CustomResource, Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(group = "minik8s.example.org", version = "v1", kind = "ReplicaSet", namespaced, status = "ReplicaSetStatus")]
 #[kube(scale(spec_replicas_path = ".spec.replicas", status_replicas_path = ".status.replicas"))]
 #[kube(shortname = "rs")]
 #[serde(default)]
 pub struct ReplicaSetSpec {
-    /// How many pods there should be.
+    /// The desired number of pods.
     pub replicas: i64,
     /// The labels of its pods.
     pub selector: Selector,
@@ -32,19 +32,19 @@ pub struct PodTemplate {
     pub spec: PodSpec,
 }
 
-/// How many pods there are.
+/// The observed state of a replica set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ReplicaSetStatus {
-    /// How many pods there are.
+    /// The current number of pods.
     pub replicas: i64,
-    /// How many of them run.
+    /// The number of running pods.
     pub ready_replicas: i64,
-    /// Conditions, such as a refused template.
+    /// Conditions, such as a rejected template.
     pub conditions: Vec<Condition>,
 }
 
-/// A statement about a set.
+/// A condition of a replica set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Condition {
@@ -55,9 +55,9 @@ pub struct Condition {
     pub status: String,
     /// When it was last changed.
     pub last_update_time: Timestamp,
-    /// Why, in a word.
+    /// A machine-readable reason.
     pub reason: String,
-    /// Why, in a sentence.
+    /// A human-readable message.
     pub message: String,
 }
 

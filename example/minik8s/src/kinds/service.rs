@@ -45,13 +45,13 @@ pub struct ServicePort {
     pub protocol: String,
 }
 
-/// The pods that a service has now.
+/// The observed state of a service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceStatus {
     /// An endpoint for each pod with an address.
     pub endpoints: Vec<Endpoint>,
-    /// Free for programs that forward to the endpoints.
+    /// Reserved for the proxy that forwards to the endpoints.
     pub phase: String,
 }
 
@@ -65,7 +65,7 @@ pub struct Endpoint {
     /// The address of the pod.
     #[serde(rename = "IP")]
     pub ip: String,
-    /// The ports of the pod's containers, as texts.
+    /// The ports of the pod's containers, as strings.
     pub ports: Vec<String>,
 }
 

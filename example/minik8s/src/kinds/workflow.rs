@@ -1,4 +1,4 @@
-//! Workflows: functions one after another. They are only stored.
+//! Workflows, which chain functions. They are stored but not run.
 
 use kube::CustomResource;
 use schemars::JsonSchema;
@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{Column, Kind};
 
-/// The steps of a workflow, and where it begins.
+/// The steps of a workflow, and its entry point.
 #[derive(CustomResource, Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[kube(group = "minik8s.example.org", version = "v1", kind = "Workflow", namespaced, status = "WorkflowStatus")]
 #[serde(default, rename_all = "camelCase")]
 pub struct WorkflowSpec {
-    /// The input of the first step, as JSON in a text.
+    /// The input of the first step, as a JSON-encoded string.
     pub entry_params: String,
     /// The first step.
     pub entry_node_name: String,
@@ -58,15 +58,15 @@ pub struct Choice {
     pub check_type: String,
     /// The variable to compare.
     pub check_var_name: String,
-    /// The value to compare the variable with, as a text.
+    /// The value to compare the variable with, as a string.
     pub compare_value: String,
 }
 
-/// How far a workflow is.
+/// The status of a workflow.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct WorkflowStatus {
-    /// Empty until the workflow begins.
+    /// Empty until the workflow starts.
     pub phase: String,
     /// The output of the last step.
     pub result: String,

@@ -1,4 +1,4 @@
-//! The API server as a node uses it: over HTTP, through any member.
+//! The node's HTTP client for the API server, with failover between members.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub(crate) enum ApiError {
     #[error("{path}: {message}")]
     Refused { path: String, code: u16, message: String },
     /// No member has answered.
-    #[error("{server} does not answer: {reason}")]
+    #[error("{server} did not respond: {reason}")]
     Silent { server: Address, reason: String },
 }
 
@@ -62,7 +62,7 @@ impl Api {
         data.map_err(|error| ApiError::Refused { path: path.into(), code: 200, message: error.to_string() })
     }
 
-    /// Sends a request to the member that answered last, and then to the others.
+    /// Sends a request to the member that last responded, and falls back to the others.
     pub async fn send(&self, method: Method, path: &str, body: Value) -> Result<Value, ApiError> {
         let mut last = None;
         for _ in &self.servers {
@@ -78,7 +78,7 @@ impl Api {
                     return Err(ApiError::Refused { path: path.into(), code, message });
                 }
                 Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("it takes longer than {TIMEOUT:?}"),
+                Err(_) => format!("timed out after {TIMEOUT:?}"),
             };
             last = Some(ApiError::Silent { server, reason });
             self.current.store(current.wrapping_add(1), Ordering::Relaxed);

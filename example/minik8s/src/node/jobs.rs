@@ -1,4 +1,4 @@
-//! The jobs of a node: it unpacks their files, runs their commands, and writes what comes out.
+//! Runs a node's jobs: unpacks their files, runs their commands, and reports the output.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -60,7 +60,7 @@ impl Jobs {
         Jobs { settings: settings.clone(), api, tasks: JoinSet::new(), known: BTreeMap::new() }
     }
 
-    /// Begins the jobs that the scheduler has given to this node, and ends those that it has taken away.
+    /// Starts the jobs assigned to this node, and stops those that no longer are.
     pub async fn follow(&mut self) -> Result<(), ApiError> {
         while self.tasks.try_join_next().is_some() {}
         let path = format!("/api/v1/nodes/{}/jobs", encoded(&self.settings.name));
@@ -149,7 +149,7 @@ fn unpack(file: &str, dir: &Path) -> io::Result<()> {
     let content = BASE64_STANDARD.decode(file).map_err(io::Error::other)?;
     let mut archive = ZipArchive::new(Cursor::new(content))?;
     if archive.decompressed_size().is_none_or(|size| size > UNPACKED_MAX) {
-        return Err(io::Error::other(format!("the files of the job have more than {UNPACKED_MAX} bytes")));
+        return Err(io::Error::other(format!("the job's files exceed {UNPACKED_MAX} bytes")));
     }
     Ok(archive.extract(dir)?)
 }

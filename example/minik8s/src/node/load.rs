@@ -1,4 +1,4 @@
-//! How much of the machine is in use, and by which processes.
+//! CPU and memory usage of the machine and of its processes.
 
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
@@ -14,17 +14,17 @@ impl Load {
         self.0.refresh_processes_specifics(ProcessesToUpdate::All, true, kind);
     }
 
-    /// The busy part of the processors.
+    /// CPU utilization, from 0 to 1.
     pub fn cpu(&self) -> f64 {
         f64::from(self.0.global_cpu_usage()) / 100.0
     }
 
-    /// The used part of the memory.
+    /// Memory utilization, from 0 to 1.
     pub fn memory(&self) -> f64 {
         self.0.used_memory() as f64 / self.0.total_memory().max(1) as f64
     }
 
-    /// The parts of the processors and of the memory that some processes and their descendants use.
+    /// The fractions of CPU and memory used by these processes and their descendants.
     pub fn of(&self, roots: &[u32]) -> (f64, f64) {
         let processes = self.0.processes();
         let belongs = |mut id: Pid| loop {

@@ -1,4 +1,4 @@
-//! The pods of a node. Their containers are processes: the command counts, and not the image.
+//! Runs a node's pods. Each container is a plain process that runs the command; the image is ignored.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -59,7 +59,7 @@ impl Pods {
         self.running.len()
     }
 
-    /// Begins and ends pods as the API server says, and reports how they are.
+    /// Starts and stops pods to match the API server, and reports their status.
     pub async fn follow(&mut self, api: &Api, load: &Load) -> Result<(), ApiError> {
         let path = format!("/api/v1/nodes/{}/pods", encoded(&self.settings.name));
         let wanted: Vec<Form<PodSpec, PodStatus>> = api.read(&path).await?;
@@ -96,7 +96,7 @@ impl Pods {
         Ok(())
     }
 
-    /// Ends all pods, and waits for them.
+    /// Stops all pods, and waits for them to exit.
     pub async fn stop(mut self) {
         let all = mem::take(&mut self.running);
         self.end(all);

@@ -1,4 +1,4 @@
-//! The orchestrator on members in this process.
+//! Tests the orchestrator on in-process members.
 #![allow(clippy::unwrap_used)]
 
 mod nodes;

@@ -1,4 +1,4 @@
-//! Nodes as processes, and what the leader does with them.
+//! Tests the controllers against real node processes.
 
 use std::path::Path;
 use std::process::{Child, Command};

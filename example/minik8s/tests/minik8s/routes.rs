@@ -1,4 +1,4 @@
-//! Every route, with its codes and bodies. The files below `routes/` are conversations: a request, and the answer.
+//! Status codes and bodies of every route. The files in `routes/` list requests and their expected responses.
 
 use microcluster::testing::Cluster;
 use minik8s::Settings;
