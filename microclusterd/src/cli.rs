@@ -1,4 +1,4 @@
-//! The command line `microctl`: its commands and options.
+//! The commands and options of `microctl`, for reuse in an application's own CLI.
 
 mod backup;
 mod bench;
@@ -54,8 +54,8 @@ pub use tips::parse;
 /// The command line of `microctl`.
 #[derive(Debug, Parser)]
 #[command(name = "microctl", version, propagate_version = true)]
-#[command(about = "Control a microcluster daemon and the cluster it is part of")]
-#[command(after_help = "Try `microctl demo` for a whole cluster on this machine in one command.")]
+#[command(about = "Manage a microcluster daemon and its cluster")]
+#[command(after_help = "Try `microctl demo` to run a local cluster with one command.")]
 #[command(arg_required_else_help = true, max_term_width = 100)]
 struct Microctl {
     #[command(flatten)]
@@ -70,40 +70,42 @@ enum MicroctlCommand {
     Daemon(Command),
     #[command(flatten)]
     Operator(OperatorCommand),
-    /// Run a whole cluster in temporary directories on this machine, with a short guided tour
+    /// Run a local demo cluster in temporary directories, with a short guided tour
     Demo(demo::Arguments),
-    /// Print the configuration by which kubectl finds the API server, with a new token that is good for 30 days
+    /// Print a kubeconfig for the Kubernetes API server, with a new token that is valid for 30 days
     Kubeconfig(kubeconfig::Arguments),
-    /// Give the tests of an operator a Kubernetes API: print a folder for KUBEBUILDER_ASSETS, or run a command
+    /// Provide a Kubernetes API for operator tests: print a directory for KUBEBUILDER_ASSETS, or run a command
     #[cfg(feature = "apiserver")]
     Envtest(envtest::Arguments),
     #[command(flatten)]
     Shell(ShellCommand),
-    /// Run a member of a demo
+    /// Run one member of a demo cluster
     #[command(hide = true)]
     DemoDaemon(Box<DemoDaemon>),
 }
 
-/// The commands that every microcluster daemon answers to.
+/// The commands that every microcluster daemon supports.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Begin a new cluster, or join one with a token
+    /// Bootstrap a new cluster, or join an existing one with a join token
     Init(init::Arguments),
-    /// Say whether the cluster is fine, and if not, what to do
+    /// Show cluster health, and how to fix any problems
     Status(status::Arguments),
-    /// Wait until the daemon takes requests
+    /// Wait until the daemon is ready to serve requests
+    ///
+    /// A cluster member is ready when it has a quorum and is not waiting for an upgrade.
     Waitready(lifecycle::Waitready),
-    // Two commands, `shutdown` and `reset`: products may match on this enum, so it gets no further variant.
-    /// Stop the daemon, or make it forget its cluster
+    // Two commands, `shutdown` and `reset`: applications may match on this enum, so it cannot get another variant.
+    /// Stop or reset the daemon
     #[command(flatten)]
     Shutdown(lifecycle::End),
-    /// List, show, compare and remove the members of the cluster; recover it
+    /// Manage cluster members, settings, upgrades and recovery
     #[command(subcommand)]
     Cluster(cluster::Command),
     /// Add, list and revoke join tokens
     #[command(subcommand)]
     Tokens(tokens::Command),
-    /// Replace certificates
+    /// Replace or renew TLS certificates
     #[command(subcommand)]
     Certificates(certificates::Command),
     /// List and set the addresses of additional servers
@@ -111,33 +113,34 @@ pub enum Command {
     Servers(servers::Command),
     /// Run SQL on the cluster's database
     Sql(sql::Arguments),
-    /// Measure the cluster: operations a second and latencies, beside the disk's own rate
+    /// Benchmark the cluster's throughput and latency, and the disk's sync rate
     Bench(bench::Arguments),
 }
 
-/// Further commands of `microctl`. They are apart from [`Command`], because a product may have commands of these names.
+/// Additional `microctl` commands. They are separate from [`Command`] because an application may already have commands
+/// with these names.
 #[derive(Debug, Subcommand)]
 pub enum OperatorCommand {
-    /// Back up the whole cluster into one file, while it runs
+    /// Back up the running cluster to a file or to S3
     Backup(backup::Backup),
-    /// Bring back the product's tables from a backup, an SQLite file or SQL text, on all members at once
+    /// Restore the application's tables on all members from a backup, an SQLite file or an SQL script
     Restore(restore::Restore),
-    /// Add, list and remove users: people and programs that are no members
+    /// Manage users and their credentials
     #[command(subcommand)]
     Users(users::Command),
-    /// Add, list and remove clusters that this machine controls from afar, for `--remote`
+    /// Manage the remote clusters that `--remote` connects to
     #[command(subcommand)]
     Remote(remote::Command),
-    /// Add, list, show and revoke tickets, with which the machines of one image register
+    /// Manage tickets, which let machines register themselves with the cluster
     #[command(subcommand)]
     Tickets(tickets::Command),
-    /// Show what happened to the cluster: members, leaders, certificates, upgrades
+    /// Show cluster events: membership, leader and certificate changes, and upgrades
     Events(events::Arguments),
-    /// Show the members, their lag and their rates, as they change
+    /// Show a live view of the members, with replication lag, throughput and resource usage
     Top(top::Arguments),
-    /// Show or change the levels of the daemon's log
+    /// Show or change the daemon's log levels
     Log(log::Arguments),
-    /// Show the cluster in the browser: members, graphs, events, tables, jobs, users
+    /// Open the web console: members, graphs, events, tables, jobs and users
     Console(console::Arguments),
 }
 
@@ -145,7 +148,7 @@ impl OperatorCommand {
     /// Runs the command and prints its result.
     ///
     /// # Errors
-    /// When the command fails, with a text for people. [`block_on`] prints the error.
+    /// Returns a human-readable error if the command fails. [`block_on`] prints it.
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
         silence::noted(context, self.run_quietly(context)).await
     }
@@ -169,7 +172,7 @@ impl Command {
     /// Runs the command and prints its result.
     ///
     /// # Errors
-    /// When the command fails, with a text for people. [`block_on`] prints the error.
+    /// Returns a human-readable error if the command fails. [`block_on`] prints it.
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
         silence::noted(context, self.run_quietly(context)).await
     }

@@ -1,4 +1,4 @@
-//! The daemon `microclusterd`: its arguments, its log, its run.
+//! The flags, logging setup and main loop of `microclusterd`, for reuse in an application's own daemon.
 
 mod environment;
 mod log;
@@ -21,98 +21,98 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::cli::parse_duration;
 pub use environment::parse;
 use log::{Log, LogFile};
+#[cfg(all(test, feature = "apiserver"))]
+pub(crate) use reference::Microclusterd;
 #[cfg(feature = "apiserver")]
 pub use reference::main;
 
 /// How often there is a backup if only the place for backups was given.
 const DAILY: Duration = Duration::from_secs(24 * 3600);
 
-/// The options of a daemon, except its state directory. A product flattens them into its own command line.
+/// The daemon's flags, except for the state directory. An application flattens them into its own clap parser.
 #[derive(Debug, Args)]
 pub struct Options {
-    /// How often the leader checks the other members
+    /// How often the leader checks the other members; does not affect how quickly a new leader is elected
     #[arg(long, value_name = "DURATION", default_value = "10s", env = "MICROCLUSTERD_HEARTBEAT")]
     #[arg(value_parser = heartbeat)]
     heartbeat: Duration,
-    /// How many members vote in a new cluster, an odd number [default: 3]
+    /// Number of voters in a new cluster; must be odd [default: 3]
     ///
     /// For an existing cluster, use `microctl cluster settings`.
     #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_VOTERS", value_parser = voters)]
     voters: Option<usize>,
-    /// How many members stand by to replace a voter in a new cluster [default: 3]
+    /// Number of stand-bys in a new cluster, which can replace a failed voter [default: 3]
     ///
     /// For an existing cluster, use `microctl cluster settings`.
     #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_STAND_BYS")]
     stand_bys: Option<usize>,
-    /// Address to listen on, if the other members reach this one at a different address, IP:PORT
+    /// Address to listen on, as IP:PORT, if it differs from the address that the other members connect to
     ///
-    /// For NAT, and for containers with a published port. By default, the daemon listens on the address given to
-    /// `microctl init`.
+    /// Use this behind NAT, or in a container with a published port. By default, the daemon listens on the address
+    /// passed to `microctl init`.
     #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_LISTEN")]
     listen: Option<Address>,
-    /// Group that may use the control socket
+    /// Unix group that can use the control socket
     #[arg(long, value_name = "NAME", env = "MICROCLUSTERD_SOCKET_GROUP")]
     socket_group: Option<String>,
-    /// Address to listen on until the daemon is initialised, IP:PORT
+    /// Address to listen on until the daemon bootstraps or joins a cluster, as IP:PORT
     #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_PRE_INIT_LISTEN")]
     pre_init_listen: Option<Address>,
-    /// File with a ticket from `microctl tickets add`: register with it, wait for the approval, and join
+    /// Register with the ticket in this file (from `microctl tickets add`), wait for approval, and join
     ///
-    /// The same on all machines of one image. A member ignores it.
+    /// All machines that boot from one image can share the file. It is ignored once the daemon is a member.
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_REGISTER", requires = "register_port")]
     register: Option<PathBuf>,
-    /// Port of the cluster address of a machine that registers
+    /// Port of this machine's cluster address, for --register
     #[arg(long, value_name = "PORT", env = "MICROCLUSTERD_REGISTER_PORT")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     register_port: Option<u16>,
-    /// File that describes a new cluster in YAML (name, address, owner): begin it, on this machine alone
+    /// Bootstrap a cluster from this YAML file (name, address, owner); use it on one machine only
     ///
-    /// A daemon that is or was a member ignores it.
+    /// It is ignored if the daemon is or was a member.
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BOOTSTRAP")]
     bootstrap: Option<PathBuf>,
-    /// Let servers without TLS listen on addresses that other machines can reach
-    ///
-    /// By default, a server without TLS listens on loopback only, such as 127.0.0.1.
+    /// Allow servers without TLS to listen on non-loopback addresses
     #[arg(long, env = "MICROCLUSTERD_ALLOW_PLAIN_HTTP", value_parser = FalseyValueParser::new())]
     allow_plain_http: bool,
-    /// Address to serve /livez and /readyz on over plain HTTP, for load balancers, IP:PORT
+    /// Address for /livez and /readyz health checks over plain HTTP, as IP:PORT
     #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_HEALTH_LISTEN")]
     health_listen: Option<Address>,
-    /// Write a line of JSON into this file for each change, and for each refused request
+    /// Write an audit log to this file: one JSON line for each change and each rejected request
     ///
-    /// The file begins anew at 16 MiB, and four older ones stay.
+    /// The file is rotated at 16 MiB, and four old files are kept.
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_AUDIT_LOG")]
     audit_log: Option<PathBuf>,
-    /// How many requests the daemon handles at the same time; it refuses more with 429 [default: 4096]
+    /// Maximum number of concurrent requests; further requests are rejected with 429 [default: 4096]
     #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_REQUESTS")]
     requests: Option<usize>,
-    /// How long a request to the product may take until its answer begins [default: no limit]
+    /// Maximum time until an application route starts its response [default: no limit]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_REQUEST_TIMEOUT", value_parser = parse_duration)]
     request_timeout: Option<Duration>,
-    /// Make a backup of the cluster this often, such as 24h [default: 24h with --backup-dir or --backup-to, else never]
+    /// Interval between scheduled backups [default: 24h with --backup-dir or --backup-to, otherwise none]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_EVERY", value_parser = parse_duration)]
     backup_every: Option<Duration>,
-    /// How many of these backups to keep, the newest ones
+    /// Number of scheduled backups to retain
     #[arg(long, value_name = "COUNT", default_value_t = 7, env = "MICROCLUSTERD_BACKUP_KEEP")]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     backup_keep: usize,
-    /// Directory for these backups [default: `backups` in the state directory]
+    /// Directory for scheduled backups [default: `backups` in the state directory]
     #[arg(long, value_name = "DIR", env = "MICROCLUSTERD_BACKUP_DIR")]
     backup_dir: Option<PathBuf>,
-    /// Keep these backups in S3, and the log between them, so that any moment can be restored
+    /// Upload scheduled backups and the Raft log to S3, for point-in-time recovery
     ///
-    /// The same on all members. The server and the credentials come from AWS_ENDPOINT_URL or AWS_REGION,
-    /// AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    /// Use the same value on all members. The endpoint comes from AWS_ENDPOINT_URL or AWS_REGION, and the credentials
+    /// from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     #[arg(long, value_name = "s3://BUCKET/PREFIX", env = "MICROCLUSTERD_BACKUP_TO")]
     backup_to: Option<String>,
-    /// File with the key by which the backups in S3 are encrypted, such as that of `openssl rand -hex 32`
+    /// Encrypt the backups in S3 with the key in this file; create one with `openssl rand -hex 32`
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BACKUP_KEY", requires = "backup_to")]
     backup_key: Option<PathBuf>,
-    /// How often S3 gets the new entries of the log [default: 5s]
+    /// Interval between log uploads to S3, and so the RPO if all members are lost [default: 5s]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_LOG_EVERY", requires = "backup_to")]
     #[arg(value_parser = log_interval)]
     backup_log_every: Option<Duration>,
-    /// File in YAML with the issuers of OpenID Connect whose users may sign in; the same on all members
+    /// YAML file that lists the trusted OpenID Connect issuers for SSO; use the same file on all members
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_ISSUERS")]
     issuers: Option<PathBuf>,
     #[command(flatten)]
@@ -122,15 +122,15 @@ pub struct Options {
 /// A member of a demo. When its standard input closes, the member removes its state directory and ends.
 #[derive(Debug, Args)]
 pub(crate) struct DemoDaemon {
-    /// Directory that holds everything of this member; removed at the end
+    /// State directory of this member; removed on exit
     dir: PathBuf,
     #[command(flatten)]
     options: Options,
 }
 
 impl Options {
-    /// Sets up the log and runs a daemon until a signal or its control API stops it. `describe` adds the product to the
-    /// builder. An error is printed, and makes the exit code a failure.
+    /// Sets up logging and runs the daemon until a signal or a shutdown request stops it. `describe` configures the
+    /// application on the builder. On error, prints the error and returns a failure exit code.
     pub fn run(self, state_dir: PathBuf, describe: impl FnOnce(Builder) -> Builder) -> ExitCode {
         let run = || {
             let log = self.log.init()?;
@@ -211,7 +211,7 @@ impl Options {
             let mut bucket = BackupBucket::open(address).context("cannot use --backup-to")?;
             anyhow::ensure!(
                 !bucket.is_file(),
-                "--backup-to names one backup; give a prefix such as s3://BUCKET/production"
+                "--backup-to points to a single backup; use a prefix such as s3://BUCKET/production"
             );
             if let Some(key) = &self.backup_key {
                 bucket = bucket.encrypted(key)?;
@@ -231,7 +231,7 @@ async fn with_log(log: Option<LogFile>, run: impl Future<Output = Result<(), Run
     let Some(log) = log else {
         return Ok(run.await?);
     };
-    let mut hangup = signal(SignalKind::hangup()).context("cannot listen for the signal HUP")?;
+    let mut hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?;
     let mut run = std::pin::pin!(run);
     loop {
         tokio::select! {
@@ -239,18 +239,17 @@ async fn with_log(log: Option<LogFile>, run: impl Future<Output = Result<(), Run
             Some(()) = hangup.recv() => {
                 let log = log.clone();
                 match tokio::task::spawn_blocking(move || log.reopen()).await {
-                    Ok(Ok(())) => tracing::info!("opened the log file again"),
-                    Ok(Err(e)) => tracing::error!(error = %e, "cannot open the log file again, keeping the old one"),
-                    Err(e) => tracing::error!(error = %e, "failed to open the log file again"),
+                    Ok(Ok(())) => tracing::info!("reopened the log file"),
+                    Ok(Err(e)) => tracing::error!(error = %e, "cannot reopen the log file, keeping the old one"),
+                    Err(e) => tracing::error!(error = %e, "failed to reopen the log file"),
                 }
             }
         }
     }
 }
 
-/// Half of the processors, because the log and SQLite write on threads of their own, and fewer workers wake each other
-/// less often. On two processors a request takes 10 to 25 % less time with one worker than with two
-/// (doc/performance.md).
+/// Half of the CPU cores, because the Raft log and SQLite write on their own threads, and fewer workers wake each other
+/// less often. On two cores, request latency is 10 to 25 % lower with one worker than with two (doc/performance.md).
 fn worker_threads() -> usize {
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     (processors / 2).clamp(1, 8)
@@ -290,12 +289,12 @@ fn heartbeat(text: &str) -> Result<Duration, String> {
 fn log_interval(text: &str) -> Result<Duration, String> {
     let interval = parse_duration(text).map_err(|e| e.to_string())?;
     let is_allowed = (Duration::from_millis(100)..=Duration::from_secs(3600)).contains(&interval);
-    is_allowed.then_some(interval).ok_or_else(|| "give a time from 100ms to 1h".into())
+    is_allowed.then_some(interval).ok_or_else(|| "the interval must be between 100ms and 1h".into())
 }
 
 pub(crate) fn voters(text: &str) -> Result<usize, String> {
     match text.parse::<usize>().map_err(|e| e.to_string())? {
         count if count % 2 == 1 => Ok(count),
-        _ => Err("an even number of voters survives no more losses than one voter less; give an odd number".into()),
+        _ => Err("an even number of voters tolerates no more failures than one voter fewer; use an odd number".into()),
     }
 }

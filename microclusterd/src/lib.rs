@@ -1,7 +1,7 @@
-//! The reference daemon and the command line, as a library for a product's own programs.
+//! The reference daemon and `microctl`, as a library for an application's own binaries.
 //!
-//! [`cli::Command`] holds the commands that every microcluster daemon answers to. A product flattens
-//! it into its own clap command line and runs it with a [`cli::Context`]:
+//! [`daemon::Options`] provides the daemon's flags. [`cli::Command`] provides the commands that every microcluster
+//! daemon supports. An application flattens it into its own clap parser and runs it with a [`cli::Context`]:
 //!
 //! ```no_run
 //! use clap::{Parser, Subcommand};
@@ -19,7 +19,7 @@
 //! enum ProductCommand {
 //!     #[command(flatten)]
 //!     Cluster(cli::Command),
-//!     /// What the product adds.
+//!     /// A command that the application adds.
 //!     Hello,
 //! }
 //!

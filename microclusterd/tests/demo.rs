@@ -1,4 +1,4 @@
-//! The demo with real processes. However it ends, it leaves nothing behind.
+//! Runs the demo with real processes, and checks that it cleans up whether it exits or is killed.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::fs;
@@ -77,7 +77,7 @@ fn left_behind(directory: &Path) -> Vec<PathBuf> {
 #[test]
 fn the_tour_goes_on_after_the_leader_was_killed() {
     let mut demo = Demo::start("3");
-    let output = demo.read_until("is started again");
+    let output = demo.read_until("restarts and catches up");
     for text in ["microctl init c1", "microctl cluster list", "ONLINE", "hello, cluster", "kill -9", "UNREACHABLE"] {
         assert!(output.contains(text), "{text:?} is missing in\n{output}");
     }

@@ -1,4 +1,4 @@
-//! What a newcomer does: the commands of the first page, pasted at once, and a command that is broken off.
+//! A new user's first steps: pasting the quick start into a shell, and interrupting a benchmark.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::fs;

@@ -1,4 +1,4 @@
-//! `microctl sql .dump` on a Go daemon: this stand-in has its paths, and its way to split and answer queries.
+//! Tests `microctl sql .dump` against a fake Go daemon with the same routes, query splitting and responses.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,4 +1,4 @@
-//! The two programs without a daemon: help, wrong usage, connection errors.
+//! Tests both binaries without a running daemon: help, usage errors and connection errors.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::io::{Read, Write};
@@ -66,48 +66,6 @@ fn help_names_every_command() {
     ] {
         assert!(help.contains(option), "{option} is missing in\n{help}");
     }
-}
-
-#[test]
-fn the_handbook_names_every_command_and_flag() {
-    let page = include_str!("../../doc/command-line.md");
-    // Of every command, and explained once.
-    let common = ["--help", "--version", "--state-dir", "--remote", "--format"];
-    let mut missing = Vec::new();
-    let mut commands = vec![(MICROCTL, Vec::new()), (MICROCLUSTERD, Vec::new())];
-    while let Some((program, words)) = commands.pop() {
-        let arguments: Vec<&str> = words.iter().map(String::as_str).chain(["--help"]).collect();
-        let help = stdout(&run(program, &arguments));
-        let name = words.join(" ");
-        if !page.contains(&name) {
-            missing.push(name.clone());
-        }
-        for (short, long) in flags(&help) {
-            let is_named = page.contains(&long) || short.is_some_and(|short| page.contains(&format!("[{short} ")));
-            if !is_named && !common.contains(&&*long) {
-                missing.push(format!("{name} {long}"));
-            }
-        }
-        let listed = help.split_once("Commands:\n").map_or("", |(_, rest)| rest).lines();
-        let names = listed.take_while(|line| !line.is_empty()).filter_map(|line| line.strip_prefix("  "));
-        let names = names.filter_map(|line| line.split(' ').next()).filter(|name| !["", "help"].contains(name));
-        commands.extend(names.map(|name| (program, [&words[..], &[name.to_owned()]].concat())));
-    }
-    assert!(missing.is_empty(), "{missing:#?}");
-}
-
-/// The short and long names of the flags in a help text.
-fn flags(help: &str) -> Vec<(Option<String>, String)> {
-    let name = |word: &str| word.trim_end_matches(',').to_owned();
-    let flag = |line: &str| {
-        let mut words = line.split_whitespace();
-        match words.next()? {
-            long if long.starts_with("--") => Some((None, name(long))),
-            short if short.starts_with('-') && short.ends_with(',') => Some((Some(name(short)), name(words.next()?))),
-            _ => None,
-        }
-    };
-    help.lines().filter_map(flag).collect()
 }
 
 #[test]
@@ -283,7 +241,7 @@ fn a_daemon_that_answers_nothing_is_reported() {
     // Blocks until the first line, which must come while the command still waits.
     let length = process.stderr.as_mut().unwrap().read(&mut said).unwrap();
     let (said, has_ended) = (String::from_utf8_lossy(&said[..length]), process.try_wait().unwrap());
-    assert!(said.contains("does not answer on its control socket") && has_ended.is_none(), "{said} {has_ended:?}");
+    assert!(said.contains("not responding on its control socket") && has_ended.is_none(), "{said} {has_ended:?}");
     process.kill().unwrap();
     process.wait().unwrap();
 }
@@ -298,7 +256,7 @@ fn a_tip_names_what_people_mean_and_nothing_that_destroys() {
         ("statsu", "'status'"),
         ("cluster lst", "'list'"),
         ("stop", "stops this daemon"),
-        ("cluster status", "there is 'status'"),
+        ("cluster status", "did you mean 'status'"),
         ("upgrade", "'cluster upgrade'"),
         ("tokens create c4", "'tokens add'"),
         ("cluster rename shop", "--name"),

@@ -1,4 +1,4 @@
-//! `microctl`: the command line of a microcluster daemon.
+//! `microctl`: the command-line client for a microcluster daemon.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `microctl backup`, and its commands that need no daemon.
+//! `microctl backup` and its subcommands, which work without a daemon.
 
 mod bucket;
 
@@ -29,7 +29,7 @@ const CHECKED_BYTES: u64 = 8 << 20;
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 #[command(after_help = "\
-The file has the keys of the cluster: keep it secret.
+A backup contains the cluster's private keys. Keep it secret.
 
 Examples:
   microctl backup /backup/monday.tar.gz
@@ -38,16 +38,16 @@ Examples:
   microctl backup s3://backups/production --backup-key backup.key
   microctl backup list s3://backups/production")]
 pub struct Backup {
-    /// File to write, - for standard output, or s3://BUCKET/PREFIX
+    /// Destination: a file, - for standard output, or s3://BUCKET/PREFIX
     #[arg(required = true)]
     file: Option<PathBuf>,
-    /// Back up what this member has, also without a quorum; the newest writes may be missing
+    /// Back up this member's local state, even without a quorum; the latest writes may be missing
     #[arg(long)]
     local: bool,
-    /// With s3://…: file with the key by which the backup is encrypted
+    /// Encrypt the backup with the key in this file (S3 only)
     #[arg(long, value_name = "FILE")]
     backup_key: Option<PathBuf>,
-    /// Do not ask whether an existing file may be replaced
+    /// Overwrite an existing file without confirmation
     #[arg(short, long)]
     yes: bool,
     #[command(subcommand)]
@@ -56,17 +56,17 @@ pub struct Backup {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Read a backup to its end, compare its checksums, and show what is in it; needs no daemon
+    /// Verify a backup's checksums and show its metadata; needs no daemon
     Check(Check),
-    /// Show the moments that can be restored from S3; needs no daemon
+    /// List the time ranges available in S3 for point-in-time recovery; needs no daemon
     List(List),
-    /// Write the state of a moment from S3 into a backup file, without encryption; needs no daemon
+    /// Download the state at a point in time from S3 to an unencrypted backup file; needs no daemon
     Fetch(Fetch),
 }
 
 #[derive(Debug, Args)]
 struct Check {
-    /// The backup, or s3://BUCKET/PREFIX
+    /// Backup file, or s3://BUCKET/PREFIX
     file: PathBuf,
     #[command(flatten)]
     moment: Moment,
@@ -76,7 +76,7 @@ struct Check {
 
 #[derive(Debug, Args)]
 struct List {
-    /// s3://BUCKET/PREFIX
+    /// Location of the backups, as s3://BUCKET/PREFIX
     address: String,
     #[command(flatten)]
     output: Output,
@@ -84,13 +84,13 @@ struct List {
 
 #[derive(Debug, Args)]
 struct Fetch {
-    /// s3://BUCKET/PREFIX
+    /// Location of the backups, as s3://BUCKET/PREFIX
     address: PathBuf,
     /// File to write
     file: PathBuf,
     #[command(flatten)]
     moment: Moment,
-    /// Do not ask whether an existing file may be replaced
+    /// Overwrite an existing file without confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -107,20 +107,20 @@ impl Backup {
             return command.run().await;
         }
         // clap demands the file.
-        let file = file.ok_or_else(|| Usage::new("give the file to write"))?;
+        let file = file.ok_or_else(|| Usage::new("specify the file to write"))?;
         if let Some(bucket) = bucket::open(&file, backup_key.as_deref())? {
             return to_bucket(&client()?, local, &bucket, yes).await;
         }
         if file == Path::new("-") {
             if io::stdout().is_terminal() {
-                return Err(Usage::new("a backup is no text: write it to a file, or send it through a pipe").into());
+                return Err(Usage::new("a backup is binary data: redirect it to a file or a pipe").into());
             }
             return take(&client()?, local, &mut |piece| print_bytes(piece)).await.map(drop);
         }
         let client = client()?;
         let written = to_file(&client, local, &file, state_dir.as_deref());
         let bytes = replacing(file.display(), has_content(&file), yes, written).await?;
-        tell(&format!("{} has the whole cluster, {} MiB", file.display(), bytes.div_ceil(1 << 20)));
+        tell(&format!("wrote the backup to {} ({} MiB)", file.display(), bytes.div_ceil(1 << 20)));
         Ok(())
     }
 }
@@ -146,7 +146,7 @@ impl Command {
                     new_file.finish().with_context(cannot).map(|()| description)
                 };
                 let description = replacing(file.display(), has_content(&file), yes, fetched).await?;
-                note(&format!("{} has the state of {}", file.display(), whole_seconds(description.made_at)));
+                note(&format!("{} contains the state as of {}", file.display(), whole_seconds(description.made_at)));
                 Ok(())
             }
         }
@@ -163,11 +163,11 @@ async fn replacing<T>(
     // Not where standard error goes elsewhere: a script would wait at a hidden question.
     let asks = is_asking(yes) && io::stderr().is_terminal();
     if exists && asks {
-        confirm(format!("{file} exists, and the backup replaces it.")).await?;
+        confirm(format!("{file} already exists and will be overwritten.")).await?;
     }
     let written = write.await?;
     if exists && !yes && !asks {
-        note(&format!("the backup has replaced the earlier {file}"));
+        note(&format!("overwrote the existing {file}"));
     }
     Ok(written)
 }
@@ -197,7 +197,7 @@ pub(super) async fn checked(file: &Path) -> anyhow::Result<BackupDescription> {
 async fn to_file(client: &Client, local: bool, path: &Path, state_dir: Option<&Path>) -> anyhow::Result<u64> {
     let cannot = || format!("cannot write {}", path.display());
     if path.is_dir() {
-        bail!("{} is a folder: give the name of a file in it", path.display());
+        bail!("{} is a directory: specify a file in it", path.display());
     }
     let mut file = NewFile::create(path).with_context(cannot)?;
     let database = state_dir.filter(|database| is_on_disk_of(path, database));
@@ -226,9 +226,9 @@ fn is_on_disk_of(file: &Path, folder: &Path) -> bool {
 
 /// Fails before the disk has too little room for the database.
 fn check_free(file: &Path, database: &Path) -> anyhow::Result<()> {
-    let disk = rustix::fs::statvfs(database).context("cannot look for free space")?;
+    let disk = rustix::fs::statvfs(database).context("cannot check free disk space")?;
     if disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN {
-        bail!("{} would take the last room of the database: write it to another disk", file.display());
+        bail!("{} would leave too little disk space for the database: write it to another disk", file.display());
     }
     Ok(())
 }
@@ -241,7 +241,7 @@ async fn take(client: &Client, local: bool, write: &mut dyn FnMut(&[u8]) -> anyh
     let mut backup = client.backup(local).await?;
     let mut bytes = 0;
     while let Some(piece) = backup.next().await {
-        let piece = piece.context("the backup is not complete")?;
+        let piece = piece.context("the backup is incomplete")?;
         write(&piece)?;
         bytes += piece.len() as u64;
         progress.show(bytes);

@@ -1,4 +1,4 @@
-//! `microctl bench`: load on a running cluster through the control socket, compared with the disk's own rate.
+//! `microctl bench`: benchmarks a running cluster through the control socket, and measures the disk for comparison.
 
 mod connection;
 mod disk;
@@ -30,23 +30,22 @@ const ROWS: i64 = 1_000;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// What to measure; all of them by default
+    /// Workload to run; can be repeated [default: all]
     #[arg(short, long, value_enum, value_name = "WORKLOAD")]
     workload: Vec<Workload>,
-    /// How many clients work at once, each on a connection of its own
+    /// Number of concurrent clients, each with its own connection
     #[arg(short, long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=1024))]
     clients: u16,
-    /// How long each workload runs, in seconds
+    /// Duration of each workload, in seconds
     #[arg(short, long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=3600))]
     seconds: u16,
-    /// The size of a row's text, in bytes
+    /// Size of each row's payload, in bytes
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     size: u32,
-    /// Poll briefly for each answer before sleeping, so that the time to wake this program is not measured; needs a
-    /// processor of its own
+    /// Busy-poll briefly for each response, to exclude the client's wake-up latency; needs a dedicated CPU core
     #[arg(long)]
     busy_poll: bool,
-    /// Format: table or json
+    /// Output format: table or json
     #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT", hide_possible_values = true)]
     format: Format,
 }
@@ -56,11 +55,11 @@ pub struct Arguments {
 enum Workload {
     /// Insert one row
     Insert,
-    /// Read one row by its key from the local replica
+    /// Read one row by primary key from the local replica
     SelectLocal,
-    /// Read one row by its key, linearizable
+    /// Read one row by primary key with a linearizable read
     SelectLinearizable,
-    /// Update one row and insert another one, as one transaction
+    /// Update one row and insert another in one transaction
     Transaction,
 }
 
@@ -96,7 +95,7 @@ impl Workload {
 impl Arguments {
     pub async fn run(self, client: &Client, state_dir: Option<PathBuf>) -> anyhow::Result<()> {
         if !matches!(self.format, Format::Table | Format::Json) {
-            return Err(Usage::new("the bench has only the formats table and json").into());
+            return Err(Usage::new("bench supports only the table and json formats").into());
         }
         let text = "x".repeat(self.size as usize);
         let mut interruption = Interruption::listen()?;
@@ -106,9 +105,9 @@ impl Arguments {
         let drop_table = SqlRequest::new(format!("DROP TABLE IF EXISTS {TABLE}"));
         let dropped = interruption.unless(sql(client, &drop_table)).await;
         let report = measured.transpose()?;
-        let is_left = || format!("the bench's table is left; run `microctl sql \"DROP TABLE {TABLE}\"`");
+        let is_left = || format!("could not drop the benchmark table; run `microctl sql \"DROP TABLE {TABLE}\"`");
         dropped.with_context(is_left)?.with_context(is_left)?;
-        let report = report.context("the bench was interrupted, and has dropped its table")?;
+        let report = report.context("the benchmark was interrupted; its table was dropped")?;
         print(&self.format.render(Look::of_stdout(), &report, Report::listing)?)
     }
 
@@ -135,7 +134,7 @@ impl Arguments {
 
     async fn load(&self, client: &Client, workload: Workload, text: &str) -> anyhow::Result<Figures> {
         let counter = Arc::new(AtomicI64::new(0));
-        let Server::Unix(socket) = client.server().clone() else { bail!("the bench needs the control socket") };
+        let Server::Unix(socket) = client.server().clone() else { bail!("bench needs the local control socket") };
         let started = Instant::now();
         let deadline = started + Duration::from_secs(self.seconds.into());
         let mut clients = tokio::task::JoinSet::new();
@@ -146,7 +145,7 @@ impl Arguments {
                 let work = one_client(&socket, busy_poll, workload, &counter, &text, deadline);
                 tokio::time::timeout_at((deadline + ANSWER_TIMEOUT).into(), work)
                     .await
-                    .context("the daemon does not answer")?
+                    .context("the daemon is not responding")?
             });
         }
         let mut latencies = Histogram::<u64>::new(3)?;
@@ -206,7 +205,7 @@ async fn one_client(
 async fn prepare(client: &Client, text: &str) -> anyhow::Result<()> {
     let create =
         format!("DROP TABLE IF EXISTS {TABLE}; CREATE TABLE {TABLE}(id INTEGER PRIMARY KEY, n INTEGER, text TEXT)");
-    sql(client, &SqlRequest::new(create)).await.context("the bench's table could not be made")?;
+    sql(client, &SqlRequest::new(create)).await.context("cannot create the benchmark table")?;
     let rows = format!(
         "WITH RECURSIVE row(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM row WHERE n < {ROWS})
          INSERT INTO {TABLE}(n, text) SELECT n, ?1 FROM row"

@@ -1,4 +1,4 @@
-//! `microctl certificates`: the certificates of the cluster, and the daemon's own.
+//! `microctl certificates`: replaces and renews TLS certificates.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -17,36 +17,36 @@ const FILE_BYTES_MAX: u64 = 128 << 10;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Replace a certificate by one of your own, without a restart
+    /// Install your own certificate, without a restart
     Set(Set),
-    /// Make a new certificate for the cluster, or for this member
+    /// Generate a new certificate for the cluster or for this member
     ///
-    /// That of the cluster gets the present addresses of the members. Clients that pin the old one refuse the cluster
-    /// until they get the new one. Join tokens that were handed out stop working too: `microctl tokens list` shows the
-    /// new ones.
+    /// A new cluster certificate covers the members' current addresses. Clients that pin the old certificate cannot
+    /// connect until they get the new one. Join tokens that were already issued also stop working; `microctl tokens
+    /// list` shows their replacements.
     Renew(Renew),
 }
 
 #[derive(Debug, Args)]
 pub struct Renew {
-    /// `cluster`, or `server` for this member's own
+    /// Certificate to renew: `cluster`, or `server` for this member's certificate
     name: Name,
-    /// DNS names and IP addresses beside these addresses, in place of those in the present certificate
+    /// DNS names and IP addresses to include in addition to the member addresses; replaces the current list
     #[arg(long, value_name = "NAME,IP…", value_delimiter = ',')]
     cert_names: Option<Vec<CertificateName>>,
 }
 
 #[derive(Debug, Args)]
 pub struct Set {
-    /// `cluster`, the name of an additional server, or `server` for this daemon's own
+    /// Certificate to replace: `cluster`, `server` for this member's certificate, or the name of an additional server
     name: Name,
-    /// File with the certificate, PEM; intermediate certificates may follow it
+    /// PEM file with the certificate, optionally followed by intermediate certificates
     #[arg(long, value_name = "FILE")]
     cert: PathBuf,
-    /// File with the private key, PEM
+    /// PEM file with the private key
     #[arg(long, value_name = "FILE")]
     key: PathBuf,
-    /// File with the certificate of the authority that signed it, PEM, for clients that verify by authority
+    /// PEM file with the certificate of the issuing CA, for clients that verify against a CA
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
 }
@@ -68,7 +68,7 @@ impl Renew {
             "server" => {
                 anyhow::ensure!(
                     cert_names.is_none(),
-                    "a member's own certificate has its name; leave out --cert-names"
+                    "a member certificate is issued for the member's name; omit --cert-names"
                 );
                 let RenewedCertificate { replaced, fingerprint, .. } = client.renew_member_certificate().await?;
                 return print(&format!(
@@ -76,7 +76,7 @@ impl Renew {
                 ));
             }
             _ => anyhow::bail!(
-                "only the certificates cluster and server can be renewed; replace {name} with `microctl certificates \
+                "only the cluster and server certificates can be renewed; replace {name} with `microctl certificates \
                  set {name}`"
             ),
         }
@@ -97,8 +97,8 @@ fn consequences(renewed: &RenewedCertificate, tokens: &[TokenRecord]) -> String 
     let names: Vec<_> = renewed.names.iter().map(ToString::to_string).collect();
     let mut text = format!(
         "The cluster has a new certificate, for {}.\n\n\
-         Clients that pin the old certificate refuse the cluster now. Give each of them cluster.crt from the state \
-         directory of any member, or its fingerprint:\n  old  {}\n  new  {}\n",
+         Clients that pin the old certificate can no longer connect. Give them the new cluster.crt from any member's \
+         state directory, or its fingerprint:\n  old  {}\n  new  {}\n",
         names.join(", "),
         renewed.replaced,
         renewed.fingerprint
@@ -106,8 +106,8 @@ fn consequences(renewed: &RenewedCertificate, tokens: &[TokenRecord]) -> String 
     let tokens: Vec<_> = tokens.iter().map(|token| token.name.as_str()).collect();
     if !tokens.is_empty() {
         text += &format!(
-            "\nJoin tokens pin the old certificate too. Hand out the new tokens for {}: `microctl tokens list` shows \
-             them.\n",
+            "\nJoin tokens also pin the old certificate. Distribute the new tokens for {}: `microctl tokens list` \
+             shows them.\n",
             tokens.join(", ")
         );
     }
@@ -123,7 +123,7 @@ impl Set {
             ca: ca.as_deref().map(read).transpose()?.unwrap_or_default(),
         };
         client.set_certificate(&name, &pair).await?;
-        tell(&format!("the certificate {name} was replaced"));
+        tell(&format!("replaced the {name} certificate"));
         Ok(())
     }
 }
@@ -135,7 +135,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     let file = File::open(path).with_context(unreadable)?;
     file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text).with_context(unreadable)?;
     let is_short = text.len() as u64 <= FILE_BYTES_MAX;
-    anyhow::ensure!(is_short, "{} has more than {FILE_BYTES_MAX} bytes; give a PEM file", path.display());
+    anyhow::ensure!(is_short, "{} is larger than {FILE_BYTES_MAX} bytes; expected a PEM file", path.display());
     Ok(text)
 }
 

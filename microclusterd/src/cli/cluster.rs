@@ -1,4 +1,4 @@
-//! `microctl cluster`: the members.
+//! `microctl cluster`: membership commands.
 
 mod edit;
 mod labels;
@@ -22,63 +22,63 @@ use super::status;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List the members of the cluster
+    /// List the cluster members
     List(List),
     /// Show one member
     Show(Show),
-    /// Compare the databases of all members at one log index; fails if a database differs
+    /// Compare all members' databases at the same log index; fails if any differs
     Verify(Output),
-    /// Show or change how many members vote and stand by, and how long an upgrade waits for a silent one
+    /// Show or change cluster settings: name, number of voters and stand-bys, and upgrade timeout
     Settings(settings::Arguments),
-    /// Show where an upgrade stands, which member is next, and what blocks
+    /// Show the progress of a rolling upgrade, the next member to upgrade, and any blockers
     Upgrade(upgrade::Arguments),
-    /// Change the labels of a member
+    /// Set or remove a member's labels
     Label(labels::Label),
-    /// Decide whether a member may vote
+    /// Set whether a member can become a voter
     Role(labels::Role),
-    /// List the machines that have registered with a ticket and wait for their approval
+    /// List the machines that registered with a ticket and are awaiting approval
     Waiting(machines::Waiting),
-    /// Approve machines, which then join
+    /// Approve registered machines so that they join the cluster
     Approve(machines::Approve),
-    /// Refuse a machine
+    /// Reject a registered machine
     Refuse(machines::Refuse),
-    /// Remove a member from the cluster; its daemon is uninitialised afterwards
+    /// Remove a member from the cluster; its daemon becomes uninitialised
     Remove(Remove),
-    /// Give this member another cluster address; its daemon need not run
+    /// Change this member's cluster address; also works while the daemon is stopped
     #[command(long_about = READDRESS_ABOUT)]
     Readdress(Readdress),
-    /// Recover a cluster that has lost its quorum for good: name the remaining members in an editor or on stdin
+    /// Recover from permanent quorum loss by editing the member list
     #[command(long_about = edit::ABOUT)]
     Edit,
 }
 
 /// The help of `microctl cluster readdress`.
 const READDRESS_ABOUT: &str = "\
-Give this member another cluster address; its daemon need not run
+Change this member's cluster address; also works while the daemon is stopped
 
-For a machine whose address has changed or will change. Run the command on that machine. A running member moves to \
-the new address, and moves back if the cluster cannot reach it there. A stopped member tells the cluster its new \
-address when it starts. If the addresses of all members change, stop them all and use `microctl cluster edit`.";
+Run this command on the machine whose address has changed or will change. A running member moves to the new address, \
+and reverts if the cluster cannot reach it there. A stopped member announces its new address when it starts. If the \
+addresses of all members change, stop them all and use `microctl cluster edit`.";
 
 #[derive(Debug, Args)]
 pub struct Readdress {
-    /// New address at which the other members reach this one, IP:PORT
+    /// New address at which the other members reach this one, as IP:PORT
     #[arg(value_parser = cluster_address)]
     address: Address,
 }
 
 #[derive(Debug, Args)]
 pub struct List {
-    /// Read the list from this member's disk; the daemon need not run
+    /// Read the member list and last log entry from the local disk; also works while the daemon is stopped
     #[arg(long, conflicts_with_all = ["selector", "filter"])]
     local: bool,
-    /// Only members with these labels: KEY=VALUE, KEY!=VALUE or KEY, separated by commas
+    /// Filter by labels: KEY=VALUE, KEY!=VALUE or KEY, separated by commas
     #[arg(short = 'l', long, value_name = "LABELS", value_delimiter = ',')]
     selector: Vec<labels::Condition>,
-    /// Only members for which this expression in CEL is true, such as "member.labels['rack'] == 'a1'"
+    /// Filter by a CEL expression, such as "member.labels['rack'] == 'a1'"
     #[arg(long, value_name = "EXPRESSION")]
     filter: Option<String>,
-    /// Show the labels, too
+    /// Add a column with the labels
     #[arg(long)]
     show_labels: bool,
     #[command(flatten)]
@@ -97,7 +97,7 @@ pub struct Show {
 pub struct Remove {
     /// Name of the member
     name: Name,
-    /// Remove the member even if it does not answer
+    /// Remove the member even if it is unreachable
     #[arg(short, long)]
     force: bool,
     /// Delete the member's database instead of keeping it in database.removed
@@ -155,9 +155,9 @@ impl Command {
                 let bad: Vec<_> = verification.members.iter().filter(bad).map(|member| &*member.name).collect();
                 if !bad.is_empty() {
                     bail!(
-                        "different or damaged databases: {}. Wait for members whose detail says that they are \
-                         rebuilt. For the rest, decide which members are right, remove the others with `microctl \
-                         cluster remove NAME --force`, empty their state directories and let them join again",
+                        "divergent or corrupt databases: {}. If DETAIL says that a member is being rebuilt, wait for \
+                         it. Otherwise decide which members have the correct data, remove the others with `microctl \
+                         cluster remove NAME --force`, empty their state directories and join them again",
                         bad.join(", ")
                     );
                 }
@@ -179,7 +179,9 @@ fn readdressed(Readdressed { name, before, is_running, .. }: &Readdressed, addre
     match is_running {
         true => format!("{name} has moved from {before} to {address}, and the cluster knows the new address.\n"),
         false => {
-            format!("{name} will move from {before} to {address} at its next start, and then tell the other members.\n")
+            format!(
+                "{name} will move from {before} to {address} at its next start, and then notify the other members.\n"
+            )
         }
     }
 }
@@ -187,7 +189,7 @@ fn readdressed(Readdressed { name, before, is_running, .. }: &Readdressed, addre
 async fn list_local(context: &Context, output: Output) -> anyhow::Result<()> {
     let local = context.app()?.local_members().await?;
     print(&output.format.render(Look::of_stdout(), &local.members, |m| local_listing(m))?)?;
-    note(&format!("The log on this disk ends in term {}, at entry {}.", local.log.term, local.log.index));
+    note(&format!("The last log entry on this disk is in term {}, at index {}.", local.log.term, local.log.index));
     for warning in &local.warnings {
         note(&format!("Warning: {warning}."));
     }

@@ -1,4 +1,4 @@
-//! `microctl console`: a page in the browser that shows the cluster. This command serves it, on loopback alone.
+//! `microctl console`: serves the web console on a loopback address.
 
 mod answer;
 mod cluster;
@@ -35,15 +35,15 @@ use super::output::{note, print, tell};
 /// Most bytes of a request of the page: its largest part is the text of a query.
 const BODY_MAX: usize = 1 << 20;
 
-/// Show the cluster in the browser: members, graphs, events, tables, jobs, users.
+/// Open the web console: members, graphs, events, tables, jobs and users.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Loopback address for the page, IP:PORT; port 0 takes a free one
+    /// Loopback address to listen on, as IP:PORT; port 0 picks a free port
     ///
-    /// From another machine, forward the port: ssh -L 8000:127.0.0.1:PORT HOST
+    /// To connect from another machine, forward the port: `ssh -L 8000:127.0.0.1:PORT HOST`
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:0", value_parser = loopback)]
     listen: SocketAddr,
-    /// Print the link, and open no browser
+    /// Print the link without opening a browser
     #[arg(long)]
     no_open: bool,
 }
@@ -66,7 +66,7 @@ impl Arguments {
         let server = Server::listen(context, self.listen).await?;
         let mut interruption = Interruption::listen()?;
         print(&format!("{}\n", server.link()))?;
-        tell("The link works once, in a browser on this machine. Ctrl-C ends the console.");
+        tell("The link works once, in a browser on this machine. Press Ctrl-C to stop the console.");
         if !self.no_open && io::stdout().is_terminal() && has_desktop() {
             open(&server.door);
         }
@@ -114,10 +114,12 @@ impl Console {
 fn loopback(text: &str) -> Result<SocketAddr, String> {
     match text.parse::<SocketAddr>() {
         Ok(address) if address.ip().is_loopback() => Ok(address),
-        Ok(_) => Err("the console has no TLS, so it listens on loopback only, such as 127.0.0.1:8000; from another \
+        Ok(_) => Err(
+            "the console has no TLS, so it listens on loopback only, such as 127.0.0.1:8000; to connect from another \
              machine, forward that port with ssh"
-            .into()),
-        Err(_) => Err("give an IP address and a port, such as 127.0.0.1:8000".into()),
+                .into(),
+        ),
+        Err(_) => Err("expected an IP address and a port, such as 127.0.0.1:8000".into()),
     }
 }
 
@@ -132,7 +134,7 @@ fn open(door: &Door) {
     if let Some(link) = door.link_for_this_user()
         && let Err(error) = open::that_detached(link)
     {
-        note(&format!("cannot open a browser, use the link: {error}"));
+        note(&format!("cannot open a browser; open the link yourself: {error}"));
     }
 }
 

@@ -1,4 +1,4 @@
-//! The daemon or the cluster that a command is for.
+//! Selects the local daemon or remote cluster that a command targets.
 
 use std::path::PathBuf;
 
@@ -10,11 +10,11 @@ use microcluster_client::{Client, Name};
 use super::failure::Usage;
 use super::remote::Remote;
 
-/// Which daemon a command is for.
+/// The local daemon or remote cluster that a command targets.
 #[derive(Debug, Clone)]
 pub struct Context {
-    /// State directory of the daemon. With `--remote` the folder of the remote cluster, which [`Context::client`] uses
-    /// in the same way.
+    /// The daemon's state directory. With `--remote`, this is the remote's configuration directory instead.
+    /// [`Context::client`] accepts either.
     pub state_dir: Option<PathBuf>,
 }
 
@@ -24,16 +24,16 @@ struct Flags {
     /// State directory of the daemon
     #[arg(long, global = true, value_name = "DIR", env = "MICROCLUSTER_STATE_DIR")]
     state_dir: Option<PathBuf>,
-    /// Cluster on other machines, as `microctl remote add` has named it
+    /// Connect to a remote cluster that was added with `microctl remote add`
     #[arg(long, global = true, value_name = "NAME")]
     remote: Option<Name>,
 }
 
 impl Context {
-    /// A client of the daemon, by its control socket, or of the remote cluster.
+    /// Returns a client for the local daemon's control socket, or for the remote cluster.
     ///
     /// # Errors
-    /// When the state directory was not given, or there is no such remote cluster.
+    /// Fails if no state directory was specified, or if the remote is unknown.
     pub fn client(&self) -> Result<Client, Usage> {
         match Remote::at(self.state_dir.as_deref()) {
             Some(remote) => remote.and_then(|remote| remote.client()).map_err(|e| Usage::new(format!("{e:#}"))),
@@ -41,19 +41,19 @@ impl Context {
         }
     }
 
-    /// The daemon itself, also while it does not run.
+    /// Returns a handle to the local daemon, which does not have to be running.
     ///
     /// # Errors
-    /// When the state directory was not given.
+    /// Fails if no state directory was specified, or if `--remote` was used.
     pub fn app(&self) -> Result<App, Usage> {
         if Remote::at(self.state_dir.as_deref()).is_some() {
             return Err(Usage::new(
-                "this command does not work with --remote: run it on the machine of the member, with --state-dir DIR",
+                "this command does not work with --remote: run it on the member's machine with --state-dir DIR",
             ));
         }
         let state_dir = self.state_dir.as_ref();
         let missing = || {
-            Usage::new("no state directory: give --state-dir DIR or set MICROCLUSTER_STATE_DIR, or give --remote NAME")
+            Usage::new("no state directory: pass --state-dir DIR, set MICROCLUSTER_STATE_DIR, or pass --remote NAME")
         };
         state_dir.map(App::new).ok_or_else(missing)
     }
@@ -70,8 +70,7 @@ impl FromArgMatches for Context {
         let Some(remote) = remote else { return Ok(Context { state_dir }) };
         // The variable of the environment may be set for other commands.
         if matches.value_source("state_dir") == Some(ValueSource::CommandLine) {
-            let both =
-                "--state-dir is for a daemon on this machine, --remote for a cluster on others: give one of them\n";
+            let both = "--state-dir selects a local daemon and --remote a remote cluster: use only one of them\n";
             return Err(clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, both));
         }
         let dir = Remote::dir(&remote).map_err(|e| clap::Error::raw(clap::error::ErrorKind::Io, format!("{e}\n")))?;

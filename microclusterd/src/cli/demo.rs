@@ -1,4 +1,4 @@
-//! `microctl demo`: a whole cluster on this machine, in one command, that leaves nothing behind.
+//! `microctl demo`: runs a temporary local cluster and cleans up after it.
 
 mod cluster;
 mod tour;
@@ -25,7 +25,7 @@ const RESTART_DELAY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// How many members the cluster has
+    /// Number of members
     #[arg(long, value_name = "COUNT", default_value = "3")]
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=9))]
     members: usize,
@@ -35,7 +35,7 @@ impl Arguments {
     pub async fn run(self) -> anyhow::Result<()> {
         // From here on a signal ends the demo, which then cleans up.
         let mut interruption = Interruption::listen()?;
-        let program = env::current_exe().context("cannot find the program of this process")?;
+        let program = env::current_exe().context("cannot find the current executable")?;
         let dir = tempfile::Builder::new()
             .prefix("microcluster-demo-")
             .tempdir()
@@ -79,19 +79,19 @@ async fn restart_killed(cluster: &mut Cluster) -> anyhow::Result<()> {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(first) = cluster.killed().first().copied() else { continue };
         let name = &cluster.members()[first].name;
-        print(&format!("{name} has died. It starts again in {} s, and catches up.\n", RESTART_DELAY.as_secs()))?;
+        print(&format!("{name} was killed. It will restart in {} s and catch up.\n", RESTART_DELAY.as_secs()))?;
         tokio::time::sleep(RESTART_DELAY).await;
         for index in cluster.killed() {
             cluster.spawn(index)?;
             let member = &cluster.members()[index];
-            print(&format!("{} runs again, as process {}.\n", member.name, member.process_id().unwrap_or_default()))?;
+            print(&format!("{} restarted as process {}.\n", member.name, member.process_id().unwrap_or_default()))?;
         }
     }
 }
 
 async fn farewell(cluster: &Cluster, link: &str) -> String {
     let program = cluster.program().display();
-    let mut text = String::from("\nThe cluster is yours until Ctrl-C. In another terminal:\n\n");
+    let mut text = String::from("\nThe cluster keeps running until you press Ctrl-C. In another terminal, try:\n\n");
     let names: Vec<_> = cluster.members().iter().map(|member| member.name.as_str()).collect();
     let others = if names.len() > 1 { format!("   # or {}", names[1..].join(", ")) } else { String::new() };
     let first = cluster.dir().join(names[0]);
@@ -101,7 +101,10 @@ async fn farewell(cluster: &Cluster, link: &str) -> String {
         && let Ok(leader) = cluster.leader().await
         && let Some(id) = cluster.members()[leader].process_id()
     {
-        text.push_str(&format!("Watch the console while the leader, {}, dies: kill -9 {id}\n", names[leader]));
+        text.push_str(&format!(
+            "To watch a failover in the console, kill the leader, {}: kill -9 {id}\n",
+            names[leader]
+        ));
     }
     text.push_str(&format!("The console: {link}\n"));
     text

@@ -1,16 +1,16 @@
-//! Durations as people write them: `90m`, `1.5h`, `1h30m`, `2d`.
+//! Parses durations such as `90m`, `1.5h`, `1h30m` and `2d`.
 
 use std::time::Duration;
 
-/// Why a text is not a duration.
+/// The error returned by [`parse_duration`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DurationError {
     /// A missing number, a missing unit or an unknown unit.
-    #[error("give a number and a unit, for example 90s, 30m, 1.5h, 1h30m or 2d")]
+    #[error("expected a number and a unit, for example 90s, 30m, 1.5h, 1h30m or 2d")]
     Form,
     /// More than about 292 years, the limit of the API.
-    #[error("the duration is too long; give at most 292 years")]
+    #[error("the duration is too long; the maximum is 292 years")]
     TooLong,
 }
 
@@ -29,10 +29,11 @@ const UNITS: [(&str, u128); 9] = [
 /// The decimals that count. Even for days, further decimals are less than a nanosecond.
 const DECIMALS_MAX: usize = 18;
 
-/// Parses `3h`, `30m`, `90s`, `250ms`, `2d`, `1.5h` and sums of them such as `1h30m`; `0` needs no unit.
+/// Parses a duration such as `3h`, `30m`, `90s`, `250ms`, `2d` or `1.5h`, or a combination such as `1h30m`. `0` needs
+/// no unit.
 ///
 /// # Errors
-/// When the text has another form, or is too long a duration.
+/// Fails if the string is malformed or the duration exceeds about 292 years.
 pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     if text == "0" {
         return Ok(Duration::ZERO);

@@ -1,4 +1,4 @@
-//! `microctl envtest`: a Kubernetes API for the tests of an operator.
+//! `microctl envtest`: a Kubernetes API server for operator tests.
 
 mod assets;
 mod etcd;
@@ -29,16 +29,17 @@ const PARENT_INTERVAL: Duration = Duration::from_millis(500);
 /// The command `envtest`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Folder to write the programs into; by default one in ~/.cache/microcluster
+    /// Directory for the `kube-apiserver` and `etcd` wrapper scripts [default: under ~/.cache/microcluster]
     #[arg(long, value_name = "DIR", conflicts_with = "command")]
     dir: Option<PathBuf>,
-    /// Also collect garbage, finish the deletion of namespaces and make default accounts, as a whole cluster does
+    /// Also run garbage collection, finish namespace deletion and create default service accounts, as a full cluster
+    /// does
     #[arg(long)]
     controllers: bool,
-    /// Act as this program, with the flags after `--`
+    /// Emulate this binary, with the flags after `--`
     #[arg(long, value_name = "PROGRAM", hide = true)]
     serve: Option<Program>,
-    /// Command to run with KUBECONFIG set to a new server, which ends with the command
+    /// Command to run with KUBECONFIG pointing to a new server, which stops when the command exits
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }

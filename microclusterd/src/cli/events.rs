@@ -1,4 +1,4 @@
-//! `microctl events`: what happened to the cluster.
+//! `microctl events`: lists and follows cluster events.
 
 use clap::Args;
 use microcluster_client::{Client, ClusterEvent};
@@ -8,10 +8,10 @@ use super::output::{Field, Format, Listing, Look, Output, print, tell, whole_sec
 /// The events of the cluster: members, leaders, certificates, upgrades.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// How many of the newest events to show, up to 1,000
+    /// Number of recent events to show, up to 1,000
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20)]
     newest: usize,
-    /// Go on, and show each event as it happens
+    /// Keep running and print new events as they occur
     #[arg(short = 'w', long)]
     watch: bool,
     #[command(flatten)]
@@ -26,7 +26,7 @@ impl Arguments {
         let shown = &events[events.len().saturating_sub(newest)..];
         if !watch {
             if shown.first().is_some_and(|oldest| oldest.number > 1) {
-                tell(&format!("The newest {} events; -n shows up to 1,000.", shown.len()));
+                tell(&format!("Showing the latest {} events; -n shows up to 1,000.", shown.len()));
             }
             return print(&format.render(Look::of_stdout(), &shown, |events| listing(events))?);
         }

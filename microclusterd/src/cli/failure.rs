@@ -1,4 +1,4 @@
-//! How a command ends: exit codes and the one line on standard error.
+//! Exit codes and error reporting for commands.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -10,25 +10,26 @@ use microcluster_client::{Error, NOT_INITIALIZED, Server, TlsError};
 use super::output::{ClosedPipe, note};
 use super::program::named;
 
-/// A mistake in the command line that the parser of the arguments cannot find.
+/// A usage error that clap cannot detect. [`block_on`] maps it to exit code 2.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Usage(String);
 
 impl Usage {
-    /// The message names the mistake and what to do.
+    /// Creates a usage error. The message should say what is wrong and how to fix it.
     pub fn new(message: impl Into<String>) -> Self {
         Usage(message.into())
     }
 }
 
-/// The daemon of `microctl init` is that member already. The exit code lets scripts take that for a success.
+/// `microctl init` found that the daemon is already the requested member. [`block_on`] maps this to exit code 3, so
+/// that scripts can treat it as success.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub struct AlreadyMember(pub(super) Error);
 
-/// Runs a command and returns its exit code: 0 for done, 1 for failed, 2 for wrong usage, 3 for [`AlreadyMember`]. An
-/// error is printed as one line on standard error.
+/// Runs a command and returns its exit code: 0 for success, 1 for failure, 2 for [`Usage`] and 3 for [`AlreadyMember`].
+/// An error is printed as one line on standard error.
 pub fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
     let result = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -94,8 +95,8 @@ fn folder_denied(socket: &Path, source: &io::Error) -> Option<String> {
     let folder = closed_folder(socket)?;
     let (socket, folder) = (socket.display(), folder.display());
     Some(format!(
-        "no permission for the control socket {socket}: this user may not enter the folder {folder}; run as the daemon's user, or \
-         ask the folder's owner to run `chmod o+x {folder}`"
+        "no permission for the control socket {socket}: this user cannot enter the directory {folder}; run as the \
+         daemon's user, or ask the directory's owner to run `chmod o+x {folder}`"
     ))
 }
 

@@ -1,5 +1,8 @@
 //! Checks that `microctl` accepts every command in the handbook and the READMEs.
 
+#[cfg(feature = "apiserver")]
+mod reference;
+
 use std::fs;
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! `microctl init`: begin a cluster or join one.
+//! `microctl init`: bootstraps or joins a cluster.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -32,45 +32,45 @@ Examples:
   microctl init c1 10.0.0.1:9000 --bootstrap --restore s3://backups/production --at \"2026-12-24 10:05\"
   microctl init c2 10.0.0.2:9000 --token \"$(microctl --state-dir /var/lib/c1 tokens add c2)\"
 
-The exit code is 3 if this daemon is that member already, so that a script can take that for a success.")]
+The exit code is 3 if the daemon is already this member, so that scripts can treat that case as success.")]
 pub struct Arguments {
     /// Name of this member in the cluster
     name: Name,
-    /// Address at which the other members reach this one, IP:PORT
+    /// Address at which the other members reach this one, as IP:PORT
     #[arg(value_parser = cluster_address)]
     address: Address,
     #[command(flatten)]
     how: How,
-    /// Name of the new cluster, such as production, which `status`, the console and the prompt of `sql` show
+    /// Name of the new cluster, such as production; shown by `status`, the console and the `sql` prompt
     #[arg(long, value_name = "NAME", conflicts_with = "token")]
-    // Boxed, because products have these arguments in an enum, beside small ones.
+    // Boxed, because applications have these arguments in an enum with much smaller variants.
     #[arg(value_parser = |text: &str| text.parse::<ClusterName>().map(Box::new))]
     cluster_name: Option<Box<ClusterName>>,
-    /// Further names for the certificate of the new cluster: the DNS names, also *.db.example, and IP addresses at
-    /// which browsers, curl and other clients reach the members
+    /// Additional names for the cluster certificate: the DNS names (or wildcards such as `*.db.example`) and IP
+    /// addresses that browsers, curl and other clients connect to
     #[arg(long, value_name = "NAME,IP…", value_delimiter = ',', conflicts_with = "token")]
     cert_names: Vec<CertificateName>,
-    /// File with the certificate of the first admin, PEM: its owner can use the new cluster from afar, with
-    /// `microctl remote add NAME ADDRESS --owner FILE --key FILE`
+    /// PEM file with the first admin's certificate, whose holder can then connect with `microctl remote add NAME
+    /// ADDRESS --owner FILE --key FILE`
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     owner: Option<PathBuf>,
-    /// Begin with the product's tables in this file: a backup, an SQLite file, or SQL text; or with those in
+    /// Restore the application's tables into the new cluster from a backup, an SQLite file, an SQL script or
     /// s3://BUCKET/PREFIX
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     restore: Option<PathBuf>,
     #[command(flatten)]
     moment: Box<Moment>,
-    /// What to keep of the cluster in the backup: its users, with the certificate by which they know the cluster; and
-    /// its members, each with a new join token
+    /// Also restore the backup's `users` (with the cluster certificate that they trust) or `members` (prints a new join
+    /// token for each)
     #[arg(long, value_name = "WHAT", value_delimiter = ',', requires = "restore")]
     keep: Vec<Kept>,
-    /// Begin with --keep although the cluster of the backup still runs: then two clusters have the same users
+    /// Allow --keep while the source cluster is still running; both clusters then have the same users
     #[arg(long, requires = "keep")]
     beside: bool,
-    /// Number of the failure domain of this member: members of one domain are expected to fail together
+    /// Failure domain of this member; members in the same domain are expected to fail together
     #[arg(long, value_name = "NUMBER")]
     failure_domain: Option<u64>,
-    /// Settings for the product, k=v,…; a comma belongs to the value unless a key follows it
+    /// Settings for the application's hooks, as k=v,…; a comma is part of the value unless a key follows it
     #[arg(long, value_name = "K=V", value_parser = settings)]
     config: Vec<Settings>,
 }
@@ -90,10 +90,10 @@ enum Kept {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct How {
-    /// Begin a new cluster
+    /// Bootstrap a new cluster
     #[arg(long)]
     bootstrap: bool,
-    /// Join the cluster that made this token
+    /// Join the cluster that issued this join token
     #[arg(long, value_parser = |t: &str| secret(t))]
     token: Option<Secret>,
 }
@@ -131,12 +131,12 @@ impl Arguments {
         let member = (name.clone(), address);
         let (doing, done, request) = match how.token {
             None => (
-                format!("{name} begins a new cluster at {address}"),
-                format!("{name} has begun a new cluster at {address}"),
+                format!("{name} is bootstrapping a new cluster at {address}"),
+                format!("{name} has bootstrapped a new cluster at {address}"),
                 ControlRequest::bootstrap(name, address),
             ),
             Some(token) => (
-                format!("{name} at {address} joins the cluster"),
+                format!("{name} at {address} is joining the cluster"),
                 format!("{name} at {address} has joined the cluster"),
                 ControlRequest::join(name, address, token),
             ),
@@ -159,8 +159,9 @@ impl Arguments {
             }
         }
         if let Some(name) = cluster_name {
-            let again =
-                || format!("the new cluster runs, and has no name yet: microctl cluster settings --name {name}");
+            let again = || {
+                format!("the new cluster is running but has no name yet; run `microctl cluster settings --name {name}`")
+            };
             let settings = client.change_cluster_settings(&ClusterSettingsUpdate::default().name(*name)).await;
             settings.with_context(again)?.name.with_context(again)?;
         }
@@ -202,7 +203,7 @@ impl Restored {
             if self.keep.is_empty() {
                 return Ok(());
             }
-            return Err(Usage::new("only a backup has users and members; leave out --keep").into());
+            return Err(Usage::new("only a cluster backup contains users and members; omit --keep").into());
         };
         if !self.keep.is_empty() && !self.beside {
             self.check_old_cluster(&backup).await?;
@@ -223,8 +224,8 @@ impl Restored {
         running.sort();
         match running.first() {
             Some((name, address)) if 2 * running.len() > backup.members.len() => bail!(
-                "the cluster of this backup still runs: {name} answers at {address}. Join it with a token from there: \
-                 `microctl tokens add {first}`. To begin a second cluster with the same users, add --beside",
+                "the source cluster of this backup is still running: {name} responds at {address}. To join it, run \
+                 `microctl tokens add {first}` there. To bootstrap a second cluster with the same users, add --beside",
                 first = self.first
             ),
             _ => Ok(()),
@@ -233,12 +234,15 @@ impl Restored {
 
     async fn run(self, client: &Client) -> anyhow::Result<()> {
         let again = || {
-            format!("the new cluster runs, and has no data yet; try again with `microctl restore {}`", self.arguments)
+            format!(
+                "the new cluster is running but has no data yet; try again with `microctl restore {}`",
+                self.arguments
+            )
         };
         let report = send(client, &self.file.path, self.keep.contains(&Kept::Users)).await.with_context(again)?;
         match &report.backup {
-            Some(backup) => note(&format!("the tables are those of {}", whole_seconds(backup.made_at))),
-            None => note("the tables are those of the file"),
+            Some(backup) => note(&format!("restored the tables as of {}", whole_seconds(backup.made_at))),
+            None => note("restored the tables from the file"),
         }
         tell_rest(&report);
         let members = report.backup.map(|backup| backup.members).unwrap_or_default();
@@ -257,7 +261,9 @@ pub(super) fn cluster_address(text: &str) -> Result<Address, microcluster_client
 
 fn secret(text: &str) -> Result<Secret, String> {
     match text.trim() {
-        "" => Err("the token is empty; `microctl tokens add NAME` on a member makes one".into()),
+        "the token is empty; create one with `microctl tokens add NAME` on a member" => {
+            Err("the token is empty; `microctl tokens add NAME` on a member makes one".into())
+        }
         token => Ok(Secret::new(token)),
     }
 }

@@ -1,4 +1,4 @@
-//! The signals that end a command, for commands that clean up first.
+//! Signal handling for commands that must clean up before they exit.
 
 use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};

@@ -1,4 +1,4 @@
-//! `microctl kubeconfig`: the file by which kubectl finds the API server and is let in.
+//! `microctl kubeconfig`: prints a kubeconfig with the API server's addresses and a credential.
 
 use std::fs;
 use std::time::Duration;
@@ -20,26 +20,26 @@ const CERTIFICATE_NAME: &str = "cluster.microcluster";
 /// How long another member may take to tell its address.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The command `kubeconfig`, for products with an API server.
+/// The `kubeconfig` command, for applications with a Kubernetes API server.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Address of the API server, if clients reach it at a different one, HOST:PORT
+    /// Address at which clients reach the API server, if it differs from the listen address
     #[arg(long, value_name = "HOST:PORT")]
     server: Option<String>,
-    /// User whose new token the file has; a user that does not exist is made, in the group admins
+    /// User to issue the token for; a user that does not exist is created in the admins group
     #[arg(long, value_name = "NAME", default_value = "kubectl")]
     user: Name,
-    /// Write no token: kubectl signs in at an issuer of OpenID Connect, with its plug-in oidc-login; give the name of
-    /// the issuer if there are several
+    /// Authenticate with OpenID Connect (kubectl's oidc-login plugin) instead of a token; NAME selects the issuer if
+    /// there are several
     #[arg(long, value_name = "NAME", conflicts_with = "user")]
     issuer: Option<Option<Name>>,
 }
 
 impl Arguments {
-    /// Prints the configuration, with a new token or with the sign-in at an issuer.
+    /// Prints the kubeconfig, with either a new token or the settings for OpenID Connect.
     ///
     /// # Errors
-    /// When the member has no API server, or refuses, with a text for people.
+    /// Fails if the member has no API server or rejects the request.
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
         let client = context.client()?;
         let status = client.status().await?;
@@ -63,7 +63,7 @@ impl Arguments {
             }
         }
         let Some(state_dir) = context.local_dir() else {
-            bail!("run this command on the machine of a member, with --state-dir DIR");
+            bail!("run this command on a member's machine with --state-dir DIR");
         };
         let path = state_dir.join("cluster.crt");
         let authority = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -82,7 +82,7 @@ async fn new_token(client: &Client, name: &Name) -> anyhow::Result<Secret> {
     let is_new = client.users().await?.iter().all(|user| user.name != *name);
     let groups = if is_new { vec!["admins".parse()?] } else { Vec::new() };
     if is_new {
-        note(&format!("{name} is a new user in the group admins, and may do everything"));
+        note(&format!("created the user {name} in the admins group, with full permissions"));
     }
     Ok(client.add_user(&UserRequest::token(name.clone()).groups(groups)).await?)
 }

@@ -1,5 +1,5 @@
-//! `microctl -f json status`: a format in front of the command. It cannot be a global option, because `-f` is `--force`
-//! for some commands, and others have no format.
+//! Accepts `-f` before the subcommand, as in `microctl -f json status`. It cannot be a global option, because `-f`
+//! means `--force` for some commands and others have no output format.
 
 use std::ffi::OsString;
 

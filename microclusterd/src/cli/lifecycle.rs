@@ -1,5 +1,4 @@
-//! `microctl waitready`, `microctl shutdown` and `microctl reset`: the daemon's start and end, and the end of its
-//! membership.
+//! The daemon lifecycle commands: `microctl waitready`, `shutdown` and `reset`.
 
 use std::convert::Infallible;
 use std::fs;
@@ -23,7 +22,7 @@ const STOPPED_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Args)]
 pub struct Waitready {
-    /// How long to wait, in seconds
+    /// Maximum time to wait, in seconds
     #[arg(short, long, value_name = "SECONDS", default_value = "60", value_parser = seconds)]
     timeout: Duration,
 }
@@ -46,37 +45,37 @@ async fn tell_of_upgrade(client: &Client) -> Infallible {
         if let Some(upgrade) = upgrade.filter(|upgrade| !upgrade.members.is_empty()) {
             let members = upgrade.members.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
             note(&format!(
-                "The daemon has started, and is ready once these members are upgraded too: {members}. Between two \
-                 members, wait with `microctl cluster upgrade --wait 5m`. Still waiting …"
+                "The daemon has started and will be ready once these members are also upgraded: {members}. During a \
+                 rolling upgrade, wait with `microctl cluster upgrade --wait 5m` instead. Still waiting …"
             ));
             return std::future::pending().await;
         }
     }
 }
 
-/// The commands that end a daemon or its membership.
+/// The commands that stop or reset a daemon.
 #[derive(Debug, Subcommand)]
 pub enum End {
-    /// Stop the daemon, and wait until it has stopped
+    /// Stop the daemon and wait for its process to exit
     Shutdown(Shutdown),
-    /// Make the daemon forget its cluster, so that it can join or begin a cluster again; it need not run
+    /// Reset the daemon so that it can join or bootstrap a cluster again; also works while the daemon is stopped
     #[command(long_about = RESET_ABOUT)]
     Reset(Reset),
 }
 
 /// The help of `microctl reset`.
 const RESET_ABOUT: &str = "\
-Make the daemon forget its cluster, so that it can join or begin a cluster again; it need not run
+Reset the daemon so that it can join or bootstrap a cluster again; also works while the daemon is stopped
 
-The database stays in database.removed in the state directory. The other members are not asked: if they still list \
-this member, remove it there with `microctl cluster remove NAME --force`.";
+The database is kept as database.removed in the state directory. The other members are not notified: if they still \
+list this member, run `microctl cluster remove NAME --force` on one of them.";
 
 #[derive(Debug, Args)]
 pub struct Reset {
     /// Delete the database instead of keeping it
     #[arg(long)]
     delete_data: bool,
-    /// Reset the daemon even if it is a member of a cluster that works
+    /// Reset the daemon even if it is a member of a working cluster
     #[arg(short, long)]
     force: bool,
 }
@@ -100,13 +99,13 @@ impl Reset {
 
 /// The result of a reset, and the next steps.
 fn forgotten(Forgotten { name, kept, .. }: &Forgotten) -> String {
-    let mut text = "The daemon belongs to no cluster: `microctl init` begins one or joins one.\n".to_owned();
+    let mut text = "The daemon is not in a cluster. Run `microctl init` to bootstrap or join one.\n".to_owned();
     if let Some(kept) = kept {
-        text += &format!("The database as it was: {}\n", kept.display());
+        text += &format!("The previous database is kept in {}\n", kept.display());
     }
     if let Some(name) = name {
         text += &format!(
-            "If {name} is still in the list of its cluster, remove it there: microctl cluster remove {name} --force\n"
+            "If the old cluster still lists {name}, remove it there: microctl cluster remove {name} --force\n"
         );
     }
     text
@@ -114,7 +113,7 @@ fn forgotten(Forgotten { name, kept, .. }: &Forgotten) -> String {
 
 #[derive(Debug, Args)]
 pub struct Shutdown {
-    /// How long to wait until the daemon has stopped, in seconds
+    /// Maximum time to wait for the daemon to exit, in seconds
     #[arg(short, long, value_name = "SECONDS", default_value = "120", value_parser = seconds)]
     timeout: Duration,
 }
@@ -136,7 +135,7 @@ impl Shutdown {
             }
             if Instant::now() >= deadline {
                 bail!(
-                    "the daemon has not stopped after {} s; its log says what it waits for",
+                    "the daemon has not stopped after {} s; its log shows what it is waiting for",
                     self.timeout.as_secs_f32()
                 );
             }

@@ -1,4 +1,4 @@
-//! `microctl log`: the levels of the daemon's log.
+//! `microctl log`: shows and changes the daemon's log levels.
 
 use clap::Args;
 use microcluster_client::{Client, LogLevels};
@@ -8,8 +8,8 @@ use super::output::print;
 /// The levels of a daemon's log.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// New levels until the daemon starts again, such as `info`, or `warn,microcluster=debug`; without them, show the
-    /// present ones
+    /// Levels to use until the daemon restarts, such as `info` or `warn,microcluster=debug`; omit to show the current
+    /// levels
     levels: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! The output of commands: results in several formats, progress and notes.
+//! Command output: results in several formats, progress messages and warnings.
 
 mod rows;
 mod table;
@@ -20,7 +20,7 @@ pub(super) fn whole_seconds(time: Timestamp) -> String {
     text.split_once('.').map_or(text.clone(), |(seconds, _)| format!("{seconds}Z"))
 }
 
-/// The format of a result.
+/// An output format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
     /// A table with borders that fits the terminal
@@ -36,17 +36,17 @@ pub enum Format {
     Yaml,
 }
 
-/// The option that chooses a format.
+/// The `--format` option.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct Output {
-    /// How to write the result
+    /// The selected output format.
     #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT", hide_possible_values = true)]
-    #[arg(help = "Format: table, compact, csv (no header), json or yaml")]
+    #[arg(help = "Output format: table, compact, csv (no header), json or yaml")]
     pub format: Format,
 }
 
 impl Output {
-    /// Prints rows of a product as `microctl` prints its own: each field of `T` is a column.
+    /// Prints an application's rows in the same style as `microctl`. Each field of `T` becomes a column.
     ///
     /// ```no_run
     /// #[derive(serde::Serialize)]
@@ -61,7 +61,7 @@ impl Output {
     /// ```
     ///
     /// # Errors
-    /// When a row has no JSON form, and as [`print()`].
+    /// Fails if a row cannot be serialized, or if [`print()`] fails.
     pub fn print<T: Serialize>(self, rows: &[T]) -> anyhow::Result<()> {
         // Without rows, the columns of a table are unknown.
         if rows.is_empty() && !matches!(self.format, Format::Json | Format::Yaml) {
@@ -72,15 +72,15 @@ impl Output {
     }
 }
 
-/// The reader of standard output has closed it, as `| head` does. The command ends, and has not failed.
+/// The reader closed standard output, as `| head` does. The command stops and exits successfully.
 #[derive(Debug, thiserror::Error)]
 #[error("standard output was closed")]
 pub struct ClosedPipe;
 
-/// Writes a text to standard output.
+/// Writes a string to standard output.
 ///
 /// # Errors
-/// [`ClosedPipe`] when the reader has closed standard output; another error when the write fails.
+/// Returns [`ClosedPipe`] if the reader has closed standard output, or another error if the write fails.
 pub fn print(text: &str) -> anyhow::Result<()> {
     print_bytes(text.as_bytes())
 }

@@ -1,4 +1,4 @@
-//! The name of the program in advice. Texts say `microctl`, which the users of a product may not have.
+//! Replaces `microctl` in help and messages with the name of the application's own CLI.
 
 use std::sync::OnceLock;
 

@@ -1,7 +1,7 @@
-//! `microctl remote`: clusters that this machine controls from afar.
+//! `microctl remote`: manages connections to remote clusters.
 //!
-//! Each has a folder below `~/.config/microcluster/remotes` with the credential: a key that never leaves the machine,
-//! or the tokens of an issuer.
+//! Each remote has a directory under `~/.config/microcluster/remotes` that holds its credential: a private key that
+//! never leaves the machine, or OpenID Connect tokens.
 
 mod issued;
 mod sign_in;
@@ -44,7 +44,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Add a cluster, by an invitation, by a sign-in at an issuer, or as the owner of a new one
+    /// Add a remote cluster with an invitation, with OpenID Connect, or as the owner of a new cluster
     #[command(after_help = "\
 Examples:
   microctl remote add prod INVITATION
@@ -52,37 +52,37 @@ Examples:
   microctl remote add prod 10.0.0.1:9000 --owner owner.pem --key owner.key
   microctl --remote prod cluster list")]
     Add(Add),
-    /// Sign in again at the issuer of a cluster
+    /// Sign in to a remote cluster again with OpenID Connect
     Login(Login),
-    /// List the clusters that were added here
+    /// List the remote clusters configured on this machine
     List(Output),
-    /// Learn the new certificate of a cluster, after `certificates renew cluster`
+    /// Fetch and trust a cluster's new certificate after `certificates renew cluster`
     Renew(Renew),
-    /// Forget a cluster and delete the key or the tokens for it
+    /// Remove a remote cluster from this machine and delete its local credentials
     Remove(Remove),
 }
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("by_address").args(["owner", "issuer"]))]
 pub struct Add {
-    /// Name for the cluster on this machine
+    /// Local name for the cluster
     name: Name,
-    /// An invitation from `microctl users add`; or, with --issuer or --owner, the address of a member
+    /// Invitation from `microctl users add`; with --issuer or --owner, the address of a member instead
     #[arg(value_name = "INVITATION")]
     target: String,
-    /// File with the certificate that `microctl init --owner` was given, PEM
+    /// PEM file with the certificate that was passed to `microctl init --owner`
     #[arg(long, value_name = "FILE", requires = "key")]
     owner: Option<PathBuf>,
-    /// File with the private key of the owner, PEM; the key is used once and not kept
+    /// PEM file with the owner's private key; the key is used once and not stored
     #[arg(long, value_name = "FILE", requires = "owner")]
     key: Option<PathBuf>,
-    /// Fingerprint of the certificate of the cluster, instead of the question whether it is the right one
+    /// Expected fingerprint of the cluster certificate; skips the confirmation prompt
     #[arg(long, requires = "by_address")]
     fingerprint: Option<Fingerprint>,
-    /// Sign in at an issuer of OpenID Connect that the cluster trusts; with its name if there are several
+    /// Sign in with an OpenID Connect issuer that the cluster trusts; NAME selects the issuer if there are several
     #[arg(long, value_name = "NAME")]
     issuer: Option<Option<Name>>,
-    /// File with the authorities for the certificate of the issuer, PEM, instead of those of the system
+    /// PEM file with CA certificates for verifying the issuer, instead of the system trust store
     #[arg(long, value_name = "FILE", requires = "issuer")]
     issuer_ca: Option<PathBuf>,
     #[command(flatten)]
@@ -91,7 +91,7 @@ pub struct Add {
 
 #[derive(Debug, Args)]
 pub struct Login {
-    /// Name of the cluster on this machine
+    /// Local name of the cluster
     name: Name,
     #[command(flatten)]
     way: Way,
@@ -99,13 +99,13 @@ pub struct Login {
 
 #[derive(Debug, Args)]
 pub struct Renew {
-    /// Name of the cluster on this machine
+    /// Local name of the cluster
     name: Name,
 }
 
 #[derive(Debug, Args)]
 pub struct Remove {
-    /// Name of the cluster on this machine
+    /// Local name of the cluster
     name: Name,
 }
 
@@ -152,7 +152,7 @@ impl Command {
                 fs::remove_dir_all(&dir).with_context(|| format!("cannot delete {}", dir.display()))?;
                 if remote.account.is_none() {
                     tell(&format!(
-                        "an admin can revoke the credential too: microctl users list; {} has it",
+                        "the credential of {} stays valid until an admin revokes it; see `microctl users list`",
                         remote.user
                     ));
                 }
@@ -166,7 +166,7 @@ impl Add {
     async fn run(self) -> anyhow::Result<()> {
         let dir = Remote::dir(&self.name)?;
         if dir.exists() {
-            bail!("there is a remote cluster {} already; remove it first with `microctl remote remove`", self.name);
+            bail!("the remote cluster {} already exists; remove it first with `microctl remote remove`", self.name);
         }
         if let Some(issuer) = &self.issuer {
             let cluster = self.confirmed_cluster().await?;
@@ -176,13 +176,14 @@ impl Add {
             (Some(owner), Some(key)) => self.invitation_of_owner(&Identity::new(read(owner)?, read(key)?)).await?,
             _ if self.target.parse::<Address>().is_ok() => {
                 return Err(Usage::new(
-                    "an address needs --owner and --key, or --issuer; everyone else needs an invitation",
+                    "an address needs --owner and --key, or --issuer; otherwise pass an invitation",
                 )
                 .into());
             }
             _ => self.target.parse::<Invitation>().map_err(|e| Usage::new(e.to_string()))?,
         };
-        let made = rcgen::generate_simple_self_signed([invitation.user.to_string()]).context("cannot make a key")?;
+        let made =
+            rcgen::generate_simple_self_signed([invitation.user.to_string()]).context("cannot generate a key")?;
         let mut remote = Remote {
             dir: dir.clone(),
             user: invitation.user.to_string(),
@@ -208,7 +209,7 @@ impl Add {
         remote.learn_members().await;
         remote.store()?;
         let Remote { user, expires_at, .. } = remote;
-        tell(&format!("you are {user} until {expires_at}; now: microctl --remote {} cluster list", self.name));
+        tell(&format!("authenticated as {user} until {expires_at}; try: microctl --remote {} cluster list", self.name));
         Ok(())
     }
 
@@ -226,7 +227,9 @@ impl Add {
         let shown = shown_certificate(address).await?;
         match self.fingerprint {
             Some(expected) if expected == shown => {}
-            Some(_) => bail!("the server at {address} has the certificate {shown}: it is not the expected cluster"),
+            Some(_) => {
+                bail!("the server at {address} presented the certificate {shown}: it is not the expected cluster")
+            }
             None => confirm(address, shown)?,
         }
         Ok((address, shown))
@@ -288,13 +291,14 @@ impl Remote {
         let text = match fs::read(&path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
                 let name = dir.file_name().unwrap_or_default().to_string_lossy();
-                bail!("there is no remote cluster {name}; `microctl remote list` shows those there are");
+                bail!("there is no remote cluster {name}; `microctl remote list` shows the configured ones");
             }
             read => read.with_context(|| format!("cannot read {}", path.display()))?,
         };
         // Without the text of the parser, which may quote the key.
         let parsed = serde_json::from_slice(&text).ok().map(|remote| Remote { dir: dir.to_owned(), ..remote });
-        parsed.with_context(|| format!("{} is damaged; delete it, and ask an admin for an invitation", path.display()))
+        parsed
+            .with_context(|| format!("{} is corrupt; delete it and ask an admin for a new invitation", path.display()))
     }
 
     fn store(&self) -> anyhow::Result<()> {
@@ -351,15 +355,17 @@ async fn renew(dir: &Path) -> anyhow::Result<()> {
                 remote.fingerprint = fingerprint;
                 remote.learn_members().await;
                 remote.store()?;
-                tell(&format!("the cluster has the certificate {fingerprint}"));
+                tell(&format!("the cluster certificate is now {fingerprint}"));
                 return Ok(());
             }
             Err(error) => failed = Some(error),
         }
     }
     let error = failed.unwrap_or_else(|| anyhow!("this machine knows no member of the cluster"));
-    Err(error
-        .context("no known member confirms a certificate; remove this remote cluster, and accept a new invitation"))
+    Err(error.context(
+        "no known member confirmed the cluster certificate; remove this remote cluster and add it again with a new \
+             invitation",
+    ))
 }
 
 async fn certificate(client: &Client, name: &str) -> anyhow::Result<Fingerprint> {
@@ -406,19 +412,19 @@ async fn shown_certificate(address: Address) -> anyhow::Result<Fingerprint> {
         }
         Err(e) => Err(e.into()),
         // No certificate has this fingerprint.
-        Ok(_) => bail!("the server at {address} shows no certificate"),
+        Ok(_) => bail!("the server at {address} presented no certificate"),
     }
 }
 
 fn confirm(address: Address, shown: Fingerprint) -> anyhow::Result<()> {
     if !io::stdin().is_terminal() {
         let question = format!(
-            "the cluster at {address} has the certificate {shown}; if that is the fingerprint of cluster.crt on a member, \
-             repeat the command with --fingerprint {shown}"
+            "the cluster at {address} presented the certificate {shown}; if that is the fingerprint of cluster.crt on \
+             a member, repeat the command with --fingerprint {shown}"
         );
         return Err(Usage::new(question).into());
     }
-    eprint!("The cluster at {address} has the certificate\n  {shown}\nIs that your cluster? [y/N] ");
+    eprint!("The cluster at {address} presented the certificate\n  {shown}\nIs that your cluster? [y/N] ");
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).context("cannot read the answer")?;
     match answer.trim().to_ascii_lowercase().as_str() {
@@ -449,6 +455,7 @@ fn all() -> anyhow::Result<Vec<(Name, Remote)>> {
 fn remotes() -> anyhow::Result<PathBuf> {
     let of = |variable: &str| std::env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from);
     let config = of("XDG_CONFIG_HOME").or_else(|| Some(of("HOME")?.join(".config")));
-    let config = config.context("neither HOME nor XDG_CONFIG_HOME is set, so there is no place for remote clusters")?;
+    let config = config
+        .context("cannot locate the configuration of remote clusters: neither HOME nor XDG_CONFIG_HOME is set")?;
     Ok(config.join("microcluster/remotes"))
 }

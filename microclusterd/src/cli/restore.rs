@@ -1,4 +1,4 @@
-//! `microctl restore`: brings back the product's tables from a file, or from S3.
+//! `microctl restore`: restores the application's tables from a file or from S3.
 
 mod source;
 
@@ -17,7 +17,7 @@ pub(super) use source::{described, send};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-All members replace their tables as one change. Members, users, certificates and keys stay.
+All members replace their tables atomically. Members, users, certificates and keys are not affected.
 
 Examples:
   microctl restore /backup/monday.tar.gz
@@ -25,23 +25,25 @@ Examples:
   microctl restore old.db
   sqlite3 old.db .dump | microctl restore -
   microctl restore --undo
-To restore into a new cluster: microctl init NAME ADDRESS --bootstrap --restore FILE")]
+
+To restore into a new cluster, run `microctl init NAME ADDRESS --bootstrap --restore FILE`.")]
 pub struct Restore {
-    /// A backup, an SQLite file, or SQL text such as that of `sqlite3 FILE .dump`, also compressed; - for standard
-    /// input; or s3://BUCKET/PREFIX
+    /// Source: a backup, an SQLite file or an SQL script (such as from `sqlite3 FILE .dump`), optionally compressed;
+    /// `-` for standard input; or s3://BUCKET/PREFIX
     #[arg(required_unless_present = "undo")]
     file: Option<PathBuf>,
     #[command(flatten)]
     moment: Moment,
-    /// Bring back the tables that the last restore has replaced
+    /// Undo the last restore
     ///
-    /// The member that did the restore keeps them until the next one, or until its disk needs the room.
+    /// The member that ran the restore keeps the replaced tables until the next restore, or until it needs the disk
+    /// space.
     #[arg(long, conflicts_with_all = ["file", "check", "at", "backup_key"])]
     undo: bool,
-    /// Only read the backup to its end, compare its checksums, and show when it was made
+    /// Only verify the backup's checksums and show when it was created
     #[arg(long)]
     check: bool,
-    /// Do not ask whether the present tables may be replaced
+    /// Replace the current tables without confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -55,17 +57,21 @@ impl Restore {
             debug_assert!(undo, "clap demands one of the two");
             let client = client()?;
             if asks {
-                confirm("All members get back the product's tables from before the last restore.".to_owned()).await?;
+                confirm(
+                    "All members will revert the application's tables to their state before the last restore."
+                        .to_owned(),
+                )
+                .await?;
             }
             let report = client.restore_replaced().await?;
-            note("the tables are those from before the last restore");
+            note("reverted the tables to their state before the last restore");
             tell_rest(&report);
             return Ok(());
         };
         if check {
             let description = checked(&moment.local_file(&file).await?.path).await?;
             note(&format!(
-                "{} is a whole backup of {}, made at {}",
+                "{} is a complete backup, made by {} at {}",
                 file.display(),
                 description.made_by,
                 whole_seconds(description.made_at)
@@ -77,9 +83,13 @@ impl Restore {
         if asks && file != Path::new("-") {
             let source = match described(&local.path).await? {
                 Some(backup) => origin(&backup, &members(&client).await),
-                None => "no backup of a cluster".to_owned(),
+                None => "not a cluster backup".to_owned(),
             };
-            confirm(format!("{} is {source}. All members replace the product's tables by it.", file.display())).await?;
+            confirm(format!(
+                "{} is {source}. It will replace the application's tables on all members.",
+                file.display()
+            ))
+            .await?;
         }
         let report = send(&client, &local.path, false).await?;
         tell_of(&report, &members(&client).await);
@@ -101,14 +111,14 @@ fn origin(backup: &BackupDescription, members: &[(Name, Address)]) -> String {
         return format!("a backup of this cluster, made by {} at {made_at}", backup.made_by);
     }
     let others: Vec<String> = backup.members.iter().map(|(name, address)| format!("{name} ({address})")).collect();
-    format!("a backup of ANOTHER cluster, that of {}, made at {made_at}", others.join(", "))
+    format!("a backup of ANOTHER cluster, with the members {}, made at {made_at}", others.join(", "))
 }
 
 /// Says what was restored.
 fn tell_of(report: &RestoreReport, members: &[(Name, Address)]) {
     match &report.backup {
-        Some(backup) => note(&format!("the tables are those of {}", origin(backup, members))),
-        None => note("the tables are those of the file"),
+        Some(backup) => note(&format!("restored the tables from {}", origin(backup, members))),
+        None => note("restored the tables from the file"),
     }
     tell_rest(report);
 }
@@ -116,13 +126,13 @@ fn tell_of(report: &RestoreReport, members: &[(Name, Address)]) {
 /// Says what is kept, and what happens next.
 pub(super) fn tell_rest(report: &RestoreReport) {
     if report.is_kept {
-        note("this member keeps the replaced tables: `microctl restore --undo` brings them back");
+        note("this member keeps the replaced tables: `microctl restore --undo` reverts the restore");
     }
     if report.is_upgrading {
-        note("the tables are older than the product: the cluster applies the schema updates since then");
+        note("the restored schema is older than the application's: the cluster is applying the missing migrations");
     }
     for (member, reason) in &report.late_members {
-        note(&format!("{member} did not get the file, and gets the tables from another member: {reason}"));
+        note(&format!("{member} did not receive the file and will copy the tables from another member: {reason}"));
     }
 }
 
@@ -137,7 +147,7 @@ pub(super) async fn confirm(what: String) -> anyhow::Result<()> {
 }
 
 fn ask(what: &str) -> anyhow::Result<()> {
-    eprint!("{what} Go on? [y/N] ");
+    eprint!("{what} Continue? [y/N] ");
     io::stderr().flush().ok();
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).context("cannot read the answer")?;
@@ -163,6 +173,6 @@ mod tests {
         let known = origin(&backup, &[member("c9", "10.0.0.9:9000"), member("c2", "10.0.0.2:9000")]);
         assert_eq!(known, "a backup of this cluster, made by c1 at 2026-01-01T00:00:00Z");
         let other = origin(&backup, &[member("c1", "10.9.0.1:9000")]);
-        assert!(other.contains("ANOTHER cluster, that of c1 (10.0.0.1:9000), c2 (10.0.0.2:9000)"), "{other}");
+        assert!(other.contains("ANOTHER cluster, with the members c1 (10.0.0.1:9000), c2 (10.0.0.2:9000)"), "{other}");
     }
 }

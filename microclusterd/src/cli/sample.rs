@@ -1,4 +1,4 @@
-//! The metrics of a member at one moment, and the rates between two: for `top`, `console` and `status`.
+//! Samples a member's metrics and computes rates between samples, for `top`, `console` and `status`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

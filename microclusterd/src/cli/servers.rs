@@ -1,4 +1,4 @@
-//! `microctl servers`: the addresses of this daemon's additional servers.
+//! `microctl servers`: lists and sets the addresses of this daemon's additional servers.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,13 @@ use super::output::{Field, Listing, Look, Output, print, tell};
 pub enum Command {
     /// List the servers whose addresses were set
     List(Output),
-    /// Set the addresses of servers; the other servers keep theirs
+    /// Set server addresses; servers that are not named keep their address
     Set(Set),
 }
 
 #[derive(Debug, Args)]
 pub struct Set {
-    /// Name and new address of a server; without an address the server returns to the product's own
+    /// Server name and new address; NAME= restores the application's default address
     #[arg(required = true, value_name = "NAME=[ADDRESS]", value_parser = setting)]
     settings: Vec<(Name, Option<Address>)>,
 }
@@ -38,7 +38,7 @@ impl Command {
                     }
                 }
                 client.set_daemon_servers(&servers).await?;
-                tell("the servers listen on their new addresses");
+                tell("the servers are listening on their new addresses");
                 Ok(())
             }
         }
@@ -54,7 +54,7 @@ fn listing(servers: &BTreeMap<Name, ServerConfig>) -> Listing {
 }
 
 fn setting(text: &str) -> Result<(Name, Option<Address>), String> {
-    let (name, address) = text.split_once('=').ok_or("give NAME=ADDRESS, for example metrics=127.0.0.1:9443")?;
+    let (name, address) = text.split_once('=').ok_or("expected NAME=ADDRESS, for example metrics=127.0.0.1:9443")?;
     let name = name.parse().map_err(|e: microcluster_client::NameError| e.to_string())?;
     let address = match address {
         "" => None,

@@ -1,4 +1,4 @@
-//! `completions` and `man`, of `microctl` or of a product's own command line.
+//! The `completions` and `man` commands, for `microctl` or an application's own CLI.
 
 use clap::builder::StyledStr;
 use clap::{Args, Command, CommandFactory, Subcommand};
@@ -8,13 +8,13 @@ use clap_mangen::Man;
 use super::output::print;
 use super::program::named_in_help;
 
-/// The commands that describe a command line. A product adds them to its own as follows.
+/// The commands that print shell completions and the manual page. An application adds them to its CLI like this:
 ///
 /// ```no_run
 /// use clap::{Parser, Subcommand};
 /// use microclusterd::cli;
 ///
-/// /// Use and control a fleet
+/// /// Manage a fleet
 /// #[derive(Parser)]
 /// #[command(name = "fleetctl")]
 /// struct Fleetctl {
@@ -44,7 +44,7 @@ use super::program::named_in_help;
 /// ```
 #[derive(Debug, Subcommand)]
 pub enum ShellCommand {
-    /// Print the completions for a shell
+    /// Print a shell completion script
     Completions(Completions),
     /// Print the manual page
     Man,
@@ -53,15 +53,15 @@ pub enum ShellCommand {
 /// The arguments of `completions`.
 #[derive(Debug, Args)]
 pub struct Completions {
-    /// The shell
+    /// Shell to generate completions for
     shell: Shell,
 }
 
 impl ShellCommand {
-    /// Prints the completions or the manual page of the command line `C`.
+    /// Prints the completions or the manual page for the clap command `C`.
     ///
     /// # Errors
-    /// When the output cannot be written.
+    /// Fails if the output cannot be written.
     pub fn run<C: CommandFactory>(self) -> anyhow::Result<()> {
         match self {
             ShellCommand::Completions(Completions { shell }) => completions(C::command(), shell),

@@ -1,4 +1,4 @@
-//! Says why a command waits when the daemon does not even take its request.
+//! Warns the user when a command is blocked because the daemon does not respond on its control socket.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -29,8 +29,8 @@ async fn tell_if_silent(context: &Context) {
     tokio::time::sleep(QUIET_TIME).await;
     if tokio::time::timeout(ANSWER_TIMEOUT, App::new(dir).local_client().status()).await.is_err() {
         note(
-            "The daemon runs, and does not answer on its control socket. Its log says why: it may have used up the \
-             files that it may open (LimitNOFILE). Still waiting …",
+            "The daemon is running but not responding on its control socket. Check its log: it may have run out of \
+             file descriptors (LimitNOFILE). Still waiting …",
         );
     }
 }

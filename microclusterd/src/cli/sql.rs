@@ -1,4 +1,4 @@
-//! `microctl sql`: statements on the cluster's database, and rows from CSV files.
+//! `microctl sql`: runs SQL statements and imports CSV files.
 
 mod go_daemon;
 mod hints;
@@ -26,20 +26,20 @@ use super::output::{Field, Format, Listing, Look, Output, note, print, print_byt
 const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*' \
      AND name NOT GLOB 'core_*' AND name NOT GLOB 'microcluster_*' ORDER BY name";
 const HELP: &str = "\
-End a statement with a semicolon. All statements of one input are one transaction.
-.tables  the names of the tables, without those of the cluster itself
-.schema  the statements that create all tables
-.dump    the database as SQL
-.help    this text
-.exit    leave the prompt, as Ctrl-D does
+End a statement with a semicolon. All statements in one input run as one transaction.
+.tables  list the tables, excluding system tables
+.schema  show the CREATE statements
+.dump    print the database as SQL
+.help    show this help
+.exit    exit the prompt (or press Ctrl-D)
 ";
 /// Longer than a read may take, so that the daemon says why it has ended.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-All statements of one call are one atomic transaction. Only a text of more than 16 MiB on standard input is sent in \
-pieces. On a terminal, `microctl sql` without a query opens a prompt.
+All statements in one call run as one atomic transaction, except that a script of more than 16 MiB on standard input \
+is loaded in chunks. On a terminal, `microctl sql` without a query opens an interactive prompt.
 
 Examples:
   microctl sql \"SELECT name, role FROM members\"
@@ -49,21 +49,23 @@ Examples:
   microctl sql --import people.csv people
   microctl sql -f csv --header \"SELECT * FROM people\" > people.csv")]
 pub struct Arguments {
-    /// Statements; `-` reads them from standard input; `.help` lists commands such as `.tables` and `.dump`
+    /// SQL statements, `-` for standard input, or a command such as `.tables` or `.dump` (see `.help`); with
+    /// `--import`, the table name
     #[arg(value_name = "QUERY|TABLE")]
     query: Option<String>,
-    /// Import this CSV file into the table; `-` reads standard input
+    /// Import this CSV file into TABLE; `-` reads standard input
     #[arg(long, value_name = "FILE")]
     import: Option<PathBuf>,
     #[command(flatten)]
     csv: import::Csv,
-    /// With `-f csv`: write the names of the columns first
+    /// With `-f csv`: print a header row with the column names
     #[arg(long)]
     header: bool,
-    /// With `-`: run each 1 MiB of the text as a transaction of its own, so that other clients can write meanwhile
+    /// With `-` or `--import`: load in chunks of about 1 MiB, one transaction each, so that other clients can write in
+    /// between
     #[arg(long)]
     pieces: bool,
-    /// With `-` or `--import`: skip the lines before this one, because an earlier load has run them; implies `--pieces`
+    /// With `-` or `--import`: resume an interrupted load at this line; implies `--pieces`
     #[arg(long, value_name = "LINE")]
     from_line: Option<NonZeroUsize>,
     #[command(flatten)]
@@ -76,25 +78,30 @@ impl Arguments {
         let query = self.query.as_deref();
         let client = &client.timeout(ANSWER_TIMEOUT);
         if self.header && form.format != Format::Csv {
-            return Err(Usage::new("--header is for `-f csv`: the other formats have the names of the columns").into());
+            return Err(Usage::new(
+                "--header applies only to `-f csv`: the other formats already include the column names",
+            )
+            .into());
         }
         let in_pieces = self.pieces || self.from_line.is_some();
         let from_line = self.from_line.map_or(1, NonZeroUsize::get);
         if let Some(file) = &self.import {
             let Some(table) = query else {
                 return Err(
-                    Usage::new("no table: give its name after the file, as in `--import people.csv people`").into()
+                    Usage::new("no table: put its name after the file, as in `--import people.csv people`").into()
                 );
             };
             return import::import(client, form, file, table, &self.csv, in_pieces, from_line).await;
         }
         if self.csv != import::Csv::default() {
-            return Err(Usage::new("--separator, --no-header and --empty-text are for --import").into());
+            return Err(Usage::new("--separator, --no-header and --empty-text apply only to --import").into());
         }
         if in_pieces && query != Some("-") {
-            return Err(
-                Usage::new("--pieces and --from-line are for a text on standard input: `microctl sql -`").into()
-            );
+            return Err(Usage::new(
+                "--pieces and --from-line apply only to --import and to a script on standard input: `microctl sql \
+                     -`",
+            )
+            .into());
         }
         match query {
             Some("-") => load::load(client, form, in_pieces, from_line).await,
@@ -105,7 +112,7 @@ impl Arguments {
                 None => Ok(signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGINT)?),
             },
             None if io::stdin().is_terminal() && io::stdout().is_terminal() => prompt::run_prompt(client, form).await,
-            None => Err(Usage::new("no query: give one, or `-` to read it from standard input").into()),
+            None => Err(Usage::new("no query: pass one as an argument, or `-` to read it from standard input").into()),
         }
     }
 }
@@ -123,7 +130,7 @@ async fn run_unless_interrupted(client: &Client, query: &str, form: Form) -> Opt
     tokio::select! {
         biased;
         Ok(()) = tokio::signal::ctrl_c() => {
-            note("\nInterrupted. The cluster goes on with the statements, so a write may still be done.");
+            note("\nInterrupted. The cluster keeps running the statements, so a write may still be committed.");
             None
         }
         outcome = run(client, query, form) => Some(outcome),
@@ -150,7 +157,7 @@ async fn run(client: &Client, query: &str, form: Form) -> anyhow::Result<()> {
         }
         ".help" => print(HELP),
         command if command.starts_with('.') => {
-            Err(Usage::new(format!("unknown command {command}; give .tables, .schema, .dump or .help")).into())
+            Err(Usage::new(format!("unknown command {command}; use .tables, .schema, .dump or .help")).into())
         }
         // Blank lines before the first statement stay, because errors name the line.
         _ => {

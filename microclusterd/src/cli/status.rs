@@ -1,4 +1,4 @@
-//! `microctl status`: whether the cluster is fine, and if not, what to do.
+//! `microctl status`: reports cluster health and how to fix any problems.
 
 mod details;
 pub(super) mod problems;
@@ -27,14 +27,15 @@ const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Fail with exit code 1 unless the cluster is fine; otherwise 0 means that the daemon answers
+    /// Exit with code 1 unless the cluster is healthy; without this flag, exit code 0 only means that the daemon
+    /// responds
     #[arg(long)]
     check: bool,
-    /// Show all details of this member instead of the short answer
+    /// Show this member's full status instead of the summary
     #[arg(long)]
     details: bool,
     #[arg(short, long, value_enum, value_name = "FORMAT", hide_possible_values = true)]
-    #[arg(help = "As --details, in this format: table, compact, csv (no header), json or yaml")]
+    #[arg(help = "Like --details, in this format: table, compact, csv (no header), json or yaml")]
     format: Option<Format>,
 }
 
@@ -105,12 +106,12 @@ pub(super) async fn none_serves(client: &Client, report: &DaemonReport) -> bool 
 pub(super) fn headline(problems: &[Problem]) -> &'static str {
     // The worst is the first.
     match problems.first() {
-        None => "The cluster is fine.",
-        Some(Problem::NoQuorum { .. }) => "The cluster has no quorum, so it takes no writes:",
-        Some(Problem::NotReached { .. }) => "This member has no quorum, so it takes no writes:",
-        Some(Problem::NoRoom { .. }) => "The cluster has no room, so it takes no writes:",
-        Some(Problem::NoneServes) => "No member serves until the upgrade is done:",
-        Some(_) => "The cluster works, but something needs attention:",
+        None => "The cluster is healthy.",
+        Some(Problem::NoQuorum { .. }) => "The cluster has no quorum and cannot accept writes:",
+        Some(Problem::NotReached { .. }) => "This member has no quorum and cannot accept writes:",
+        Some(Problem::NoRoom { .. }) => "The cluster is out of disk space and cannot accept writes:",
+        Some(Problem::NoneServes) => "No member can serve requests until the upgrade completes:",
+        Some(_) => "The cluster is available but needs attention:",
     }
 }
 
@@ -128,14 +129,14 @@ fn verdict(report: &DaemonReport, members: &[MemberReport], problems: &[Problem]
     // The daemon still names the last leader after the quorum is lost.
     let has_quorum = !matches!(problems.first(), Some(Problem::NoQuorum { .. }));
     let leader = status.leader.as_ref().filter(|_| has_quorum);
-    let leader = leader.map_or_else(|| "no leader".to_owned(), |leader| format!("{} leads", leader.name));
+    let leader = leader.map_or_else(|| "no leader".to_owned(), |leader| format!("the leader is {}", leader.name));
     let count = match status.members {
         1 => "1 member".to_owned(),
         members => format!("{members} members"),
     };
     let seen = match members.len() {
         0 => String::new(),
-        _ => format!(", {} online, {voters} vote", members.iter().filter(is_online).count()),
+        _ => format!(", {} online, {voters} voting", members.iter().filter(is_online).count()),
     };
     let cluster = report.cluster_name.map(|name| format!(" of the cluster {name}")).unwrap_or_default();
     lines.push(format!("{} is a {}{cluster}; {count}{seen}; {leader}.", status.name, status.role));
@@ -143,7 +144,7 @@ fn verdict(report: &DaemonReport, members: &[MemberReport], problems: &[Problem]
 }
 
 fn without_cluster(status: &ServerStatus, error: &Error) -> String {
-    format!("{} belongs to no cluster: {error}{}\n", status.name, advice(error))
+    format!("{} is not in a cluster: {error}{}\n", status.name, advice(error))
 }
 
 #[cfg(test)]

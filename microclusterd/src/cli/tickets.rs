@@ -1,4 +1,4 @@
-//! `microctl tickets`: what the machines of one image register with.
+//! `microctl tickets`: reusable credentials with which machines register themselves.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use super::output::{Field, Listing, Look, Output, print};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make and print a ticket; machines with `microclusterd --register` wait with it for their approval
+    /// Create and print a ticket, which machines pass to `microclusterd --register` to request approval to join
     Add(Add),
     /// List the tickets
     List(Output),
     /// Show one ticket, without its secret
     Show(Show),
-    /// Revoke a ticket; the cluster forgets the machines that wait with it
+    /// Revoke a ticket and discard its pending registrations
     Revoke(Revoke),
 }
 
@@ -26,21 +26,21 @@ pub enum Command {
 pub struct Add {
     /// Name of the ticket
     name: Name,
-    /// How long machines can register with it, for example 30d; 0 for ever
+    /// How long the ticket is valid; 0 means that it never expires
     #[arg(short, long, value_name = "DURATION", default_value = "30d", value_parser = parse_duration)]
     expire_after: Duration,
-    /// How many machines can register with it; any number by default
+    /// Maximum number of machines that can register [default: unlimited]
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     uses: Option<u64>,
-    /// Labels of the new members, separated by commas
+    /// Labels for the new members, separated by commas
     #[arg(short, long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label_pair)]
     label: Vec<(LabelText, LabelText)>,
-    /// Where the machines find the cluster, HOST:PORT, in place of the present members
+    /// Address at which machines contact the cluster, as HOST:PORT [default: the current members]
     ///
-    /// For a ticket that outlives the members: a DNS name for all of them, or the address of a load balancer for TCP.
+    /// If the ticket should outlive the current members, use a DNS name for all members or a TCP load balancer.
     #[arg(short, long, value_name = "ADDRESS", value_delimiter = ',')]
     address: Vec<HostAddress>,
-    /// Approve the machines without a person; needs --uses and an expiry
+    /// Approve machines automatically; requires --uses and an expiry
     #[arg(long, requires = "uses")]
     approve: bool,
 }

@@ -1,4 +1,4 @@
-//! Tips for a command that does not exist. A similar spelling is no reason to name a command that destroys something.
+//! Suggestions for unknown commands. A destructive command is never suggested just because its spelling is similar.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -15,25 +15,25 @@ const DESTRUCTIVE: [&str; 10] =
 
 /// Words that people know from other programs, the command that they mean here, and the tip.
 const MEANINGS: [(&[&str], &str, &str); 10] = [
-    (&["member", "members", "node", "nodes", "peers"], "cluster", "'cluster list' shows the members"),
-    (&["ui", "gui", "web", "dashboard"], "console", "'console' shows the cluster in the browser"),
-    (&["join", "bootstrap"], "init", "'init' begins a cluster with --bootstrap, and joins one with --token"),
-    (&["health", "info"], "status", "'status' says whether the cluster is fine"),
+    (&["member", "members", "node", "nodes", "peers"], "cluster", "'cluster list' lists the members"),
+    (&["ui", "gui", "web", "dashboard"], "console", "'console' opens the web console"),
+    (&["join", "bootstrap"], "init", "'init --bootstrap' creates a cluster, and 'init --token' joins one"),
+    (&["health", "info"], "status", "'status' shows cluster health"),
     (&["query", "shell", "db"], "sql", "'sql' runs statements, or opens a prompt"),
-    (&["rename"], "cluster", "'cluster settings --name' gives the cluster another name"),
-    (&["version"], "status", "'--version' shows the version of this program, and 'status --details' the daemon's"),
+    (&["rename"], "cluster", "'cluster settings --name' renames the cluster"),
+    (&["version"], "status", "'--version' shows the client version, and 'status --details' the daemon version"),
     (&["stop"], "shutdown", "'shutdown' stops this daemon, which keeps its data"),
-    (&["start"], "waitready", "the daemon is a program of its own: start it, for example with systemctl"),
-    (&["restart"], "shutdown", "restart the daemon in the way in which it was started, for example with systemctl"),
+    (&["start"], "waitready", "the daemon is a separate binary: start it, for example with systemctl"),
+    (&["restart"], "shutdown", "restart the daemon the same way it was started, for example with systemctl"),
 ];
 
 /// Other words for commands that stand below several others.
 const SYNONYMS: [(&str, &str); 4] = [("create", "add"), ("new", "add"), ("ls", "list"), ("get", "show")];
 
-/// Like [`Parser::parse`], with better tips for a command that does not exist: the command that people mean by
-/// `members` or `ui`, and never one such as `reset` only because its spelling is similar.
+/// Like [`Parser::parse`], with better suggestions for unknown commands. Common words such as `members` or `ui` lead to
+/// the matching command. A destructive command such as `reset` is never suggested just because its spelling is similar.
 ///
-/// Help and advice then have the name of this program in place of `microctl`, for the commands that it has.
+/// Help and messages then use the name of the running binary instead of `microctl` for the commands that it includes.
 #[must_use]
 pub fn parse<P: Parser>() -> P {
     let arguments: Vec<OsString> = std::env::args_os().collect();
@@ -84,7 +84,7 @@ fn with_command_tips(mut error: clap::Error, program: &Command, word: &str) -> c
     if let Some((_, _, tip)) = meaning {
         return with_tip(error, tip);
     } else if !places.is_empty() {
-        return with_tip(error, &format!("there is {}", places.join(", ")));
+        return with_tip(error, &format!("did you mean {}?", places.join(", ")));
     } else if !similar.is_empty() {
         error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(similar));
     } else {

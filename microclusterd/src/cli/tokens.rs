@@ -10,11 +10,11 @@ use super::output::{Field, Listing, Look, Output, print};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make and print a join token for a new member
+    /// Create and print a join token for a new member
     Add(Add),
-    /// List the tokens that have not been used
+    /// List the unused join tokens
     List(Output),
-    /// Revoke a token
+    /// Revoke a join token
     Revoke(Revoke),
 }
 
@@ -22,14 +22,14 @@ pub enum Command {
 pub struct Add {
     /// Name that the new member will have
     name: Name,
-    /// How long the token is valid, for example 3h or 1h30m; 0 for ever
+    /// How long the token is valid, such as 3h or 1h30m; 0 means that it never expires
     #[arg(short, long, value_name = "DURATION", default_value = "3h", value_parser = parse_duration)]
     expire_after: Duration,
 }
 
 #[derive(Debug, Args)]
 pub struct Revoke {
-    /// Name of the new member
+    /// Member name that the token was created for
     name: Name,
 }
 

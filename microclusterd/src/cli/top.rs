@@ -1,4 +1,4 @@
-//! `microctl top`: the members of the cluster, their lag and their rates, as they change.
+//! `microctl top`: a live view of the members, with replication lag, throughput and resource usage.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
@@ -22,13 +22,13 @@ const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 /// Clears the screen, and puts the cursor into its first line.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
-/// The members of the cluster, their lag and their rates, as they change.
+/// A live view of the members, with replication lag, throughput and resource usage.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Time between two looks
+    /// Refresh interval
     #[arg(short, long, value_name = "DURATION", default_value = "2s", value_parser = parse_duration)]
     interval: Duration,
-    /// How many times to show the members; without it, until Ctrl-C
+    /// Exit after this many updates [default: run until Ctrl-C]
     #[arg(short = 'n', long, value_name = "COUNT")]
     count: Option<usize>,
 }
@@ -66,7 +66,11 @@ impl Arguments {
                 Err(error) if is_live => one_line(&error.into()) + "\n",
                 Err(error) => return Err(error.into()),
             };
-            print(&if is_live { format!("{CLEAR}{}Ctrl-C ends.", fitting(&text, terminal_rows())) } else { text })?;
+            print(&if is_live {
+                format!("{CLEAR}{}Press Ctrl-C to exit.", fitting(&text, terminal_rows()))
+            } else {
+                text
+            })?;
             shown += 1;
             if self.count.is_some_and(|count| shown >= count) {
                 return Ok(());
@@ -115,7 +119,7 @@ fn frame(members: &[MemberReport], before: &BTreeMap<Name, Sample>, now: &BTreeM
     let time = Timestamp::now().to_string();
     let time = time.split_once('.').map_or(&*time, |(seconds, _)| seconds);
     let leads = match leader {
-        Some((name, sample)) => format!("{name} leads, term {:.0}", sample.term),
+        Some((name, sample)) => format!("leader {name}, term {:.0}", sample.term),
         None => "no leader".to_owned(),
     };
     format!("{} members, {leads}, {}\n\n{}", members.len(), time.replace('T', " "), listing.compact(Look::of_stdout()))

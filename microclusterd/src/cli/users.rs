@@ -1,4 +1,4 @@
-//! `microctl users`: people and programs that are no members.
+//! `microctl users`: manages the people and services that access the cluster without being members.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use super::output::{Field, Listing, Look, Output, note, print, tell};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make a user, or invite a user on another machine; prints an invitation, which can be accepted once within a day
+    /// Print an invitation for a new or existing user; it can be accepted once, within a day
     Add(Add),
-    /// Make a bearer token for a user, who may be new; prints it
+    /// Create and print a bearer token for a new or existing user
     Token(Add),
     /// List the users and their credentials
     List(Output),
-    /// Remove a user with all credentials; open connections of the user end
+    /// Remove a user and all their credentials, and close their open connections
     Remove(Remove),
-    /// Revoke one credential of a user; its open connections end
+    /// Revoke one of a user's credentials and close the connections that use it
     Revoke(Revoke),
 }
 
@@ -27,10 +27,10 @@ pub enum Command {
 pub struct Add {
     /// Name of the user
     name: Name,
-    /// Group of a new user: admins, viewers, approvers, or one of the product
+    /// Groups for a new user: admins, viewers, approvers, or a group that the application defines
     #[arg(short, long, value_name = "GROUP", value_delimiter = ',')]
     group: Vec<Name>,
-    /// How long the user has access, for example 90d; 365d by invitation and 30d by token, unless given
+    /// How long the credential is valid, such as 90d [default: 365d for an invitation, 30d for a token]
     #[arg(short, long, value_name = "DURATION", value_parser = access_time)]
     expire_after: Option<Duration>,
 }
@@ -45,7 +45,7 @@ pub struct Remove {
 pub struct Revoke {
     /// Name of the user
     name: Name,
-    /// Fingerprint of the credential, or its beginning
+    /// Fingerprint of the credential, or a unique prefix
     fingerprint: String,
 }
 
@@ -56,7 +56,9 @@ impl Command {
                 let name = add.name.clone();
                 let invitation = client.add_user(&add.request(UserRequest::invitation)).await?;
                 print(&format!("{}\n", invitation.expose()))?;
-                tell(&format!("{name} accepts it on another machine: microctl remote add CLUSTER INVITATION"));
+                tell(&format!(
+                    "to accept it, {name} runs this on their machine: microctl remote add CLUSTER INVITATION"
+                ));
                 Ok(())
             }
             Command::Token(add) => {
@@ -100,13 +102,13 @@ pub(super) fn find<'a>(users: &'a [UserRecord], name: &Name, beginning: &str) ->
     match (meant.next(), meant.next()) {
         (Some(credential), None) if !beginning.is_empty() => Ok(credential),
         (None, _) => bail!("{name} has no credential {beginning}; `microctl users list` shows the credentials"),
-        _ => bail!("{name} has several credentials that begin with {beginning:?}; give more of the fingerprint"),
+        _ => bail!("{name} has several credentials that start with {beginning:?}; use a longer prefix"),
     }
 }
 
 fn access_time(text: &str) -> Result<Duration, String> {
     match parse_duration(text) {
-        Ok(Duration::ZERO) => Err("every credential expires; give a time of at most ten years".into()),
+        Ok(Duration::ZERO) => Err("every credential must expire; use a duration of at most ten years".into()),
         Ok(duration) => Ok(duration),
         Err(e) => Err(e.to_string()),
     }

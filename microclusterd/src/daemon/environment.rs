@@ -1,9 +1,9 @@
-//! Parses a command line whose options can also come from the environment.
+//! Parses flags that can also be set through environment variables.
 
 use clap::{Command, Parser};
 
-/// Like [`Parser::parse`], but an empty variable counts as missing: files such as `/etc/default/microclusterd` list
-/// variables without values.
+/// Like [`Parser::parse`], but treats an empty environment variable as unset, because files such as
+/// `/etc/default/microclusterd` list variables without values.
 #[must_use]
 pub fn parse<P: Parser>() -> P {
     P::from_arg_matches(&without_empty(P::command()).get_matches()).unwrap_or_else(|error| error.exit())

@@ -1,4 +1,4 @@
-//! The daemon's log: to standard error or a file, as text, as JSON or for journald.
+//! The daemon's logging: to standard error or a file, as text, JSON or journald lines.
 
 mod file;
 mod journald;
@@ -21,26 +21,28 @@ use levels::{Levels, SetLevels};
 /// The options of the log.
 #[derive(Debug, Args)]
 pub(super) struct Log {
-    /// Log as text, as JSON with one object a line, or as text for journald
+    /// Log format
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT", env = "MICROCLUSTERD_LOG_FORMAT")]
     log_format: LogFormat,
-    /// Log into this file instead of standard error; after a log rotation, HUP makes the daemon open it again
+    /// Log to this file instead of standard error; SIGHUP reopens it after log rotation
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_LOG_FILE")]
     log_file: Option<PathBuf>,
-    /// Log changes of state too
+    /// Log at info level, which includes state changes
     #[arg(short, long, env = "MICROCLUSTERD_VERBOSE", value_parser = FalseyValueParser::new())]
     verbose: bool,
-    /// Log everything
+    /// Log at debug level
     #[arg(short, long, env = "MICROCLUSTERD_DEBUG", value_parser = FalseyValueParser::new())]
     debug: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 enum LogFormat {
+    /// Human-readable text
     #[default]
     Text,
+    /// One JSON object per line
     Json,
-    /// Text without a time, with the level as journald reads it
+    /// Text with a syslog priority prefix and no timestamp
     Journald,
 }
 
@@ -85,7 +87,7 @@ impl Log {
     fn levels(&self) -> anyhow::Result<String> {
         match std::env::var("MICROCLUSTERD_LOG") {
             Ok(levels) if !levels.is_empty() => Ok(levels),
-            Err(error @ VarError::NotUnicode(_)) => Err(error).context("MICROCLUSTERD_LOG cannot be read"),
+            Err(error @ VarError::NotUnicode(_)) => Err(error).context("cannot read MICROCLUSTERD_LOG"),
             _ => Ok(self.usual_levels().to_owned()),
         }
     }

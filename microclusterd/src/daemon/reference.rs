@@ -1,4 +1,4 @@
-//! The program `microclusterd`: the options of every daemon, and those for the Kubernetes API.
+//! The `microclusterd` binary: the common daemon flags, plus those for the Kubernetes API.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,20 +13,20 @@ use super::{Options, parse};
 /// The command line of `microclusterd`.
 #[derive(Debug, Parser)]
 #[command(name = "microclusterd", version, max_term_width = 100)]
-#[command(about = "A member of a microcluster: control API, mutual TLS, a replicated SQLite database")]
-struct Microclusterd {
-    /// Directory that holds everything of this member; created if it is missing
+#[command(about = "Run a member of a microcluster: a replicated SQLite database with a REST API and mTLS")]
+pub(crate) struct Microclusterd {
+    /// Directory for all of this member's state; created if it does not exist
     #[arg(long, value_name = "DIR", env = "MICROCLUSTERD_STATE_DIR")]
     state_dir: PathBuf,
-    /// Address to serve the Kubernetes API on, IP:PORT; give it to all members
+    /// Serve the Kubernetes API on this address, as IP:PORT; enable it on all members
     ///
-    /// Members with this option wait until all have it, as for an upgrade.
+    /// As in a rolling upgrade, members with this flag wait until all members have it.
     #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_APISERVER")]
     apiserver: Option<Address>,
-    /// Further kinds that the Kubernetes API serves; give the same to all members
+    /// Additional resource kinds for the Kubernetes API; use the same value on all members
     #[arg(long, value_name = "SET", env = "MICROCLUSTERD_KINDS", requires = "apiserver")]
     kinds: Option<KindSet>,
-    /// File with a policy of Kubernetes: what --audit-log has of the requests to the Kubernetes API
+    /// Kubernetes audit policy file, which selects the Kubernetes API requests that --audit-log records
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_AUDIT_POLICY", requires = "apiserver")]
     #[arg(value_parser = audit_policy)]
     audit_policy: Option<AuditPolicy>,
@@ -36,7 +36,7 @@ struct Microclusterd {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum KindSet {
-    /// Pods, deployments, services and the other kinds of Kubernetes: they are stored, and no pod runs
+    /// Pods, Deployments, Services and the other built-in kinds; they are stored, but no Pod runs
     Kubernetes,
 }
 

@@ -1,4 +1,4 @@
-//! The commands about backups, where they name an address in S3 instead of a file.
+//! Support for S3 locations in the backup and restore commands.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -21,11 +21,11 @@ const INTERRUPTED: i32 = 130;
 /// The flags that say what to read from an address in S3.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Moment {
-    /// With s3://…: the state of this moment instead of the newest one, such as "2026-12-24 10:05" in UTC,
-    /// "2026-12-24 11:05 +01:00", or "5m ago"
+    /// Point in time to use instead of the latest state (S3 only), such as "2026-12-24 10:05" (UTC), "2026-12-24 11:05
+    /// +01:00" or "5m ago"
     #[arg(long, value_name = "TIME", value_parser = |text: &str| moment(text, SystemTime::now()))]
     at: Option<Timestamp>,
-    /// With s3://…: file with the key by which the backups are encrypted
+    /// Decrypt the backups with the key in this file (S3 only)
     #[arg(long, value_name = "FILE")]
     backup_key: Option<PathBuf>,
 }
@@ -41,7 +41,9 @@ impl Moment {
     pub async fn local_file(&self, source: &Path) -> anyhow::Result<LocalFile> {
         let Some(bucket) = open(source, self.backup_key.as_deref())? else {
             if self.at.is_some() {
-                return Err(Usage::new("a file has only one moment; --at needs an address s3://BUCKET/PREFIX").into());
+                return Err(
+                    Usage::new("a backup file holds a single point in time; --at needs s3://BUCKET/PREFIX").into()
+                );
             }
             return Ok(LocalFile { path: source.to_owned(), _folder: None });
         };
@@ -89,7 +91,8 @@ pub(super) fn listing(times: &[Restorable]) -> Listing {
 fn private_folder() -> anyhow::Result<TempDir> {
     let mut builder = tempfile::Builder::new();
     builder.prefix("microctl-").permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-    let folder = builder.tempdir().context("cannot make a temporary folder; TMPDIR chooses its place")?;
+    let folder =
+        builder.tempdir().context("cannot create a temporary directory; set TMPDIR to use another location")?;
     let (path, mut interruption) = (folder.path().to_owned(), Interruption::listen()?);
     // No owner joins this task, because it ends the process.
     tokio::spawn(async move {
@@ -115,7 +118,7 @@ fn moment(text: &str, now: SystemTime) -> Result<Timestamp, String> {
         format!("{date}T{time}{seconds}{}", if zone.is_empty() { "Z" } else { zone }).parse().ok()
     };
     absolute()
-        .ok_or_else(|| r#"give a time such as "2026-12-24 10:05" (UTC), "2026-12-24 11:05 +01:00" or "5m ago""#.into())
+        .ok_or_else(|| r#"use a time such as "2026-12-24 10:05" (UTC), "2026-12-24 11:05 +01:00" or "5m ago""#.into())
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! One client's connection: plain HTTP/1.1 without an HTTP client, so that the load itself needs little processor time.
+//! A minimal HTTP/1.1 connection for one benchmark client, so that generating load takes little CPU time.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -85,13 +85,13 @@ impl Head {
     fn parse(bytes: &[u8]) -> anyhow::Result<Option<Head>> {
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut response = httparse::Response::new(&mut headers);
-        let httparse::Status::Complete(body) = response.parse(bytes).context("the answer is not HTTP")? else {
+        let httparse::Status::Complete(body) = response.parse(bytes).context("the response is not HTTP")? else {
             return Ok(None);
         };
         let length = response.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length"));
         let length: usize = length
             .and_then(|header| std::str::from_utf8(header.value).ok()?.parse().ok())
-            .context("the answer does not say how long it is")?;
+            .context("the response has no Content-Length")?;
         Ok(Some(Head { status: response.code.unwrap_or_default(), body, end: body.saturating_add(length) }))
     }
 }

@@ -1,4 +1,4 @@
-//! The disk's own rate: appends of 4 KiB, each followed by fdatasync, as a database writes its log.
+//! Measures the disk's raw sync rate: 4 KiB appends, each followed by fdatasync, like a write-ahead log.
 
 use std::fs::{self, File};
 use std::io::{self, Seek, SeekFrom, Write};

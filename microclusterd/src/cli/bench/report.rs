@@ -1,4 +1,4 @@
-//! The figures of a bench, for people and for programs.
+//! Benchmark results, as a table or as JSON.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `microctl cluster edit`: recovery from the loss of a quorum for good.
+//! `microctl cluster edit`: disaster recovery after permanent quorum loss.
 
 use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions};
@@ -16,12 +16,13 @@ use super::super::output::{advise, note, tell};
 
 /// The help of the command.
 pub const ABOUT: &str = "\
-Recover a cluster that has lost its quorum for good: name the remaining members in an editor or on stdin
+Recover from permanent quorum loss by editing the member list
 
-Stop the daemons of all members first. Run the command on the member with the newest log: there `cluster list --local` \
-shows the latest term and, within that term, the highest entry. Give the remaining members the role voter, and the \
-lost members the role spare. You may change roles and addresses. Names and ids must stay, and the list must have all \
-members. Then copy recovery_db.tar.gz into the state directories of the other remaining members, and start them all.
+Stop the daemons on all members first. Run this command on the member with the most recent log: the one where \
+`cluster list --local` shows the highest term and, within that term, the highest index. Give the surviving members the \
+role voter and the lost members the role spare. You can change roles and addresses, but not names or IDs, and every \
+member must stay in the list. Then copy recovery_db.tar.gz into the state directory of each other surviving member, \
+and start them all.
 
 On a terminal the list opens in $VISUAL, $EDITOR or vi. Otherwise it is read from standard input, as YAML or JSON.";
 
@@ -30,7 +31,7 @@ const TEXT_BYTES_MAX: u64 = 4 << 20;
 
 /// Recovers the cluster on the member of a state directory.
 pub async fn run(app: &App) -> anyhow::Result<()> {
-    tell("Copying the database, with all of its log …");
+    tell("Copying the database and its log …");
     let prepared = app.prepare_recovery().await?;
     for warning in prepared.warnings() {
         note(&format!("Warning: {warning}."));
@@ -41,8 +42,8 @@ pub async fn run(app: &App) -> anyhow::Result<()> {
         members.map(|members| (prepared, members))
     })
     .await
-    .context("cannot read the list of members")??;
-    tell("Writing the backup and the archive …");
+    .context("cannot read the member list")??;
+    tell("Writing the backup and the recovery archive …");
     let recovery = prepared.commit(members).await?;
     advise(&report(&recovery, &present))
 }
@@ -56,16 +57,18 @@ fn text_of(source: impl Read) -> io::Result<String> {
     let mut text = String::new();
     source.take(TEXT_BYTES_MAX + 1).read_to_string(&mut text)?;
     if text.len() as u64 > TEXT_BYTES_MAX {
-        return Err(io::Error::other(format!("a list of members has at most {} MiB", TEXT_BYTES_MAX >> 20)));
+        return Err(io::Error::other(format!("the member list must be at most {} MiB", TEXT_BYTES_MAX >> 20)));
     }
     Ok(text)
 }
 
 fn parse(prepared: &PreparedRecovery, text: &str) -> anyhow::Result<Vec<RaftMember>> {
     if text.trim().is_empty() {
-        bail!("the list of members is empty; give that of `microctl cluster list --local -f yaml`, with other roles");
+        bail!(
+            "the member list is empty; use the output of `microctl cluster list --local -f yaml` and change the roles"
+        );
     }
-    let members: Vec<RaftMember> = serde_norway::from_str(text).context("this is not a list of members")?;
+    let members: Vec<RaftMember> = serde_norway::from_str(text).context("invalid member list")?;
     prepared.check(&members)?;
     Ok(members)
 }
@@ -78,10 +81,10 @@ fn edit(prepared: &PreparedRecovery) -> anyhow::Result<Vec<RaftMember>> {
         run_editor(&file.0)?;
         let text = File::open(&file.0).and_then(text_of).context("cannot read the edited list");
         match text.and_then(|text| parse(prepared, &text)) {
-            Ok(members) if members == before => bail!("the list is the same as before; nothing was changed"),
+            Ok(members) if members == before => bail!("the list was not edited; nothing was changed"),
             Ok(members) => return Ok(members),
             Err(e) => note(&format!(
-                "Error: {}\nPress Enter to edit the list again, or Ctrl-C to change nothing.",
+                "Error: {}\nPress Enter to edit the list again, or Ctrl-C to cancel.",
                 super::super::failure::one_line(&e)
             )),
         }
@@ -95,14 +98,14 @@ fn edit(prepared: &PreparedRecovery) -> anyhow::Result<Vec<RaftMember>> {
 fn draft(prepared: &PreparedRecovery) -> anyhow::Result<String> {
     let log = prepared.log();
     let mut text = format!(
-        "# The log on this disk ends in term {}, at entry {}. Later entries of other members are lost.\n",
+        "# The last log entry on this disk is in term {}, at index {}. Later entries on other members will be lost.\n",
         log.term, log.index
     );
     for warning in prepared.warnings() {
         writeln!(text, "# WARNING: {warning}.")?;
     }
-    text += "#\n# Give the remaining members the role voter (or stand-by), and the lost members the role spare.\n\
-             # You may change addresses too. Names and ids must stay, and the list must have all members.\n";
+    text += "#\n# Give the surviving members the role voter (or stand-by), and the lost members the role spare.\n\
+             # You can also change addresses. Do not change names or IDs, and keep every member in the list.\n";
     Ok(text + &serde_norway::to_string(prepared.members())?)
 }
 
@@ -113,7 +116,7 @@ fn run_editor(path: &Path) -> anyhow::Result<()> {
     let status = Command::new("sh").arg("-c").arg(format!("{editor} \"$1\"")).arg(&editor).arg(path).status();
     let status = status.with_context(|| format!("cannot run the editor {editor}"))?;
     if !status.success() {
-        bail!("the editor {editor} ended with {status}; nothing was changed");
+        bail!("the editor {editor} failed ({status}); nothing was changed");
     }
     Ok(())
 }
@@ -143,7 +146,7 @@ impl Drop for Draft {
 
 fn report(recovery: &Recovery, before: &[RaftMember]) -> String {
     let Recovery { name, members, backup, archive, .. } = recovery;
-    let mut text = format!("The cluster is recovered on {name}.\n");
+    let mut text = format!("Recovered the cluster on {name}.\n");
     for member in members {
         let Some(old) = before.iter().find(|old| old.id == member.id) else { continue };
         let mut changes = Vec::new();
@@ -157,8 +160,8 @@ fn report(recovery: &Recovery, before: &[RaftMember]) -> String {
             text += &format!("  {}: {}\n", member.name, changes.join("; "));
         }
     }
-    text += &format!("The database as it was: {}\n", backup.display());
-    text += &format!("The archive for the other members: {}\n", archive.display());
+    text += &format!("Backup of the previous database: {}\n", backup.display());
+    text += &format!("Recovery archive for the other members: {}\n", archive.display());
     let listed = |members: &[&RaftMember]| {
         members.iter().map(|m| format!("{} ({})", m.name, m.address)).collect::<Vec<_>>().join(", ")
     };
@@ -166,7 +169,7 @@ fn report(recovery: &Recovery, before: &[RaftMember]) -> String {
         [] => text += &format!("Next: start {name}.\n"),
         others => {
             text += &format!(
-                "Next: copy the archive into the state directory of {}; then start {name} and all of these.\n",
+                "Next: copy the archive into the state directory of {}; then start {name} and those members.\n",
                 listed(others)
             );
         }
@@ -174,8 +177,8 @@ fn report(recovery: &Recovery, before: &[RaftMember]) -> String {
     let gone: Vec<&RaftMember> = members.iter().filter(|m| m.role == Role::Spare && m.name != *name).collect();
     if !gone.is_empty() {
         text += &format!(
-            "Never start {} again without the archive. When the cluster runs, remove the members that are lost for good: \
-             microctl cluster remove NAME --force\n",
+            "Never start {} again without the archive. Once the cluster is running, remove the permanently lost \
+             members: microctl cluster remove NAME --force\n",
             listed(&gone)
         );
     }

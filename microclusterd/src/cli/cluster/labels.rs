@@ -1,4 +1,4 @@
-//! `microctl cluster label` and `role`, and the selection of members by their labels.
+//! `microctl cluster label` and `role`, and label selectors.
 
 use std::str::FromStr;
 
@@ -11,7 +11,7 @@ use crate::cli::output::tell;
 pub struct Label {
     /// Name of the member
     name: Name,
-    /// New labels, KEY=VALUE; KEY= removes a label
+    /// Labels to set, as KEY=VALUE; KEY= removes a label
     #[arg(required = true, value_name = "KEY=VALUE")]
     labels: Vec<Change>,
 }
@@ -27,10 +27,10 @@ pub struct Role {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct Wish {
-    /// The member never becomes a voter or a stand-by
+    /// Never make this member a voter or a stand-by
     #[arg(long)]
     never_vote: bool,
-    /// The cluster chooses the role of the member
+    /// Let the cluster assign this member's role
     #[arg(long)]
     may_vote: bool,
 }
@@ -73,7 +73,7 @@ impl FromStr for Change {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (key, value) = text.split_once('=').ok_or("give KEY=VALUE, or KEY= to remove the label")?;
+        let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, or KEY= to remove the label")?;
         let value = if value.is_empty() { None } else { Some(parsed(value)?) };
         Ok(Change { key: parsed(key)?, value })
     }
@@ -117,7 +117,7 @@ pub(in crate::cli) fn text(labels: &Labels) -> String {
 pub(in crate::cli) fn pair(text: &str) -> Result<(LabelText, LabelText), String> {
     match text.parse::<Change>()? {
         Change { key, value: Some(value) } => Ok((key, value)),
-        Change { .. } => Err("give KEY=VALUE".into()),
+        Change { .. } => Err("expected KEY=VALUE".into()),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `microctl cluster waiting`, `approve` and `refuse`: machines that have registered with a ticket.
+//! `microctl cluster waiting`, `approve` and `refuse`: handles machines that registered with a ticket.
 
 use anyhow::bail;
 use clap::Args;
@@ -9,10 +9,10 @@ use crate::cli::output::{Field, Listing, Look, Output, note, print, tell};
 
 #[derive(Debug, Args)]
 pub struct Waiting {
-    /// Only machines for which this expression in CEL is true, such as "machine.ticket == 'rack-a'"
+    /// Filter by a CEL expression, such as "machine.ticket == 'rack-a'"
     #[arg(long, value_name = "EXPRESSION")]
     filter: Option<String>,
-    /// Show the machines that were refused, too
+    /// Include rejected machines
     #[arg(long)]
     refused: bool,
     #[command(flatten)]
@@ -21,23 +21,23 @@ pub struct Waiting {
 
 #[derive(Debug, Args)]
 pub struct Approve {
-    /// Host names of the machines, or the beginnings of their fingerprints
+    /// Host names or fingerprint prefixes of the machines
     #[arg(required_unless_present_any = ["all", "filter"])]
     machines: Vec<String>,
-    /// All machines that wait
+    /// Approve all waiting machines
     #[arg(long, conflicts_with_all = ["machines", "filter"])]
     all: bool,
-    /// All machines that wait and for which this expression in CEL is true
+    /// Approve the waiting machines that match a CEL expression
     #[arg(long, value_name = "EXPRESSION", conflicts_with = "machines")]
     filter: Option<String>,
-    /// Name of the new member, in place of the host name of the machine
+    /// Member name to use instead of the machine's host name
     #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["all", "filter"])]
     name: Option<Name>,
 }
 
 #[derive(Debug, Args)]
 pub struct Refuse {
-    /// Host name of the machine, or the beginning of its fingerprint
+    /// Host name or fingerprint prefix of the machine
     machine: String,
 }
 
@@ -58,16 +58,16 @@ impl Approve {
             self.machines.iter().map(|text| find(&machines, text)).collect::<anyhow::Result<_>>()?
         };
         if chosen.is_empty() {
-            note("No machine waits for an approval.");
+            note("No machine is awaiting approval.");
         }
         if self.name.is_some() && chosen.len() > 1 {
-            bail!("--as names one machine; approve the others in commands of their own");
+            bail!("--as applies to a single machine; approve the others separately");
         }
         let approval = self.name.map_or_else(Approval::default, Approval::named);
         for machine in chosen {
             let approved = client.approve(&machine.fingerprint, &approval).await?;
             let name = approved.joins_as.unwrap_or(approved.name);
-            tell(&format!("{} at {} joins as {name}", short(machine), machine.address));
+            tell(&format!("{} at {} will join as {name}", short(machine), machine.address));
         }
         Ok(())
     }
@@ -96,10 +96,10 @@ fn find<'a>(machines: &'a [RegistrationRecord], text: &str) -> anyhow::Result<&'
     let meant: Vec<_> = machines.iter().filter(is_meant).collect();
     match meant[..] {
         [machine] if !text.is_empty() => Ok(machine),
-        [] => bail!("no machine {text} has registered; `microctl cluster waiting` shows the machines"),
+        [] => bail!("no machine {text} has registered; `microctl cluster waiting` lists the machines"),
         _ => {
             let all = meant.iter().map(|machine| short(machine)).collect::<Vec<_>>().join(", ");
-            bail!("{text:?} fits several machines; give the beginning of one of these fingerprints: {all}")
+            bail!("{text:?} matches several machines; use one of these fingerprint prefixes: {all}")
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `microctl cluster settings`: the settings that all members share.
+//! `microctl cluster settings`: cluster-wide settings.
 
 use std::time::Duration;
 
@@ -19,16 +19,16 @@ Examples:
   microctl cluster settings
   microctl cluster settings --voters 5")]
 pub struct Arguments {
-    /// Name of the cluster, which `status`, the console and the prompt of `sql` show
+    /// Cluster name, shown by `status`, the console and the `sql` prompt
     #[arg(long)]
     name: Option<ClusterName>,
-    /// How many members vote, an odd number
+    /// Number of voters; must be odd
     #[arg(long, value_name = "COUNT", value_parser = voters)]
     voters: Option<usize>,
-    /// How many members stand by to replace a voter
+    /// Number of stand-bys, which can replace a failed voter
     #[arg(long, value_name = "COUNT")]
     stand_bys: Option<u64>,
-    /// Let an upgrade go on without a member that has been silent for so long, such as 1h; `never` to wait for it
+    /// Continue an upgrade without a member that has been unreachable for this long, such as 1h; `never` always waits
     #[arg(long, value_name = "DURATION", value_parser = seconds_or_never)]
     upgrade_without_after: Option<u64>,
     #[command(flatten)]
@@ -46,7 +46,10 @@ impl Arguments {
         } else {
             client.change_cluster_settings(&update).await?
         };
-        ensure!(self.name.is_none() || settings.name.is_some(), "this member is too old to name a cluster: upgrade it");
+        ensure!(
+            self.name.is_none() || settings.name.is_some(),
+            "this member's version does not support cluster names: upgrade it"
+        );
         print(&self.output.format.render(Look::of_stdout(), &settings, listing)?)
     }
 }
@@ -82,8 +85,8 @@ pub(super) async fn warn_of_one_voter(client: &Client, members: &[MemberReport],
     // Ignores errors, because daemons of earlier versions have no settings.
     if let Ok(ClusterSettings { voters: 1, .. }) = client.cluster_settings().await {
         note(
-            "Warning: the cluster is set to one voter. Without that member nothing can be written. To prevent this, run \
-             `microctl cluster settings --voters 3`.",
+            "Warning: the cluster is configured with one voter, so all writes fail if that member is down. For high \
+             availability, run `microctl cluster settings --voters 3`.",
         );
     }
 }

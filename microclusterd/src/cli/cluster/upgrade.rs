@@ -1,4 +1,4 @@
-//! `microctl cluster upgrade`: where an upgrade stands, for operators and their scripts.
+//! `microctl cluster upgrade`: reports the progress of a rolling upgrade.
 
 use std::time::{Duration, Instant};
 
@@ -19,13 +19,13 @@ Examples:
   microctl cluster upgrade --wait 5m
   microctl cluster upgrade --without c3")]
 pub struct Arguments {
-    /// After a restart of this member: wait at most so long, such as 5m, until the next member can restart
+    /// After restarting this member, wait up to this long (such as 5m) until it is safe to restart the next one
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
-    /// Go on without these members, which do not answer
+    /// Continue the upgrade without these unreachable members
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     without: Vec<Name>,
-    /// Fail with exit code 1 unless the upgrade is complete
+    /// Exit with code 1 unless the upgrade is complete
     #[arg(long)]
     check: bool,
     #[command(flatten)]
@@ -45,7 +45,7 @@ impl Arguments {
             advise(&sentences(&report))?;
         }
         if let (Some(error), Some(_)) = (&report.error, self.wait) {
-            bail!("the upgrade fails: {error}");
+            bail!("the upgrade is failing: {error}");
         }
         ensure!(report.is_complete || !self.check, "the upgrade is not complete");
         Ok(())
@@ -59,16 +59,18 @@ async fn ask(client: &Client, wait: Option<Duration>) -> anyhow::Result<UpgradeR
         let left = wait.map(|wait| wait.saturating_sub(begun.elapsed()));
         let reason = match client.upgrade_report().await {
             Ok(report) if wait.is_none() || report.is_settled || report.error.is_some() => return Ok(report),
-            Ok(_) => anyhow!("its product has not started, or the updates are not applied yet; see its log"),
+            Ok(_) => {
+                anyhow!("the application has not started, or the migrations are not applied yet; see the daemon's log")
+            }
             Err(Error::Status { code: 404, .. }) => {
-                bail!("this daemon has a version without this command; run it on an upgraded member")
+                bail!("this daemon's version does not support this command; run it on an upgraded member")
             }
             // The daemon may be starting.
             Err(error) if wait.is_some() && error.code().is_none_or(|code| code >= 500) => error.into(),
             Err(error) => return Err(error.into()),
         };
         if left.is_none_or(|left| left.is_zero()) {
-            return Err(reason.context("this member is not ready for the next restart in time"));
+            return Err(reason.context("timed out waiting until it is safe to restart the next member"));
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -97,22 +99,24 @@ fn listing(report: &UpgradeReport) -> Listing {
 /// Where the upgrade stands, and the next step.
 fn sentences(report: &UpgradeReport) -> String {
     let mut lines = match report.is_complete {
-        true => vec![format!("No upgrade is under way. The cluster has {}.", report.cluster)],
-        false => vec![format!("An upgrade is under way.\n  from {}\n  to   {}", report.cluster, report.target)],
+        true => vec![format!("No upgrade is in progress. The cluster has {}.", report.cluster)],
+        false => vec![format!("An upgrade is in progress.\n  from {}\n  to   {}", report.cluster, report.target)],
     };
     lines.extend(report.next.iter().map(|name| format!("Next: install the new version on {name}, and restart it.")));
     lines.extend(report.blocked_by.iter().map(|name| {
         format!(
-            "{name} does not answer, and blocks the upgrade. Start it with the new version, or run: microctl cluster \
+            "{name} is unreachable and blocks the upgrade. Start it with the new version, or run: microctl cluster \
              upgrade --without {name}"
         )
     }));
     let left_out = report.members.iter().filter(|member| member.is_left_out);
-    lines.extend(left_out.map(|member| format!("{} serves again once it has the new version.", member.name)));
+    lines.extend(
+        left_out.map(|member| format!("{} will serve requests again once it runs the new version.", member.name)),
+    );
     match &report.error {
-        Some(error) => lines.push(format!("The updates fail: {error}")),
+        Some(error) => lines.push(format!("The migrations are failing: {error}")),
         None if !report.is_complete && report.next.is_none() && report.blocked_by.is_empty() => {
-            lines.push("The updates are about to be applied.".to_owned());
+            lines.push("The migrations are about to be applied.".to_owned());
         }
         None => {}
     }

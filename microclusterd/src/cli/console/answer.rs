@@ -1,4 +1,4 @@
-//! What the handlers of the console return.
+//! The response and error types of the console's handlers.
 
 use microcluster::axum::Json;
 use microcluster::axum::http::StatusCode;

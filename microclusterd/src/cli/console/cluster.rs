@@ -1,4 +1,4 @@
-//! Changes of the members.
+//! Console handlers that add and remove members.
 
 use std::sync::Arc;
 use std::time::Duration;

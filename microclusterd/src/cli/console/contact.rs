@@ -1,4 +1,4 @@
-//! The member that the console asks: the member that it was started for, or else any member that answers.
+//! Selects the member that the console queries, and fails over to another one when it stops responding.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The credential with which the console asks other members than the one that it was started for.
+//! The credential that the console uses to connect to the other members.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -70,9 +70,9 @@ impl Credential {
     pub async fn give_up(&self, client: &Client) -> anyhow::Result<()> {
         let Credential::Temporary { user, .. } = self else { return Ok(()) };
         match client.remove_user(user).await {
-            Err(error) if error.code() != Some(404) => {
-                Err(error).with_context(|| format!("the console's user is left; run `microctl users remove {user}`"))
-            }
+            Err(error) if error.code() != Some(404) => Err(error).with_context(|| {
+                format!("could not remove the console's temporary user; run `microctl users remove {user}`")
+            }),
             _ => Ok(()),
         }
     }

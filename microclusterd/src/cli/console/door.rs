@@ -1,10 +1,10 @@
-//! The access check of the console: only the browser that opened the link gets in.
+//! Access control for the console: only the browser that opened the link is admitted.
 //!
-//! - **The link** works once, and gives the browser a cookie.
-//! - **Other sites in the browser** cannot use the cookie: it is `SameSite=Strict`, the origin of each request is
-//!   checked, and so is the host, because the name of another site can lead to this machine.
-//! - **Other users of the machine** can run servers on other ports of loopback, to which a browser sends the same
-//!   cookies. So the page is in a folder with a secret name, and the cookie is for that folder alone.
+//! - **The link** works once and sets a session cookie.
+//! - **Other sites** cannot use the cookie. It is `SameSite=Strict`, and each request's `Origin` is checked (against
+//!   CSRF), as is its `Host` (against DNS rebinding).
+//! - **Other local users** can run servers on other loopback ports, and browsers send cookies regardless of the port.
+//!   The console is therefore served under a secret path, and the cookie is scoped to that path.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -101,7 +101,7 @@ pub(super) async fn open(
     Path(key): Path<String>,
 ) -> Response {
     if !door.take(&key, client) {
-        return refuse("This link was used already, or is not for this user.");
+        return refuse("This link was already used, or belongs to another user.");
     }
     let folder = door.folder();
     // The browser goes on by a page, not by a redirect: after a click on another site it would not send the cookie.
@@ -117,7 +117,7 @@ pub(super) async fn check(State(door): State<Arc<Door>>, request: Request, next:
         return refuse("This browser is not signed in.");
     }
     if !is_from_page(request.method(), headers) {
-        return refuse("This request comes from another page.");
+        return refuse("Cross-origin requests are not allowed.");
     }
     next.run(request).await
 }
@@ -138,7 +138,7 @@ pub(super) async fn check_host(request: Request, next: Next) -> Response {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
     let mut response = match host {
         Some(host) if is_loopback(host) => next.run(request).await,
-        _ => refuse("This address is not that of the console."),
+        _ => refuse("The console accepts only loopback host names."),
     };
     let guards = [
         (CONTENT_SECURITY_POLICY, POLICY),
@@ -162,11 +162,11 @@ fn is_loopback(host: &str) -> bool {
 
 /// Every other path.
 pub(super) async fn closed() -> Response {
-    refuse("There is nothing here.")
+    refuse("Page not found.")
 }
 
 fn refuse(reason: &str) -> Response {
-    let text = format!("{reason}\nThe command `microctl console` prints a link that works once.\n");
+    let text = format!("{reason}\nRun `microctl console` to get a new single-use link.\n");
     (StatusCode::FORBIDDEN, named(&text)).into_response()
 }
 

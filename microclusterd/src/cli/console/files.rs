@@ -1,4 +1,4 @@
-//! The files of the page. They are in the program, so that the console needs no other.
+//! The console's static files, embedded in the binary.
 
 use microcluster::axum::Router;
 use microcluster::axum::http::header::CONTENT_TYPE;

@@ -1,5 +1,5 @@
-//! Members, rates and events as they change. The console reads them all the time, so that the graphs of a new page go
-//! back to the start of the console.
+//! Live members, rates and events. The console polls continuously, so a newly opened page already has history for its
+//! graphs.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

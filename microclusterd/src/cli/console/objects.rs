@@ -1,5 +1,5 @@
-//! The objects of the API server. They are read from the database, which every member has, so no further address and no
-//! credential is needed.
+//! Console handlers for Kubernetes objects. They read directly from the replicated database, so they need neither the
+//! API server's address nor a credential for it.
 
 use std::sync::Arc;
 
@@ -86,7 +86,7 @@ pub(super) async fn object_show(
     let objects = rows(&console.client(), SqlRequest::new(ONE).with_parameters(parameters)).await?;
     let row = objects.into_iter().next().with_context(|| format!("{name} was deleted"))?;
     let body = row.first().and_then(Value::as_str).unwrap_or_default();
-    let mut object: Value = serde_json::from_str(body).context("the object cannot be read")?;
+    let mut object: Value = serde_json::from_str(body).context("cannot parse the object")?;
     if let (Some(metadata), Some(version)) = (object["metadata"].as_object_mut(), row.get(1)) {
         metadata.insert("resourceVersion".into(), version.to_string().into());
         // Kept for programs, and as long as the object itself.

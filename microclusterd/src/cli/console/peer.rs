@@ -1,4 +1,4 @@
-//! The user whose process has opened a connection on loopback, as Linux tells it.
+//! Finds the local user that owns a loopback connection, from Linux's `/proc/net/tcp`.
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr};

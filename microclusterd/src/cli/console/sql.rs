@@ -1,4 +1,4 @@
-//! Tables and queries. What may write runs only after the page has asked its user.
+//! Console handlers for tables and queries. Statements that may write run only after the user confirms them.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -107,7 +107,7 @@ pub(super) async fn query_run(State(console): State<Arc<Console>>, Json(query): 
 pub(super) async fn rows(client: &Client, request: SqlRequest) -> anyhow::Result<Vec<Vec<Value>>> {
     match client.sql(&request).await?.results.unwrap_or_default().into_iter().next() {
         Some(result) => Ok(result.rows.unwrap_or_default()),
-        None => bail!("the daemon answered without a result"),
+        None => bail!("the daemon's response has no result"),
     }
 }
 

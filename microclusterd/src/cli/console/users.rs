@@ -1,4 +1,4 @@
-//! Users and their credentials.
+//! Console handlers for users and their credentials.
 
 use std::sync::Arc;
 

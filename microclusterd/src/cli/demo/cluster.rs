@@ -1,4 +1,4 @@
-//! The processes of a demo: members in temporary directories, on free ports of loopback.
+//! The demo's member processes, which use temporary directories and free loopback ports.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -63,14 +63,17 @@ impl Cluster {
     /// The index of the member that leads.
     pub async fn leader(&self) -> anyhow::Result<usize> {
         let leader = self.members[0].client().daemon_status().await?.leader.context("the cluster has no leader")?;
-        self.members.iter().position(|member| member.name == leader.name).context("the leader is no member of the demo")
+        self.members
+            .iter()
+            .position(|member| member.name == leader.name)
+            .context("the leader is not a member of the demo cluster")
     }
 
     /// Starts a member and waits until its control socket answers.
     pub async fn start(&mut self, index: usize) -> anyhow::Result<()> {
         self.spawn(index)?;
         let member = &self.members[index];
-        let starting = || format!("member {} does not start", member.name);
+        let starting = || format!("member {} did not start", member.name);
         member.client().wait_ready(START_TIMEOUT).await.with_context(starting)
     }
 
@@ -106,8 +109,8 @@ impl Cluster {
     /// Kills a member as `kill -9` does and returns the id that its process had.
     pub async fn kill(&mut self, index: usize) -> anyhow::Result<u32> {
         let member = &mut self.members[index];
-        let mut process = member.process.take().context("the member does not run")?;
-        let id = process.id().context("the member has ended by itself")?;
+        let mut process = member.process.take().context("the member is not running")?;
+        let id = process.id().context("the member has already exited")?;
         process.kill().await?;
         Ok(id)
     }

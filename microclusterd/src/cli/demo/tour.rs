@@ -1,4 +1,4 @@
-//! The guided part of a demo: commands with their real output.
+//! The demo's guided tour: runs commands and shows their output.
 
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ const TOKEN_SHOWN: usize = 24;
 pub(super) async fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     let count = cluster.members().len();
     let dir = cluster.dir().display().to_string();
-    print(&format!("A cluster of {count} on this machine, in {dir}.\n"))?;
+    print(&format!("Starting a local {count}-member cluster in {dir}.\n"))?;
     form(cluster).await?;
     write_and_read(cluster).await?;
     if count >= 3 {
@@ -29,7 +29,7 @@ pub(super) async fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// Bootstrap and joins.
 async fn form(cluster: &mut Cluster) -> anyhow::Result<()> {
-    say("The first member begins the cluster; each other one joins with its own token.")?;
+    say("The first member bootstraps the cluster. Each other member joins with its own token.")?;
     for index in 0..cluster.members().len() {
         cluster.start(index).await?;
         let name = cluster.members()[index].name.to_string();
@@ -54,7 +54,7 @@ async fn form(cluster: &mut Cluster) -> anyhow::Result<()> {
 async fn write_and_read(cluster: &mut Cluster) -> anyhow::Result<()> {
     let last = cluster.members().len() - 1;
     let second = last.min(1);
-    say("All members have the same SQLite database, and each takes reads and writes.")?;
+    say("The SQLite database is replicated to every member, and each one accepts reads and writes.")?;
     let create = "CREATE TABLE note (id INTEGER PRIMARY KEY, author TEXT, text TEXT)";
     show(cluster, 0, &["sql", create]).await?;
     show(cluster, second, &["sql", &insert(cluster, second, "hello, cluster")]).await?;
@@ -66,7 +66,7 @@ async fn lose_the_leader(cluster: &mut Cluster) -> anyhow::Result<()> {
     let lost = cluster.leader().await?;
     let leader = cluster.members()[lost].name.clone();
     let other = if lost == 0 { 1 } else { 0 };
-    say(&format!("The leader, {leader}, is killed without a warning. The others elect a new one."))?;
+    say(&format!("Failover: the leader, {leader}, is killed. The others elect a new leader."))?;
     let started = Instant::now();
     let id = cluster.kill(lost).await?;
     print(&format!("$ kill -9 {id}\n"))?;
@@ -81,10 +81,10 @@ async fn lose_the_leader(cluster: &mut Cluster) -> anyhow::Result<()> {
         }
     };
     let gap = started.elapsed().as_secs_f32();
-    print(&format!("{written}(done {gap:.1} s after the kill)\n"))?;
+    print(&format!("{written}(committed {gap:.1} s after the kill)\n"))?;
     show(cluster, other, &["cluster", "list"]).await?;
 
-    say(&format!("{leader} is started again. It catches up and has what was written meanwhile."))?;
+    say(&format!("{leader} restarts and catches up on the writes that it missed."))?;
     let dir = cluster.members()[lost].dir.display().to_string();
     print(&format!("$ microclusterd --state-dir {dir} &\n"))?;
     cluster.start(lost).await?;

@@ -1,4 +1,4 @@
-//! The folder in which `envtest` looks for its programs.
+//! Writes the `KUBEBUILDER_ASSETS` directory, in which `envtest` looks for its binaries.
 
 use std::fs::{self, Permissions};
 use std::io::Write as _;
@@ -15,13 +15,17 @@ const MARK: &str = "# Written by `microctl envtest`.";
 /// Writes scripts that call this program, and `kubectl` if the machine has one. Returns the folder.
 pub(super) fn write(dir: Option<PathBuf>, has_controllers: bool) -> anyhow::Result<PathBuf> {
     let dir = std::path::absolute(dir.map_or_else(|| default_dir(has_controllers), Ok)?)?;
-    fs::create_dir_all(&dir).with_context(|| format!("cannot create {}; choose a folder with --dir", dir.display()))?;
-    let microctl = quoted(&env::current_exe().context("cannot find the file of this program")?)?;
+    fs::create_dir_all(&dir)
+        .with_context(|| format!("cannot create {}; choose a directory with --dir", dir.display()))?;
+    let microctl = quoted(&env::current_exe().context("cannot find the current executable")?)?;
     let controllers = if has_controllers { " --controllers" } else { "" };
     let serve = |name| (name, format!("{microctl} envtest{controllers} --serve {name} --"));
     let mut scripts = vec![serve("kube-apiserver"), serve("etcd")];
     if let Some((name, _)) = scripts.iter().find(|(name, _)| is_foreign(&dir.join(name))) {
-        bail!("{} is another program; choose an empty folder with --dir", dir.join(name).display());
+        bail!(
+            "{} exists and was not written by this command; choose an empty directory with --dir",
+            dir.join(name).display()
+        );
     }
     let paths = env::var_os("PATH").unwrap_or_default();
     let kubectl = env::split_paths(&paths).map(|path| path.join("kubectl")).find(|path| is_foreign(path));
@@ -38,7 +42,7 @@ pub(super) fn write(dir: Option<PathBuf>, has_controllers: bool) -> anyhow::Resu
 fn default_dir(has_controllers: bool) -> anyhow::Result<PathBuf> {
     let variable = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
-    let cache = cache.context("HOME is not set: choose a folder with --dir")?;
+    let cache = cache.context("HOME is not set: choose a directory with --dir")?;
     Ok(cache.join("microcluster").join(if has_controllers { "envtest-controllers" } else { "envtest" }))
 }
 

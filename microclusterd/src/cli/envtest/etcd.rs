@@ -1,4 +1,4 @@
-//! Stands in for `etcd`. It only answers the health check, because the API server has its own database.
+//! Emulates `etcd`. It serves only the health check, because the API server has its own database.
 
 use anyhow::Context as _;
 use microcluster::axum::{self, Router};

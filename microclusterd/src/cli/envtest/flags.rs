@@ -1,10 +1,11 @@
-//! The flags that tests give to `kube-apiserver` and `etcd`. There are hundreds, so unknown ones are no error.
+//! Parses the flags that tests pass to `kube-apiserver` and `etcd`. There are hundreds, so unknown flags are accepted.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 /// `envtest` reads the help to find out which flags it may give.
-pub(super) const HELP: &str = "This program stands in for a server of Kubernetes: see `microctl envtest --help`.\n";
+pub(super) const HELP: &str =
+    "This script emulates a Kubernetes control plane binary: see `microctl envtest --help`.\n";
 
 /// The values by the names of their flags. The last value of a flag counts.
 #[derive(Debug, Default)]

@@ -1,4 +1,4 @@
-//! Stands in for `kube-apiserver`.
+//! Emulates `kube-apiserver`.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -29,7 +29,7 @@ pub(super) async fn serve(mut flags: Flags, has_controllers: bool) -> anyhow::Re
     let ip = flags.take("bind-address").map_or(Ok(IpAddr::from(Ipv4Addr::LOCALHOST)), |ip| ip.parse());
     let ip = ip.context("--bind-address must be an IP address")?;
     let port = flags.take("secure-port").and_then(|port| port.parse::<u16>().ok());
-    let port = port.context("--secure-port must be the number of a port")?;
+    let port = port.context("--secure-port must be a port number")?;
     let dir = PathBuf::from(flags.take("cert-dir").context("--cert-dir is missing")?);
     let certificate = flags.take("tls-cert-file").map_or_else(|| dir.join("apiserver.crt"), PathBuf::from);
     let key = flags.take("tls-private-key-file").map_or_else(|| dir.join("apiserver.key"), PathBuf::from);
@@ -43,7 +43,7 @@ pub(super) async fn serve(mut flags: Flags, has_controllers: bool) -> anyhow::Re
         server = server.api(ApiServer::new().authorize(|_| async { Ok(Verdict::Allow) }));
     }
     for name in flags.names().filter(|name| !NEEDLESS.contains(name)) {
-        note(&format!("Warning: --{name} has no effect on the server of `microctl envtest`"));
+        note(&format!("Warning: --{name} has no effect on the `microctl envtest` server"));
     }
     let server = server.start().await?;
     ended.await;

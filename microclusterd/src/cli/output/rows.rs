@@ -1,4 +1,4 @@
-//! Rows of any type as a listing: each field is a column.
+//! Converts serializable rows into a table with one column per field.
 
 use serde::Serialize;
 use serde_norway::Value;

@@ -1,4 +1,4 @@
-//! Rows and columns for people: tables that fit the terminal, and comma-separated values.
+//! Renders rows as CSV, or as tables that fit the terminal.
 
 use std::env;
 use std::io::{self, IsTerminal};

@@ -1,4 +1,4 @@
-//! `microctl remote add --issuer` and `remote login`: a remote cluster whose user an issuer signs in.
+//! `microctl remote add --issuer` and `remote login`: remote clusters that authenticate with OpenID Connect.
 
 use std::path::{Path, PathBuf};
 
@@ -38,12 +38,12 @@ pub(super) async fn add(
 /// Signs in, and stores the tokens once the cluster has accepted them.
 pub(super) async fn login(mut remote: Remote, way: &Way) -> anyhow::Result<()> {
     let Some(account) = &remote.account else {
-        bail!("this remote cluster knows you by a certificate, which needs no sign-in");
+        bail!("this remote cluster uses a client certificate, so there is no need to sign in");
     };
     let tokens = way.sign_in(account).await?;
     let client = Client::any(&remote.addresses, &ServerTrust::Pinned(remote.fingerprint))?;
     let client = client.bearer(tokens.id_token.clone());
-    let user = client.who_am_i().await.context("the issuer has signed you in, but the cluster has not")?;
+    let user = client.who_am_i().await.context("the issuer signed you in, but the cluster did not accept the token")?;
     // Users outside of the groups of the Core API know only the member that they were given.
     let members = client.cluster_members().await.unwrap_or_default();
     let others = members.iter().map(|member| member.address).filter(|other| !remote.addresses.contains(other));
@@ -54,7 +54,7 @@ pub(super) async fn login(mut remote: Remote, way: &Way) -> anyhow::Result<()> {
     remote.learn_members().await;
     remote.store()?;
     let groups = if user.groups.is_empty() { "no group".to_owned() } else { user.groups.join(", ") };
-    note(&format!("you are {}, in {groups}", user.name));
+    note(&format!("signed in as {}, in {groups}", user.name));
     Ok(())
 }
 
@@ -71,6 +71,8 @@ pub(in crate::cli) async fn chosen_issuer(client: &Client, name: Option<&Name>) 
     issuers.retain(|issuer| name.is_none_or(|name| issuer.name == *name));
     match <[Issuer; 1]>::try_from(issuers) {
         Ok([issuer]) => Ok(issuer),
-        Err(_) => Err(Usage::new(format!("give --issuer with the name of an issuer of this cluster: {names}")).into()),
+        Err(_) => {
+            Err(Usage::new(format!("pass --issuer with the name of one of this cluster's issuers: {names}")).into())
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Signs a person in at an issuer of OpenID Connect: with a browser on this machine, or with a code on another device.
+//! OpenID Connect sign-in: the authorization code flow in a local browser, or the device code flow.
 
 use std::collections::HashMap;
 use std::io::{self, IsTerminal};
@@ -35,10 +35,10 @@ const POLL_SECONDS: u64 = 5;
 /// The flags that say how to sign in.
 #[derive(Debug, Args)]
 pub(super) struct Way {
-    /// Sign in with a code in a browser on any device, for a machine without a browser
+    /// Sign in with a device code, for machines without a browser
     #[arg(long)]
     device_code: bool,
-    /// Port on this machine to which the issuer sends the browser back [default: 8000, else 18000]
+    /// Local port for the browser redirect [default: 8000, or 18000 if that is in use]
     #[arg(long, value_name = "PORT", conflicts_with = "device_code")]
     redirect_port: Option<u16>,
 }
@@ -58,24 +58,26 @@ impl Way {
         let (web, issuer) = (account.web()?, &account.issuer);
         let signed_in = async {
             let discovery = Discovery::of(&web, &issuer.url).await?;
-            let token_endpoint = discovery.token_endpoint.context("it gives tokens to no clients")?;
+            let token_endpoint = discovery.token_endpoint.context("the issuer has no token endpoint")?;
             if self.device_code {
                 let endpoint = discovery.device_authorization_endpoint;
-                let endpoint = endpoint.context("it has no sign-in with a code; leave out --device-code")?;
+                let endpoint =
+                    endpoint.context("the issuer does not support the device code flow; omit --device-code")?;
                 return with_code(&web, issuer, &endpoint, &token_endpoint).await;
             }
-            let endpoint = discovery.authorization_endpoint.context("it has no sign-in for browsers")?;
+            let endpoint =
+                discovery.authorization_endpoint.context("the issuer has no authorization endpoint for browsers")?;
             with_browser(&web, issuer, self.listen().await?, &endpoint, &token_endpoint).await
         };
-        let tokens = timeout(SIGN_IN_TIMEOUT, signed_in).await.context("nobody has signed in within ten minutes")?;
-        tokens.with_context(|| format!("cannot sign in at the issuer {}", issuer.name))
+        let tokens = timeout(SIGN_IN_TIMEOUT, signed_in).await.context("the sign-in timed out after ten minutes")?;
+        tokens.with_context(|| format!("cannot sign in with the issuer {}", issuer.name))
     }
 
     async fn listen(&self) -> anyhow::Result<TcpListener> {
         let ports = self.redirect_port.map_or(PORTS.to_vec(), |port| vec![port]);
         let addresses: Vec<_> = ports.iter().map(|port| (Ipv4Addr::LOCALHOST, *port).into()).collect();
         let listener = TcpListener::bind(addresses.as_slice()).await;
-        listener.with_context(|| format!("cannot listen on the ports {ports:?}; give --redirect-port or --device-code"))
+        listener.with_context(|| format!("cannot listen on the ports {ports:?}; use --redirect-port or --device-code"))
     }
 }
 
@@ -99,7 +101,7 @@ async fn with_browser(
         ("code_challenge_method", "S256"),
     ]);
     let link = format!("{endpoint}{}{query}", if endpoint.contains('?') { '&' } else { '?' });
-    note(&format!("Sign in with a browser on this machine (without one: --device-code):\n  {link}"));
+    note(&format!("Open this link in a browser on this machine to sign in (or use --device-code):\n  {link}"));
     if io::stderr().is_terminal() && has_desktop() {
         // The link is on the screen anyway.
         drop(open::that_detached(&link));
@@ -111,7 +113,7 @@ async fn with_browser(
         }
         // Only the first answer counts.
         drop(sender.try_send(answer));
-        (StatusCode::OK, "You can close this page, and go back to the terminal.")
+        (StatusCode::OK, "You can close this page and return to the terminal.")
     };
     let answer = tokio::select! {
         served = async { serve(listener, Router::new().route("/", get(come_back))).await } => {

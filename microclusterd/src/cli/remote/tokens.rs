@@ -1,4 +1,4 @@
-//! The tokens of an issuer for one remote cluster: their file, and their renewal while a command runs.
+//! Stores a remote cluster's OpenID Connect tokens, and refreshes them while a command runs.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -112,12 +112,12 @@ impl Account {
         match self.renew(&tokens).await {
             Ok(renewed) => renewed.store(dir).map(|()| renewed),
             Err(_) if Timestamp::now() < tokens.expires_at => Ok(tokens),
-            Err(error) => bail!("your sign-in at {} has ended ({}); {again}", self.issuer.name, one_line(&error)),
+            Err(error) => bail!("your session with {} has expired ({}); {again}", self.issuer.name, one_line(&error)),
         }
     }
 
     async fn renew(&self, tokens: &Tokens) -> anyhow::Result<Tokens> {
-        let refresh_token = tokens.refresh_token.as_ref().context("the issuer gave no token to renew it with")?;
+        let refresh_token = tokens.refresh_token.as_ref().context("the issuer returned no refresh token")?;
         let grant = [("grant_type", "refresh_token"), ("refresh_token", refresh_token.expose())];
         let mut renewed = Tokens::request(&self.web()?, &self.issuer, &tokens.token_endpoint, &grant).await?;
         renewed.refresh_token.get_or_insert_with(|| refresh_token.clone());
@@ -135,9 +135,10 @@ impl Tokens {
         }
         let now = Timestamp::now();
         let Granted { id_token, refresh_token } = post(web, issuer, endpoint, grant).await?;
-        let id_token = id_token.context("the issuer gives no ID token; its client must allow the scope openid")?;
+        let id_token =
+            id_token.context("the issuer returned no ID token; the client registration must allow the openid scope")?;
         let times = lifetime(&id_token).and_then(|time| now.checked_add(time / 2).zip(now.checked_add(time)));
-        let (renew_at, expires_at) = times.context("the ID token of the issuer does not say how long it is valid")?;
+        let (renew_at, expires_at) = times.context("the issuer's ID token has no valid iat and exp claims")?;
         Ok(Tokens { id_token, refresh_token, token_endpoint: endpoint.to_owned(), renew_at, expires_at })
     }
 
@@ -153,7 +154,7 @@ impl Tokens {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the issuer answers {}", printable(&self.error))?;
+        write!(f, "the issuer returned {}", printable(&self.error))?;
         self.error_description.iter().try_for_each(|description| write!(f, ": {}", printable(description)))
     }
 }
@@ -171,7 +172,7 @@ pub(super) async fn post<T: DeserializeOwned>(
         .body(form(&[fields, &[("client_id", &issuer.client_id)]].concat()).into())?;
     let answer = web.send(request, ANSWER_BYTES_MAX).await?;
     // Without the text of the parser, which may quote a token.
-    let unknown = || anyhow!("{endpoint} answers {} with something else than OAuth 2.0", answer.status());
+    let unknown = || anyhow!("{endpoint} returned {} with a body that is not an OAuth 2.0 response", answer.status());
     if answer.status().is_success() {
         return serde_json::from_slice(answer.body()).map_err(|_| unknown());
     }

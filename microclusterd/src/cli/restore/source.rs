@@ -1,4 +1,4 @@
-//! The file of a restore, as it is sent to the daemon.
+//! Prepares the source file of a restore and uploads it to the daemon.
 
 use std::fs;
 use std::io::{self, Read};
@@ -30,7 +30,7 @@ pub(in crate::cli) async fn send(client: &Client, file: &Path, users: bool) -> a
         return Ok(client.restore(Upload::new(stdin, None), users).await?);
     }
     if file.is_dir() {
-        bail!("{} is a folder: give the name of a file in it", file.display());
+        bail!("{} is a directory: specify a file in it", file.display());
     }
     let path = file.to_owned();
     // Removed when it was sent.
@@ -69,7 +69,8 @@ fn with_log(file: &Path) -> anyhow::Result<Option<NamedTempFile>> {
     let way_out = || {
         let (file, log) = (file.display(), log.display());
         format!(
-            "{log} has rows that {file} lacks; run `sqlite3 {file} 'PRAGMA wal_checkpoint(TRUNCATE)'`, and try again"
+            "{log} contains changes that are not in {file} yet; run `sqlite3 {file} 'PRAGMA wal_checkpoint(TRUNCATE)'` \
+             and try again"
         )
     };
     copy().map(Some).with_context(way_out)
@@ -115,7 +116,7 @@ impl<R: AsyncRead> AsyncRead for Upload<R> {
         self.bytes += read as u64;
         let bytes = self.bytes;
         if read == 0 && self.progress.take().is_some() {
-            tell("the members get the file …");
+            tell("distributing the file to the members …");
         }
         if let Some(progress) = &mut self.progress {
             progress.show(bytes);

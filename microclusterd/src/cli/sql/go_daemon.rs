@@ -1,5 +1,5 @@
-//! The database of a Go daemon as SQL text. The daemon's own dump fails with booleans and reals, and damages blobs, so
-//! this one has SQLite write each row.
+//! Dumps a Go daemon's database as SQL. The Go daemon's own dump fails on booleans and reals and corrupts blobs, so
+//! this module lets SQLite quote each row.
 
 use microcluster::axum::http::Method;
 use microcluster_client::{Client, Error, SqlRequest, SqlResults};

@@ -1,4 +1,4 @@
-//! What to do with a file that is no SQL text for SQLite.
+//! Error hints for input that is not valid SQLite SQL.
 
 use anyhow::{anyhow, bail};
 use microcluster_client::Error;
@@ -29,12 +29,12 @@ const MEMBER_TABLES: [&str; 2] = ["CREATE TABLE core_cluster_members", "CREATE T
 pub(super) fn refuse_files(bytes: &[u8]) -> anyhow::Result<()> {
     if bytes.starts_with(b"SQLite format 3\0") {
         bail!(
-            "this is an SQLite file, not SQL text: `microctl restore FILE` puts its tables in place of the present \
-             ones, and `sqlite3 FILE .dump | microctl sql -` adds them"
+            "this is an SQLite file, not an SQL script: `microctl restore FILE` replaces the current tables with its \
+             tables, and `sqlite3 FILE .dump | microctl sql -` adds them"
         );
     }
     if COMPRESSED.iter().any(|begin| bytes.starts_with(begin)) {
-        bail!("this is a compressed file: unpack it first, for example with `gunzip -c FILE | microctl sql -`");
+        bail!("this is a compressed file: decompress it first, for example with `gunzip -c FILE | microctl sql -`");
     }
     Ok(())
 }
@@ -49,16 +49,19 @@ pub(super) fn explain(error: Error, text: &str) -> anyhow::Error {
 
 fn cause(text: &str) -> Option<String> {
     if let Some((line, name)) = odd_space(text) {
-        return Some(format!("line {line} has {name}, as copied from a web page: write an ordinary one"));
+        return Some(format!(
+            "line {line} has {name}, perhaps copied from a web page: replace it with a regular space"
+        ));
     }
     let has = |word: &&str| text.contains(*word);
     if MEMBER_TABLES.iter().any(has) {
         return Some(
-            "this is the dump of a whole cluster: `microctl restore FILE` takes the product's tables".to_owned(),
+            "this is a dump of a whole cluster: use `microctl restore FILE` to restore the application's tables"
+                .to_owned(),
         );
     }
     if let Some((database, _)) = DATABASES.iter().find(|(_, words)| words.iter().any(has)) {
-        return Some(format!("this looks like SQL of {database}: convert it to that of SQLite first"));
+        return Some(format!("this looks like {database} SQL: convert it to SQLite's dialect first"));
     }
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let (first, second) = (lines.next()?, lines.next()?);

@@ -1,8 +1,8 @@
-//! `microctl sql --import FILE TABLE`: adds the rows of a CSV file to a table, and creates the table if it is missing.
+//! `microctl sql --import FILE TABLE`: imports a CSV file into a table, and creates the table if needed.
 //!
-//! The file is read twice. The first time, `survey` checks all of it and finds the types of the columns, so that a
-//! wrong cell is reported before anything is written. The second time, `statements` turns it into SQL text with the
-//! same lines. So the errors of the daemon name the lines of the file, and a long file is loaded like a long SQL text.
+//! The file is read in two passes. `survey` validates it and infers the column types, so an invalid value is reported
+//! before anything is written. `statements` then converts it to an SQL script with the same line numbers. The daemon's
+//! errors therefore refer to lines of the CSV file, and a large file is loaded like a large script.
 
 mod statements;
 mod survey;
@@ -28,13 +28,13 @@ use survey::{Column, Survey};
 /// How to read a file whose form is not clear.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(super) struct Csv {
-    /// With `--import`: the character between two cells, if the first line does not show it; `tab` for a tab
+    /// With `--import`: the field separator, or `tab` [default: detected from the first line]
     #[arg(long, value_name = "CHARACTER", value_parser = separator)]
     separator: Option<u8>,
-    /// With `--import`: the first line is a row, and does not name the columns
+    /// With `--import`: treat the first line as data instead of column names
     #[arg(long)]
     no_header: bool,
-    /// With `--import`: an empty cell is an empty text, and not NULL
+    /// With `--import`: import empty fields as empty strings instead of NULL
     #[arg(long)]
     empty_text: bool,
 }
@@ -43,7 +43,7 @@ fn separator(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),
         [character] if character.is_ascii_punctuation() || *character == b'\t' => Ok(*character),
-        _ => Err("give one character, such as `;`, or `tab`".to_owned()),
+        _ => Err("expected one character, such as `;`, or `tab`".to_owned()),
     }
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn import(
         note(&format!("Creating the table {table} with {}", columns.join(", ")));
     }
     if survey.empty_rows > 0 {
-        note(&format!("Leaving out {} rows without any value", survey.empty_rows));
+        note(&format!("Skipping {} empty rows", survey.empty_rows));
     }
     file.rewind()?;
     let mut text = Vec::new();
@@ -80,7 +80,7 @@ pub(super) async fn import(
     let results = sent.map_err(|error| {
         let message = error.to_string();
         match place(&message) {
-            Some((line, message)) => anyhow!("line {line}: {message}; nothing of the file was imported"),
+            Some((line, message)) => anyhow!("line {line}: {message}; nothing was imported"),
             None => error.into(),
         }
     })?;
@@ -112,7 +112,7 @@ async fn columns(client: &Client, table: &str) -> anyhow::Result<Option<Vec<Colu
     let columns = rows.iter().filter(|row| row[2] == 0).map(|row| Column { name: text(&row[0]), kind: text(&row[1]) });
     let columns: Vec<Column> = columns.collect();
     if columns.is_empty() {
-        Err(Usage::new(format!("{table} has no columns that can be written")).into())
+        Err(Usage::new(format!("{table} has no writable columns")).into())
     } else {
         Ok(Some(columns))
     }

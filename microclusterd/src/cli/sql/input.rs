@@ -1,4 +1,4 @@
-//! Standard input as UTF-8, also from files with a byte-order mark or in UTF-16.
+//! Decodes input to UTF-8. Handles byte-order marks and UTF-16.
 
 use std::io::{self, Read};
 
@@ -67,7 +67,10 @@ impl<R: Read> Input<R> {
 }
 
 fn not_utf16() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "the text begins as UTF-16, but has other bytes later; save it as UTF-8")
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        "the input starts as UTF-16 but contains invalid bytes; save it as UTF-8",
+    )
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `microctl sql -`: runs a text from standard input, as one transaction or, if the text is long, in pieces.
+//! `microctl sql -`: runs a script from standard input, as one transaction or, if it is large, in chunks.
 
 use std::io::{self, Read};
 use std::time::{Duration, Instant};
@@ -70,7 +70,7 @@ impl Load {
             Err(error) if error.code() == Some(400) => false,
             Err(error) => return Err(error.into()),
         };
-        tell("Each piece of about 1 MiB is a transaction of its own.");
+        tell("Loading in chunks of about 1 MiB, one transaction each.");
         Ok(Load {
             client,
             form,
@@ -140,15 +140,15 @@ impl Load {
         let (first, last) = (piece.first_line(), piece.last_line());
         if error.outcome_unknown() && last < self.next_line {
             return anyhow!(
-                "{error}: all rows of the text are loaded, and its virtual tables may be; if they are missing, load the \
-                 text again with --from-line {}",
+                "{error}: all rows were loaded, but the virtual tables may not have been; if they are missing, load \
+                 the script again with --from-line {}",
                 self.next_line
             );
         }
         if error.outcome_unknown() {
             return anyhow!(
-                "{error}: the lines before line {first} are loaded, and lines {first} to {last} may be; look for their \
-                 rows, then continue with --from-line {first} or --from-line {}",
+                "{error}: the lines before line {first} are loaded, and lines {first} to {last} may be; check whether \
+                 their rows exist, then continue with --from-line {first} or --from-line {}",
                 last + 1
             );
         }
@@ -165,9 +165,9 @@ impl Load {
     fn next_step(&self) -> String {
         let next = self.next_line;
         if next <= self.from_line {
-            return "nothing of the text was run".to_owned();
+            return "nothing was loaded".to_owned();
         }
-        format!("the lines before line {next} are loaded; correct the text and load it again with --from-line {next}")
+        format!("the lines before line {next} are loaded; fix the input and resume with --from-line {next}")
     }
 }
 
@@ -198,7 +198,7 @@ async fn check_foreign_keys(client: &Client) -> anyhow::Result<()> {
     let sql = "SELECT \"table\", rowid, parent FROM pragma_foreign_key_check LIMIT 4";
     let answer = client.sql(&SqlRequest::new(sql)).await;
     let answer = answer
-        .context("the whole text is loaded, but its foreign keys are not checked; run PRAGMA foreign_key_check")?;
+        .context("the script was loaded, but its foreign keys could not be checked; run PRAGMA foreign_key_check")?;
     let rows: Vec<_> = answer.into_iter().flat_map(|result| result.rows.unwrap_or_default()).collect();
     if rows.is_empty() {
         return Ok(());
@@ -210,9 +210,7 @@ async fn check_foreign_keys(client: &Client) -> anyhow::Result<()> {
     });
     let orphans = orphans.collect::<Vec<_>>().join(", ");
     let more = if rows.len() > ORPHANS_SHOWN { " and others" } else { "" };
-    bail!(
-        "the whole text is loaded, but rows refer to missing rows: {orphans}{more}; PRAGMA foreign_key_check lists them"
-    )
+    bail!("the script was loaded, but it violates foreign keys: {orphans}{more}; PRAGMA foreign_key_check lists them")
 }
 
 /// Reads on a thread that may block.

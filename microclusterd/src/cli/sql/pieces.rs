@@ -1,4 +1,4 @@
-//! Splits a text that is too long for one transaction into pieces, each a transaction of its own.
+//! Splits a script that is too large for one transaction into chunks, each of which runs as a transaction.
 
 use anyhow::bail;
 use microcluster_client::sql::{Span, Splitter};
@@ -44,7 +44,7 @@ pub(super) struct Piece {
 }
 
 impl Pieces {
-    const LATER: &str = "only when all members of the cluster have this version";
+    const LATER: &str = "only when all members of the cluster run this version";
 
     /// At the beginning of a text. The pieces leave out the statements before `from_line`.
     pub fn new(from_line: usize, has_settings: bool) -> Self {
@@ -95,7 +95,7 @@ impl Pieces {
             && self.splitter.position() - start > REQUEST_BYTES_MAX
         {
             bail!(
-                "line {line}: the statement that begins here is longer than 16 MiB; is a quote or a semicolon missing?"
+                "line {line}: the statement that starts here is longer than 16 MiB; is a quote or a semicolon missing?"
             );
         }
         if !self.is_ended {
@@ -119,11 +119,11 @@ impl Pieces {
             // Left out, because each piece is a transaction of its own.
             Kind::Transaction => return Ok(None),
             Kind::Rollback => bail!(
-                "line {line}: the text ends with ROLLBACK, because the program that wrote it met an error; rows may be \
+                "line {line}: the script ends with ROLLBACK, because the tool that wrote it hit an error; rows may be \
                  missing"
             ),
             Kind::Schema if !self.has_settings => {
-                bail!("line {line}: virtual tables of a dump can be loaded {}", Self::LATER)
+                bail!("line {line}: virtual tables in a dump can be loaded {}", Self::LATER)
             }
             Kind::Schema => {
                 if self.schema.text.is_empty() {
@@ -131,7 +131,7 @@ impl Pieces {
                 }
                 self.schema.add(text, line);
                 if self.schema.text.len() > REQUEST_BYTES_MAX {
-                    bail!("line {line}: more than 16 MiB of statements write the schema itself");
+                    bail!("line {line}: more than 16 MiB of statements write directly to sqlite_schema");
                 }
                 return Ok(None);
             }
@@ -158,7 +158,7 @@ impl Pieces {
         let is_new_line = line > self.piece.last;
         let is_too_long = length > 0 && length + text.len() > REQUEST_BYTES_MAX;
         if is_too_long && !is_new_line {
-            bail!("line {line}: more than 16 MiB of statements on one line; put each on a line of its own");
+            bail!("line {line}: more than 16 MiB of statements on one line; put each on its own line");
         }
         let full = (is_too_long || length >= PIECE_BYTES && is_new_line).then(|| std::mem::take(&mut self.piece));
         if self.piece.text.is_empty() && self.has_settings {

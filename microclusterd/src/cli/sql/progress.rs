@@ -1,4 +1,4 @@
-//! The progress of a long load, for a person at a terminal.
+//! Shows the progress of a large load on the terminal.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};

@@ -1,4 +1,4 @@
-//! The interactive prompt of `microctl sql`, with a history.
+//! The interactive `microctl sql` prompt, with history.
 
 use std::env;
 use std::fs;

@@ -1,4 +1,4 @@
-//! What `microctl` must know about a statement before it sends that to the daemon.
+//! Classifies and validates SQL statements before they are sent to the daemon.
 
 use std::fmt;
 use std::str::Utf8Error;
@@ -91,13 +91,13 @@ fn words(statement: &str) -> impl Iterator<Item = String> {
 pub(super) fn refuse_invalid(statement: &str, line: usize) -> anyhow::Result<()> {
     if statement.starts_with('.') {
         let command = statement.split_whitespace().next().unwrap_or_default();
-        bail!("line {line}: {command} is a command of the program sqlite3, not SQL; leave the line out");
+        bail!("line {line}: {command} is a command of the sqlite3 shell, not SQL; remove the line");
     }
     if let Some(at) = statement.find('\0') {
         let line = line + statement[..at].matches('\n').count();
         bail!(
-            "line {line}: a NUL byte in a statement, where SQLite stops reading; write char(0) instead, or save the \
-             text as UTF-8"
+            "line {line}: a NUL byte in a statement would make SQLite stop reading; use char(0) instead, or save the \
+             file as UTF-8"
         );
     }
     Ok(())
@@ -111,7 +111,7 @@ pub(super) fn refuse_invalid_in(text: &str) -> anyhow::Result<()> {
 /// The error for bytes that are not UTF-8. `line` is that of the first byte.
 pub(super) fn not_utf8(bytes: &[u8], line: usize, error: Utf8Error) -> anyhow::Error {
     let line = line + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
-    anyhow!("line {line}: the text is not UTF-8; convert it, for example with iconv -f WINDOWS-1252 -t UTF-8")
+    anyhow!("line {line}: the input is not UTF-8; convert it, for example with iconv -f WINDOWS-1252 -t UTF-8")
 }
 
 #[cfg(test)]
@@ -170,8 +170,7 @@ mod tests {
     fn refusals_name_the_line() {
         let refused = |text: &str| refuse_invalid_in(text).map_err(|error| error.to_string()).err().unwrap_or_default();
         assert!(
-            refused("SELECT 1;\n\n.mode csv\nSELECT 2;")
-                .starts_with("line 3: .mode is a command of the program sqlite3")
+            refused("SELECT 1;\n\n.mode csv\nSELECT 2;").starts_with("line 3: .mode is a command of the sqlite3 shell")
         );
         assert!(refused("SELECT 1;\nSELECT\n'\0';").starts_with("line 3: a NUL byte"));
         assert_eq!(refused("SELECT .5;\n\0\n-- .mode\n"), "");

@@ -1,4 +1,4 @@
-//! All that a member says of itself, for `microctl status -f`.
+//! The detailed member status for `microctl status --details` and `-f`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What can be wrong with a cluster, each with the next step. `doc/troubleshooting.md` explains every sentence.
+//! The problems that `status` reports, each with its remedy. `doc/troubleshooting.md` explains every message.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -124,75 +124,100 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Problem::NoQuorum { silent } if silent.is_empty() => {
-                f.write_str("This member reaches no majority of the voters. Look at the other members and the network.")
+            Problem::NoQuorum { silent } if silent.is_empty() => f.write_str(
+                "This member cannot reach a majority of the voters. Check the other members and the network.",
+            ),
+            Problem::NoQuorum { silent } => write!(f, "Too few voters are reachable. Start the daemons on: {silent}"),
+            Problem::NoRoom { full } => write!(f, "Too many disks are full. Free disk space on: {full}"),
+            Problem::NoneServes => f.write_str("All reachable members are waiting for the upgrade."),
+            Problem::Waits => {
+                f.write_str("This member serves no requests until the upgrade completes. Use another member.")
             }
-            Problem::NoQuorum { silent } => write!(f, "Too few voters answer. Start the daemons of: {silent}"),
-            Problem::NoRoom { full } => write!(f, "Too few disks have room. Make room on those of: {full}"),
-            Problem::NoneServes => f.write_str("All members that answer wait for the upgrade."),
-            Problem::Waits => f.write_str("This member does not serve until the upgrade is done. Use another one."),
-            Problem::NotStarted => f.write_str("This member has not started yet. Its log says what it waits for."),
+            Problem::NotStarted => f.write_str("This member is still starting. Its log shows what it is waiting for."),
             Problem::Silent { member } => write!(
                 f,
-                "{member} does not answer. Start it. If it is gone for good: microctl cluster remove {member} --force"
+                "{member} is unreachable. Start it, or if it is permanently lost, run: microctl cluster remove \
+                 {member} --force"
             ),
             Problem::SilentInUpgrade { member } => {
-                write!(f, "{member} does not answer. Start it with the new version.")
+                write!(f, "{member} is unreachable. Start it with the new version.")
             }
             Problem::NotTrusted { member } => {
-                write!(f, "{member} does not trust this member. Look at its log.")
+                write!(f, "{member} does not trust this member. Check its log.")
             }
             Problem::OtherDaemon { member } => {
-                write!(f, "Another daemon has the address of {member}. Run there: microctl cluster readdress IP:PORT")
+                write!(
+                    f,
+                    "Another daemon is using the address of {member}. Run there: microctl cluster readdress IP:PORT"
+                )
             }
             Problem::DiskFull { member } => {
-                write!(f, "The disk of {member} is full, so it takes no writes. Make room on it.")
+                write!(f, "The disk of {member} is full, so it cannot accept writes. Free some disk space.")
             }
             Problem::DiskNearlyFull { member, free } => {
-                write!(f, "The disk of {member} is nearly full: {free} left. Make room on it.")
+                write!(f, "The disk of {member} is nearly full: {free} left. Free some disk space.")
             }
-            Problem::Upgrade { waits } => write!(f, "An upgrade {waits}. See the next step: microctl cluster upgrade"),
+            Problem::Upgrade { waits } => {
+                write!(f, "The upgrade {waits}. For the next step, run: microctl cluster upgrade")
+            }
             Problem::FewVoters { voters } => {
-                write!(f, "Only {voters} of the members vote. Run: microctl cluster settings --voters 3")
+                write!(
+                    f,
+                    "The cluster has too few voters ({voters}) to tolerate a failure. Run: microctl cluster settings \
+                     --voters 3"
+                )
             }
             Problem::Behind { entries } => {
-                write!(f, "This member has yet to apply {entries} log entries. Wait, and look at its disk.")
+                write!(f, "This member is {entries} log entries behind. Wait for it to catch up, and check its disk.")
             }
-            Problem::Check { name, reason } => write!(f, "The check {name} fails: {reason}"),
-            Problem::Job { name, reason } => write!(f, "The job {name} fails: {reason}"),
+            Problem::Check { name, reason } => write!(f, "The health check {name} is failing: {reason}"),
+            Problem::Job { name, reason } => write!(f, "The job {name} is failing: {reason}"),
             Problem::Certificate { name, days: Some(days) } => {
-                write!(f, "The certificate {name} ends in {days} days. Replace it: microctl certificates --help")
+                write!(
+                    f,
+                    "The certificate {name} expires in {days} days. To replace it, see: microctl certificates --help"
+                )
             }
             Problem::Certificate { name, days: None } => {
-                write!(f, "The certificate {name} has ended. Replace it: microctl certificates --help")
+                write!(f, "The certificate {name} has expired. To replace it, see: microctl certificates --help")
             }
             Problem::Access { users } => {
-                write!(f, "The access of {users} ends soon, or has ended. Give a new one: microctl users --help")
+                write!(
+                    f,
+                    "The credentials of {users} expire soon or have expired. To issue new ones, see: microctl users \
+                     --help"
+                )
             }
-            Problem::Backup { member, reason } => write!(f, "The backups of {member} fail: {reason}"),
-            Problem::Bucket { reason } => write!(f, "The backups to S3 fail: {reason}"),
+            Problem::Backup { member, reason } => write!(f, "Backups on {member} are failing: {reason}"),
+            Problem::Bucket { reason } => write!(f, "Backups to S3 are failing: {reason}"),
             Problem::Gap { since, until } => write!(
                 f,
-                "The log in S3 has a gap: no moment between {since} and {until} can be restored. Later ones can."
+                "The log in S3 has a gap: point-in-time recovery is not possible between {since} and {until}. Later \
+                 times are not affected."
             ),
             Problem::Issuer { name, reason } => {
-                write!(f, "The users of the issuer {name} cannot sign in anew: {reason}")
+                write!(f, "New sign-ins with the issuer {name} are failing: {reason}")
             }
             Problem::DiskHangs { member } => {
-                write!(f, "{member} answers, but its disk stores nothing. Repair the disk, and start the daemon again.")
+                write!(
+                    f,
+                    "{member} is reachable, but its disk is unresponsive. Repair the disk and restart the daemon."
+                )
             }
             Problem::NotReached { by, address } => write!(
                 f,
-                "{by} cannot reach this member at {address}, but it reaches them. If this machine has another address \
-                 now: microctl cluster readdress IP:PORT. Otherwise look at its firewall."
+                "{by} cannot reach this member at {address}, although it can reach them. If this machine's address has \
+                 changed, run: microctl cluster readdress IP:PORT. Otherwise check its firewall."
             ),
             Problem::OneWay { member } => write!(
                 f,
-                "{member} reaches this member, but does not answer at its address. Look at the address and the firewall \
-                 of {member}. It needs no removal."
+                "{member} can reach this member but is unreachable at its own address. Check the address and firewall \
+                 of {member}. You do not need to remove it."
             ),
-            Problem::ClosedServer { name, reason } => write!(f, "The server {name} is closed: {reason}"),
-            Problem::Clock { member } => write!(f, "The clock of {member} is wrong. Run a time service there."),
+            Problem::ClosedServer { name, reason } => write!(f, "The server {name} is not listening: {reason}"),
+            Problem::Clock { member } => {
+                write!(f, "The clock of {member} is out of sync. Enable time synchronization (NTP) there.")
+            }
         }
     }
 }
@@ -305,7 +330,7 @@ pub(in crate::cli) fn of(
     }
     let others = samples.iter().filter(|(name, sample)| **name != status.name && sample.backup_failed > 0.0);
     problems.extend(others.map(|(name, _)| {
-        let reason = format!("`microctl status` on {name} says why");
+        let reason = format!("run `microctl status` on {name} for the cause");
         Problem::Backup { member: name.to_string(), reason }
     }));
     problems.extend(of_bucket(report, samples, now));
@@ -336,7 +361,7 @@ fn upgrade_in(members: &[MemberReport]) -> Option<String> {
 fn of_bucket(report: &DaemonReport, samples: &BTreeMap<Name, Sample>, now: Timestamp) -> Vec<Problem> {
     let Some(bucket) = &report.bucket else {
         let failed = samples.iter().find(|(_, sample)| sample.bucket_failed > 0.0);
-        let reason = failed.map(|(name, _)| format!("`microctl status` on {name} says why"));
+        let reason = failed.map(|(name, _)| format!("run `microctl status` on {name} for the cause"));
         return reason.map(|reason| Problem::Bucket { reason }).into_iter().collect();
     };
     let gap = bucket.gap.iter().filter(|gap| now.since(gap.until).is_none_or(|age| age < GAP_TOLD_FOR));
@@ -437,7 +462,7 @@ mod tests {
         assert_eq!(problem(0.0, 0.0, 0), None, "an earlier version");
         assert!(problem(4e9, 100e9, 0).unwrap().contains("nearly full: 4.0 GB left"));
         assert!(problem(900e6, 10e9, 0).unwrap().contains("900 MB left"));
-        assert!(problem(70e6, 10e9, 1).unwrap().contains("takes no writes"));
+        assert!(problem(70e6, 10e9, 1).unwrap().contains("cannot accept writes"));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! A log file that can be opened again after a log rotation.
+//! A log file that can be reopened after log rotation.
 
 use std::fs::{File, OpenOptions};
 use std::io;

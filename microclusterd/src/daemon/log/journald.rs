@@ -1,4 +1,4 @@
-//! Lines for journald: each begins with its priority, also those of a longer message, and the time is journald's.
+//! The journald log format: every line of a message starts with its priority, and journald adds the timestamp.
 
 use std::fmt;
 

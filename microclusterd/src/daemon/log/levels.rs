@@ -1,4 +1,4 @@
-//! The levels of the log, which can change while the daemon runs.
+//! Log level filters that can be changed at run time.
 
 use std::sync::Arc;
 
@@ -26,11 +26,8 @@ pub(super) struct Levels {
 
 impl Levels {
     pub fn parse(text: &str) -> anyhow::Result<Levels> {
-        let invalid = || {
-            format!(
-                "the levels of the log are {text:?}; give levels such as `info` or `microcluster=debug,openraft=off`"
-            )
-        };
+        let invalid =
+            || format!("invalid log levels {text:?}; use levels such as `info` or `microcluster=debug,openraft=off`");
         // `Targets` would read a span as the name of a target.
         anyhow::ensure!(!text.contains(['[', '{']), "{}; spans are not supported", invalid());
         Ok(Levels { targets: text.parse().with_context(invalid)?, text: text.to_owned() })
@@ -73,8 +70,8 @@ fn refuse_bare_targets(text: &str) -> Result<(), String> {
     let is_bare = |part: &&str| !part.is_empty() && !part.contains('=') && part.parse::<LevelFilter>().is_err();
     match text.split(',').map(str::trim).find(is_bare) {
         Some(part) => Err(format!(
-            "{part:?} is no level: give off, error, warn, info, debug or trace, or such a level for a \
-                target, as in `microcluster=debug`"
+            "{part:?} is not a log level: use off, error, warn, info, debug or trace, optionally for one target, as in \
+             `microcluster=debug`"
         )),
         None => Ok(()),
     }

@@ -1,4 +1,4 @@
-// Line charts: a line for each member, with the values at the place of the pointer.
+// Line charts with one line per member and a readout at the pointer.
 import { el, short } from "./dom.js";
 
 const SVG = "http://www.w3.org/2000/svg";

@@ -1,4 +1,4 @@
-// Tables and queries.
+// The Data page: tables and SQL queries.
 import { confirm, inspect } from "./dialog.js";
 import { ask, button, counted, el, failure, note, short } from "./dom.js";
 
@@ -25,13 +25,13 @@ export async function open(content) {
     el("div", { class: "columns" },
       el("section", { class: "tables", "aria-label": "Tables" },
         el("h2", {}, "Tables"),
-        tables.product.length ? choices(tables.product) : note("The product has no tables."),
-        el("details", {}, el("summary", {}, "Of the cluster itself"), choices(tables.cluster))),
+        tables.product.length ? choices(tables.product) : note("The application has no tables."),
+        el("details", {}, el("summary", {}, "System tables"), choices(tables.cluster))),
       el("section", { "aria-label": "Query" },
         el("label", { for: "query" }, "Query"),
         text,
         el("div", { class: "run" },
-          button("Run", () => start(text.value), "primary"), note("Ctrl-Enter. Writes ask first.")),
+          button("Run", () => start(text.value), "primary"), note("Ctrl-Enter. Writes need confirmation.")),
         results)));
 }
 
@@ -53,7 +53,7 @@ async function run(query, results, start) {
     const count = outcome.asks.statements;
     confirm({
       title: count === 1 ? "Run a statement that may write?" : `Run ${count} statements that may write?`,
-      text: "It changes the database of all members. All statements of a text are one transaction.",
+      text: "This changes the database on all members. The statements run as one transaction.",
       fields: [el("pre", {}, query)],
       action: "Run",
       danger: true,
@@ -78,7 +78,7 @@ function answer({ results, milliseconds }, query, start) {
     return el("div", {},
       el("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "Result" },
         el("table", {}, el("thead", {}, el("tr", {}, head)), el("tbody", {}, body))),
-      note(left_out ? `The first ${rows.length} rows, of ${rows.length + left_out}.` : counted(rows.length, "row")));
+      note(left_out ? `The first ${rows.length} of ${rows.length + left_out} rows.` : counted(rows.length, "row")));
   });
   return [...parts, el("div", { class: "run" }, more(results, query, start), note(`${short(milliseconds)} ms`))];
 }

@@ -1,4 +1,4 @@
-// Questions before a change, and what a change has made.
+// Confirmation and result dialogs.
 import { button, el, failure } from "./dom.js";
 
 /** What had the focus before the first dialog. */

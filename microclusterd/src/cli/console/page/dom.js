@@ -1,4 +1,4 @@
-// Elements, requests and texts, for all pages.
+// DOM, request and formatting helpers for all pages.
 
 /** Makes an element. Properties whose values are functions become listeners, `null` and `false` are left out. */
 export function el(name, properties = {}, ...children) {
@@ -46,7 +46,7 @@ export async function ask(path, { method = "GET", body } = {}) {
   try {
     answer = await fetch(`data/${path}`, options);
   } catch {
-    throw new Error("microctl console has ended. Start it again, and open its new link.");
+    throw new Error("microctl console has stopped. Start it again and open the new link.");
   }
   const text = await answer.text();
   const isJson = answer.headers.get("Content-Type")?.startsWith("application/json");

@@ -1,4 +1,4 @@
-// What happened to the cluster.
+// The Events page.
 import { el, note, time } from "./dom.js";
 
 const KINDS = {
@@ -10,13 +10,13 @@ const KINDS = {
 };
 
 export function live({ events }) {
-  const hint = "The newest first. The leader notes a silence and its end with its heartbeats, so some seconds late.";
+  const hint = "Newest first. Heartbeats detect when a member goes down or returns, so those events lag by seconds.";
   return [el("h1", {}, "Events"), note(hint), list(events)];
 }
 
 /** Events, the newest first. */
 export function list(events) {
-  if (events.length === 0) return note("Nothing has happened yet.");
+  if (events.length === 0) return note("No events yet.");
   const item = ({ at, kind, text }) => el("li", { class: KINDS[kind] ?? null }, time(at), el("span", {}, text));
   return el("ol", { class: "events" }, events.toReversed().map(item));
 }

@@ -1,4 +1,4 @@
-// The jobs of the product.
+// The Jobs page.
 import { el, note, table, time } from "./dom.js";
 
 export function live({ cluster, error: silence }) {
@@ -6,14 +6,15 @@ export function live({ cluster, error: silence }) {
   const state = ({ error, running_since, failing_since }) => {
     const word = (text, kind = "") => el("span", { class: `state ${kind}` }, text);
     if (silence) return word("unknown");
-    if (error) return el("span", {}, word("fails", "bad"), " since ", time(failing_since), `: ${error}`);
-    if (running_since) return el("span", {}, word("runs", "good"), " since ", time(running_since));
-    return word("waits");
+    if (error) return el("span", {}, word("failing", "bad"), " since ", time(failing_since), `: ${error}`);
+    if (running_since) return el("span", {}, word("running", "good"), " since ", time(running_since));
+    return word("waiting");
   };
   const row = ([name, job]) => [name, job.member ?? "–", state(job), job.ended_at ? time(job.ended_at) : "–"];
   return [
     el("h1", {}, "Jobs"),
-    note("One member runs each job. A job that fails runs again by itself."),
-    jobs.length ? table(["Job", "Member", "State", "Last end"], jobs.map(row)) : note("This product has no jobs."),
+    note("Each job runs on one member. A failed job is retried automatically."),
+    jobs.length ? table(["Job", "Member", "State", "Last finished"], jobs.map(row))
+      : note("This application has no jobs."),
   ];
 }

@@ -1,4 +1,4 @@
-// Asks for news every second, and shows the page that the address names.
+// Polls for updates every second, and shows the page that the URL fragment selects.
 import * as data from "./data.js";
 import { ask, failure, show } from "./dom.js";
 import * as events from "./events.js";
@@ -25,7 +25,7 @@ function redraw() {
   if (!page.live || !(seen.cluster || seen.error)) return;
   // What a member has said earlier may be wrong by now. The overview says so itself.
   const isStale = seen.error && page !== overview;
-  const warning = isStale ? [failure(new Error(`No member answers, so this page is out of date: ${seen.error}`))] : [];
+  const warning = isStale ? [failure(new Error(`No member responds, so this page is stale: ${seen.error}`))] : [];
   show(content, warning, page.live(seen, redraw));
 }
 
@@ -60,14 +60,14 @@ async function look() {
   const { cluster } = seen;
   const isFine = cluster?.problems.length === 0;
   state.className = seen.error || (cluster && !cluster.takes_writes) ? "bad" : isFine ? "good" : cluster ? "warning" : "";
-  const text = seen.error ? "No answer" : !cluster ? "Connecting…" : isFine ? "Fine"
-    : cluster.takes_writes ? "Needs attention" : "Takes no writes";
+  const text = seen.error ? "No response" : !cluster ? "Connecting…" : isFine ? "Healthy"
+    : cluster.takes_writes ? "Needs attention" : "Not accepting writes";
   if (state.textContent !== text) state.textContent = text;
   if (cluster) {
-    const name = cluster.name ?? "Cluster without a name";
+    const name = cluster.name ?? "Unnamed cluster";
     title.textContent = name;
-    title.title = cluster.name ? "" : "Give it one: microctl cluster settings --name NAME";
-    contact.textContent = seen.error ? "" : `through ${cluster.contact}`;
+    title.title = cluster.name ? "" : "To name it: microctl cluster settings --name NAME";
+    contact.textContent = seen.error ? "" : `via ${cluster.contact}`;
     document.title = `${isFine && !seen.error ? "" : "⚠ "}${name} – microcluster`;
   }
   redraw();

@@ -1,9 +1,9 @@
-// The members, and their changes.
+// The Members page.
 import { colour } from "./chart.js";
 import { checkbox, confirm, field, reveal } from "./dialog.js";
 import { ask, button, bytes, el, short, table } from "./dom.js";
 
-const COLUMNS = ["Member", "Role", "Status", { title: "Behind", number: true }, { title: "Processor", number: true },
+const COLUMNS = ["Member", "Role", "Status", { title: "Lag", number: true }, { title: "CPU", number: true },
   { title: "Memory", number: true }, { title: "Free disk", number: true }, "Address", ""];
 
 export function live({ cluster, error }) {
@@ -36,9 +36,9 @@ const label = ([key, value]) => el("span", { class: "label" }, `${key}=${value}`
 function add() {
   confirm({
     title: "Add a member",
-    text: "This makes a join token. It works once, within three hours.",
+    text: "This creates a single-use join token that is valid for three hours.",
     fields: [field("name", "Name of the new member", { required: true })],
-    action: "Make a token",
+    action: "Create token",
     change: async ({ name }) => {
       const { command } = await ask("tokens", { method: "POST", body: { name } });
       reveal(`Join ${name}`, "Run this on the new machine, with its own state directory and address:", command);
@@ -49,8 +49,8 @@ function add() {
 function remove(name, cluster) {
   confirm({
     title: cluster ? `Remove ${name} from ${cluster}?` : `Remove ${name}?`,
-    text: `${name} leaves the cluster, and keeps its data in database.removed.`,
-    fields: [checkbox("force", "It is gone for good: remove it without its answer")],
+    text: `${name} will leave the cluster and keep its data in database.removed.`,
+    fields: [checkbox("force", "Force: remove it even if it is unreachable")],
     action: "Remove",
     danger: true,
     change: ({ force }) => ask(`members/${name}?force=${force === "on"}`, { method: "DELETE" }),

@@ -1,4 +1,4 @@
-// The objects of the API server, to read.
+// The Objects page: a read-only view of Kubernetes objects.
 import { inspect } from "./dialog.js";
 import { ask, button, el, note, table, time } from "./dom.js";
 

@@ -1,4 +1,4 @@
-// Whether the cluster is fine, and its graphs.
+// The Overview page: cluster health and graphs.
 import { chart } from "./chart.js";
 import { el, short } from "./dom.js";
 import { list } from "./events.js";
@@ -7,7 +7,7 @@ const EVENTS = 6;
 
 export function live(seen, redraw) {
   const { cluster, error, moments, now } = seen;
-  if (!cluster) return [verdict("No answer:", [error], "bad")];
+  if (!cluster) return [verdict("No response:", [error], "bad")];
   const { members, problems, headline, takes_writes } = cluster;
   const online = members.filter((member) => member.is_online).length;
   const leader = members.find((member) => member.leads);
@@ -20,20 +20,20 @@ export function live(seen, redraw) {
   const elections = seen.events.filter(({ kind }) => kind === "leader").map(({ at }) => Date.parse(at));
   const common = { moments, now, redraw, elections, series: each };
   return [
-    error ? verdict("No answer:", [error], "bad")
+    error ? verdict("No response:", [error], "bad")
       : verdict(headline, problems, problems.length === 0 ? "good" : takes_writes ? "warning" : "bad"),
     el("dl", { class: "tiles" },
       tile("Members online", error ? "–" : `${online} of ${members.length}`),
       tile("Leader", error ? "–" : leader?.name ?? "none"),
-      tile("Writes a second", newest.length ? short(Math.max(...rates("entries"))) : "–"),
-      tile("Requests a second", newest.length ? short(rates("requests").reduce((sum, rate) => sum + rate, 0)) : "–")),
+      tile("Writes per second", newest.length ? short(Math.max(...rates("entries"))) : "–"),
+      tile("Requests per second", newest.length ? short(rates("requests").reduce((sum, rate) => sum + rate, 0)) : "–")),
     el("section", { class: "charts", "aria-label": "Graphs" },
-      chart({ ...common, title: "Writes a second", unit: "", series: all, value: most("entries"), least: 10 }),
-      chart({ ...common, title: "Requests a second", unit: "", value: (figures) => figures.requests, least: 10 }),
-      chart({ ...common, title: "Mean time of a request", unit: " ms", value: (figures) => figures.request_ms }),
-      chart({ ...common, title: "Mean time of a sync to disk", unit: " ms", value: (figures) => figures.sync_ms }),
-      chart({ ...common, title: "Log entries behind", unit: "", value: (figures) => figures.lag, least: 10 }),
-      chart({ ...common, title: "Processor", unit: "%", value: (figures) => figures.processor * 100, least: 10 })),
+      chart({ ...common, title: "Writes per second", unit: "", series: all, value: most("entries"), least: 10 }),
+      chart({ ...common, title: "Requests per second", unit: "", value: (figures) => figures.requests, least: 10 }),
+      chart({ ...common, title: "Mean request latency", unit: " ms", value: (figures) => figures.request_ms }),
+      chart({ ...common, title: "Mean disk sync latency", unit: " ms", value: (figures) => figures.sync_ms }),
+      chart({ ...common, title: "Replication lag (entries)", unit: "", value: (figures) => figures.lag, least: 10 }),
+      chart({ ...common, title: "CPU", unit: "%", value: (figures) => figures.processor * 100, least: 10 })),
     el("section", {},
       el("h2", {}, "Latest events"),
       list(seen.events.slice(-EVENTS)),

@@ -1,4 +1,4 @@
-// People and programs that are no members, with their credentials.
+// The Users page: users and their credentials.
 import { checkbox, confirm, field, reveal } from "./dialog.js";
 import { ask, button, day, el, note, table } from "./dom.js";
 
@@ -16,7 +16,7 @@ export async function open(content) {
   ];
   content.replaceChildren(
     el("div", { class: "heading" }, el("h1", {}, "Users"), button("Add a user…", () => add(again), "primary")),
-    note("People and programs that use this cluster from other machines."),
+    note("People and services that access this cluster remotely."),
     users.length ? table(["User", "Groups", "Credentials", ""], users.map(row)) : note("There are no users yet."));
 }
 
@@ -25,15 +25,15 @@ function add(again) {
     title: "Add a user",
     fields: [
       field("name", "Name", { required: true }),
-      field("groups", "Groups", { hint: "admins, viewers, approvers, or those of the product. Only for a new user." }),
-      checkbox("token", "A token for a program, instead of an invitation"),
+      field("groups", "Groups", { hint: "admins, viewers, approvers, or the application's own. New users only." }),
+      checkbox("token", "Create a bearer token instead of an invitation"),
     ],
     action: "Add",
     change: async ({ name, groups, token }) => {
       const { secret } = await ask("users", { method: "POST", body: { name, groups, token: token === "on" } });
-      const use = token ? "The token of this user. It is shown only now:"
-        : "The user accepts it within a day, on another machine, with microctl remote add CLUSTER INVITATION:";
-      reveal(token ? `Token of ${name}` : `Invitation for ${name}`, use, secret);
+      const use = token ? "Copy this token now. It will not be shown again:"
+        : "The user must accept it within a day, by running microctl remote add CLUSTER INVITATION:";
+      reveal(token ? `Token for ${name}` : `Invitation for ${name}`, use, secret);
       await again();
     },
   });
@@ -42,7 +42,7 @@ function add(again) {
 function remove(name, again) {
   confirm({
     title: `Remove ${name}?`,
-    text: "All credentials of this user end at once, and so do the open connections.",
+    text: "All of this user's credentials are revoked immediately, and their connections are closed.",
     action: "Remove",
     danger: true,
     change: async () => { await ask(`users/${name}`, { method: "DELETE" }); await again(); },
@@ -52,7 +52,7 @@ function remove(name, again) {
 function revoke(name, kind, fingerprint, again) {
   confirm({
     title: `Revoke this ${kind} of ${name}?`,
-    text: `Its fingerprint begins with ${fingerprint.slice(0, 8)}. Connections with it end at once.`,
+    text: `Its fingerprint starts with ${fingerprint.slice(0, 8)}. Connections that use it are closed immediately.`,
     action: "Revoke",
     danger: true,
     change: async () => { await ask(`users/${name}/${fingerprint}`, { method: "DELETE" }); await again(); },

@@ -1,4 +1,4 @@
-//! The second reading of a CSV file: SQL text in which each row is on its line of the file.
+//! The second pass over a CSV file: generates an SQL script that keeps each row on its original line.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -155,12 +155,12 @@ mod tests {
             (&b"name;price,cent\n"[..], None, "--separator"),
             (b"1,x\n2,y\n", None, "--no-header"),
             (b"a,a\n", None, "two columns"),
-            (b"People\nid,name\n1,x\n", None, "line 2: there are 2 cells, and 1"),
-            (b"id,name\n1,M\xfcller\n", None, "line 2: the text is not UTF-8"),
+            (b"People\nid,name\n1,x\n", None, "line 2: found 2 fields, expected 1"),
+            (b"id,name\n1,M\xfcller\n", None, "line 2: the input is not UTF-8"),
             (b"id,cost\n1,2\n", Some(&existing[..]), "no column \"cost\", only id, price"),
-            (b"id;price\n1;2,5\n", Some(&existing), "line 2: \"2,5\" is no number"),
-            (b"id;price\n1;2,5\n", None, "a number or a text"),
-            (b"", None, "no lines"),
+            (b"id;price\n1;2,5\n", Some(&existing), "line 2: \"2,5\" is not a number"),
+            (b"id;price\n1;2,5\n", None, "a number or a string"),
+            (b"", None, "is empty"),
             (b"SQLite format 3\0", None, "SQLite file"),
         ] {
             let error = imported(csv, &Csv::default(), existing).unwrap_err();
@@ -168,6 +168,6 @@ mod tests {
         }
         let options = Csv { no_header: true, ..Csv::default() };
         assert!(imported(b"1,2\n", &options, None).unwrap_err().contains("create it first"));
-        assert!(imported(b"1,2,3\n", &options, Some(&existing)).unwrap_err().contains("3 cells"));
+        assert!(imported(b"1,2,3\n", &options, Some(&existing)).unwrap_err().contains("3 fields"));
     }
 }

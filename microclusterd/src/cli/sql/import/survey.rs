@@ -1,4 +1,4 @@
-//! The first reading of a CSV file: its separator, its columns and their types.
+//! The first pass over a CSV file: detects the separator, the columns and their types.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek};
@@ -55,13 +55,13 @@ impl Survey {
             Survey { separator, columns: Vec::new(), empty_rows: 0, has_separator_line, has_carriage_returns };
         let mut records = survey.records(file.try_clone()?)?;
         if !records.next()? {
-            bail!("the file has no lines");
+            bail!("the file is empty");
         }
         let first = records.cells.clone();
         survey.columns = match (options.no_header, existing) {
             (true, Some(existing)) => of_row(&first, table, existing)?,
             (true, None) => {
-                bail!("there is no table {table}: create it first, because the file does not name its columns")
+                bail!("there is no table {table}: create it first, because the file has no header row")
             }
             (false, _) => of_header(&first, table, existing)?,
         };
@@ -73,16 +73,16 @@ impl Survey {
                 kind.add(cell);
                 if existing.is_none() && cell.matches(',').count() == 1 && is_number(&cell.replace(',', ".")) {
                     bail!(
-                        "line {}: {cell:?} in the column {} can be a number or a text; write numbers with a decimal \
-                         point, or create the table {table} first",
+                        "line {}: {cell:?} in column {} could be a number or a string; use a decimal point in numbers, \
+                         or create the table {table} first",
                         records.line,
                         column.name
                     );
                 }
                 if existing.is_some() && column.is_number() && !cell.is_empty() && !is_number(cell.trim()) {
                     bail!(
-                        "line {}: {cell:?} is no number, and the column {} is {}; write numbers with a decimal point, \
-                         or import into a column of the type TEXT",
+                        "line {}: {cell:?} is not a number, but column {} is {}; use a decimal point in numbers, or \
+                         import into a TEXT column",
                         records.line,
                         column.name,
                         column.kind
@@ -135,11 +135,11 @@ impl Records {
         let next_line = self.last_line + 1;
         let is_read = self.reader.read_record(&mut self.cells).map_err(|error| match error.kind() {
             ErrorKind::UnequalLengths { expected_len, len, .. } => anyhow!(
-                "line {next_line}: there are {len} cells, and {expected_len} in the lines before; leave out lines that \
-                 are no rows, and look for a missing quote"
+                "line {next_line}: found {len} fields, expected {expected_len} as on the previous lines; remove lines \
+                 that are not data, and check for a missing quote"
             ),
             ErrorKind::Utf8 { .. } => anyhow!(
-                "line {next_line}: the text is not UTF-8; convert it, for example with iconv -f WINDOWS-1252 -t UTF-8"
+                "line {next_line}: the input is not UTF-8; convert it, for example with iconv -f WINDOWS-1252 -t UTF-8"
             ),
             _ => error.into(),
         })?;
@@ -165,7 +165,7 @@ fn separator_of(line: &[u8]) -> anyhow::Result<u8> {
     let mut candidates = SEPARATORS.into_iter().filter(|separator| outside.contains(separator));
     match (candidates.next(), candidates.next()) {
         (Some(one), Some(other)) => bail!(
-            "line 1 has {:?} and {:?}, and either could be between its cells: give the right one with --separator",
+            "line 1 contains both {:?} and {:?}, so the separator is ambiguous: choose one with --separator",
             char::from(one),
             char::from(other)
         ),
@@ -181,15 +181,18 @@ fn of_header(header: &StringRecord, table: &str, existing: Option<&[Column]>) ->
         if let (Some(existing), None) = (existing, known) {
             let names: Vec<&str> = existing.iter().map(|column| column.name.as_str()).collect();
             bail!(
-                "line 1: the table {table} has no column {name:?}, only {}; if the line is a row already, add --no-header",
+                "line 1: the table {table} has no column {name:?}, only {}; if this line is data, add --no-header",
                 names.join(", ")
             );
         }
         if name.is_empty() || is_number(name) {
-            bail!("line 1: {name:?} is no name of a column; add one, or create the table {table} and add --no-header");
+            bail!(
+                "line 1: {name:?} is not a valid column name; add a header row, or create the table {table} and add \
+                 --no-header"
+            );
         }
         if columns.iter().any(|column| column.name.eq_ignore_ascii_case(name)) {
-            bail!("line 1: there are two columns {name:?}; name one of them differently");
+            bail!("line 1: there are two columns named {name:?}; rename one of them");
         }
         columns.push(known.cloned().unwrap_or_else(|| Column { name: name.to_owned(), kind: String::new() }));
     }
@@ -200,7 +203,7 @@ fn of_header(header: &StringRecord, table: &str, existing: Option<&[Column]>) ->
 fn of_row(row: &StringRecord, table: &str, existing: &[Column]) -> anyhow::Result<Vec<Column>> {
     if row.len() != existing.len() {
         bail!(
-            "line 1: there are {} cells, and the table {table} has {} columns; name the columns in the first line",
+            "line 1: found {} fields, but the table {table} has {} columns; add a header row that names the columns",
             row.len(),
             existing.len()
         );

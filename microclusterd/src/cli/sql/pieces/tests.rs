@@ -1,4 +1,4 @@
-//! Pieces of a long text: no statement is lost, lines are right, settings continue.
+//! Tests of chunking: no statement is lost, line numbers are correct, and PRAGMA settings carry over.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -86,12 +86,12 @@ fn remembers_that_foreign_keys_were_off() {
 #[test]
 fn refusals_name_the_line() {
     assert!(refused(b"SELECT 1;\n.mode csv\nSELECT 2;").starts_with("line 2: .mode"));
-    assert!(refused(b"SELECT 1;\nSELECT '\n\xe4';").starts_with("line 3: the text is not UTF-8"));
-    assert!(refused(b"BEGIN;\nROLLBACK; -- due to errors\n").starts_with("line 2: the text ends with ROLLBACK"));
+    assert!(refused(b"SELECT 1;\nSELECT '\n\xe4';").starts_with("line 3: the input is not UTF-8"));
+    assert!(refused(b"BEGIN;\nROLLBACK; -- due to errors\n").starts_with("line 2: the script ends with ROLLBACK"));
     let row = format!("INSERT INTO t VALUES ('{}');", "x".repeat(1 << 20));
     assert!(refused(row.repeat(17).as_bytes()).starts_with("line 1: more than 16 MiB of statements on one line"));
     let open = format!("SELECT 1;\nSELECT '{}", "x;\n".repeat(REQUEST_BYTES_MAX / 2));
-    assert!(refused(open.as_bytes()).starts_with("line 2: the statement that begins here is longer than 16 MiB"));
+    assert!(refused(open.as_bytes()).starts_with("line 2: the statement that starts here is longer than 16 MiB"));
 }
 
 /// While a member has an earlier version.
