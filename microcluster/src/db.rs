@@ -31,17 +31,22 @@ pub(crate) use database::{
 };
 pub use database::{Consistency, Database, OpenError, SchemaUpdate, Verdict, Verification, from_row};
 pub(crate) use entry::Restoration;
-pub use entry::{Counter, Error, Named, NodeId, Parameters, Peer, QueryResult, Statement, Value};
+pub use entry::{Counter, Error, Named, NodeId, Parameters, Params, Peer, QueryResult, Statement, Value};
 pub(crate) use raft::{
     Attempt, LeaderCall, LogHold, NoAnswer, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
     RecoveryGeneration, SilenceTimeout, Timings, call_leader,
 };
-pub use raft::{RaftState, Status};
+pub use raft::{RaftState, Status, WriteTimeouts};
 pub(crate) use replay::{Replay, ReplayError};
 pub use rusqlite;
+pub use rusqlite::{TransactionBehavior, params_from_iter};
 pub(crate) use sql::tokens;
 pub use state::Watch;
+pub(crate) use state::activity;
 pub(crate) use state::restore::{ProductFileError, SqlFileError, keep_product_tables, load_sql};
 pub(crate) use state::{Contents, DiskRoom, Level, ModuleVersions, SnapshotError, check_room, level};
-pub(crate) use write::Fence;
-pub use write::Transaction;
+pub use write::{AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, Transaction};
+pub(crate) use write::{Fence, with_client};
+
+#[doc(inline)]
+pub use crate::__params as params;

@@ -18,6 +18,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     FLEET,
     BOUNDED,
     RENEWALS,
+    WRITE_LOCK,
 ];
 
 /// The lowest version of these tables with which a member serves: that of the last release. So all code that needs a
@@ -270,6 +271,12 @@ WHEN NEW.certificate <> OLD.certificate BEGIN
 END;
 ";
 
+/// Version 13, [`Level::WRITE_LOCK`](crate::db::Level::WRITE_LOCK), changes no table. It records that all members know
+/// the write lock and its log entries.
+const WRITE_LOCK: &str = "
+-- The write lock.
+";
+
 /// The version from which on a member can renew its own certificate.
 pub(super) fn renewals_version() -> u64 {
     version_of(RENEWALS)
@@ -334,6 +341,11 @@ mod tests {
     #[test]
     fn the_level_of_bounded_work_is_its_update() {
         assert_eq!(INTERNAL.iter().position(|update| *update == BOUNDED), Some(Level::BOUNDED as usize - 1));
+    }
+
+    #[test]
+    fn the_level_of_the_write_lock_is_its_update() {
+        assert_eq!(version_of(WRITE_LOCK), Level::WRITE_LOCK);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The handle on a member's database.
 
+mod activity;
 mod clock;
 mod copy;
 mod declared_types;
@@ -13,6 +14,7 @@ mod rows;
 mod schema;
 mod shrink;
 mod text;
+mod transactions;
 mod verify;
 
 use std::panic::resume_unwind;
@@ -28,11 +30,13 @@ use super::entry::{Body, Error, NodeId, Parameters, QueryResult, RecoveryMark, S
 use super::log::LogStore;
 use super::peer_calls::{self, Service};
 use super::raft::{
-    AtAddress, Call, CallError, Consensus, PeerStream, Pong, RecoveryGeneration, Reply, SilenceTimeout, Status, Timings,
+    AtAddress, Call, CallError, Consensus, PeerStream, Pong, RecoveryGeneration, Reply, SilenceTimeout, Status,
+    Timings, WriteTimeouts,
 };
 use super::sql::prepare_one;
-use super::state::{Digest, DiskRoom, Level, Shared, Watch, Writer, level, query};
-use super::write::{Closures, Fence, Forwarder, Transaction, submit};
+use super::state::operation::Operation;
+use super::state::{Digest, DiskRoom, Level, Readers, Shared, Watch, Writer, level, query};
+use super::write::{Caller, Fence, Forwarder, Transactions, client};
 use crate::tasks;
 
 pub(crate) use clock::ClockOffset;
@@ -78,9 +82,7 @@ pub enum Consistency {
 #[derive(Clone)]
 pub struct Database {
     pub(super) inner: Arc<Inner>,
-    scope: Scope,
-    /// The condition on all writes by this handle.
-    fence: Option<Fence>,
+    caller: Caller,
 }
 
 pub(super) struct Inner {
@@ -89,8 +91,8 @@ pub(super) struct Inner {
     pub(super) log: LogStore,
     pub(super) shared: Arc<Shared>,
     writer: Arc<Writer>,
-    forwarder: Forwarder,
-    closures: Closures,
+    forwarder: Arc<Forwarder>,
+    transactions: Arc<Transactions>,
     pub(super) service: Arc<Service>,
     internal_schema: Vec<&'static str>,
     pub(super) tasks: TaskTracker,
@@ -128,14 +130,41 @@ pub enum PingError {
 }
 
 impl Database {
-    /// The same database with the right to write the cluster's own tables.
+    /// The same database with the right to write the cluster's own tables, and with the deadline of migrations.
     pub(crate) fn core(&self) -> Database {
-        Database { scope: Scope::Core, ..self.clone() }
+        let mut database = self.with_timeout(self.caller.timeouts.migration);
+        database.caller.scope = Scope::Core;
+        database
     }
 
     /// The same database, whose writes are applied only while the fence is open.
     pub(crate) fn fenced(&self, fence: Fence) -> Database {
-        Database { fence: Some(fence), ..self.clone() }
+        let mut database = self.clone();
+        database.caller.fence = Some(fence);
+        database
+    }
+
+    /// A handle whose writes and transactions may each run for `timeout`, instead of
+    /// [the default](crate::db::WriteTimeouts::execution). All other writes of the cluster wait meanwhile.
+    ///
+    /// ```
+    /// # async fn example(database: microcluster::db::Database) -> Result<(), microcluster::db::Error> {
+    /// let patient = database.with_timeout(std::time::Duration::from_secs(120));
+    /// patient.execute("CREATE INDEX orders_by_day ON orders (day)", ()).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Database {
+        self.with_timeouts(self.caller.timeouts.execution(timeout))
+    }
+
+    /// A handle with other [`WriteTimeouts`] than those of its member.
+    #[must_use]
+    pub fn with_timeouts(&self, timeouts: WriteTimeouts) -> Database {
+        let mut database = self.clone();
+        database.caller.timeouts = timeouts;
+        database
     }
 
     /// Runs one statement and returns how many rows it inserted, updated or deleted.
@@ -162,29 +191,6 @@ impl Database {
     /// Runs a text of any number of statements as one transaction.
     pub(crate) async fn script(&self, script: String) -> Result<Vec<QueryResult>, Error> {
         Ok(self.submit(Body::Script(script)).await?.1)
-    }
-
-    /// Runs a closure as one transaction.
-    ///
-    /// The closure runs on this member and **may run more than once**, so it should only use its [`Transaction`]. The
-    /// value of the last run is returned. If that is an error, nothing is changed. The closure sees what this member
-    /// has answered before, unless that takes more than a second to arrive.
-    ///
-    /// An error of the closure is returned only if it also fails on a state with all writes that were acknowledged
-    /// before the call. So "there is no such row" is certain; without a quorum it is [`Error::NoQuorum`].
-    ///
-    /// # Errors
-    /// The closure's own (see [`Error::other`]); [`Error::Conflict`] if other writers kept changing the tables that it
-    /// touched; [`Error::TooLong`] if it ran for more than five seconds; and as [`Database::execute`].
-    ///
-    /// # Panics
-    /// If the closure panics. Then nothing is changed.
-    pub async fn transaction<T, F>(&self, body: F) -> Result<T, Error>
-    where
-        T: Send + 'static,
-        F: Fn(&Transaction<'_>) -> Result<T, Error> + Send + Sync + 'static,
-    {
-        self.inner.closures.run(&self.inner.forwarder, self.scope, self.fence.as_ref(), body).await
     }
 
     /// Runs `read` on a read-only connection, in one transaction, on a thread that may block.
@@ -219,10 +225,10 @@ impl Database {
     {
         let parameters = parameters.into_values(sql)?;
         self.reach(consistency).await?;
-        let (shared, sql) = (Arc::clone(&self.inner.shared), sql.to_owned());
-        query::quick_or_blocking(self.inner.timings.read, move |limit| {
-            shared.readers.with(limit, |reader| {
-                let mut statement = prepare_one(reader.connection(), &sql)?;
+        let text = sql.to_owned();
+        self.read_sql(sql, move |readers, operation| {
+            readers.with_operation(operation, |reader| {
+                let mut statement = prepare_one(reader.connection(), &text)?;
                 let rows = statement.query_map(rusqlite::params_from_iter(&parameters), &map)?;
                 Ok(rows.collect::<rusqlite::Result<_>>()?)
             })
@@ -248,10 +254,10 @@ impl Database {
         use rusqlite::OptionalExtension;
         let parameters = parameters.into_values(sql)?;
         self.reach(consistency).await?;
-        let (shared, sql) = (Arc::clone(&self.inner.shared), sql.to_owned());
-        query::quick_or_blocking(self.inner.timings.read, move |limit| {
-            shared.readers.with(limit, |reader| {
-                let mut statement = prepare_one(reader.connection(), &sql)?;
+        let text = sql.to_owned();
+        self.read_sql(sql, move |readers, operation| {
+            readers.with_operation(operation, |reader| {
+                let mut statement = prepare_one(reader.connection(), &text)?;
                 Ok(statement.query_row(rusqlite::params_from_iter(&parameters), &map).optional()?)
             })
         })
@@ -432,7 +438,19 @@ impl Database {
     }
 
     pub(super) async fn submit(&self, body: Body) -> Result<(u64, Vec<QueryResult>), Error> {
-        submit(&self.inner.forwarder, self.scope, self.fence.as_ref(), body, None).await
+        self.inner.transactions.check_not_inside()?;
+        self.inner.forwarder.submit(&self.caller, body).await
+    }
+
+    /// Runs `read`, which executes `sql`, on this thread if it is quick.
+    async fn read_sql<T: Send + 'static>(
+        &self,
+        sql: &str,
+        read: impl Fn(&Readers, &Operation) -> Result<T, Error> + Send + Sync + 'static,
+    ) -> Result<T, Error> {
+        let (inner, shared) = (&self.inner, Arc::clone(&self.inner.shared));
+        let read = move |operation: &Operation| read(&shared.readers, operation);
+        query::quick_or_blocking(&inner.shared.activity, inner.timings.read, || (client(), sql), read).await
     }
 
     pub(super) async fn reach(&self, consistency: Consistency) -> Result<(), Error> {

@@ -3,6 +3,8 @@
 mod clock;
 pub(crate) mod codec;
 mod error;
+mod execution;
+mod lock;
 mod named_parameters;
 mod parameters;
 pub(crate) mod piece;
@@ -19,9 +21,11 @@ pub(crate) use clock::ClusterClock;
 pub(crate) use codec::{CodecError, LOG_ID_BYTES, payload_bytes};
 pub use error::Error;
 pub(crate) use error::is_corruption;
+pub(crate) use execution::Execution;
+pub(crate) use lock::{Grant, LockCall, LockReply, Outcomes, Terms, TransactionGroup};
 pub use named_parameters::Named;
 pub(crate) use named_parameters::places;
-pub use parameters::Parameters;
+pub use parameters::{Parameters, Params};
 pub(crate) use raft_types::{
     Applied, Command, ERA_TERMS, Entry, LogId, NOBODY, Snapshot, SnapshotData, SnapshotMeta, StorageError,
     StorageIOError, StoredMembership, TypeConfig, Vote,

@@ -7,7 +7,7 @@ mod restores;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -15,8 +15,9 @@ use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Semaphore;
 use tokio_util::codec::FramedRead;
+use tokio_util::sync::CancellationToken;
 
-use super::entry::{Answer, NodeId, SubmitError, Vote, now_ms};
+use super::entry::{Answer, NodeId, Submission, SubmitError, Terms, Vote, now_ms};
 use super::log::LogStore;
 use super::raft::network::connection::{batch_delay, next_frame};
 use super::raft::network::message::{self, Call, Frame, Hello, Pong, Reply, VERSION, Welcome, kind};
@@ -34,8 +35,6 @@ const CALL_BYTES_MAX: usize = 64 << 20;
 const SUBMITS_MAX: usize = 1_024;
 /// About how many bytes go into one write to the socket.
 const WRITE_BYTES: usize = 256 << 10;
-/// How long a write of another member may wait here. That member's own timeout is shorter.
-const SUBMIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The parts of the database that answer the calls.
 pub(crate) struct Service {
@@ -95,7 +94,8 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
         return Ok(());
     }
 
-    let submits = Semaphore::new(SUBMITS_MAX);
+    let caller = Caller { submits: Semaphore::new(SUBMITS_MAX), closed: CancellationToken::new() };
+    let _closes = caller.closed.drop_guard_ref();
     let mut running = FuturesUnordered::new();
     let mut bytes = 0;
     // Whether the buffer has an urgent reply. If not, since when replies have been waiting in it.
@@ -122,7 +122,7 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
                     restores::send_state(service, &frame, &mut writer).await?;
                 } else {
                     bytes += frame.body.len();
-                    running.push(answer(service, &submits, followed, frame));
+                    running.push(answer(service, &caller, followed, frame));
                 }
             }
         }
@@ -145,6 +145,13 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
     }
 }
 
+/// The member at the other end of a connection.
+struct Caller {
+    submits: Semaphore,
+    /// Cancelled when the connection closes, which releases the write lock if the member holds it.
+    closed: CancellationToken,
+}
+
 /// A finished call.
 struct Answered {
     number: u64,
@@ -161,18 +168,18 @@ fn put_reply(buffer: &mut Vec<u8>, answered: &Answered) -> io::Result<bool> {
     Ok(answered.is_urgent)
 }
 
-async fn answer(service: &Service, submits: &Semaphore, followed: &Mutex<Option<Vote>>, frame: Frame) -> Answered {
+async fn answer(service: &Service, caller: &Caller, followed: &Mutex<Option<Vote>>, frame: Frame) -> Answered {
     let (number, is_urgent, bytes) = (frame.number, frame.kind != kind::COMMIT_INDEX, frame.body.len());
     // The connection for large calls also ends when it is idle, so its end says nothing about the leader.
     let followed = Some(followed).filter(|_| Route::of(frame.body.len()) == Route::Prompt);
     let reply = match frame.call() {
-        Ok(call) => run(service, submits, followed, call).await,
+        Ok(call) => run(service, caller, followed, call).await,
         Err(error) => Reply::Failed(error.to_string()),
     };
     Answered { number, reply, is_urgent, bytes }
 }
 
-async fn run(service: &Service, submits: &Semaphore, followed: Option<&Mutex<Option<Vote>>>, call: Call) -> Reply {
+async fn run(service: &Service, caller: &Caller, followed: Option<&Mutex<Option<Vote>>>, call: Call) -> Reply {
     match call {
         Call::Append(request) | Call::CommitIndex(request) => {
             let vote = request.vote;
@@ -191,21 +198,14 @@ async fn run(service: &Service, submits: &Semaphore, followed: Option<&Mutex<Opt
         Call::Confirm(vote) => {
             Reply::Confirmed(service.log.vote().is_some_and(|stored| stored.leader_id() == vote.leader_id()))
         }
-        Call::Submit(submission) => {
+        Call::Submit(submission) => submit(service, caller, submission, None).await,
+        Call::Write(submission, terms) => submit(service, caller, submission, Some(terms)).await,
+        Call::Lock(call) => {
             let _open_call = service.consensus.open_call();
-            let submitted = async {
-                // The semaphore is never closed.
-                let _place = submits.acquire().await;
-                service.sequencer.submit(submission).await
-            };
-            let answer = tokio::time::timeout(SUBMIT_TIMEOUT, submitted).await;
-            Reply::Submit(match answer.unwrap_or(Err(SubmitError::Lost)) {
-                Err(SubmitError::NoRoom) if !service.shared.has_version(Level::BOUNDED) => {
-                    Ok(Answer::no_room_for_8040838())
-                }
-                answer => answer,
-            })
+            Reply::Lock(service.sequencer.lock(call, Some(&caller.closed)).await)
         }
+        Call::Activity => Reply::Activity(service.shared.activity.list()),
+        Call::Cancel(id) => Reply::Cancelled(service.shared.activity.cancel(id)),
         Call::ReadIndex(follower) => {
             let _open_call = service.consensus.open_call();
             Reply::ReadIndex(service.consensus.read_index.for_follower(follower).await)
@@ -226,4 +226,14 @@ async fn run(service: &Service, submits: &Semaphore, followed: Option<&Mutex<Opt
             Reply::Campaigning
         }
     }
+}
+
+async fn submit(service: &Service, caller: &Caller, submission: Submission, terms: Option<Terms>) -> Reply {
+    let _open_call = service.consensus.open_call();
+    // The semaphore is never closed.
+    let _place = caller.submits.acquire().await;
+    Reply::Submit(match service.sequencer.submit(submission, terms).await {
+        Err(SubmitError::NoRoom) if !service.shared.has_version(Level::BOUNDED) => Ok(Answer::no_room_for_8040838()),
+        answer => answer,
+    })
 }

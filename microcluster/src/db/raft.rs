@@ -29,6 +29,7 @@ pub(crate) use network::{
     AtAddress, Call, CallError, CallSlot, Follower, NotTrusted, PROTOCOL, PeerConnector, PeerStream, Peers, Pong,
     RecoveryGeneration, Reply, Route, SilenceTimeout,
 };
+pub use options::WriteTimeouts;
 pub(crate) use options::{Options, Timings};
 pub(crate) use read_index::{ReadIndex, is_majority};
 pub use status::{RaftState, Status};

@@ -1,5 +1,6 @@
 //! The SQLite state of one member: applies committed entries and answers reads.
 
+pub(crate) mod activity;
 mod apply;
 pub(crate) mod authorizer;
 mod checkpoint;
@@ -8,8 +9,10 @@ pub(crate) mod determinism;
 mod digest;
 pub(crate) mod dump;
 mod executor;
+mod file_lock;
 pub(crate) mod level;
 mod module_versions;
+pub(crate) mod operation;
 pub(crate) mod query;
 mod readers;
 pub(crate) mod recoveries;
@@ -19,30 +22,31 @@ mod sessions;
 pub(crate) mod shrink;
 pub(crate) mod state_file;
 mod state_machine;
+pub(crate) mod step_limits;
 mod waiters;
 mod watch;
-pub(crate) mod work;
-mod write_lock;
 mod writer;
 mod written_tables;
 
-pub(crate) use apply::{Applier, ApplyError, Position, put_position, read_applied_index, read_position, rules};
+pub(crate) use apply::{
+    Applier, ApplyError, Candidate, Position, put_position, read_applied_index, read_position, rules,
+};
 pub(crate) use authorizer::SEQUENCES;
 pub(crate) use damage::{Standing, is_damage};
 pub(crate) use determinism::can_read_schema;
 pub(crate) use digest::Digest;
 pub(crate) use dump::Contents;
-pub(crate) use executor::{Analysis, Executor, Queried, RESULT_BYTES_MAX, query as run_query};
+pub(crate) use executor::{Analysis, ConnectionState, Executor, Queried, query as run_query};
+pub(crate) use file_lock::Preemptible;
 pub(crate) use level::{Level, level};
 pub(crate) use module_versions::ModuleVersions;
-pub(crate) use query::{Read, quick_or_blocking};
+pub(crate) use query::Read;
 pub(crate) use readers::{Reader, Readers, open_read_only};
 pub(crate) use schema_copy::SchemaCopy;
 pub(crate) use sessions::NumberedWrite;
 pub(crate) use state_machine::{
     DiskRoom, OwnState, PinnedSnapshot, SnapshotError, StateMachine, check_room, free_bytes, watch_room,
 };
-pub(crate) use waiters::{AnswerSender, Landed};
+pub(crate) use waiters::AnswerSender;
 pub use watch::Watch;
-pub(crate) use write_lock::{Entered, Preemptible};
 pub(crate) use writer::{Shared, Writer, WriterError};

@@ -3,6 +3,8 @@
 mod as_sqlite;
 mod bounds;
 mod closures;
+mod deadlines;
+mod deep_sql;
 pub(crate) mod kit;
 mod members;
 mod openraft_behaviour;
@@ -10,16 +12,18 @@ pub(crate) mod power_loss;
 mod random_sql;
 mod reads;
 mod recovery;
+mod replicas;
 mod restore;
 mod schemas;
 mod seeds;
 mod shrink;
 mod statistics;
 mod suite;
+mod transaction_api;
 mod trouble;
+mod unlocked;
+mod write_lock;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use kit::Cluster;
@@ -295,7 +299,7 @@ async fn a_closure_whose_transaction_was_rolled_back_is_over() {
 struct Enough;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closure_that_fails_panics_or_stays_changes_nothing() {
+async fn a_closure_that_fails_or_panics_changes_nothing() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
     db.execute("CREATE TABLE t(a UNIQUE)", ()).await.unwrap();
@@ -328,29 +332,6 @@ async fn a_closure_that_fails_panics_or_stays_changes_nothing() {
     .await
     .unwrap();
     assert_eq!(count(&cluster, 1, "t").await, 2);
-    // The next write ends a closure that holds the write lock for too long.
-    let (entered, wait) = std::sync::mpsc::channel::<()>();
-    let wait = parking_lot::Mutex::new(wait);
-    let holding = db.clone();
-    let runs = Arc::new(AtomicU32::new(0));
-    let counted = Arc::clone(&runs);
-    let held = tokio::spawn(async move {
-        holding
-            .transaction(move |tx| {
-                tx.execute("INSERT INTO t VALUES (5)", ())?;
-                if counted.fetch_add(1, Ordering::SeqCst) == 0 {
-                    wait.lock().recv_timeout(Duration::from_secs(4)).ok();
-                }
-                Ok(())
-            })
-            .await
-    });
-    kit::until("the closure runs", || async { runs.load(Ordering::SeqCst) > 0 }).await;
-    tokio::time::timeout(Duration::from_secs(2), db.execute("INSERT INTO t VALUES (6)", ())).await.unwrap().unwrap();
-    entered.send(()).unwrap();
-    held.await.unwrap().unwrap();
-    assert!(runs.load(Ordering::SeqCst) > 1, "the closure that was put out has run again");
-    assert_eq!(count(&cluster, 1, "t").await, 4);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,13 +1,18 @@
-//! Brings a write to the leader and into a log entry, and returns its outcome.
+//! Takes a write to the leader and into a log entry, and returns its outcome. `doc/write-path.md` has the design.
 
+mod caller;
 mod fence;
 mod forward;
 mod reserve;
 mod sequencer;
 mod transaction;
+mod unlocked;
 
-pub(crate) use fence::{Fence, submit};
+pub(crate) use caller::{Caller, client, with_client};
+pub(crate) use fence::Fence;
 pub(crate) use forward::{Forwarder, IN_FLIGHT_MAX};
 pub(crate) use sequencer::Sequencer;
-pub(crate) use transaction::Closures;
-pub use transaction::Transaction;
+pub use transaction::{
+    AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, Transaction,
+};
+pub(crate) use transaction::{Start, Transactions};

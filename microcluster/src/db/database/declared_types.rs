@@ -1,12 +1,9 @@
 //! The declared types of result columns. SQLite knows them for a compiled statement, but the result of a write, which
 //! comes from the leader, does not contain them.
 
-use std::sync::Arc;
-
 use super::Database;
 use crate::db::entry::{Error, Scope};
 use crate::db::sql::Script;
-use crate::db::state::quick_or_blocking;
 
 /// The declared type of each column, such as `DATETIME`; `None` for a computed column.
 pub(crate) type DeclaredTypes = Vec<Option<String>>;
@@ -23,14 +20,14 @@ impl Database {
         sql: &str,
         results: Vec<Vec<String>>,
     ) -> Result<Vec<DeclaredTypes>, Error> {
-        let (shared, sql) = (Arc::clone(&self.inner.shared), sql.to_owned());
-        quick_or_blocking(self.inner.timings.read, move |limit| {
-            shared.readers.with(limit, |reader| {
+        let text = sql.to_owned();
+        self.read_sql(sql, move |readers, operation| {
+            readers.with_operation(operation, |reader| {
                 let connection = reader.connection();
                 // SQLite notices a schema change of another connection when a statement runs, not when it compiles one.
                 connection.prepare_cached("SELECT count(*) FROM sqlite_schema")?.query_row((), |_| Ok(()))?;
                 reader.as_writer(Scope::User);
-                let (mut statements, mut types) = (Script::new(&sql), Vec::new());
+                let (mut statements, mut types) = (Script::new(&text), Vec::new());
                 while let Some(names) = results.get(types.len())
                     && let Ok(Some(statement)) = statements.next(connection)
                 {

@@ -14,8 +14,9 @@ use crate::db::entry::{Error, NodeId, Peer, Scope};
 use crate::db::log::{LogError, LogOptions, LogStore};
 use crate::db::peer_calls::Service;
 use crate::db::raft::{Consensus, Options, Start};
+use crate::db::state::activity::SHUTDOWN_GRACE;
 use crate::db::state::{Level, Standing, StateMachine, damage, is_damage, state_file, watch_room};
-use crate::db::write::{Closures, Forwarder, Sequencer};
+use crate::db::write::{Caller, Forwarder, Sequencer, Transactions};
 use crate::error::chain;
 
 /// Why a database could not be opened.
@@ -76,14 +77,15 @@ impl Database {
         let start = Start { node_id, log: log.clone(), state_machine, connector, timings: timings.clone() };
         let consensus = Arc::new(Consensus::start(start, &tasks, &cancelled).await.map_err(OpenError::Raft)?);
 
-        let (sequencer, task) = Sequencer::new(Arc::clone(&consensus), Arc::clone(&shared), cancelled.clone());
+        let (sequencer, task) =
+            Sequencer::new(Arc::clone(&consensus), Arc::clone(&shared), Arc::clone(&writer), cancelled.clone());
         tasks.spawn(task);
         let (forwarder, task) = Forwarder::new(
             sequencer.clone(),
             consensus.read_index.clone(),
             Arc::clone(&consensus.peers),
             consensus.status_watch.clone(),
-            shared.room.subscribe(),
+            Arc::clone(&shared),
             timings.request,
             cancelled.clone(),
         );
@@ -100,7 +102,12 @@ impl Database {
             sequencer,
             shared: Arc::clone(&shared),
         });
-        let closures = Closures::new(Arc::clone(&shared));
+        let forwarder = Arc::new(forwarder);
+        let (transactions, task) = Transactions::new(Arc::clone(&shared), Arc::clone(&forwarder), cancelled.clone());
+        tasks.spawn(task);
+        let activity = Arc::clone(&shared.activity);
+        tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move { activity.watch().await }));
+        let caller = Caller { scope: Scope::User, fence: None, timeouts: timings.writes };
         let inner = Inner {
             consensus,
             timings,
@@ -108,13 +115,13 @@ impl Database {
             shared,
             writer,
             forwarder,
-            closures,
+            transactions,
             service,
             internal_schema,
             tasks,
             cancelled,
         };
-        Ok(Database { inner: Arc::new(inner), scope: Scope::User, fence: None })
+        Ok(Database { inner: Arc::new(inner), caller })
     }
 
     /// Makes this node a cluster of one. Returns when it leads and has the internal schema.
@@ -134,11 +141,17 @@ impl Database {
     /// Stops Raft, ends all tasks and closes the files. Acknowledged writes are safe; open calls fail.
     pub(crate) async fn shutdown(&self) {
         self.inner.cancelled.cancel();
-        self.inner.consensus.shutdown().await;
-        self.inner.tasks.close();
-        self.inner.tasks.wait().await;
-        self.inner.consensus.peers.close();
-        self.inner.writer.close().await;
+        let mut closed = std::pin::pin!(async {
+            self.inner.consensus.shutdown().await;
+            self.inner.tasks.close();
+            self.inner.tasks.wait().await;
+            self.inner.consensus.peers.close();
+            self.inner.writer.close().await;
+        });
+        if tokio::time::timeout(SHUTDOWN_GRACE, &mut closed).await.is_err() {
+            self.inner.shared.activity.close();
+            closed.await;
+        }
         self.inner.log.close().await;
     }
 }

@@ -56,8 +56,8 @@ impl SchemaUpdate {
     }
 
     /// A function in a transaction, for updates that SQL alone cannot express. It runs on the leader, perhaps more than
-    /// once, and all members apply what it has written. [`Database::transaction`] says what it may do, and for how
-    /// long.
+    /// once, and all members apply what it has written. It has the deadline of
+    /// [migrations](crate::db::WriteTimeouts::migration).
     pub fn function(update: impl Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync + 'static) -> Self {
         SchemaUpdate(Update::Function(Arc::new(update)))
     }
@@ -186,11 +186,11 @@ impl Database {
             }
             for update in &updates {
                 match update {
-                    Update::Sql(text) => tx.script(text)?,
+                    Update::Sql(text) => tx.execute_batch(text)?,
                     Update::Function(update) => update(tx)?,
                 }
             }
-            tx.script(&arrived(&to))?;
+            tx.execute_batch(&arrived(&to))?;
             Ok(true)
         });
         applied.await
@@ -340,14 +340,14 @@ mod tests {
     async fn knows_the_version_of_the_clusters_own_tables() {
         let cluster = crate::db::tests::kit::Cluster::new(1).await;
         let db = cluster.db(1);
-        assert!(db.has_version(Level::BOUNDED) && !db.has_version(Level::BOUNDED + 1));
+        assert!(db.has_version(Level::WRITE_LOCK) && !db.has_version(Level::WRITE_LOCK + 1));
         let from = db.read(Consistency::Local, level).await.unwrap();
-        let to = Level { internal: Level::BOUNDED + 1, ..from.clone() };
+        let to = Level { internal: Level::WRITE_LOCK + 1, ..from.clone() };
         let modules = &ModuleSchemas::new();
         let upgrade =
             Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", first: "", finally: "" };
         assert!(db.upgrade(upgrade).await.unwrap());
-        assert!(db.has_version(Level::BOUNDED + 1));
+        assert!(db.has_version(Level::WRITE_LOCK + 1));
     }
 
     #[test]

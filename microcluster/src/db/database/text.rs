@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use super::{Consistency, Database, blocking};
 use crate::db::entry::{Body, Error, QueryResult, Statement, Value, places};
 use crate::db::sql::tokens;
+use crate::db::state::operation::Operation;
 use crate::db::state::{Contents, Level, NumberedWrite, Read, dump, query};
 use crate::error::chain;
 
@@ -43,10 +44,8 @@ impl Database {
         }
         if !query::surely_writes(sql) {
             self.reach(consistency).await?;
-            let (shared, text, values) = (Arc::clone(&self.inner.shared), sql.to_owned(), parameters.clone());
-            let read = query::quick_or_blocking(self.inner.timings.read, move |limit| {
-                query::read(&shared.readers, &text, &values, limit)
-            });
+            let (text, values) = (sql.to_owned(), parameters.clone());
+            let read = self.read_sql(sql, move |readers, operation| query::read(readers, &text, &values, operation));
             if let Read::Results(results) = read.await? {
                 return Ok(results);
             }
@@ -100,7 +99,7 @@ impl Database {
         // Also statements that only read go through the log: the first attempt may have dropped what they read.
         let body = Body::Parts { parts: statements, is_piece };
         let write = NumberedWrite::new(client, number, &body)?;
-        Ok(self.inner.forwarder.submit_numbered(self.scope, body, write).await?.1)
+        Ok(self.inner.forwarder.submit_numbered(&self.caller, body, write).await?.1)
     }
 
     /// The whole database as SQL text that restores it, or only its schema. The read is linearizable.
@@ -139,7 +138,7 @@ impl Database {
                     }
                 })
             };
-            let dumped = shared.readers.with_new(DUMP_LIMIT, |reader| {
+            let dumped = shared.readers.with_new(&Operation::new(DUMP_LIMIT), |reader| {
                 reader.in_transaction(|connection| {
                     dump::write_dump(connection, contents, &mut |text| send(Ok(std::mem::take(text).into())))
                 })

@@ -28,7 +28,8 @@ pub enum Error {
         /// The leader, if this member knows it.
         leader: Option<Peer>,
     },
-    /// In each attempt, other writers changed the tables that the transaction used.
+    /// The transaction has to run again. [`Database::transaction`](crate::db::Database::transaction) does that
+    /// itself, so its caller sees this error only during an upgrade from 0.1.2 or earlier.
     #[error("the transaction conflicted with other writers {attempts} times and was given up")]
     Conflict {
         /// How many times the closure ran.
@@ -119,6 +120,19 @@ pub enum Error {
     NoRoom {
         /// What to do.
         message: String,
+    },
+    /// An operator, or the shutdown of a member, cancelled the statement or transaction. Nothing was changed.
+    #[error("the statement was cancelled: {reason}")]
+    Cancelled {
+        /// What cancelled it.
+        reason: String,
+    },
+    /// A transaction from [`Database::begin`](crate::db::Database::begin) lost the write lock. Nothing was changed,
+    /// and it is safe to run the transaction again.
+    #[error("the transaction was rolled back: {reason}")]
+    RolledBack {
+        /// Why it lost the lock.
+        reason: String,
     },
     /// A closure returned an error of its own. [`Error::downcast`] returns that error.
     #[error("{message}")]

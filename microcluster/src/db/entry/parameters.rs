@@ -1,13 +1,15 @@
 //! Converts the caller's values to the parameters of a statement.
 
-use rusqlite::ToSql;
 use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::{Connection, ParamsFromIter, ToSql};
 
 use super::error::Error;
+use super::named_parameters::places;
 use super::value::Value;
 
 /// Values for `?1`, `?2`, …: `()`, an array of one type, a tuple of up to eight types, or a vector of [`Value`]s. Each
-/// type implements rusqlite's [`ToSql`]. For named parameters, use [`Named`](crate::db::Named), or
+/// type implements rusqlite's [`ToSql`]. For more values, use [`params!`](crate::db::params) or
+/// [`params_from_iter`](rusqlite::params_from_iter). For named parameters, use [`Named`](crate::db::Named), or
 /// `rusqlite::named_params!` in a closure.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` does not fit the parameters of an SQL statement",
@@ -55,6 +57,62 @@ impl Parameters for &[&dyn ToSql] {
     fn into_values(self, _sql: &str) -> Result<Vec<Value>, Error> {
         self.iter().map(|each| value(each)).collect()
     }
+}
+
+impl<I: IntoIterator<Item: ToSql>> Parameters for ParamsFromIter<I> {
+    fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
+        thread_local! {
+            static SQLITE: rusqlite::Result<Connection> = Connection::open_in_memory();
+        }
+        // rusqlite releases the values only to a statement, so this binds them to one that returns them as rows.
+        let echo = match places(sql).len() {
+            0 => "SELECT NULL WHERE false".to_owned(),
+            count => format!("VALUES (?){}", ", (?)".repeat(count - 1)),
+        };
+        SQLITE.with(|connection| {
+            let connection = connection.as_ref().map_err(|error| Error::Fatal(error.to_string()))?;
+            let mut echo = connection.prepare_cached(&echo)?;
+            let values = echo.query_map(self, |row| Ok(Value::from(row.get_ref(0)?)))?;
+            Ok(values.collect::<rusqlite::Result<_>>()?)
+        })
+    }
+}
+
+/// Owned parameter values, made by [`params!`](crate::db::params).
+#[derive(Debug)]
+pub struct Params(Result<Vec<Value>, Error>);
+
+impl Params {
+    /// Copies the values.
+    pub fn new(values: &[&dyn ToSql]) -> Params {
+        Params(values.into_values(""))
+    }
+}
+
+impl Parameters for Params {
+    fn into_values(self, _sql: &str) -> Result<Vec<Value>, Error> {
+        self.0
+    }
+}
+
+/// Like `rusqlite::params!`, but copies the values, so that it also works across an `.await` in a handler.
+///
+/// ```
+/// use microcluster::db::{Database, Error, params};
+///
+/// async fn add(database: Database, name: String, zone: Option<i64>) -> Result<u64, Error> {
+///     database.execute("INSERT INTO hosts (name, zone) VALUES (?1, ?2)", params![name, zone]).await
+/// }
+/// # fn is_send(database: Database) -> impl Send { add(database, String::new(), None) }
+/// ```
+#[macro_export]
+#[doc(hidden)]
+macro_rules! __params {
+    ($($value:expr),* $(,)?) => {{
+        // The statement drops the references, which are not `Send`, before the caller awaits.
+        let params = $crate::db::Params::new(&[$(&$value as &dyn $crate::db::rusqlite::ToSql),*]);
+        params
+    }};
 }
 
 macro_rules! tuple {

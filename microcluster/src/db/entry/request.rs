@@ -3,12 +3,13 @@
 //! All of these types are written to the log and sent between members. So the encoding has a version, and a member
 //! refuses unknown versions.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::error::Error;
+use super::execution::{EXECUTED_VERSION, Execution};
 use super::parameters::Parameters;
 use super::raft_types::{Command, Entry};
 use super::restoration::Restoration;
@@ -170,9 +171,24 @@ pub(crate) enum Body {
     /// Other tables for the product. The only request of its entry. Only for clusters whose members all know it: see
     /// `restores_version`.
     Restore(Restoration),
+    /// Stands in for a request that was rejected before the log, so that a retry gets the same outcome and the SQL
+    /// never runs again. Only in an entry with an [`Execution`].
+    Rejected(Failure),
 }
 
 impl Body {
+    /// The approximate size in the log, in bytes.
+    pub fn size(&self) -> usize {
+        match self {
+            Body::Mark | Body::Rejected(_) => 0,
+            Body::Script(script) => script.len(),
+            Body::Restore(restoration) => restoration.size(),
+            Body::Statements(statements) | Body::Settled(statements) | Body::Parts { parts: statements, .. } => {
+                statements.iter().map(Statement::size).sum()
+            }
+        }
+    }
+
     /// Whether the request must be the only one of its entry.
     pub fn is_alone(&self) -> bool {
         matches!(self, Body::Mark | Body::Restore(_))
@@ -184,6 +200,13 @@ impl Body {
 pub(crate) enum Outcome {
     Done(Vec<QueryResult>),
     Failed(Failure),
+}
+
+impl Outcome {
+    /// Whether the request's changes were applied.
+    pub fn is_applied(&self) -> bool {
+        matches!(self, Outcome::Done(_) | Outcome::Failed(Failure::ResultLost))
+    }
 }
 
 /// An error in the replicated state. The same on every member, including its message.
@@ -212,6 +235,14 @@ pub(crate) enum Failure {
     Stale,
     /// The request was applied, but its result was too large to keep for a retry.
     ResultLost,
+    /// The request ran past its deadline. Only in a [`Body::Rejected`].
+    TooLong {
+        limit: Duration,
+    },
+    /// The request was cancelled while it ran. Only in a [`Body::Rejected`].
+    Cancelled {
+        reason: String,
+    },
 }
 
 impl Failure {
@@ -244,6 +275,8 @@ impl From<Failure> for Error {
             Failure::Stale => Error::Conflict { attempts: 1 },
             Failure::Conflict => Error::Conflict { attempts: 1 },
             Failure::ResultLost => Error::ResultLost,
+            Failure::TooLong { limit } => Error::TooLong { what: "the write", limit },
+            Failure::Cancelled { reason } => Error::Cancelled { reason },
         }
     }
 }
@@ -257,7 +290,7 @@ pub(crate) struct Batch {
 /// Why the requests of a log entry cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DecodeError {
-    #[error("a log entry has version {found}, this member knows {BATCH_VERSION}: upgrade this member")]
+    #[error("a log entry has version {found}, this member knows up to {EXECUTED_VERSION}: upgrade this member")]
     Version { found: u8 },
     #[error("a log entry is empty")]
     Empty,
@@ -268,15 +301,7 @@ pub(crate) enum DecodeError {
 impl Request {
     /// About how many bytes the request takes in the log.
     pub fn size(&self) -> usize {
-        let body = match &self.body {
-            Body::Mark => 0,
-            Body::Script(script) => script.len(),
-            Body::Restore(restoration) => restoration.size(),
-            Body::Statements(statements) | Body::Settled(statements) | Body::Parts { parts: statements, .. } => {
-                statements.iter().map(Statement::size).sum()
-            }
-        };
-        body + 48
+        self.body.size() + 48
     }
 }
 
@@ -288,16 +313,25 @@ impl Batch {
             Some(Body::Restore(_)) => RESTORE_VERSION,
             _ => BATCH_VERSION,
         };
-        let buffer = vec![version];
-        // Without spare capacity, because the log's cache keeps the buffer.
-        Ok(Command(Bytes::from(postcard::to_extend(self, buffer)?.into_boxed_slice())))
+        self.encode_after(&[version])
     }
 
-    /// Reads what [`Batch::encode`] wrote.
+    /// Encodes requests that have already been executed.
+    pub fn encode_executed(&self, execution: Execution) -> Result<Command, postcard::Error> {
+        self.encode_after(&execution.header())
+    }
+
+    fn encode_after(&self, header: &[u8]) -> Result<Command, postcard::Error> {
+        // Without spare capacity, because the log's cache keeps the buffer.
+        Ok(Command(Bytes::from(postcard::to_extend(self, header.to_vec())?.into_boxed_slice())))
+    }
+
+    /// Decodes the requests of a log entry.
     pub fn decode(command: &Command) -> Result<Batch, DecodeError> {
         match command.0.split_first() {
             None => Err(DecodeError::Empty),
             Some((&(BATCH_VERSION | MARK_VERSION | RESTORE_VERSION), rest)) => Ok(postcard::from_bytes(rest)?),
+            Some((&EXECUTED_VERSION, [_flags, rest @ ..])) => Ok(postcard::from_bytes(rest)?),
             Some((&found, _)) => Err(DecodeError::Version { found }),
         }
     }

@@ -10,7 +10,7 @@ use super::touched::Touched;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Submission {
     pub request: Request,
-    /// The snapshot of an interactive transaction; `None` for plain statements.
+    /// Set for a transaction that ran without the write lock, in a cluster with members of 0.1.2 or earlier.
     pub seen: Option<Seen>,
     /// The request is a retry, and may be in the log already.
     pub resent: bool,
@@ -32,7 +32,7 @@ pub(crate) enum SubmitError {
     /// A majority of the voters does not answer.
     #[error("the leader cannot reach a majority of the voters")]
     NoQuorum,
-    /// The tables of the transaction have changed since its snapshot.
+    /// The transaction's lease has expired, or the tables that it used without the lock have changed.
     #[error("the transaction conflicts with one sequenced before it")]
     Conflict,
     /// Too many requests wait.

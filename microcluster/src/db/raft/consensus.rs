@@ -40,8 +40,11 @@ pub(crate) struct Consensus {
     pub read_index: ReadIndex,
     /// Changes with the leader, the members and the quorum.
     pub status_watch: watch::Receiver<Status>,
+    /// Held while a member has the write lock. Membership changes and leadership transfers queue for it, because they
+    /// would roll that member's transaction back.
+    pub turn: tokio::sync::Mutex<()>,
+    pub timings: Timings,
     pub(super) raft: Raft,
-    pub(super) timings: Timings,
     pub(super) elections: Arc<Elections>,
     log: LogStore,
     shared: Arc<Shared>,
@@ -114,6 +117,7 @@ impl Consensus {
             leadership,
             read_index,
             status_watch,
+            turn: tokio::sync::Mutex::default(),
             raft,
             backlog: Backlog::new(timings.heartbeat),
             timings,

@@ -50,6 +50,8 @@ impl Consensus {
             return Err(no_successor("there is no other voter to lead"));
         }
         let raft = &self.raft;
+        // Lets a short transaction commit first, and keeps new ones from starting.
+        let _turn = tokio::time::timeout(self.timings.lease(), self.turn.lock()).await;
         // Until the end, even if this future is dropped before.
         let _silent = Silent::begin(raft, &self.leadership.handing_over);
         let mut changes = self.status_watch.clone();

@@ -95,7 +95,10 @@ impl Consensus {
     /// time.
     async fn when_free<T, F: Future<Output = Changed<T>>>(&self, change: impl Fn() -> F) -> Changed<T> {
         loop {
-            match change().await {
+            let turn = self.turn.lock().await;
+            let changed = change().await;
+            drop(turn);
+            match changed {
                 Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                     ChangeMembershipError::InProgress(_),
                 ))) => {

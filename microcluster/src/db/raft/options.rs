@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::network::PeerConnector;
 use crate::db::entry::NodeId;
+use crate::db::state::operation::TIMEOUT_MAX;
 
 /// What a database needs to start.
 #[derive(Clone)]
@@ -32,10 +33,68 @@ pub struct Timings {
     /// The bounds of the random time that a follower waits before an election. That time begins after the leader's
     /// lease, which is as long as the upper bound.
     pub election: (Duration, Duration),
-    /// How long a write or a linearizable read may take, a change of the leader included.
+    /// How long a write or a linearizable read waits for a leader with a quorum.
     pub request: Duration,
     /// How long a read may run.
     pub read: Duration,
+    pub writes: WriteTimeouts,
+}
+
+/// The deadlines of the writes that start on a member, for [`Builder::write_timeouts`](crate::Builder::write_timeouts).
+///
+/// One write runs at a time in the cluster, so these also bound how long it can delay the others.
+/// [`Database::with_timeout`](crate::db::Database::with_timeout) gives a single write more time.
+///
+/// ```
+/// use std::time::Duration;
+/// use microcluster::db::WriteTimeouts;
+///
+/// let timeouts = WriteTimeouts::default().execution(Duration::from_secs(20));
+/// let daemon = microcluster::Daemon::builder("/var/lib/app").write_timeouts(timeouts);
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub struct WriteTimeouts {
+    pub(crate) execution: Duration,
+    pub(crate) queue: Duration,
+    pub(crate) idle: Duration,
+    pub(crate) migration: Duration,
+}
+
+impl Default for WriteTimeouts {
+    fn default() -> Self {
+        WriteTimeouts {
+            execution: Duration::from_secs(5),
+            queue: Duration::from_secs(30),
+            idle: Duration::from_secs(1),
+            migration: Duration::from_secs(600),
+        }
+    }
+}
+
+impl WriteTimeouts {
+    /// How long a write or a transaction may run before it fails with [`Error::TooLong`](crate::db::Error::TooLong).
+    /// The default is 5 s.
+    pub fn execution(self, timeout: Duration) -> Self {
+        WriteTimeouts { execution: timeout.min(TIMEOUT_MAX), ..self }
+    }
+
+    /// How long it may wait for the write lock before it fails with [`Error::Busy`](crate::db::Error::Busy). The
+    /// default is 30 s.
+    pub fn queue(self, timeout: Duration) -> Self {
+        WriteTimeouts { queue: timeout.min(TIMEOUT_MAX), ..self }
+    }
+
+    /// How long a transaction from [`Database::begin`](crate::db::Database::begin) may be idle between two statements
+    /// before it is rolled back. The default is 1 s.
+    pub fn idle(self, timeout: Duration) -> Self {
+        WriteTimeouts { idle: timeout.min(TIMEOUT_MAX), ..self }
+    }
+
+    /// How long the schema migrations of one upgrade may run. The default is 10 minutes.
+    pub fn migration(self, timeout: Duration) -> Self {
+        WriteTimeouts { migration: timeout.min(TIMEOUT_MAX), ..self }
+    }
 }
 
 impl Default for Timings {
@@ -45,11 +104,17 @@ impl Default for Timings {
             election: (Duration::from_millis(200), Duration::from_millis(400)),
             request: Duration::from_secs(10),
             read: Duration::from_secs(30),
+            writes: WriteTimeouts::default(),
         }
     }
 }
 
 impl Timings {
+    /// How long the leader keeps the write lock for a member that does not renew its lease.
+    pub(crate) fn lease(&self) -> Duration {
+        self.election.1 * 5 / 2
+    }
+
     /// How long a leader reports a quorum without an answer from a majority.
     pub(crate) fn quorum(&self) -> Duration {
         self.election.1 * 3

@@ -1,7 +1,9 @@
 //! Applies committed log entries to the state file. All waiting entries share one SQLite transaction, which also has
-//! the last applied log id. Each request has a savepoint, or a transaction of its own (`alone`).
+//! the last applied log id. Each request has a savepoint, or a transaction of its own (`alone`). The leader
+//! has usually run the requests already, and only commits them (`execute_first`).
 
 mod alone;
+mod execute_first;
 mod position;
 #[cfg(test)]
 mod tests;
@@ -15,16 +17,20 @@ use super::authorizer::Rules;
 use super::determinism::mend_checks;
 use super::executor::Executor;
 use super::level::{Level, level};
+use super::operation::{self, without_depth_limit};
 use super::sessions::{self, Sessions};
 use super::written_tables::Written;
 use crate::db::entry::{
-    Answered, Batch, DecodeError, Entry, Failure, LogId, Outcome, Request, RequestId, StoredMembership,
+    Answered, Batch, DecodeError, Entry, Execution, Failure, LogId, Outcome, QueryResult, Request, RequestId,
+    StoredMembership,
 };
 use crate::error::chain;
 use alone::catch_panic;
+use execute_first::Pending;
 use position::{FORMAT, TABLE as POSITION_TABLE, write_position};
 
 pub(crate) use alone::is_sound;
+pub(crate) use execute_first::Candidate;
 pub(crate) use position::{Position, put_position, read_applied_index, read_position};
 
 /// Replacing a row of this table sets the results of `last_insert_rowid()` and `changes()` to known values.
@@ -54,6 +60,17 @@ pub(crate) enum ApplyError {
 struct Decoded<'a> {
     entry: &'a Entry,
     requests: Vec<Request>,
+    /// `None` if the requests were logged without being executed, and so have step limits.
+    execution: Option<Execution>,
+}
+
+/// A request's place in the log.
+#[derive(Clone, Copy)]
+struct Place {
+    log_id: LogId,
+    execution: Option<Execution>,
+    /// An earlier transaction of the request's group has failed.
+    follows_failure: bool,
 }
 
 /// The state file and its position in the log.
@@ -68,6 +85,8 @@ pub(crate) struct Applier {
     is_reopened: bool,
     /// The last request has changed the rules to those that only a newly opened connection can have.
     needs_reopening: bool,
+    /// The open transaction with the entry that this member has proposed.
+    pending: Option<Pending>,
 }
 
 impl Applier {
@@ -93,6 +112,7 @@ impl Applier {
             group_ended_by: None,
             is_reopened: false,
             needs_reopening: false,
+            pending: None,
         })
     }
 
@@ -127,13 +147,26 @@ impl Applier {
 
     /// Applies the entries in order, and returns the outcome of each request.
     pub fn apply(&mut self, entries: &[Entry]) -> Result<Vec<Answered>, ApplyError> {
+        let mut answers = Vec::new();
+        let mut rest = entries;
+        if let Some(committed) = self.commit_pending(entries.first())? {
+            (answers, rest) = (committed, &entries[1..]);
+        }
+        if !rest.is_empty() {
+            answers.extend(without_depth_limit(|| self.run_entries(rest))?);
+        }
+        Ok(answers)
+    }
+
+    fn run_entries(&mut self, entries: &[Entry]) -> Result<Vec<Answered>, ApplyError> {
         let decoded = entries.iter().map(Decoded::of).collect::<Result<Vec<_>, _>>()?;
         // SQLite checks deferred foreign keys at the end of a transaction. Then each request needs its own transaction,
         // or its outcome would depend on other requests.
-        if !self.has_deferred_keys {
+        if !self.has_deferred_keys && !decoded.iter().any(|decoded| decoded.start().is_isolated()) {
             match catch_panic(|| self.apply_together(&decoded)) {
                 Ok(Some(answers)) => return Ok(answers),
                 Ok(None) => self.roll_back()?,
+                Err(error) if operation::is_stopped() => return Err(error),
                 // `apply_alone` finds out which request is to blame, if any.
                 Err(error) => {
                     tracing::debug!(error = %chain(&error), "log entries cannot share a transaction");
@@ -142,16 +175,21 @@ impl Applier {
             }
         }
         let mut answers = Vec::new();
-        for Decoded { entry, requests } in &decoded {
+        for decoded in &decoded {
+            let mut place = decoded.start();
             // After a crash in between, the entry is applied again, and the sessions know which of its requests were
             // done.
-            for request in requests {
-                answers.push((request.id, entry.log_id.index, self.apply_alone(request, entry.log_id)?));
+            for request in &decoded.requests {
+                if place.is_isolated() {
+                    self.reopen()?;
+                }
+                let outcome = self.apply_alone(request, place)?;
+                answers.push(place.pass(request, outcome));
                 if self.needs_reopening {
                     self.reopen()?;
                 }
             }
-            self.advance(entry)?;
+            self.advance(decoded.entry)?;
         }
         Ok(answers)
     }
@@ -160,10 +198,14 @@ impl Applier {
     fn apply_together(&mut self, decoded: &[Decoded<'_>]) -> Result<Option<Vec<Answered>>, ApplyError> {
         let mut answers = Vec::with_capacity(decoded.len());
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
-        for Decoded { entry, requests } in decoded {
-            for request in requests {
-                let Some(outcome) = self.apply_in_savepoint(request, entry.log_id)? else { return Ok(None) };
-                answers.push((request.id, entry.log_id.index, outcome));
+        for decoded in decoded {
+            let mut place = decoded.start();
+            for request in &decoded.requests {
+                let outcome = self.apply_in_savepoint(request, place)?;
+                let Some(outcome) = outcome.filter(|_| !self.has_deferred_keys && !self.needs_reopening) else {
+                    return Ok(None);
+                };
+                answers.push(place.pass(request, outcome));
             }
         }
         self.sessions.save(&self.executor)?;
@@ -175,11 +217,11 @@ impl Applier {
     }
 
     /// Applies one request in a savepoint. `None` if it needs a transaction of its own.
-    fn apply_in_savepoint(&mut self, request: &Request, log_id: LogId) -> Result<Option<Outcome>, ApplyError> {
+    fn apply_in_savepoint(&mut self, request: &Request, place: Place) -> Result<Option<Outcome>, ApplyError> {
         if let Some(outcome) = self.sessions.earlier_outcome(request.id) {
             return Ok(Some(outcome));
         }
-        let outcome = if is_of_other_term(request, log_id) {
+        let outcome = if place.conflicts(request) {
             Outcome::Failed(Failure::Conflict)
         } else {
             let is_reset = self.executor.asks_for_connection_state();
@@ -187,7 +229,7 @@ impl Applier {
                 self.executor.engine_execute(RESET, [])?;
             }
             self.executor.engine_execute("SAVEPOINT request", [])?;
-            let ran = self.executor.run(request, false)?;
+            let ran = self.run(request, place, false)?;
             let needs_reset = !is_reset && self.executor.asks_for_connection_state();
             if !self.executor.is_in_transaction() {
                 // Without a reset, the failure can depend on earlier requests of this connection.
@@ -210,9 +252,22 @@ impl Applier {
             self.executor.engine_execute("RELEASE request", [])?;
             ran.map_or_else(Outcome::Failed, Outcome::Done)
         };
-        self.sessions.remember(request, log_id.index, &outcome);
+        self.sessions.remember(request, place.log_id.index, &outcome);
         self.reload_changed_schema()?;
-        Ok((!self.has_deferred_keys && !self.needs_reopening).then_some(outcome))
+        Ok(Some(outcome))
+    }
+
+    /// Runs the statements of a request in the open transaction.
+    fn run(
+        &self,
+        request: &Request,
+        place: Place,
+        in_any_order: bool,
+    ) -> rusqlite::Result<Result<Vec<QueryResult>, Failure>> {
+        self.executor.limit_steps(place.execution.is_none());
+        let ran = self.executor.run(request, in_any_order)?;
+        // The transactions of a group have had their results already.
+        Ok(ran.map(|results| if place.is_in_group() { Vec::new() } else { results }))
     }
 
     /// Records the position after an entry whose requests are done.
@@ -297,9 +352,26 @@ fn has_deferred_keys(connection: &Connection) -> rusqlite::Result<bool> {
     connection.query_row("SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE sql LIKE '%DEFERR%')", [], |row| row.get(0))
 }
 
-/// Whether the leader checked the request in another term: then its interactive transaction must run again.
-fn is_of_other_term(request: &Request, log_id: LogId) -> bool {
-    request.only_in_term.is_some_and(|only| only != log_id.leader_id.term)
+impl Place {
+    /// Whether the request ran on a state that it does not follow in the log: in another term, or after a transaction
+    /// that has failed.
+    fn conflicts(self, request: &Request) -> bool {
+        self.follows_failure || request.only_in_term.is_some_and(|only| only != self.log_id.leader_id.term)
+    }
+
+    /// Moves on to the next request of the entry.
+    fn pass(&mut self, request: &Request, outcome: Outcome) -> Answered {
+        self.follows_failure |= self.is_in_group() && !outcome.is_applied();
+        (request.id, self.log_id.index, outcome)
+    }
+
+    fn is_in_group(self) -> bool {
+        self.execution.is_some_and(|execution| execution.is_group)
+    }
+
+    fn is_isolated(self) -> bool {
+        self.execution.is_some_and(|execution| execution.is_isolated)
+    }
 }
 
 fn rolled_back() -> Failure {
@@ -308,13 +380,15 @@ fn rolled_back() -> Failure {
 
 impl Decoded<'_> {
     fn of(entry: &Entry) -> Result<Decoded<'_>, ApplyError> {
-        let requests = match &entry.payload {
-            EntryPayload::Normal(command) => {
-                let index = entry.log_id.index;
-                Batch::decode(command).map_err(|source| ApplyError::Entry { index, source })?.requests
-            }
-            EntryPayload::Blank | EntryPayload::Membership(_) => Vec::new(),
+        let EntryPayload::Normal(command) = &entry.payload else {
+            return Ok(Decoded { entry, requests: Vec::new(), execution: None });
         };
-        Ok(Decoded { entry, requests })
+        let batch = Batch::decode(command).map_err(|source| ApplyError::Entry { index: entry.log_id.index, source })?;
+        Ok(Decoded { entry, requests: batch.requests, execution: Execution::of(command) })
+    }
+
+    /// The place of the first request.
+    fn start(&self) -> Place {
+        Place { log_id: self.entry.log_id, execution: self.execution, follows_failure: false }
     }
 }

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization, TransactionOperation};
 
+use super::determinism::Suspects;
 use crate::db::entry::{Scope, Touched};
 use crate::db::sql::Directive;
 
@@ -174,6 +175,7 @@ struct Inner {
     virtual_table: Option<String>,
     /// The statement, or one of its views or triggers, has a recursive query.
     is_recursive: bool,
+    suspects: Option<Box<Suspects>>,
 }
 
 impl Guard {
@@ -194,6 +196,7 @@ impl Guard {
             changes_rows: false,
             virtual_table: None,
             is_recursive: false,
+            suspects: None,
         })));
         let authorizer = guard.clone();
         connection.authorizer(Some(move |context: AuthContext<'_>| authorizer.0.lock().decide(&context)))?;
@@ -247,6 +250,11 @@ impl Guard {
         self.0.lock().is_recursive
     }
 
+    /// What may differ between members in the statements compiled since the last call.
+    pub fn take_suspects(&self) -> Option<Box<Suspects>> {
+        self.0.lock().suspects.take()
+    }
+
     /// Why the last statement was refused, if it was.
     pub fn take_refusal(&self) -> Option<String> {
         self.0.lock().refusal.take()
@@ -263,14 +271,6 @@ impl Guard {
         (inner.is_definition, inner.is_alteration, inner.asks_for_last_write) = (false, false, false);
         inner.is_recursive = false;
         std::mem::take(&mut inner.touched)
-    }
-
-    /// As [`Guard::take_touched`], for a statement that is about to run. Still remembers a change of the schema, for
-    /// which SQLite may read other tables while the statement runs.
-    pub fn take_compiled(&self) -> Touched {
-        let mut inner = self.0.lock();
-        let schema = inner.touched.schema;
-        std::mem::replace(&mut inner.touched, Touched { schema, ..Touched::default() })
     }
 
     /// Whether any statement compiled so far, or one of its triggers, uses `last_insert_rowid()` or `changes()`. Then
@@ -303,6 +303,9 @@ impl Inner {
             return Authorization::Ignore;
         }
         self.note(&context.action);
+        if matches!(self.mode, Mode::Write(_)) {
+            Suspects::note(&mut self.suspects, &context.action);
+        }
         self.asks_for_last_write |= context.accessor.is_none() && is_about_last_write(&context.action);
         // Statistics of the replication's own tables could differ between members.
         if let AuthAction::Analyze { table_name } = context.action

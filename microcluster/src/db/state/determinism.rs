@@ -5,6 +5,7 @@ mod checks;
 pub(super) mod clock;
 mod dates;
 pub(crate) mod math;
+mod suspects;
 #[cfg(test)]
 mod tests;
 mod texts;
@@ -18,13 +19,15 @@ use rusqlite::limits::Limit;
 use rusqlite::{Connection, Error, Result, ffi};
 
 use super::authorizer::Rules;
-use super::work::Work;
+use super::step_limits::Work;
 use crate::db::entry::VALUE_BYTES_MAX;
 use crate::db::sql::{Tokens, begins_with, tokens};
 
 pub(crate) use checks::{mend_checks, with_clock_in_checks};
 pub(crate) use dates::can_read_schema;
-pub(super) use texts::{Bound, install as install_texts};
+pub(crate) use suspects::Hazard;
+pub(super) use suspects::{LARGE_ROWID, Suspects, check_rowids};
+pub(super) use texts::{Bound, Deadline, install as install_texts};
 
 /// SQLite's date functions, which take modifiers.
 const DATE_FUNCTIONS: &[&str] = &["date", "time", "datetime", "julianday", "unixepoch", "strftime"];
@@ -112,7 +115,7 @@ struct CallWork {
 
 impl Bound for CallWork {
     fn add(&self, steps: u64) -> bool {
-        !self.environment.counts_calls.load(Ordering::Relaxed) || self.work.add(steps)
+        (!self.environment.counts_calls.load(Ordering::Relaxed) || self.work.add(steps)) && Deadline.add(steps)
     }
 }
 

@@ -1,13 +1,14 @@
-//! Runs requests on a writing connection, with limits for their steps and the size of their results. Separates
-//! outcomes, which are the same on every member, from failures of this machine.
+//! Runs requests on a writing connection. Separates outcomes, which are the same on every member, from failures of this
+//! machine.
 
 mod closure;
 mod full_disk;
+mod hazards;
 mod outcomes;
+mod progress;
 mod request_state;
 mod reserved_names;
 mod rows;
-mod runaway;
 mod sequences;
 mod statements;
 mod virtual_tables;
@@ -16,22 +17,22 @@ use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
 
 use super::apply::rules;
 use super::authorizer::{Guard, Mode, Rules};
-use super::determinism::{self, Environment, clock, with_clock_in_checks};
-use super::work::Work;
+use super::determinism::{self, Environment, Hazard, clock, with_clock_in_checks};
+use super::operation;
+use super::step_limits::Work;
 use super::written_tables::{WriteNotes, Written};
 use crate::db::entry::{Failure, QueryResult, Request, Scope, Touched};
-use closure::ConnectionState;
-use outcomes::Stop;
+use hazards::Rowids;
+use outcomes::{Stop, interrupted};
 use request_state::RequestState;
 
-pub(crate) use closure::Analysis;
+pub(crate) use closure::{Analysis, ConnectionState};
 pub(crate) use full_disk::lacks_memory_or_disk;
 pub(crate) use outcomes::{cut, is_of_machine};
 pub(crate) use reserved_names::refused_key;
@@ -51,12 +52,11 @@ pub(crate) struct Executor {
     guard: Guard,
     environment: Arc<Environment>,
     work: Arc<Work>,
-    /// Interrupts the statements of a closure while it is set.
-    stop: Arc<AtomicBool>,
     /// The rights of a closure's statements.
     scope: Cell<Scope>,
-    /// A statement wrote the largest rowid. After it, SQLite chooses random rowids.
-    last_rowid: Arc<AtomicBool>,
+    rowids: Arc<Rowids>,
+    /// The worst hazard since [`Executor::take_hazard`].
+    hazard: RefCell<Option<Hazard>>,
     /// The part of the schema with reserved names; `None` if it must be read again.
     reserved: RefCell<Option<String>>,
     rules: Cell<Rules>,
@@ -71,8 +71,6 @@ pub(crate) struct Executor {
     notes: WriteNotes,
     /// The results of `last_insert_rowid()` and `changes()` for the next statement of a closure.
     seen: Cell<Option<ConnectionState>>,
-    /// The tables that SQLite reported when it compiled the last statement of a closure.
-    compiled: RefCell<Touched>,
 }
 
 impl Executor {
@@ -90,30 +88,27 @@ impl Executor {
         let environment = Arc::new(Environment::default());
         let work = Arc::new(Work::default());
         determinism::install(&connection, &environment, &work)?;
-        let last_rowid = Arc::new(AtomicBool::new(false));
-        let (is_last, counted) = (Arc::clone(&last_rowid), Arc::clone(&work));
-        connection.update_hook(Some(move |_, _: &str, _: &str, rowid: i64| {
+        let rowids = Arc::<Rowids>::default();
+        let (written, counted) = (Arc::clone(&rowids), Arc::clone(&work));
+        connection.update_hook(Some(move |action, _: &str, table: &str, rowid: i64| {
             counted.add_changed_row();
-            if rowid == i64::MAX {
-                is_last.store(true, Ordering::Relaxed);
-            }
+            written.note(action, table, rowid);
         }))?;
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
         // Otherwise SQLite reads the name of a missing column as a string. An index with it would be wrong once the
         // column exists.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DDL, false)?;
         let guard = Guard::install(&mut connection)?;
-        let stop = Arc::<AtomicBool>::default();
-        runaway::install(&mut connection, Arc::clone(&work), guard.clone(), Arc::clone(&stop))?;
+        progress::install(&mut connection, Arc::clone(&work), guard.clone())?;
         let nonce = format!("/*{:032x}*/", rand::random::<u128>());
         let executor = Executor {
             connection,
             guard,
             environment,
             work,
-            stop,
             scope: Cell::new(Scope::User),
-            last_rowid,
+            rowids,
+            hazard: RefCell::default(),
             reserved: RefCell::default(),
             rules: Cell::new(Rules::Bounded),
             request_state: RefCell::default(),
@@ -122,7 +117,6 @@ impl Executor {
             schema_changed: Cell::new(false),
             notes: WriteNotes::default(),
             seen: Cell::default(),
-            compiled: RefCell::default(),
         };
         executor.install_rules(Rules::Bounded)?;
         Ok(executor)
@@ -224,7 +218,13 @@ impl Executor {
             Err(Stop::Sqlite(error)) => self.sort(error).map(Err),
         };
         self.end_request()?;
-        ran
+        // SQLite may have turned the interruption into another error, or ignored it.
+        if operation::is_stopped() { Err(interrupted()) } else { ran }
+    }
+
+    /// Sets whether the [step limits](super::step_limits) apply to the following requests. Initially they do.
+    pub fn limit_steps(&self, is_limited: bool) {
+        self.work.set_limited(is_limited);
     }
 
     /// Begins to count the work of a request.
@@ -238,12 +238,6 @@ impl Executor {
         let done = self.work.aside(|| work(&self.connection));
         self.guard.swap_mode(mode);
         done
-    }
-
-    /// A flag that interrupts the running statement and every later one while it is set. SQLite's own interrupt does
-    /// not affect later ones.
-    pub fn stop(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.stop)
     }
 
     /// Whether a transaction is open.

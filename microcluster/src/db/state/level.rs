@@ -52,6 +52,10 @@ impl Level {
     /// [`Rules::Bounded`](super::authorizer::Rules::Bounded).
     pub const BOUNDED: u64 = 11;
 
+    /// From this value of [`Level::internal`] on, transactions take the cluster's write lock, and the leader executes
+    /// plain writes before it logs them.
+    pub const WRITE_LOCK: u64 = 13;
+
     /// The version of SQLite in the first release, and of all members and clusters that name no version.
     pub const FIRST_SQLITE: u64 = 3_054_001;
 

@@ -1,12 +1,15 @@
 //! Answers SQL texts that only read from the local replica. Other texts must go to the leader.
 
 use std::panic::resume_unwind;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rusqlite::Connection;
 
+use super::activity::{Activity, Kind};
 use super::authorizer::{NO_LAST_WRITE, TRANSACTIONS};
 use super::executor::{Queried, RESULT_BYTES_MAX, query};
+use super::operation::Operation;
 use super::readers::{Reader, Readers};
 use crate::db::entry::{Error, QueryResult, Scope, Value};
 use crate::db::sql::{Directive, Script, names_last_write, prepare_one, tokens};
@@ -31,12 +34,12 @@ pub(crate) fn surely_writes(sql: &str) -> bool {
 }
 
 /// Runs `sql` on the local replica if all of its statements only read.
-pub(crate) fn read(readers: &Readers, sql: &str, parameters: &[Value], limit: Duration) -> Result<Read, Error> {
+pub(crate) fn read(readers: &Readers, sql: &str, parameters: &[Value], operation: &Operation) -> Result<Read, Error> {
     let read = |reader: &Reader| {
         reader.as_writer(Scope::User);
         if parameters.is_empty() { read_script(reader, sql) } else { read_statement(reader, sql, parameters) }
     };
-    if checks_integrity(sql) { readers.with_new(limit, read) } else { readers.with(limit, read) }
+    if checks_integrity(sql) { readers.with_new(operation, read) } else { readers.with_operation(operation, read) }
 }
 
 /// Whether `sql` may run `integrity_check` or `quick_check`. These need a new connection: FTS5 compares an index with
@@ -46,19 +49,27 @@ fn checks_integrity(sql: &str) -> bool {
     sql.as_bytes().windows(CHECK.len()).any(|window| window.eq_ignore_ascii_case(CHECK))
 }
 
-/// Runs `work` on this thread if it is quick, otherwise on a thread that may block.
-pub(crate) async fn quick_or_blocking<T, W>(limit: Duration, work: W) -> Result<T, Error>
+/// Runs `work` on this thread if it is quick. Otherwise runs it again on a thread that may block, for at most `limit`,
+/// and lists it in `activity` with the client and the SQL that `describe` returns.
+pub(crate) async fn quick_or_blocking<'a, T, W>(
+    activity: &Arc<Activity>,
+    limit: Duration,
+    describe: impl FnOnce() -> (String, &'a str),
+    work: W,
+) -> Result<T, Error>
 where
     T: Send + 'static,
-    W: Fn(Duration) -> Result<T, Error> + Send + Sync + 'static,
+    W: Fn(&Operation) -> Result<T, Error> + Send + Sync + 'static,
 {
-    match work(INLINE_LIMIT) {
-        // Boxed, so that the future of a quick read stays small.
-        Err(Error::TooLong { .. }) => {
-            Box::pin(tasks::caught(move || work(limit))).await.unwrap_or_else(|panic| resume_unwind(panic))
-        }
-        result => result,
+    let quick = work(&Operation::new(INLINE_LIMIT));
+    if !matches!(quick, Err(Error::TooLong { .. })) {
+        return quick;
     }
+    let (client, sql) = describe();
+    let listing = activity.start(Kind::Read, client, Operation::new(limit));
+    listing.operation.note_statement(sql);
+    // Boxed, so that the future of a quick read stays small.
+    Box::pin(tasks::caught(move || work(&listing.operation))).await.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
 /// Whether the statement must go through the log. For `EXPLAIN`, SQLite reports whether the explained statement writes.
@@ -266,7 +277,7 @@ mod tests {
         ) {
             let (_dir, readers) = readers();
             let texts: Vec<_> = statements.iter().map(|(text, _)| *text).collect();
-            let Read::Results(results) = read(&readers, &texts.join(&separator), &[], LIMIT).unwrap() else {
+            let Read::Results(results) = read(&readers, &texts.join(&separator), &[], &Operation::new(LIMIT)).unwrap() else {
                 return Err(TestCaseError::fail("it only reads"));
             };
             let counts: Vec<_> = results.iter().map(|result| match result {
@@ -276,7 +287,7 @@ mod tests {
             prop_assert_eq!(counts, statements.iter().map(|(_, rows)| *rows).collect::<Vec<_>>());
             // With a write at the end, the whole text goes to the leader.
             let script = [texts.as_slice(), &["INSERT INTO t VALUES (1, 2)"]].concat().join(&separator);
-            let writes = matches!(read(&readers, &script, &[], LIMIT).unwrap(), Read::Writes);
+            let writes = matches!(read(&readers, &script, &[], &Operation::new(LIMIT)).unwrap(), Read::Writes);
             prop_assert!(writes, "{}", script);
         }
 
@@ -284,10 +295,10 @@ mod tests {
         fn any_text_is_read_sent_on_or_refused(sql in prop_oneof![almost_sql(), any::<String>()]) {
             let (_dir, readers) = readers();
             surely_writes(&sql);
-            let _ = read(&readers, &sql, &[], LIMIT);
-            let _ = read(&readers, &sql, &[Value::Null, Value::Text("x".into())], LIMIT);
+            let _ = read(&readers, &sql, &[], &Operation::new(LIMIT));
+            let _ = read(&readers, &sql, &[Value::Null, Value::Text("x".into())], &Operation::new(LIMIT));
             // The connection and the table must be unchanged.
-            let Ok(Read::Results(results)) = read(&readers, "SELECT * FROM t", &[], LIMIT) else {
+            let Ok(Read::Results(results)) = read(&readers, "SELECT * FROM t", &[], &Operation::new(LIMIT)) else {
                 return Err(TestCaseError::fail("the pool is damaged"));
             };
             let whole = matches!(&results[..], [QueryResult::Rows { rows, .. }] if rows.len() == 2);

@@ -4,9 +4,8 @@ mod kept_view;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rusqlite::{Connection, InterruptHandle, OpenFlags};
@@ -14,8 +13,9 @@ use tokio::sync::{Semaphore, watch};
 
 use super::apply::read_applied_index;
 use super::authorizer::{Guard, Mode};
-use super::determinism::{self, Bound, math};
+use super::determinism::{self, Deadline, math};
 use super::executor::STATEMENTS_CACHED;
+use super::operation::{self, Operation, Stopped, without_depth_limit};
 use crate::db::entry::{Error, Scope, Touched, is_corruption};
 use crate::db::sql::Directive;
 use kept_view::KeptView;
@@ -39,7 +39,6 @@ const SORTING_MAX: usize = 2;
 pub(crate) struct Readers {
     pool: Mutex<Pool>,
     kept_view: KeptView,
-    epoch: Instant,
     /// Gets the reason when a read finds that the file is damaged.
     damage: watch::Sender<Option<String>>,
     /// A place for each read with memory for sorting.
@@ -58,27 +57,7 @@ struct Pool {
 pub(crate) struct Reader {
     connection: Connection,
     guard: Guard,
-    deadline: Arc<Deadline>,
     generation: u64,
-}
-
-/// The deadline of the running read.
-struct Deadline {
-    epoch: Instant,
-    /// In nanoseconds since the epoch.
-    at: AtomicU64,
-}
-
-impl Deadline {
-    fn is_over(&self) -> bool {
-        self.epoch.elapsed().as_nanos() > u128::from(self.at.load(Ordering::Relaxed))
-    }
-}
-
-impl Bound for Deadline {
-    fn add(&self, _: u64) -> bool {
-        !self.is_over()
-    }
 }
 
 impl Readers {
@@ -86,7 +65,7 @@ impl Readers {
     pub fn new(path: PathBuf, damage: watch::Sender<Option<String>>) -> Readers {
         let pool = Mutex::new(Pool { path, generation: 0, idle: Vec::new() });
         let (sorting, checking) = (Semaphore::new(SORTING_MAX), Mutex::default());
-        Readers { pool, kept_view: KeptView::default(), epoch: Instant::now(), damage, sorting, checking }
+        Readers { pool, kept_view: KeptView::default(), damage, sorting, checking }
     }
 
     /// Opens new connections on `path`. Running reads continue on their file.
@@ -133,28 +112,40 @@ impl Readers {
 
     /// Runs `read` on a connection, and interrupts its SQL when it takes longer than `limit`.
     pub fn with<T>(&self, limit: Duration, read: impl FnOnce(&Reader) -> Result<T, Error>) -> Result<T, Error> {
-        self.run(self.take()?, limit, read)
+        self.with_operation(&Operation::new(limit), read)
+    }
+
+    /// As [`Readers::with`], with the deadline and the cancellation of `operation`.
+    pub fn with_operation<T>(
+        &self,
+        operation: &Operation,
+        read: impl FnOnce(&Reader) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        self.run(self.take()?, operation, read)
     }
 
     /// As [`Readers::with`], on a new connection.
-    pub fn with_new<T>(&self, limit: Duration, read: impl FnOnce(&Reader) -> Result<T, Error>) -> Result<T, Error> {
-        self.run(self.open()?, limit, read)
+    pub fn with_new<T>(
+        &self,
+        operation: &Operation,
+        read: impl FnOnce(&Reader) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        self.run(self.open()?, operation, read)
     }
 
     fn run<T>(
         &self,
         reader: Reader,
-        limit: Duration,
+        operation: &Operation,
         read: impl FnOnce(&Reader) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let deadline = self.epoch.elapsed() + limit;
-        reader.deadline.at.store(u64::try_from(deadline.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        let limit = operation.timeout();
         let sorting = self.sorting.try_acquire().ok().filter(|_| limit > QUICK);
         if sorting.is_some() {
             reader.set_page_memory(PAGES_FOR_SORTING_KIB)?;
         }
         reader.guard.set_mode(Mode::Read);
-        let result = read(&reader);
+        let result = operation.run(|| read(&reader));
         if sorting.is_some() {
             // After an error the connection only keeps more memory.
             reader.set_page_memory(PAGES_KIB).ok();
@@ -162,14 +153,15 @@ impl Readers {
         if let Err(Error::Damaged { .. }) = &result {
             self.suspect();
         }
-        let result = match result {
-            Err(Error::Sql { .. } | Error::Refused { .. }) if self.epoch.elapsed() >= deadline => {
+        let result = match (result, operation.stopped()) {
+            (Err(Error::Sql { .. } | Error::Refused { .. }), Some(Stopped::Deadline)) => {
                 Err(Error::TooLong { what: "the read", limit })
             }
-            Err(Error::Sql { .. } | Error::Refused { .. }) if reader.guard.was_refused() => {
+            (Err(Error::Sql { .. } | Error::Refused { .. }), Some(reason)) => Err(operation.failure(reason).into()),
+            (Err(Error::Sql { .. } | Error::Refused { .. }), None) if reader.guard.was_refused() => {
                 Err(Error::Refused { message: reader.guard.take_refusal().unwrap_or_default() })
             }
-            result => result,
+            (result, _) => result,
         };
         // A connection with an open transaction is closed, because it would pin the write-ahead log.
         if reader.connection.is_autocommit() {
@@ -216,7 +208,7 @@ impl Readers {
             let pool = self.pool.lock();
             (pool.path.clone(), pool.generation)
         };
-        Ok(Reader::open(&path, generation, self.epoch)?)
+        Ok(Reader::open(&path, generation)?)
     }
 
     fn put_back(&self, reader: Reader) {
@@ -228,16 +220,14 @@ impl Readers {
 }
 
 impl Reader {
-    fn open(path: &Path, generation: u64, epoch: Instant) -> rusqlite::Result<Reader> {
+    fn open(path: &Path, generation: u64) -> rusqlite::Result<Reader> {
         let mut connection = open_read_only(path)?;
         connection.set_prepared_statement_cache_capacity(STATEMENTS_CACHED);
-        let deadline = Arc::new(Deadline { epoch, at: AtomicU64::new(u64::MAX) });
-        let expires_at = Arc::clone(&deadline);
-        connection.progress_handler(STEPS_PER_CHECK, Some(move || expires_at.is_over()))?;
+        connection.progress_handler(STEPS_PER_CHECK, Some(operation::should_stop))?;
         determinism::bound_values(&connection)?;
-        determinism::install_texts(&connection, &deadline)?;
+        determinism::install_texts(&connection, &Arc::new(Deadline))?;
         let guard = Guard::install(&mut connection)?;
-        Ok(Reader { connection, guard, deadline, generation })
+        Ok(Reader { connection, guard, generation })
     }
 
     /// The connection, for SQL that only reads.
@@ -259,7 +249,6 @@ impl Reader {
 
     /// Begins a transaction on the present state.
     fn begin_view(&self) -> rusqlite::Result<()> {
-        self.deadline.at.store(u64::MAX, Ordering::Relaxed);
         self.engine("BEGIN")?;
         // SQLite pins the state with the first statement.
         self.engine_query(read_applied_index).map(drop)
@@ -320,7 +309,8 @@ impl Drop for Readers {
 /// SQLite's message about damage in a state file or its indexes. Needs a new connection. A full-text index that does
 /// not match its table is not damage, because it is the same on every member.
 pub(super) fn damage_in(connection: &Connection) -> Option<String> {
-    let lines = connection.prepare("PRAGMA integrity_check").and_then(|mut check| {
+    let lines = without_depth_limit(|| {
+        let mut check = connection.prepare("PRAGMA integrity_check")?;
         let rows = check.query_map([], |row| row.get::<_, String>(0))?;
         rows.collect::<rusqlite::Result<Vec<String>>>()
     });

@@ -8,6 +8,7 @@ use rusqlite::{Connection, OpenFlags};
 
 use super::apply::{Applier, ApplyError};
 use super::determinism::math;
+use super::operation::without_depth_limit;
 use crate::db::entry::{Entry, IncomingSnapshot, is_restore};
 
 /// Reads entries of the log.
@@ -34,7 +35,7 @@ pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot) -> rusqlite::R
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(state, flags)?;
     math::install(&connection)?;
-    connection.execute("VACUUM INTO ?1", [to.path().to_string_lossy()]).map(drop)
+    without_depth_limit(|| connection.execute("VACUUM INTO ?1", [to.path().to_string_lossy()])).map(drop)
 }
 
 /// Applies the log to the copy until it is at the entry `until`.

@@ -1,5 +1,6 @@
 //! The writer thread, which alone applies entries to the state file.
 
+use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,10 +11,13 @@ use std::time::Duration;
 use rusqlite::Connection;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::apply::{Applier, ApplyError, Position};
+use super::activity::{Activity, Kind};
+use super::apply::{Applier, ApplyError, Candidate, Position};
 use super::checkpoint::Checkpointer;
 use super::damage::is_damage;
 use super::digest::{Digest, Digests};
+use super::file_lock::FileLock;
+use super::operation::{Operation, without_depth_limit};
 use super::readers::Readers;
 use super::recoveries::recoveries;
 use super::restore;
@@ -22,9 +26,8 @@ use super::state_file;
 use super::state_machine::DiskRoom;
 use super::waiters::Waiters;
 use super::watch::TableClock;
-use super::write_lock::WriteLock;
 use super::written_tables::Written;
-use crate::db::entry::{ClusterClock, Entry, RecoveryMark, is_mark, is_restore};
+use crate::db::entry::{ClusterClock, Command, Entry, NodeId, RecoveryMark, is_mark, is_restore};
 use crate::error::chain;
 use crate::test_breakpoints;
 
@@ -37,7 +40,8 @@ const VERSION_READ_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Shared {
     pub waiters: Waiters,
     pub readers: Readers,
-    pub gate: WriteLock,
+    pub gate: FileLock,
+    pub activity: Arc<Activity>,
     pub digests: Digests,
     /// When each table was written last.
     pub tables: Arc<TableClock>,
@@ -102,12 +106,35 @@ pub(crate) enum WriterError {
     Ended,
 }
 
+/// The entry to propose, and the candidates that it does not contain.
+type Executed = (Command, VecDeque<Candidate>);
+
 enum Job {
-    Apply { entries: Vec<Entry>, done: oneshot::Sender<Result<(), WriterError>> },
-    Install { file: PathBuf, snapshot: u64, done: oneshot::Sender<Result<Position, WriterError>> },
-    Exchange { copy: PathBuf, read: Box<ReadEntries>, done: oneshot::Sender<Result<(), WriterError>> },
-    Position { done: oneshot::Sender<Result<(Position, PathBuf), WriterError>> },
-    Close { done: oneshot::Sender<Result<(), WriterError>> },
+    Execute {
+        candidates: VecDeque<Candidate>,
+        leader: (u64, NodeId),
+        done: oneshot::Sender<Result<Executed, WriterError>>,
+    },
+    Apply {
+        entries: Vec<Entry>,
+        done: oneshot::Sender<Result<(), WriterError>>,
+    },
+    Install {
+        file: PathBuf,
+        snapshot: u64,
+        done: oneshot::Sender<Result<Position, WriterError>>,
+    },
+    Exchange {
+        copy: PathBuf,
+        read: Box<ReadEntries>,
+        done: oneshot::Sender<Result<(), WriterError>>,
+    },
+    Position {
+        done: oneshot::Sender<Result<(Position, PathBuf), WriterError>>,
+    },
+    Close {
+        done: oneshot::Sender<Result<(), WriterError>>,
+    },
 }
 
 /// The handle of the writer thread. Dropping it ends and joins the thread.
@@ -133,7 +160,8 @@ impl Writer {
         let shared = Arc::new(Shared {
             waiters: Waiters::default(),
             readers: Readers::new(path.clone(), damage.clone()),
-            gate: WriteLock::default(),
+            gate: FileLock::default(),
+            activity: Arc::default(),
             digests: Digests::default(),
             tables: Arc::default(),
             applied: watch::Sender::new(applied),
@@ -156,6 +184,16 @@ impl Writer {
         };
         let thread = std::thread::Builder::new().name("sqlite-writer".to_owned()).spawn(move || state.run(receiver))?;
         Ok((Writer { jobs, thread: Some(thread), checkpointer }, shared, position))
+    }
+
+    /// Executes a prefix of the candidates for the `leader` with this term and node id, which has applied its whole
+    /// log. Nothing is committed until the returned entry is applied.
+    pub async fn execute(
+        &self,
+        candidates: VecDeque<Candidate>,
+        leader: (u64, NodeId),
+    ) -> Result<Executed, WriterError> {
+        self.ask(|done| Job::Execute { candidates, leader, done }).await
     }
 
     /// Applies committed entries, and answers the callers that wait for them.
@@ -232,6 +270,7 @@ impl State {
         while let Some(job) = jobs.blocking_recv() {
             // The receiver is gone if the caller was cancelled.
             match job {
+                Job::Execute { candidates, leader, done } => self.execute(candidates, leader, done),
                 Job::Apply { entries, done } => {
                     drop(done.send(self.apply(&entries).inspect_err(|e| self.note_damage(e))))
                 }
@@ -250,7 +289,31 @@ impl State {
         }
     }
 
+    fn execute(
+        &mut self,
+        candidates: VecDeque<Candidate>,
+        leader: (u64, NodeId),
+        done: oneshot::Sender<Result<Executed, WriterError>>,
+    ) {
+        let _entered = self.shared.gate.enter_as_writer();
+        // The open transaction may start the write-ahead log again, which a kept view would prevent.
+        self.shared.readers.pause_view();
+        let mut done = Some(done);
+        let propose = |command, rest| drop(done.take().map(|done| done.send(Ok((command, rest)))));
+        let executed = self.applier.execute_first(candidates, leader, &self.shared.activity, propose);
+        if let Err(error) = executed {
+            // If the connection stays unusable, the next apply fails and stops the daemon.
+            let error = WriterError::from(self.applier.recover().err().unwrap_or(error));
+            self.note_damage(&error);
+            match done {
+                Some(done) => drop(done.send(Err(error))),
+                None => tracing::debug!(error = %chain(&error), "an executed entry will be applied again"),
+            }
+        }
+    }
+
     fn apply(&mut self, entries: &[Entry]) -> Result<(), WriterError> {
+        let listing = self.shared.activity.start(Kind::Apply, String::new(), Operation::unlimited());
         let mut done = 0;
         for group in groups(entries) {
             if let Some(entry) = group.last() {
@@ -259,7 +322,7 @@ impl State {
             if let [entry] = group
                 && is_restore(entry)
             {
-                match self.restore(entry) {
+                match without_depth_limit(|| self.restore(entry)) {
                     Err(WriterError::Apply(ApplyError::LacksFile { .. })) => {
                         return Err(WriterError::LacksFile { rest: entries[done..].to_vec() });
                     }
@@ -272,7 +335,7 @@ impl State {
             let answered = {
                 let _entered = self.shared.gate.enter_as_writer();
                 self.shared.readers.pause_view();
-                self.applier.apply(group)?
+                listing.operation.run(|| self.applier.apply(group))?
             };
             let written = self.applier.take_written();
             if written.everything {
@@ -298,6 +361,7 @@ impl State {
 
     /// Puts the product's tables of a file in place of those in the state.
     fn restore(&mut self, entry: &Entry) -> Result<(), WriterError> {
+        self.applier.discard_pending()?;
         let index = entry.log_id.index;
         let file = restore::needed_file(&self.dir, entry)?;
         let (answered, replaces) = restore::apply(&mut self.applier, &self.path, &file, entry)?;
@@ -341,6 +405,7 @@ impl State {
     fn install(&mut self, file: &Path, snapshot: u64) -> Result<Position, WriterError> {
         self.shared.visible.fetch_max(snapshot, Ordering::AcqRel);
         let _entered = self.shared.gate.enter_as_writer();
+        self.applier.discard_pending()?;
         let path = state_file::install(&self.dir, file, snapshot)?;
         self.applier = Applier::open(&path)?;
         self.checkpointer.follow(self.applier.connection_mut())?;

@@ -1,7 +1,5 @@
 //! Bounds: a call beyond one gets its own error and HTTP code, and changes nothing.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
@@ -11,43 +9,13 @@ use super::count;
 use super::kit::{Cluster, address, until};
 use crate::db::entry::{Batch, Body, Request, RequestId, Scope, Submission, SubmitError};
 use crate::db::raft::{BACKLOG_ENTRIES_MAX, Call, CallError, Reply};
-use crate::db::{Consistency, Error, QueryResult, Statement, Value, Verdict};
+use crate::db::{Consistency, Error, Level, QueryResult, Statement, Value, Verdict};
 
 /// A query without an end.
 const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
 
 fn code(error: Error) -> u16 {
     crate::error::Error::from(error).status().as_u16()
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_that_always_conflicts_is_given_up() {
-    let cluster = Cluster::new(2).await;
-    cluster
-        .db(1)
-        .script("CREATE TABLE c(n INTEGER); INSERT INTO c VALUES (0); CREATE TABLE t(a)".to_owned())
-        .await
-        .unwrap();
-    let leader = cluster.leader().await;
-    for id in [leader, 3 - leader] {
-        let before = count(&cluster, id, "t").await;
-        let (db, other) = (cluster.db(id), cluster.db(leader));
-        let runs = Arc::new(AtomicU32::new(0));
-        let (counted, runtime) = (Arc::clone(&runs), tokio::runtime::Handle::current());
-        let error = db.transaction(move |tx| {
-            counted.fetch_add(1, Ordering::SeqCst);
-            let n: i64 = tx.query_row("SELECT n FROM c", (), |row| row.get(0))?;
-            // Another write always comes first.
-            runtime.block_on(other.execute("UPDATE c SET n = n + 1", ()))?;
-            tx.execute("INSERT INTO t VALUES (?1)", [n])
-        });
-        let error = error.await.unwrap_err();
-        let Error::Conflict { attempts } = error else { panic!("{error:?}") };
-        assert_eq!(attempts, runs.load(Ordering::SeqCst));
-        assert!(attempts > 10, "{attempts}");
-        assert_eq!(code(error), 409);
-        assert_eq!(count(&cluster, id, "t").await, before, "nothing of it was done");
-    }
 }
 
 /// No entry is applied meanwhile, so all writes wait.
@@ -74,7 +42,7 @@ async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
     let mut theirs = FuturesUnordered::new();
     let refused = loop {
         let request = insertion(theirs.len() as u64 + 1, Value::Integer(2));
-        let mut submitted = Box::pin(sequencer.submit(request));
+        let mut submitted = Box::pin(sequencer.submit(request, None));
         match submitted.as_mut().now_or_never() {
             None => theirs.push(submitted),
             Some(result) => break result.unwrap_err(),
@@ -104,7 +72,7 @@ async fn the_bytes_that_wait_for_the_leader_have_a_bound() {
     let mut waiting = Vec::new();
     let refused = loop {
         let request = insertion(waiting.len() as u64 + 1, megabytes(15));
-        let mut submitted = Box::pin(db.inner.service.sequencer.submit(request));
+        let mut submitted = Box::pin(db.inner.service.sequencer.submit(request, None));
         match submitted.as_mut().now_or_never() {
             None => waiting.push(submitted),
             Some(result) => break result.unwrap_err(),
@@ -118,29 +86,22 @@ async fn the_bytes_that_wait_for_the_leader_have_a_bound() {
     drop(entered);
 }
 
-/// No entry is applied meanwhile, so each stays in flight. There is only one thread, so writes that are submitted in a
-/// row wait together.
-#[tokio::test]
-async fn requests_behind_an_entry_share_the_next_one_which_soon_follows() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_that_wait_together_share_an_entry() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
     db.execute("CREATE TABLE t(a)", ()).await.unwrap();
-    let entered = db.inner.shared.gate.enter_as_writer();
-    let last_index = || db.inner.service.log.stats().last_index.unwrap();
-    let before = last_index();
+    let holder = db.begin().await.unwrap();
     let mut waiting = FuturesUnordered::new();
-    for (sequence, entry) in [(1, 1), (2, 2), (3, 2), (4, 2), (5, 3), (6, 3)] {
-        until("the entry before it is in the log", || async { last_index() + 1 >= before + entry }).await;
-        let mut submitted = Box::pin(db.inner.service.sequencer.submit(insertion(sequence, Value::Integer(1))));
+    for sequence in 1..=3 {
+        let mut submitted = Box::pin(db.inner.service.sequencer.submit(insertion(sequence, Value::Integer(1)), None));
         assert!(submitted.as_mut().now_or_never().is_none());
         waiting.push(submitted);
     }
-    until("the last one is in the log", || async { last_index() >= before + 3 }).await;
-    drop(entered);
-    while let Some(result) = waiting.next().await {
-        result.unwrap();
-    }
-    assert_eq!(last_index(), before + 3);
+    drop(holder);
+    let indices: Vec<u64> = waiting.map(|answer| answer.unwrap().index).collect().await;
+    // A batch that has run for 50 ms is closed, and a busy machine can pause for that long.
+    assert!(indices.iter().max().unwrap() - indices.iter().min().unwrap() <= 1, "{indices:?}");
 }
 
 /// No entry is applied meanwhile. After a while, the member pings the leader, behind all its writes.
@@ -174,7 +135,6 @@ async fn a_member_with_thousands_of_writes_in_flight_still_gets_answers() {
     }
 }
 
-/// Each run conflicts until that write is applied.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_waits_for_a_write_that_is_in_flight_for_long() {
     let cluster = Cluster::new(1).await;
@@ -274,8 +234,8 @@ async fn slow_member_is_held_back() -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_statement_of_too_many_steps_ends_at_the_same_place_everywhere() {
-    let cluster = Cluster::new(2).await;
+async fn without_the_write_lock_a_statement_stops_at_the_same_step_everywhere() {
+    let cluster = Cluster::at_level(2, Level::WRITE_LOCK - 1).await;
     let leader = cluster.leader().await;
     cluster.db(leader).execute("CREATE TABLE t(a)", ()).await.unwrap();
     for id in [leader, 3 - leader] {

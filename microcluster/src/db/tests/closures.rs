@@ -1,143 +1,12 @@
-//! Slow closures delay no other call. And what closures see of their connection.
+//! What closures see of their connection, and of their member's own writes.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-
-use super::kit::Cluster;
-use crate::db::{Consistency, Database, Error, Transaction};
-
-/// Much less than a closure may run.
-const SOON: Duration = Duration::from_secs(2);
-
-/// Stops a closure's first run at one place, and lets it go on later.
-#[derive(Clone)]
-struct Stop {
-    reached: mpsc::Sender<()>,
-    go_on: Arc<Mutex<mpsc::Receiver<()>>>,
-    runs: Arc<AtomicU32>,
-}
-
-impl Stop {
-    fn new() -> (Stop, mpsc::Receiver<()>, mpsc::Sender<()>) {
-        let ((reached, is_reached), (release, go_on)) = (mpsc::channel(), mpsc::channel());
-        (Stop { reached, go_on: Arc::new(Mutex::new(go_on)), runs: Arc::default() }, is_reached, release)
-    }
-
-    fn here(&self) {
-        if self.runs.fetch_add(1, Ordering::SeqCst) == 0 {
-            self.reached.send(()).unwrap();
-            // An error means that the test is over.
-            let _ = self.go_on.lock().recv();
-        }
-    }
-}
-
-async fn reached(place: mpsc::Receiver<()>) {
-    tokio::task::spawn_blocking(move || place.recv_timeout(Duration::from_secs(20)).unwrap()).await.unwrap();
-}
-
-async fn soon<T>(what: &str, done: impl Future<Output = Result<T, Error>>) -> T {
-    tokio::time::timeout(SOON, done).await.unwrap_or_else(|_| panic!("{what} waits for the closure")).unwrap()
-}
-
-async fn number(db: &Database, sql: &str) -> i64 {
-    db.query_row(Consistency::Linearizable, sql, (), |row| row.get(0)).await.unwrap().unwrap()
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_code_that_maps_rows_delays_no_other_call() {
-    let cluster = Cluster::new(1).await;
-    let db = cluster.db(1);
-    db.execute("CREATE TABLE t(a INTEGER, \"b \"\"c\" BLOB)", ()).await.unwrap();
-    let (stop, place, release) = Stop::new();
-    let (slow, at) = (db.clone(), stop.clone());
-    let mapped = tokio::spawn(async move {
-        slow.transaction(move |tx| {
-            tx.execute("INSERT INTO t VALUES (1, x'00ff'), (2, NULL)", ())?;
-            let rows = tx.query("SELECT a, \"b \"\"c\" FROM t ORDER BY a", (), |row| {
-                at.here();
-                Ok((row.get::<_, i64>("a")?, row.get::<_, Option<Vec<u8>>>("b \"c")?))
-            })?;
-            let one: i64 = tx.query_row("SELECT a FROM t WHERE a > ?1 ORDER BY a", [1], |row| row.get(0))?;
-            let none = tx.query_row("SELECT a FROM t WHERE a > 9", (), |row| row.get::<_, i64>(0));
-            assert!(matches!(none, Err(Error::Sql { .. })), "{none:?}");
-            Ok((rows, one))
-        })
-        .await
-    });
-    reached(place).await;
-    soon("a write", db.execute("INSERT INTO t VALUES (-1, NULL)", ())).await;
-    soon("another closure", db.transaction(|tx| tx.execute("DELETE FROM t WHERE a = -1", ()))).await;
-    drop(release);
-    let (rows, one) = mapped.await.unwrap().unwrap();
-    assert_eq!(rows, [(1, Some(vec![0, 0xff])), (2, None)]);
-    assert_eq!(one, 2);
-    assert!(stop.runs.load(Ordering::SeqCst) > 2, "the closure that was put out has run again");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_closure_that_does_not_end_is_given_up() {
-    let cluster = Cluster::new(1).await;
-    let db = cluster.db(1);
-    db.execute("CREATE TABLE t(a)", ()).await.unwrap();
-    let (stop, place, release) = Stop::new();
-    let (stuck, at) = (db.clone(), stop.clone());
-    let given_up = tokio::spawn(async move {
-        stuck
-            .transaction(move |tx| {
-                tx.execute("INSERT INTO t VALUES (1)", ())?;
-                at.here();
-                tx.execute("INSERT INTO t VALUES (2)", ())
-            })
-            .await
-    });
-    reached(place).await;
-    let began = Instant::now();
-    soon("another closure", db.transaction(|tx| tx.execute("INSERT INTO t VALUES (3)", ()))).await;
-    soon("a write", db.execute("INSERT INTO t VALUES (4)", ())).await;
-    let error = given_up.await.unwrap().unwrap_err();
-    assert!(matches!(error, Error::TooLong { .. }), "{error:?}");
-    assert!(began.elapsed() < Duration::from_secs(20), "it is told in time");
-    drop(release);
-    assert_eq!(number(&db, "SELECT sum(a) FROM t").await, 7, "nothing of it was done");
-}
-
-/// One statement that takes minutes and few steps of SQLite's virtual machine.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_statement_of_a_closure_that_does_not_end_is_interrupted() {
-    const LONG: &str = "SELECT max(length(hex(randomblob(300000 + key))))
-        FROM json_each('[0' || replace(hex(zeroblob(50000)), '0', ',0') || ']')";
-    let cluster = Cluster::new(1).await;
-    let db = cluster.db(1);
-    db.execute("CREATE TABLE t(a)", ()).await.unwrap();
-    let (stop, place, release) = Stop::new();
-    drop(release);
-    let (reading, writing, at) = (db.clone(), db.clone(), stop.clone());
-    let reads =
-        tokio::spawn(async move { reading.transaction(|tx| tx.query_row(LONG, (), |row| row.get::<_, i64>(0))).await });
-    let writes = tokio::spawn(async move {
-        let body = move |tx: &Transaction<'_>| {
-            tx.execute("INSERT INTO t VALUES (1)", ())?;
-            at.here();
-            tx.execute(&format!("INSERT INTO t {LONG}"), ())
-        };
-        writing.transaction(body).await
-    });
-    reached(place).await;
-    let began = Instant::now();
-    soon("another closure", db.transaction(|tx| tx.execute("INSERT INTO t VALUES (3)", ()))).await;
-    soon("a write", db.execute("INSERT INTO t VALUES (4)", ())).await;
-    for given_up in [reads.await.unwrap().map(drop), writes.await.unwrap().map(drop)] {
-        let error = given_up.unwrap_err();
-        assert!(matches!(error, Error::TooLong { .. } | Error::Conflict { .. }), "{error:?}");
-    }
-    assert!(began.elapsed() < Duration::from_secs(30), "it is told in time");
-    assert_eq!(number(&db, "SELECT sum(a) FROM t").await, 7, "nothing of it was done");
-}
+use super::kit::{Cluster, number};
+use crate::db::{Consistency, Error, Transaction, TransactionBehavior};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_closure_sees_of_the_connection_what_apply_sees() {
@@ -224,7 +93,7 @@ async fn a_failed_statement_leaves_no_trace_on_the_connection() {
                 assert_ne!(tx.last_insert_rowid(), 202, "a note was inserted since");
                 tx.query("SELECT * FROM seen ORDER BY rowid", (), seen)
             };
-            let in_closure: Seen = db.transaction(closure).await.unwrap();
+            let in_closure: Seen = db.transaction_with_behavior(TransactionBehavior::Immediate, closure).await.unwrap();
             for (what, changes) in [("three inserted", 3), ("three updated", 3), ("none inserted", 0)] {
                 let noted = in_closure.iter().find(|(noted, ..)| noted == what);
                 assert_eq!(noted.map(|(.., changes)| *changes), Some(changes), "{failing}: {in_closure:?}");

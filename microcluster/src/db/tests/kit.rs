@@ -12,7 +12,10 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 
-use crate::db::{Consistency, Database, Level, NodeId, OpenError, Options, Peer, PeerConnector, PeerStream, Timings};
+use crate::db::{
+    Consistency, Database, Level, NodeId, OpenError, Options, Peer, PeerConnector, PeerStream, Timings, Verdict,
+    WriteTimeouts,
+};
 
 pub const DEADLINE: Duration = Duration::from_secs(60);
 /// The byte of a transfer that is changed: inside a snapshot's second chunk.
@@ -101,6 +104,7 @@ async fn carry(
 pub struct Cluster {
     net: Arc<Net>,
     dirs: BTreeMap<NodeId, TempDir>,
+    level: u64,
 }
 
 pub fn address(id: NodeId) -> String {
@@ -119,9 +123,32 @@ pub async fn until<F: Future<Output = bool>>(what: &str, condition: impl Fn() ->
     }
 }
 
+/// The integer that a query returns, read linearizably.
+pub async fn number(db: &Database, sql: &str) -> i64 {
+    db.query_row(Consistency::Linearizable, sql, (), |row| row.get(0)).await.unwrap().unwrap()
+}
+
+/// Runs a script, and returns its error message if it fails.
+pub async fn script(db: &Database, sql: &str) -> Result<(), String> {
+    db.sql(sql, vec![], Consistency::Linearizable).await.map(drop).map_err(|error| error.to_string())
+}
+
 impl Cluster {
+    /// A cluster with this schema on all members.
+    pub async fn with_schema(size: u64, schema: &str) -> Cluster {
+        let cluster = Cluster::new(size).await;
+        script(&cluster.db(1), schema).await.unwrap();
+        cluster.wait_same().await;
+        cluster
+    }
+
     pub async fn new(size: u64) -> Cluster {
-        let mut cluster = Cluster { net: Arc::default(), dirs: BTreeMap::new() };
+        Cluster::at_level(size, Level::WRITE_LOCK).await
+    }
+
+    /// A cluster whose own tables have this version.
+    pub async fn at_level(size: u64, level: u64) -> Cluster {
+        let mut cluster = Cluster { net: Arc::default(), dirs: BTreeMap::new(), level };
         for id in 1..=size {
             cluster.dirs.insert(id, tempfile::tempdir().unwrap());
             cluster.start(id).await;
@@ -144,7 +171,7 @@ impl Cluster {
 
     pub async fn try_start(&mut self, id: NodeId) -> Result<(), OpenError> {
         // As many updates as a present cluster has, because they decide what statements do.
-        let mut internal_schema = vec![""; Level::BOUNDED as usize];
+        let mut internal_schema = vec![""; self.level as usize];
         internal_schema[0] = "CREATE TABLE core_cluster_example(a)";
         let options = Options {
             is_member: self.dirs[&id].path().join("log").exists(),
@@ -152,7 +179,12 @@ impl Cluster {
             node_id: id,
             connector: Arc::new(Connector { from: address(id), net: Arc::clone(&self.net) }),
             internal_schema,
-            timings: Timings { request: Duration::from_secs(6), ..Timings::default() },
+            timings: Timings {
+                request: Duration::from_secs(6),
+                // On a busy machine, a test may pause for longer than the default.
+                writes: WriteTimeouts::default().idle(DEADLINE),
+                ..Timings::default()
+            },
         };
         let db = Database::open(options).await?;
         self.net.up.lock().insert(address(id), db);
@@ -274,6 +306,12 @@ impl Cluster {
 
     pub async fn dump(&self, id: NodeId) -> String {
         self.db(id).dump(false).await.unwrap()
+    }
+
+    /// Asserts that `cluster verify` finds all members equal.
+    pub async fn assert_verified(&self) {
+        let verification = self.db(self.leader().await).verify().await.unwrap();
+        assert!(verification.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same), "{verification:?}");
     }
 
     /// Waits until all running members have the same contents.

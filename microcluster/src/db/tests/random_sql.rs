@@ -31,6 +31,33 @@ async fn members_have_the_same_contents_after_any_sql() {
     }
 }
 
+/// A restarted member has a new connection, so any state of a connection that SQL can observe shows as a difference.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_stay_equal_with_restarts_between_statements() {
+    for seed in seeds(1) {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut cluster = Cluster::with_schema(3, SCHEMA).await;
+        for _ in 0..40 {
+            for _ in 0..rng.random_range(1..16) {
+                let (db, sql) = (cluster.db(rng.random_range(1..=3)), statement(&mut rng));
+                let result = match rng.random_bool(0.7) {
+                    true => db.execute(&sql, ()).await,
+                    false => db.transaction(move |tx| tx.execute(&sql, ())).await,
+                };
+                let is_outcome =
+                    matches!(result, Ok(_) | Err(Error::Sql { .. } | Error::Constraint { .. } | Error::Refused { .. }));
+                assert!(is_outcome, "TEST_SEED={seed}: {result:?}");
+            }
+            // Mostly a follower, because a failover takes time.
+            let leader = cluster.leader().await;
+            cluster
+                .restart(if rng.random_bool(0.1) { leader } else { (leader + rng.random_range(0..2)) % 3 + 1 })
+                .await;
+        }
+        check(&cluster, &Receipts::new(), &format!("TEST_SEED={seed}")).await;
+    }
+}
+
 /// What a writer was told of a row: the key, a random number, a time (and in a transaction, the last rowid).
 type Receipts = Vec<(i64, i64, String)>;
 
@@ -143,7 +170,7 @@ impl Writer {
             match result {
                 Ok(()) => done += 1,
                 Err(
-                    Error::Sql { .. } | Error::Constraint { .. } | Error::Refused { .. } | Error::Conflict { .. }
+                    Error::Sql { .. } | Error::Constraint { .. } | Error::Refused { .. }
                     // A member is stopping, or the leader changes.
                     | Error::OutcomeUnknown { .. } | Error::NoQuorum { .. } | Error::ShuttingDown,
                 ) => {}
@@ -176,10 +203,11 @@ impl Writer {
                 let seen: u32 = tx.query_row(&count, (), |row| row.get(0))?;
                 // The statement depends on the state, so apply must see the same state.
                 if !(seen + place).is_multiple_of(3) {
-                    // Any other error has changed nothing, or has rolled everything back. Then the next statement fails
-                    // too.
-                    if let Err(error @ Error::Conflict { .. }) = tx.execute(statement, ()) {
-                        return Err(error);
+                    // An error has changed nothing, or has ended the run. Then the next statement fails too.
+                    let savepoint = tx.savepoint()?;
+                    drop(savepoint.execute(statement, ()));
+                    if (seen + place) % 5 != 1 {
+                        savepoint.commit()?;
                     }
                 }
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::kit::{Cluster, address, until};
-use crate::db::entry::Vote;
+use crate::db::entry::{Batch, Body, Request, RequestId, Scope, Vote};
 use crate::db::raft::{Call, Follower, Reply};
 use crate::db::{Consistency, NodeId};
 
@@ -152,14 +152,14 @@ async fn a_linearizable_read_sees_what_was_seen_before_on_another_member() {
     leader.execute("CREATE TABLE t(a)", ()).await.unwrap();
     let shared = &leader.inner.shared;
     let busy = shared.gate.enter_as_writer();
-    let write = || {
-        let db = leader.clone();
-        tokio::spawn(async move { db.execute("INSERT INTO t VALUES (1)", ()).await })
-    };
-    // The leader is applying the first write, and the second waits behind it, only on this member.
+    // The leader is applying the first write, and the second waits behind it, only on this member. The sequencer would
+    // wait for the writer thread, so the entries go to Raft directly.
     let mut writes = Vec::new();
-    for rows in 1..=2 {
-        writes.push(write());
+    for rows in 1..=2_i64 {
+        let id = RequestId { origin: 7, sequence: rows.cast_unsigned() };
+        let (scope, body) = (Scope::User, Body::Script("INSERT INTO t VALUES (1)".to_owned()));
+        let request = Request { id, answered_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope, body };
+        writes.push(leader.inner.consensus.propose(Batch { requests: vec![request] }.encode().unwrap()).await.unwrap());
         until("the follower applies it", async || {
             let sql = "SELECT count(*) FROM t";
             let count = follower.query_row(Consistency::Local, sql, (), |row| row.get::<_, i64>(0)).await;
@@ -172,7 +172,7 @@ async fn a_linearizable_read_sees_what_was_seen_before_on_another_member() {
     assert!(leader.inner.consensus.read_index.on_leader().await.unwrap() >= seen);
     drop(busy);
     for write in writes {
-        write.await.unwrap().unwrap();
+        write.await.unwrap();
     }
 }
 

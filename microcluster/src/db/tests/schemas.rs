@@ -152,8 +152,8 @@ async fn one_call_of_a_function_does_not_stop_the_writes() {
     assert_eq!(rows(&db, "SELECT a FROM t").await, ["0"]);
     let many = "INSERT INTO t WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 100000)
         SELECT sum(instr(text, x)) FROM n, (SELECT printf('%.*c', 8000000, 'a') AS text)";
-    let error = run(&db, many).await.unwrap_err();
-    assert!(matches!(error, Error::TooManySteps { .. }), "{error:?}");
+    let error = run(&db.with_timeout(Duration::from_millis(300)), many).await.unwrap_err();
+    assert!(matches!(error, Error::TooLong { .. }), "{error:?}");
     assert!(began.elapsed() < Duration::from_secs(60), "{:?}", began.elapsed());
     members_agree(&cluster).await;
 }

@@ -5,8 +5,7 @@
 
 use std::sync::Arc;
 
-use super::forward::{Closure, Forwarder};
-use crate::db::entry::{Body, Error, QueryResult, Scope, Statement, Value};
+use crate::db::entry::{Body, Error, Statement, Value};
 
 /// What the last statement complains about if the condition is false.
 const CLOSED: &str = "microcluster: closed fence";
@@ -29,7 +28,7 @@ impl Fence {
     }
 
     /// The same request with the condition. It comes last, because the place of a statement decides its random numbers.
-    fn guard(&self, body: Body) -> Body {
+    pub(super) fn guard(&self, body: Body) -> Body {
         let guard = Statement::clone(&self.guard);
         let with = |mut statements: Vec<Statement>| {
             statements.push(guard.clone());
@@ -40,33 +39,16 @@ impl Fence {
             Body::Settled(statements) => Body::Settled(with(statements)),
             Body::Script(text) => Body::Parts { parts: with(vec![Statement::new(text)]), is_piece: false },
             Body::Parts { parts, is_piece } => Body::Parts { parts: with(parts), is_piece },
-            other @ (Body::Mark | Body::Restore(_)) => other,
+            other @ (Body::Mark | Body::Restore(_) | Body::Rejected(_)) => other,
         }
     }
 
-    fn refused(&self, error: Error) -> Error {
+    pub(super) fn refused(&self, error: Error) -> Error {
         match error {
             Error::Sql { message } if message.contains(CLOSED) => Error::Fenced { message: self.refusal.to_string() },
             other => other,
         }
     }
-}
-
-/// Has a request applied if its fence is open then. Returns the log index, and the results without that of the fence.
-pub(crate) async fn submit(
-    forwarder: &Forwarder,
-    scope: Scope,
-    fence: Option<&Fence>,
-    body: Body,
-    closure: Option<Closure>,
-) -> Result<(u64, Vec<QueryResult>), Error> {
-    let Some(fence) = fence.filter(|_| !body.is_alone()) else {
-        return forwarder.submit(scope, body, closure).await;
-    };
-    let (index, mut results) =
-        forwarder.submit(scope, fence.guard(body), closure).await.map_err(|error| fence.refused(error))?;
-    results.pop();
-    Ok((index, results))
 }
 
 #[cfg(test)]

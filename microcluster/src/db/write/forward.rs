@@ -1,36 +1,36 @@
 //! Brings requests to the leader: runs them here if this member leads, and otherwise sends them to the leader. Sends a
 //! request again, under the same id, if the leader changes or its answer is lost.
 
+mod calls;
 mod read_index_batch;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::caller::Caller;
 use super::reserve::{NO_ROOM, may_use_reserve};
 use super::sequencer::Sequencer;
 use crate::db::entry::{
-    Body, Error, NodeId, Outcome, Peer, QueryResult, Request, RequestId, Scope, Seen, Submission, SubmitError,
+    Body, Error, Grant, LockCall, LockReply, Outcome, QueryResult, Request, RequestId, Scope, Seen, Submission, Terms,
+    TransactionGroup,
 };
-use crate::db::raft::{
-    AtAddress, Attempt, Call, CallError, CallSlot, LeaderCall, NoAnswer, Peers, ReadIndex, Reply, Route, Status,
-    call_leader,
-};
-use crate::db::state::{DiskRoom, NumberedWrite};
+use crate::db::raft::{Peers, ReadIndex, Status};
+use crate::db::state::{DiskRoom, Level, NumberedWrite, Shared};
+pub(super) use calls::BUSY;
+use calls::{AskingIndex, Leader, Locking, Submitting};
 use read_index_batch::ReadIndexBatch;
 
 /// How many requests of this member may be in flight. The sessions of the replicated state remember as many.
 pub(crate) const IN_FLIGHT_MAX: usize = 4_096;
 /// The largest request.
 pub(crate) const REQUEST_BYTES_MAX: usize = 16 << 20;
-/// The queue of the leader, or of the connection to it, is full.
-const BUSY: Error = Error::Busy { detail: "too many calls wait for the leader" };
 
 /// Brings requests to the leader.
 pub(crate) struct Forwarder {
@@ -44,7 +44,7 @@ pub(crate) struct Forwarder {
     peers: Arc<Peers>,
     read_index_batch: ReadIndexBatch,
     status: watch::Receiver<Status>,
-    room: watch::Receiver<DiskRoom>,
+    shared: Arc<Shared>,
     timeout: Duration,
 }
 
@@ -54,26 +54,18 @@ struct Ticket<'a> {
     sequence: u64,
 }
 
-/// Where the leader is.
-enum Leader {
-    Here(NodeId),
-    There(NodeId, Peer),
+/// The writes of a transaction that has run on this member.
+pub(crate) struct Recorded {
+    pub scope: Scope,
+    pub time_ms: i64,
+    pub seed: u64,
+    pub body: Body,
 }
 
-impl Leader {
-    fn of(status: &Status) -> Option<Leader> {
-        if status.is_leader() {
-            return Some(Leader::Here(status.node_id));
-        }
-        let id = status.leader.filter(|id| *id != status.node_id)?;
-        Some(Leader::There(id, status.nodes.get(&id)?.clone()))
-    }
-
-    fn id(&self) -> NodeId {
-        match self {
-            Leader::Here(id) | Leader::There(id, _) => *id,
-        }
-    }
+/// The write lock, and the leader that has granted it.
+pub(crate) struct Lock {
+    pub grant: Grant,
+    leader: Leader,
 }
 
 impl Forwarder {
@@ -83,7 +75,7 @@ impl Forwarder {
         read_index: ReadIndex,
         peers: Arc<Peers>,
         status: watch::Receiver<Status>,
-        room: watch::Receiver<DiskRoom>,
+        shared: Arc<Shared>,
         timeout: Duration,
         cancelled: CancellationToken,
     ) -> (Forwarder, impl Future<Output = ()> + Send) {
@@ -99,63 +91,115 @@ impl Forwarder {
             peers,
             read_index_batch,
             status,
-            room,
+            shared,
             timeout,
         };
         (forwarder, task)
     }
 
-    /// Has the request applied once, and returns its log index and its results.
-    pub async fn submit(
-        &self,
-        scope: Scope,
-        body: Body,
-        closure: Option<Closure>,
-    ) -> Result<(u64, Vec<QueryResult>), Error> {
-        let (ticket, answered_below) = self.ticket()?;
-        let (time_ms, seed, seen) = match closure {
-            Some(closure) => (closure.time_ms, closure.seed, Some(closure.seen)),
-            // The leader sets them.
-            None => (0, 0, None),
-        };
-        let id = RequestId { origin: self.origin, sequence: ticket.sequence };
-        let request = Request { id, answered_below, time_ms, seed, only_in_term: None, scope, body };
-        self.send(Submission { request, seen, resent: false }).await
+    /// Has a plain write applied once, and returns its log index and its results.
+    pub async fn submit(&self, caller: &Caller, body: Body) -> Result<(u64, Vec<QueryResult>), Error> {
+        let is_guarded = caller.fence.is_some() && !body.is_alone();
+        // The leader sets the time and the seed.
+        let (_ticket, request) =
+            self.number(Recorded { scope: caller.scope, time_ms: 0, seed: 0, body: caller.guard(body) })?;
+        let sent = self.send(Submission { request, seen: None, resent: false }, self.terms(caller)).await;
+        let (index, mut results) = sent.map_err(|error| caller.explain(error))?;
+        if is_guarded {
+            results.pop();
+        }
+        Ok((index, results))
     }
 
     /// Has a write applied, unless a member has done so under the same number. Returns its first results.
     pub async fn submit_numbered(
         &self,
-        scope: Scope,
+        caller: &Caller,
         body: Body,
         write: NumberedWrite,
     ) -> Result<(u64, Vec<QueryResult>), Error> {
-        let (id, answered_below) = (write.id(), write.answered_below());
+        let (id, answered_below, scope) = (write.id(), write.answered_below(), caller.scope);
         let request = Request { id, answered_below, time_ms: 0, seed: 0, only_in_term: None, scope, body };
         // Only the client knows whether this is the first attempt.
-        self.send(Submission { request, seen: None, resent: true }).await
+        self.send(Submission { request, seen: None, resent: true }, self.terms(caller)).await
     }
 
-    async fn send(&self, submission: Submission) -> Result<(u64, Vec<QueryResult>), Error> {
-        let Submission { request, seen, .. } = &submission;
-        let size = request.size();
-        if size > REQUEST_BYTES_MAX {
-            return Err(Error::TooLarge { what: "the request", size, limit: REQUEST_BYTES_MAX });
-        }
-        // Whether there is room for a log entry is for the leader to say.
-        if *self.room.borrow() < DiskRoom::Enough && !may_use_reserve(request, DiskRoom::Reserve) {
-            return Err(Error::NoRoom { message: NO_ROOM.to_owned() });
-        }
-        if seen.is_some() {
-            // The leader compares log indices to see whether the closure has read the newest rows.
-            self.compared().await?;
-        }
-        let answer = self.ask_leader(Submitting(submission)).await?;
+    /// Has a transaction validated and applied that ran without the write lock: see [`unlocked`](super::unlocked).
+    pub async fn submit_unlocked(&self, writes: Recorded, seen: Seen) -> Result<(), Error> {
+        let (_ticket, request) = self.number(writes)?;
+        self.send(Submission { request, seen: Some(seen), resent: false }, None).await.map(drop)
+    }
+
+    async fn send(&self, submission: Submission, terms: Option<Terms>) -> Result<(u64, Vec<QueryResult>), Error> {
+        self.check(submission.request.scope, &submission.request.body)?;
+        let answer = self.ask_leader(Submitting { submission, terms }, Instant::now() + self.timeout).await?;
         self.answered.fetch_max(answer.index, Ordering::AcqRel);
         match answer.outcome {
             Outcome::Done(results) => Ok((answer.index, results)),
             Outcome::Failed(failure) => Err(failure.into()),
         }
+    }
+
+    fn terms(&self, caller: &Caller) -> Option<Terms> {
+        self.shared.has_version(Level::WRITE_LOCK).then(|| caller.terms())
+    }
+
+    /// Rejects a write that is too large, or for which this member's disk is too full.
+    pub fn check(&self, scope: Scope, body: &Body) -> Result<(), Error> {
+        let size = body.size();
+        if size > REQUEST_BYTES_MAX {
+            return Err(Error::TooLarge { what: "the request", size, limit: REQUEST_BYTES_MAX });
+        }
+        // Whether the log has room is for the leader to say.
+        if *self.shared.room.borrow() < DiskRoom::Enough && !may_use_reserve(scope, body, DiskRoom::Reserve) {
+            return Err(Error::NoRoom { message: NO_ROOM.to_owned() });
+        }
+        Ok(())
+    }
+
+    /// Waits for the write lock: until `deadline` for a leader with a quorum, and for `queue` in its queue.
+    pub async fn lock(&self, deadline: Instant, queue: Duration) -> Result<Lock, Error> {
+        match self.ask_leader(Locking { call: LockCall::Acquire { queue }, patience: queue }, deadline).await? {
+            (leader, LockReply::Granted(grant)) => Ok(Lock { grant, leader }),
+            _ => Err(calls::wrong_reply()),
+        }
+    }
+
+    /// Renews the lease. Returns whether the leader has confirmed that this member still holds the lock.
+    pub async fn renew(&self, lock: &Lock) -> bool {
+        self.tell(&lock.leader, LockCall::Renew { lease: lock.grant.lease }).await
+    }
+
+    /// Releases the lock without a write.
+    pub async fn release(&self, lock: &Lock) {
+        self.tell(&lock.leader, LockCall::Release { lease: lock.grant.lease }).await;
+    }
+
+    /// Logs the writes of the transactions that ran under `lock`, and releases it. Returns the outcome of each.
+    /// `patience` is how long they took, since the leader needs about as long to apply them.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if the lease had expired.
+    pub async fn commit(
+        &self,
+        lock: &Lock,
+        writes: Vec<Recorded>,
+        is_isolated: bool,
+        patience: Duration,
+    ) -> Result<Vec<Outcome>, Error> {
+        let numbered = writes.into_iter().map(|writes| self.number(writes));
+        let (_tickets, requests): (Vec<_>, _) = match numbered.collect() {
+            Ok(numbered) => numbered,
+            Err(error) => {
+                self.release(lock).await;
+                return Err(error);
+            }
+        };
+        let call = LockCall::Commit(TransactionGroup { lease: lock.grant.lease, requests, is_isolated, resent: false });
+        let (_, reply) = self.ask_leader(Locking { call, patience }, Instant::now() + self.timeout).await?;
+        let LockReply::Committed(committed) = reply else { return Err(calls::wrong_reply()) };
+        self.answered.fetch_max(committed.index, Ordering::AcqRel);
+        Ok(committed.outcomes)
     }
 
     /// The highest log index of a request that this member has answered.
@@ -167,7 +211,7 @@ impl Forwarder {
     pub async fn read_index(&self) -> Result<u64, Error> {
         loop {
             self.compared().await?;
-            let index = self.ask_leader(AskingIndex).await?;
+            let index = self.ask_leader(AskingIndex, Instant::now() + self.timeout).await?;
             // The answer may come from a leader whose log has not been compared yet.
             if self.is_compared() {
                 return Ok(index);
@@ -200,54 +244,21 @@ impl Forwarder {
         tokio::time::timeout(self.timeout, compared).await.unwrap_or_else(late)
     }
 
-    fn is_compared(&self) -> bool {
+    /// How long a call waits for a leader with a quorum.
+    pub fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    pub fn lease_time(&self) -> Duration {
+        self.sequencer.lease_time()
+    }
+
+    pub fn is_compared(&self) -> bool {
         self.read_index.is_compared() || self.status.borrow().is_leader()
     }
 
-    async fn ask_leader<A: Ask>(&self, ask: A) -> Result<A::Answer, Error> {
-        let started = Instant::now();
-        let deadline = started + self.timeout;
-        match call_leader(Asking { forwarder: self, ask, deadline }, self.status.clone(), deadline).await {
-            Ok(answer) => answer,
-            Err(NoAnswer::Late { maybe_done: true, .. } | NoAnswer::ShutDown { maybe_done: true }) if A::CHANGES => {
-                Err(Error::OutcomeUnknown { waited: started.elapsed() })
-            }
-            Err(NoAnswer::Late { error, .. }) => Err(error.unwrap_or_else(|| no_quorum("no leader is known"))),
-            Err(NoAnswer::ShutDown { .. }) => Err(Error::ShuttingDown),
-        }
-    }
-
-    /// Sets `is_sent` as soon as the leader may run the request.
-    async fn ask_peer<A: Ask>(
-        &self,
-        ask: &A,
-        id: NodeId,
-        peer: &Peer,
-        is_sent: &AtomicBool,
-    ) -> Result<A::Answer, Failed> {
-        match ask.there(self, id, peer, is_sent).await {
-            Ok(reply) => match A::answer(reply) {
-                Some(result) => result.map_err(Failed::from),
-                None => {
-                    Err(Failed::MaybeDone(no_quorum(format!("the leader {peer} gave an answer of the wrong kind"))))
-                }
-            },
-            Err(error @ CallError::Broken { .. }) => Err(Failed::MaybeDone(no_quorum(error))),
-            Err(error) => Err(Failed::NotDone(no_quorum(error))),
-        }
-    }
-
-    /// Waits for a free slot in the queue to the leader.
-    async fn slot(&self, leader: NodeId, peer: &Peer, route: Route) -> Result<CallSlot, CallError> {
-        // A connection that ends before there is a slot has sent nothing.
-        self.peers.slot(leader, &peer.address, route).await.map_err(|error| CallError::Unreachable {
-            address: peer.address.clone(),
-            reason: error.to_string().into(),
-            found: AtAddress::NoMember,
-        })
-    }
-
-    fn ticket(&self) -> Result<(Ticket<'_>, u64), Error> {
+    /// Gives a write the next request id of this member.
+    fn number(&self, writes: Recorded) -> Result<(Ticket<'_>, Request), Error> {
         let mut in_flight = self.in_flight.lock();
         let sequence = self.sequence.load(Ordering::Relaxed) + 1;
         let oldest = in_flight.first().copied().unwrap_or(sequence);
@@ -256,7 +267,9 @@ impl Forwarder {
         }
         self.sequence.store(sequence, Ordering::Relaxed);
         in_flight.insert(sequence);
-        Ok((Ticket { forwarder: self, sequence }, oldest))
+        let (Recorded { scope, time_ms, seed, body }, id) = (writes, RequestId { origin: self.origin, sequence });
+        let request = Request { id, answered_below: oldest, time_ms, seed, only_in_term: None, scope, body };
+        Ok((Ticket { forwarder: self, sequence }, request))
     }
 }
 
@@ -264,189 +277,6 @@ impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         self.forwarder.in_flight.lock().remove(&self.sequence);
     }
-}
-
-/// What an interactive transaction adds to its request.
-pub(crate) struct Closure {
-    pub time_ms: i64,
-    pub seed: u64,
-    pub seen: Seen,
-}
-
-/// A request at one leader after the other, under the same id.
-struct Asking<'a, A> {
-    forwarder: &'a Forwarder,
-    ask: A,
-    deadline: Instant,
-}
-
-impl<A: Ask> LeaderCall for Asking<'_, A> {
-    type Leader = Leader;
-    type Answer = Result<A::Answer, Error>;
-    type Error = Error;
-
-    const PAUSE: Duration = Duration::from_millis(20);
-
-    fn leader(&self, status: &Status) -> Option<Leader> {
-        Leader::of(status)
-    }
-
-    async fn attempt(
-        &mut self,
-        leader: Leader,
-        status: &mut watch::Receiver<Status>,
-        maybe_done: bool,
-    ) -> Attempt<Self::Answer, Error> {
-        if maybe_done {
-            self.ask.again();
-        }
-        let Asking { forwarder, ask, deadline } = &*self;
-        let (leader_id, is_sent) = (leader.id(), AtomicBool::new(false));
-        let answer = async {
-            match &leader {
-                Leader::Here(_) => {
-                    is_sent.store(true, Ordering::Relaxed);
-                    ask.here(forwarder).await.map_err(Failed::from)
-                }
-                Leader::There(id, peer) => forwarder.ask_peer(ask, *id, peer, &is_sent).await,
-            }
-        };
-        let unanswered = |error| {
-            let is_sent = is_sent.load(Ordering::Relaxed);
-            if is_sent { Attempt::MaybeDone { error, deadline: *deadline } } else { Attempt::NotDone(error) }
-        };
-        tokio::select! {
-            result = timeout_at(*deadline, answer) => match result {
-                Ok(Ok(answer)) => Attempt::Answered(Ok(answer)),
-                // "Nothing was changed" is true for this attempt, but not for an earlier one that may have worked.
-                Ok(Err(Failed::Refused(error))) if !maybe_done => Attempt::Answered(Err(error)),
-                Ok(Err(Failed::Refused(error) | Failed::NotDone(error))) => Attempt::NotDone(error),
-                Ok(Err(Failed::MaybeDone(error))) => Attempt::MaybeDone { error, deadline: *deadline },
-                Err(_) if matches!(leader, Leader::Here(_)) => unanswered(no_quorum("too few voters answer")),
-                Err(_) if is_sent.load(Ordering::Relaxed) => unanswered(no_quorum("the leader does not answer")),
-                Err(_) => Attempt::NotDone(BUSY),
-            },
-            // The former leader may never answer. Its successor can get the same request, because the id stays the
-            // same.
-            () = leader_changed(status, leader_id) => unanswered(no_quorum("the leader has changed")),
-        }
-    }
-}
-
-/// Why an attempt got no answer.
-enum Failed {
-    /// The leader has not run the request.
-    NotDone(Error),
-    /// The leader may have run the request.
-    MaybeDone(Error),
-    /// The leader has not run the request, and no other attempt can help.
-    Refused(Error),
-}
-
-impl From<SubmitError> for Failed {
-    fn from(error: SubmitError) -> Self {
-        match error {
-            SubmitError::NotLeader { .. } | SubmitError::NoQuorum => Failed::NotDone(no_quorum(error)),
-            SubmitError::Conflict => Failed::Refused(Error::Conflict { attempts: 1 }),
-            SubmitError::Busy => Failed::Refused(BUSY),
-            SubmitError::NoRoom => Failed::Refused(Error::NoRoom { message: error.to_string() }),
-            SubmitError::Lost => Failed::MaybeDone(no_quorum(error)),
-        }
-    }
-}
-
-fn no_quorum(detail: impl ToString) -> Error {
-    Error::NoQuorum { detail: detail.to_string() }
-}
-
-/// A request to the leader.
-trait Ask {
-    type Answer;
-    /// Whether the request can change the database, so that a lost answer leaves its outcome unknown.
-    const CHANGES: bool;
-    /// Called before each attempt that may be a repetition.
-    fn again(&mut self) {}
-    async fn here(&self, forwarder: &Forwarder) -> Result<Self::Answer, SubmitError>;
-    /// Sets `is_sent` as soon as the leader may run the request.
-    async fn there(
-        &self,
-        forwarder: &Forwarder,
-        leader: NodeId,
-        peer: &Peer,
-        is_sent: &AtomicBool,
-    ) -> Result<Reply, CallError>;
-    fn answer(reply: Reply) -> Option<Result<Self::Answer, SubmitError>>;
-}
-
-struct Submitting(Submission);
-
-impl Ask for Submitting {
-    type Answer = crate::db::entry::Answer;
-    const CHANGES: bool = true;
-
-    fn again(&mut self) {
-        self.0.resent = true;
-    }
-
-    async fn here(&self, forwarder: &Forwarder) -> Result<Self::Answer, SubmitError> {
-        forwarder.sequencer.submit(self.0.clone()).await
-    }
-
-    async fn there(
-        &self,
-        forwarder: &Forwarder,
-        leader: NodeId,
-        peer: &Peer,
-        is_sent: &AtomicBool,
-    ) -> Result<Reply, CallError> {
-        let slot = forwarder.slot(leader, peer, Route::of(self.0.request.size())).await?;
-        is_sent.store(true, Ordering::Relaxed);
-        slot.call(Call::Submit(self.0.clone())).await
-    }
-
-    fn answer(reply: Reply) -> Option<Result<Self::Answer, SubmitError>> {
-        match reply {
-            Reply::Submit(result) => Some(result),
-            _ => None,
-        }
-    }
-}
-
-struct AskingIndex;
-
-impl Ask for AskingIndex {
-    type Answer = u64;
-    const CHANGES: bool = false;
-
-    async fn here(&self, forwarder: &Forwarder) -> Result<u64, SubmitError> {
-        forwarder.read_index.on_leader().await
-    }
-
-    async fn there(
-        &self,
-        forwarder: &Forwarder,
-        leader: NodeId,
-        peer: &Peer,
-        is_sent: &AtomicBool,
-    ) -> Result<Reply, CallError> {
-        drop(forwarder.slot(leader, peer, Route::Prompt).await?);
-        is_sent.store(true, Ordering::Relaxed);
-        forwarder.read_index_batch.ask(leader, peer).await.map(Reply::ReadIndex)
-    }
-
-    fn answer(reply: Reply) -> Option<Result<u64, SubmitError>> {
-        match reply {
-            Reply::ReadIndex(result) => Some(result),
-            _ => None,
-        }
-    }
-}
-
-async fn leader_changed(status: &mut watch::Receiver<Status>, leader_id: NodeId) {
-    // An error means that the database is closed, which the status shows too.
-    let _ = status
-        .wait_for(|status| status.leader.is_some_and(|leader| leader != leader_id) || status.is_shut_down())
-        .await;
 }
 
 #[cfg(test)]
@@ -462,7 +292,7 @@ mod tests {
     use super::*;
     use crate::db::entry::Vote;
     use crate::db::raft::network::testing;
-    use crate::db::raft::{PeerConnector, PeerStream};
+    use crate::db::raft::{Call, PeerConnector, PeerStream, WriteTimeouts};
     use crate::db::tests::kit::{Cluster, peer};
 
     /// A leader that accepts a connection and then reads nothing.
@@ -491,13 +321,15 @@ mod tests {
         let (_sender, status) = watch::channel(status);
         let (sequencer, read_index) = (inner.service.sequencer.clone(), inner.consensus.read_index.clone());
         let (timeout, cancelled) = (Duration::from_millis(300), CancellationToken::new());
-        let room = inner.shared.room.subscribe();
+        let shared = Arc::clone(&inner.shared);
         let (forwarder, task) =
-            Forwarder::new(sequencer, read_index, Arc::clone(&peers), status, room, timeout, cancelled);
+            Forwarder::new(sequencer, read_index, Arc::clone(&peers), status, shared, timeout, cancelled);
         tokio::spawn(task);
         inner.consensus.leadership.agreed.send_replace(Some(Vote::new_committed(1, 2)));
         // More than fits into the connection.
-        let write = || forwarder.submit(Scope::User, Body::Script("SELECT 1 ".repeat(100)), None);
+        let timeouts = WriteTimeouts::default().queue(Duration::ZERO).execution(Duration::ZERO);
+        let caller = Caller { scope: Scope::User, fence: None, timeouts };
+        let write = || forwarder.submit(&caller, Body::Script("SELECT 1 ".repeat(100)));
         let error = write().await.unwrap_err();
         assert!(matches!(error, Error::OutcomeUnknown { .. }), "it was sent: {error:?}");
         let full = || peers.start(2, &peer(2).address, Call::Ping);

@@ -3,23 +3,23 @@
 use microcluster_client::sql::statements;
 
 pub(super) use crate::db::entry::NO_ROOM;
-use crate::db::entry::{Body, Request, Scope};
+use crate::db::entry::{Body, Scope};
 use crate::db::sql::begins_with;
 use crate::db::state::DiskRoom;
 
 /// Whether the request may use the reserve: it is the cluster's own, such as the removal of a member, or it only
 /// deletes, and the log has room for that.
-pub(super) fn may_use_reserve(request: &Request, room: DiskRoom) -> bool {
+pub(super) fn may_use_reserve(scope: Scope, body: &Body, room: DiskRoom) -> bool {
     let deletes = |text: &str| {
         statements(text).all(|statement| ["DELETE", "DROP"].iter().any(|word| begins_with(statement.text, &[word])))
     };
-    let only_deletes = || match &request.body {
-        Body::Mark => true,
+    let only_deletes = || match body {
+        Body::Mark | Body::Rejected(_) => true,
         Body::Restore(_) => false,
         Body::Script(text) => deletes(text),
         Body::Statements(parts) | Body::Settled(parts) | Body::Parts { parts, .. } => {
             parts.iter().all(|part| deletes(&part.sql))
         }
     };
-    request.scope == Scope::Core || room > DiskRoom::None && only_deletes()
+    scope == Scope::Core || room > DiskRoom::None && only_deletes()
 }

@@ -1,211 +1,237 @@
-//! Interactive transactions. A closure runs on the local replica, in a transaction that is rolled back. The leader
-//! accepts its recorded writes if none of the tables that it has touched has changed since.
+//! Transactions. They run on the local replica while this member holds the cluster's write lock. Their statements are
+//! recorded and rolled back, and then all members apply them from the log.
+//!
+//! A closure starts without the lock, so that one that only reads delays no other write. At its first write that run
+//! is abandoned, and the closure joins this member's `queue`. Whenever the member gets the lock (`turns`), it runs the
+//! queued transactions as one `group`, which becomes one log entry.
 
-mod closure;
+mod connection;
+mod group;
+mod handle;
+mod interactive;
+mod prepared;
+mod queue;
+mod rows;
+mod run;
+mod savepoint;
+mod turns;
 
+use std::any::Any;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
-use super::fence::{Fence, submit};
-use super::forward::{Closure, Forwarder};
-use crate::db::entry::{Error, Scope, Seen};
-use crate::db::state::{Preemptible, Shared};
+use super::caller::Caller;
+use super::forward::Forwarder;
+use crate::db::entry::{Error, Scope};
+use crate::db::state::operation::{Operation, Stopped};
+use crate::db::state::{Level, Shared};
 use crate::tasks;
-use closure::{Connections, Ran, Run, Start};
+use connection::{Connections, Session};
+use queue::Queue;
+use run::{Access, Run};
 
-pub use closure::Transaction;
+pub use handle::Transaction;
+pub use interactive::{AsyncPrepared, AsyncSavepoint, AsyncTransaction};
+pub use prepared::Prepared;
+pub use rows::OptionalExtension;
+pub use savepoint::Savepoint;
 
-/// How many closures run at once for the product, and how many for the cluster itself. They do not share slots, because
-/// a closure of the product that never returns keeps its slot for ever.
+/// How many closures run without the lock at the same time, for the application and for the cluster itself. They do not
+/// share slots, because a closure that never returns keeps its slot.
 const CLOSURES_MAX: usize = 16;
-/// How often a closure runs again after a conflict.
-const ATTEMPTS_MAX: u32 = 64;
-/// How long one run of a closure may take.
-const CLOSURE_LIMIT: Duration = Duration::from_secs(5);
-/// How long a transaction may take with all its runs.
-const TRANSACTION_LIMIT: Duration = Duration::from_secs(30);
-/// How long a transaction, with all its runs, waits until this member has applied what it has answered before.
-const OWN_LIMIT: Duration = Duration::from_secs(1);
-/// How long to wait after a conflict until the other write is applied.
-const CONFLICT_WAIT_MAX: Duration = Duration::from_millis(250);
-/// The longest additional pause before the next run.
-const PAUSE_MAX: Duration = Duration::from_millis(20);
+/// How long a closure waits until this member has applied the writes that it has already acknowledged.
+const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a closure waits for a slot, and for this member to catch up with the leader.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs the closures of one member.
-pub(crate) struct Closures {
+/// How a closure starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Start {
+    /// On the local replica. If it succeeds without a write, it may have read stale data.
+    Local,
+    /// On the local replica. If it does not write, its result is confirmed to be up to date.
+    Confirmed,
+    /// With the write lock.
+    Locked,
+}
+
+/// A closure, without its types.
+type Body = Arc<dyn Fn(&Transaction<'_>) -> Returned + Send + Sync>;
+
+/// What a closure has returned.
+struct Returned {
+    /// Its `Result`, or its panic.
+    value: std::thread::Result<Box<dyn Any + Send>>,
+    /// Whether its writes are to be committed.
+    is_ok: bool,
+    /// Whether the result could be different on a later state.
+    depends_on_data: bool,
+}
+
+/// The transactions of one member.
+pub(crate) struct Transactions {
     shared: Arc<Shared>,
-    connections: Arc<Connections>,
+    forwarder: Arc<Forwarder>,
+    connections: Connections,
+    queue: Queue,
     running: Arc<Semaphore>,
     running_core: Arc<Semaphore>,
-    /// The applied index at which a wait for this member's own answers has timed out.
+    /// The threads of groups, including those that are stuck in a closure past its deadline.
+    group_threads: AtomicUsize,
+    /// The applied index at which a wait for this member's own writes has timed out.
     stuck_at: AtomicU64,
 }
 
-impl Closures {
-    pub fn new(shared: Arc<Shared>) -> Closures {
-        let connections = Arc::new(Connections::default());
+impl Transactions {
+    /// The handle, and its task for the database to spawn.
+    pub fn new(
+        shared: Arc<Shared>,
+        forwarder: Arc<Forwarder>,
+        cancelled: CancellationToken,
+    ) -> (Arc<Transactions>, impl Future<Output = ()> + Send) {
         let [running, running_core] = [(); 2].map(|()| Arc::new(Semaphore::new(CLOSURES_MAX)));
-        Closures { shared, connections, running, running_core, stuck_at: AtomicU64::new(u64::MAX) }
+        let transactions = Arc::new(Transactions {
+            shared,
+            forwarder,
+            connections: Connections::default(),
+            queue: Queue::default(),
+            running,
+            running_core,
+            group_threads: AtomicUsize::new(0),
+            stuck_at: AtomicU64::new(u64::MAX),
+        });
+        let handle = Arc::clone(&transactions);
+        let task = async move {
+            cancelled.run_until_cancelled(handle.take_turns()).await;
+            handle.queue.close();
+        };
+        (transactions, task)
     }
 
-    /// Runs `body` until the leader accepts its writes, and returns the value of that run.
-    pub async fn run<T, F>(
-        &self,
-        forwarder: &Forwarder,
-        scope: Scope,
-        fence: Option<&Fence>,
-        body: F,
-    ) -> Result<T, Error>
+    /// Runs a closure as one transaction, and returns the result of its last run.
+    pub async fn run<T, E, F>(self: &Arc<Self>, caller: &Caller, start: Start, body: F) -> Result<T, E>
     where
         T: Send + 'static,
-        F: Fn(&Transaction<'_>) -> Result<T, Error> + Send + Sync + 'static,
+        E: From<Error> + Send + 'static,
+        F: Fn(&Transaction<'_>) -> Result<T, E> + Send + Sync + 'static,
     {
-        let body = Arc::new(body);
-        let started = Instant::now();
-        let (mut attempts, mut conflicts) = (0, 0);
-        let mut last_applied = *self.shared.applied.borrow();
-        let mut confirmed = false;
-        let mut own_limit = OWN_LIMIT;
-        loop {
-            attempts += 1;
-            let waited = Instant::now();
-            self.see_own(forwarder, own_limit).await;
-            own_limit = own_limit.saturating_sub(waited.elapsed());
-            // After two conflicts, the closure takes the write lock at its start, so that no other transaction of this
-            // member can come first.
-            let eager = attempts > 2;
-            let error = match self.attempt(forwarder, scope, fence, &body, eager).await {
-                Ok(Attempt::Done(value)) => return Ok(value),
-                // The closure may have failed because this member is behind. So its error counts only on a state as new
-                // as this call.
-                Ok(Attempt::Failed { error, index }) => {
-                    if confirmed || !depends_on_data(&error) || self.is_newest(forwarder, index).await? {
-                        return Err(error);
-                    }
-                    confirmed = true;
-                    continue;
-                }
-                Err(error @ Error::Conflict { .. }) => error,
-                Err(error) => return Err(error),
-            };
-            // With slow disks, the other write may take long, and each run conflicts until it is applied.
-            let mut applied = self.shared.applied.subscribe();
-            // An error means that the writer thread has ended, which the next run reports.
-            let _ = tokio::time::timeout(CONFLICT_WAIT_MAX, applied.wait_for(|applied| *applied != last_applied)).await;
-            let applied_index = *applied.borrow();
-            conflicts += u32::from(applied_index != last_applied);
-            last_applied = applied_index;
-            if conflicts >= ATTEMPTS_MAX || started.elapsed() > TRANSACTION_LIMIT {
-                tracing::debug!(attempts, %error, "giving a transaction up");
-                return Err(Error::Conflict { attempts });
+        let body: Body = Arc::new(move |transaction| match catch_unwind(AssertUnwindSafe(|| body(transaction))) {
+            Ok(result) => {
+                let error = result.as_ref().err().and_then(|error| (error as &dyn Any).downcast_ref());
+                let depends_on_data = error.is_none_or(depends_on_data);
+                Returned { is_ok: result.is_ok(), depends_on_data, value: Ok(Box::new(result)) }
             }
-            let pause = PAUSE_MAX.min(Duration::from_micros(200 << attempts.min(7)));
-            tokio::time::sleep(pause.mul_f64(rand::random_range(0.1..1.0))).await;
-        }
+            Err(panic) => Returned { value: Err(panic), is_ok: false, depends_on_data: false },
+        });
+        let value = self.run_body(caller, start, body).await?.value.unwrap_or_else(|panic| resume_unwind(panic));
+        value
+            .downcast()
+            .map_or_else(|_| Err(Error::Fatal("a closure changed its type".to_owned()).into()), |result| *result)
     }
 
-    async fn attempt<T, F>(
-        &self,
-        forwarder: &Forwarder,
-        scope: Scope,
-        fence: Option<&Fence>,
-        body: &Arc<F>,
-        eager: bool,
-    ) -> Result<Attempt<T>, Error>
-    where
-        T: Send + 'static,
-        F: Fn(&Transaction<'_>) -> Result<T, Error> + Send + Sync + 'static,
-    {
-        let busy = Error::Busy { detail: "too many transactions run on this member" };
-        let running = match scope {
+    async fn run_body(self: &Arc<Self>, caller: &Caller, start: Start, body: Body) -> Result<Returned, Error> {
+        if start != Start::Locked {
+            self.see_own_writes().await;
+            let mut is_confirmed = false;
+            while let Some((returned, index)) = self.run_without_lock(caller, &body).await? {
+                // The closure may have failed, or found nothing to do, only because this member is behind.
+                let needs_proof = returned.depends_on_data && (start == Start::Confirmed || !returned.is_ok);
+                if is_confirmed || !needs_proof || self.catch_up().await? <= index {
+                    return Ok(returned);
+                }
+                is_confirmed = true;
+            }
+        }
+        self.enqueue(caller, body, false)?.outcome().await
+    }
+
+    /// Runs a closure on the local replica. Returns its result and the log index that it saw, or `None` if it writes.
+    async fn run_without_lock(
+        self: &Arc<Self>,
+        caller: &Caller,
+        body: &Body,
+    ) -> Result<Option<(Returned, u64)>, Error> {
+        let running = match caller.scope {
             Scope::User => &self.running,
             Scope::Core => &self.running_core,
         };
-        let permit = match tokio::time::timeout(CLOSURE_LIMIT, Arc::clone(running).acquire_owned()).await {
+        let permit = match tokio::time::timeout(START_TIMEOUT, Arc::clone(running).acquire_owned()).await {
             Ok(Ok(permit)) => permit,
             Ok(Err(_)) => return Err(Error::ShuttingDown),
-            Err(_) => return Err(busy),
+            Err(_) => return Err(Error::Busy { detail: "too many transactions are running on this member" }),
         };
-        let (time_ms, seed) = (self.shared.clock.now_ms(), rand::random());
-        let start = Start { time_ms, seed, scope, eager };
-        let run = Run::new();
-        let running = {
-            let (run, body) = (Arc::clone(&run), Arc::clone(body));
-            let (shared, connections) = (Arc::clone(&self.shared), Arc::clone(&self.connections));
-            tasks::caught(move || {
-                let ran = run.run(&start, &shared, &connections, &*body);
-                drop(permit);
-                ran
-            })
-        };
-        let ran = match tokio::time::timeout(CLOSURE_LIMIT, running).await {
-            Ok(Ok(ran)) => ran.inspect_err(|error| self.note_damage(error))?,
-            // The panic has rolled the transaction back.
-            Ok(Err(panic)) => std::panic::resume_unwind(panic),
+        let operation = Arc::new(Operation::new(caller.timeouts.execution));
+        let (this, body, scope, running) = (Arc::clone(self), Arc::clone(body), caller.scope, Arc::clone(&operation));
+        let running = tasks::caught(move || {
+            let (_permit, session) = (permit, Session::default());
+            let ran = session.open(&this.connections, &this.shared, "BEGIN").and_then(|index| {
+                let run = Run::start(&session, &this.shared, &running, scope, Access::ReadOnly)?;
+                Ok((body(&Transaction::new(&run)), index))
+            });
+            session.close(&this.connections);
+            ran
+        });
+        let ran = match tokio::time::timeout(caller.timeouts.execution, running).await {
+            Ok(ran) => Some(ran.unwrap_or_else(|panic| resume_unwind(panic))),
+            // The closure may never return. Its next statement fails.
             Err(_) => {
-                // The closure may hold the write lock, so its next call has to fail. This does not wait, because the
-                // closure may never return.
-                tokio::task::spawn_blocking(move || run.preempt());
-                return Err(Error::TooLong { what: "the transaction's closure", limit: CLOSURE_LIMIT });
+                operation.stop(Stopped::Deadline);
+                None
             }
         };
-        let Ran { value, index, writes, touched } = ran;
-        let value = match value {
-            Ok(value) => value,
-            Err(error @ Error::Conflict { .. }) => return Err(error),
-            Err(error) => {
-                self.note_damage(&error);
-                return Ok(Attempt::Failed { error, index });
-            }
-        };
-        if let Some(writes) = writes {
-            let closure = Closure { time_ms, seed, seen: Seen { index, touched } };
-            match submit(forwarder, scope, fence, writes, Some(closure)).await {
-                // The writes were applied. Their results were too large to keep, and are not needed here.
-                Ok(_) | Err(Error::ResultLost) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(Attempt::Done(value))
-    }
-
-    /// If a closure finds the state file damaged, the member is rebuilt, as after such a read.
-    fn note_damage(&self, error: &Error) {
-        if let Error::Damaged { .. } = error {
-            self.shared.readers.suspect();
+        // The run decides, whatever the closure has made of the error that it got.
+        match (operation.stopped(), ran) {
+            (Some(Stopped::NeedsLock), _) => Ok(None),
+            (None, Some(ran)) => ran.map(Some),
+            (reason, _) => Err(run::error(&operation, reason.unwrap_or(Stopped::Deadline))),
         }
     }
 
-    /// Whether the state of `index` has all acknowledged writes. If not, waits until this member has applied them. An
-    /// error if the leader does not answer, because only the leader knows the newest write.
-    async fn is_newest(&self, forwarder: &Forwarder, index: u64) -> Result<bool, Error> {
-        let newest = forwarder.read_index().await?;
-        if newest > index && !self.applied(newest, CLOSURE_LIMIT).await {
-            return Err(Error::Busy { detail: "this member still applies earlier writes" });
-        }
-        Ok(newest <= index)
+    /// Fails if the caller is a closure that holds the write lock.
+    pub fn check_not_inside(&self) -> Result<(), Error> {
+        group::check_not_inside(self)
     }
 
-    /// Waits until this member has applied what it has answered before. A follower learns of the commit a moment after
-    /// the answer, and a closure that ran before that would conflict with the last one. After a timeout, this waits
-    /// again only once another entry was applied.
-    async fn see_own(&self, forwarder: &Forwarder, limit: Duration) {
-        let answered = forwarder.answered_index();
-        let applied_index = *self.shared.applied.borrow();
-        let is_stuck = applied_index == self.stuck_at.load(Ordering::Relaxed);
-        if applied_index >= answered || is_stuck || limit.is_zero() || self.applied(answered, limit).await {
-            return;
+    /// Starts a transaction that the caller drives statement by statement.
+    pub async fn begin(self: &Arc<Self>, caller: &Caller) -> Result<AsyncTransaction, Error> {
+        // The transaction returns rows before it commits, so they must not come from a deposed leader's state.
+        self.catch_up().await?;
+        if !self.shared.has_version(Level::WRITE_LOCK) {
+            return Err(Error::Busy { detail: "begin() is available once all members have been upgraded" });
         }
-        if limit == OWN_LIMIT && *self.shared.applied.borrow() == applied_index {
-            self.stuck_at.store(applied_index, Ordering::Relaxed);
+        AsyncTransaction::begin(self, caller).await
+    }
+
+    /// Waits until this member has applied all acknowledged writes, and returns the log index that covers them.
+    async fn catch_up(&self) -> Result<u64, Error> {
+        let index = self.forwarder.read_index().await?;
+        match self.has_applied(index, START_TIMEOUT).await {
+            true => Ok(index),
+            false => Err(Error::Busy { detail: "this member is still applying earlier writes" }),
+        }
+    }
+
+    /// Waits until this member has applied the writes that it has acknowledged: a follower learns of a commit a moment
+    /// after the response. After a timeout, this waits again only once another entry has been applied.
+    async fn see_own_writes(&self) {
+        let answered = self.forwarder.answered_index();
+        let applied = *self.shared.applied.borrow();
+        let is_stuck = applied == self.stuck_at.load(Ordering::Relaxed);
+        if !is_stuck
+            && !self.has_applied(answered, OWN_WRITES_TIMEOUT).await
+            && *self.shared.applied.borrow() == applied
+        {
+            self.stuck_at.store(applied, Ordering::Relaxed);
         }
     }
 
     /// Whether this member applies the log up to `index` within `limit`.
-    async fn applied(&self, index: u64, limit: Duration) -> bool {
+    async fn has_applied(&self, index: u64, limit: Duration) -> bool {
         let mut applied = self.shared.applied.subscribe();
         let reached = applied.wait_for(|applied| *applied >= index);
         matches!(tokio::time::timeout(limit, reached).await, Ok(Ok(_)))
@@ -223,14 +249,4 @@ fn depends_on_data(error: &Error) -> bool {
             | Error::Fatal(_)
             | Error::Damaged { .. }
     )
-}
-
-/// The end of a run without a conflict.
-enum Attempt<T> {
-    Done(T),
-    /// The closure returned an error, on the state of log index `index`.
-    Failed {
-        error: Error,
-        index: u64,
-    },
 }

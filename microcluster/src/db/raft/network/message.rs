@@ -11,9 +11,11 @@ use serde::{Deserialize, Serialize};
 use tokio_util::codec::LengthDelimitedCodec;
 
 use crate::db::entry::{
-    Answer, CodecError, LogId, NodeId, Peer, RecoveryMark, Submission, SubmitError, TypeConfig, Vote, codec,
+    Answer, CodecError, LockCall, LockReply, LogId, NodeId, Peer, RecoveryMark, Submission, SubmitError, Terms,
+    TypeConfig, Vote, codec,
 };
 use crate::db::state::Digest;
+use crate::db::state::activity::Running;
 
 /// The version of this protocol, sent in the first frame of each connection.
 pub(crate) const VERSION: u16 = 2;
@@ -73,6 +75,15 @@ pub(crate) enum Call {
     /// Say whether your disk has room for writes. Members make this call only from
     /// [`Level::BOUNDED`](crate::db::Level::BOUNDED) on.
     Room,
+    /// Like `Submit`, with the deadlines of the write. This call and the following ones are made only from
+    /// [`Level::WRITE_LOCK`](crate::db::Level::WRITE_LOCK) on.
+    Write(Submission, Terms),
+    /// A call about the write lock. For the leader.
+    Lock(LockCall),
+    /// List your running statements and transactions.
+    Activity,
+    /// Cancel the statement or transaction with this id, if it runs there.
+    Cancel(u32),
 }
 
 impl Call {
@@ -82,7 +93,8 @@ impl Call {
             Call::Append(request) | Call::CommitIndex(request) => {
                 request.entries.iter().map(codec::payload_bytes).sum()
             }
-            Call::Submit(submission) => submission.request.size(),
+            Call::Submit(submission) | Call::Write(submission, _) => submission.request.size(),
+            Call::Lock(call) => call.size(),
             Call::Condemn(reason) => reason.len(),
             Call::Vote(_)
             | Call::PreVote(_)
@@ -92,7 +104,9 @@ impl Call {
             | Call::Digest(_)
             | Call::Campaign
             | Call::Clock
-            | Call::Room => 0,
+            | Call::Room
+            | Call::Activity
+            | Call::Cancel(_) => 0,
         }
     }
 }
@@ -164,6 +178,10 @@ pub(crate) enum Reply {
     /// The file of a restore is on stable storage.
     Stored,
     HasRoom(bool),
+    Lock(Result<LockReply, SubmitError>),
+    Activity(Vec<Running>),
+    /// Whether the member had something to cancel.
+    Cancelled(bool),
 }
 
 impl Reply {
@@ -194,6 +212,10 @@ pub(crate) mod kind {
     /// Asks for a state at this log index or later.
     pub const STATE: u8 = 16;
     pub const ROOM: u8 = 17;
+    pub const WRITE: u8 = 18;
+    pub const LOCK: u8 = 19;
+    pub const ACTIVITY: u8 = 20;
+    pub const CANCEL: u8 = 21;
     pub const REPLY: u8 = 128;
 }
 
@@ -254,6 +276,10 @@ impl Frame {
             kind::CAMPAIGN => Call::Campaign,
             kind::CLOCK => Call::Clock,
             kind::ROOM => Call::Room,
+            kind::WRITE => self.decode().map(|(submission, terms)| Call::Write(submission, terms))?,
+            kind::LOCK => Call::Lock(self.decode()?),
+            kind::ACTIVITY => Call::Activity,
+            kind::CANCEL => Call::Cancel(self.decode()?),
             kind::DIGEST => Call::Digest(self.decode()?),
             kind::CONDEMN => Call::Condemn(self.decode()?),
             unknown => return Err(MessageError::Kind(unknown)),
@@ -296,6 +322,10 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Campaign => put_frame(buffer, kind::CAMPAIGN, number, &()),
         Call::Clock => put_frame(buffer, kind::CLOCK, number, &()),
         Call::Room => put_frame(buffer, kind::ROOM, number, &()),
+        Call::Write(submission, terms) => put_frame(buffer, kind::WRITE, number, &(submission, terms)),
+        Call::Lock(call) => put_frame(buffer, kind::LOCK, number, call),
+        Call::Activity => put_frame(buffer, kind::ACTIVITY, number, &()),
+        Call::Cancel(id) => put_frame(buffer, kind::CANCEL, number, id),
         Call::Digest(index) => put_frame(buffer, kind::DIGEST, number, index),
         Call::Condemn(reason) => put_frame(buffer, kind::CONDEMN, number, reason),
     }

@@ -9,51 +9,54 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use rusqlite::Connection;
 
-use super::{Applier, ApplyError, RESET, is_of_other_term, rolled_back};
-use crate::db::entry::{Answered, Entry, Failure, LogId, Outcome, Request, is_corruption};
+use super::{Applier, ApplyError, Place, RESET, rolled_back};
+use crate::db::entry::{Answered, Entry, Failure, Outcome, Request, is_corruption};
 use crate::db::state::executor::{cut, is_of_machine, lacks_memory_or_disk};
+use crate::db::state::operation;
 use crate::db::state::schema_copy::SchemaCopy;
 use crate::error::chain;
 
 impl Applier {
     /// Applies a request in a transaction of its own, and records its outcome.
-    pub(super) fn apply_alone(&mut self, request: &Request, log_id: LogId) -> Result<Outcome, ApplyError> {
+    pub(super) fn apply_alone(&mut self, request: &Request, place: Place) -> Result<Outcome, ApplyError> {
         if let Some(outcome) = self.sessions.earlier_outcome(request.id) {
             return Ok(outcome);
         }
         if let Some((_, failure)) = self.group_ended_by.take_if(|(id, _)| *id == request.id) {
-            return self.record_failure(request, log_id, failure);
+            return self.record_failure(request, place.log_id.index, failure);
         }
-        if is_of_other_term(request, log_id) {
-            return self.record_failure(request, log_id, Failure::Conflict);
+        if place.conflicts(request) {
+            return self.record_failure(request, place.log_id.index, Failure::Conflict);
         }
-        let error = match catch_panic(|| self.run_alone(request, log_id)) {
+        let error = match catch_panic(|| self.run_alone(request, place)) {
             Ok(outcome) => return Ok(outcome),
+            Err(error) if operation::is_stopped() => return Err(error),
             Err(error) => error,
         };
         self.prepare_retry(&error)?;
-        match catch_panic(|| self.run_alone(request, log_id)) {
+        match catch_panic(|| self.run_alone(request, place)) {
             Ok(outcome) => {
                 self.executor.hold_back(false)?;
                 Ok(outcome)
             }
+            Err(error) if operation::is_stopped() => Err(error),
             Err(error) => {
                 let failure = self.failure_for(request, error)?;
                 self.reopen()?;
-                self.record_failure(request, log_id, failure)
+                self.record_failure(request, place.log_id.index, failure)
             }
         }
     }
 
     /// Applies the only request of an entry as one that has failed.
     pub fn refuse(&mut self, entry: &Entry, request: &Request, failure: Failure) -> Result<Answered, ApplyError> {
-        let outcome = self.record_failure(request, entry.log_id, failure)?;
+        let outcome = self.record_failure(request, entry.log_id.index, failure)?;
         self.advance(entry)?;
         Ok((request.id, entry.log_id.index, outcome))
     }
 
-    fn run_alone(&mut self, request: &Request, log_id: LogId) -> Result<Outcome, ApplyError> {
-        let failure = match self.run_in_transaction(request, log_id, false)? {
+    fn run_alone(&mut self, request: &Request, place: Place) -> Result<Outcome, ApplyError> {
+        let failure = match self.run_in_transaction(request, place, false)? {
             Ok(outcome) => return Ok(outcome),
             Err(failure) => failure,
         };
@@ -61,31 +64,31 @@ impl Applier {
         let may_be_in_any_order = self.executor.may_be_in_any_order(&failure);
         self.roll_back()?;
         if may_be_in_any_order {
-            if let Ok(outcome) = self.run_in_transaction(request, log_id, true)? {
+            if let Ok(outcome) = self.run_in_transaction(request, place, true)? {
                 return Ok(outcome);
             }
             self.roll_back()?;
         }
-        self.record_failure(request, log_id, failure)
+        self.record_failure(request, place.log_id.index, failure)
     }
 
     /// Runs a request and commits its changes with its outcome. After a failure, the caller rolls back.
     fn run_in_transaction(
         &mut self,
         request: &Request,
-        log_id: LogId,
+        place: Place,
         in_any_order: bool,
     ) -> Result<Result<Outcome, Failure>, ApplyError> {
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
         self.executor.engine_execute(RESET, [])?;
-        let results = match self.executor.run(request, in_any_order)? {
+        let results = match self.run(request, place, in_any_order)? {
             Ok(results) if self.executor.is_in_transaction() => results,
             Ok(_) => return Ok(Err(rolled_back())),
             Err(failure) => return Ok(Err(failure)),
         };
         self.reload_changed_schema()?;
         let outcome = Outcome::Done(results);
-        self.sessions.remember(request, log_id.index, &outcome);
+        self.sessions.remember(request, place.log_id.index, &outcome);
         self.sessions.save(&self.executor)?;
         match self.executor.engine_execute("COMMIT", []) {
             Ok(_) => Ok(Ok(outcome)),
@@ -98,9 +101,9 @@ impl Applier {
     }
 
     /// Records the failure of a request without changes.
-    fn record_failure(&mut self, request: &Request, log_id: LogId, failure: Failure) -> Result<Outcome, ApplyError> {
+    fn record_failure(&mut self, request: &Request, index: u64, failure: Failure) -> Result<Outcome, ApplyError> {
         let outcome = Outcome::Failed(failure);
-        self.sessions.remember(request, log_id.index, &outcome);
+        self.sessions.remember(request, index, &outcome);
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
         self.sessions.save(&self.executor)?;
         self.executor.engine_execute("COMMIT", [])?;
@@ -166,7 +169,9 @@ impl Applier {
 /// Whether the pages of a file are whole. Does not compare indexes with their tables, because an index can differ on
 /// every member.
 pub(crate) fn is_sound(connection: &Connection) -> rusqlite::Result<bool> {
-    match connection.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0)) {
+    match operation::without_depth_limit(|| {
+        connection.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0))
+    }) {
         Ok(line) => Ok(line == "ok"),
         Err(error) if is_corruption(&error) => Ok(false),
         Err(error) => Err(error),

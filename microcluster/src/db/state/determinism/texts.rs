@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::ffi::c_uint;
 use std::sync::Arc;
+use std::time::Duration;
 
 use memchr::memmem;
 use rusqlite::functions::{Context, FunctionFlags};
@@ -14,7 +15,10 @@ use rusqlite::types::{ToSql, ToSqlOutput, ValueRef};
 use rusqlite::{Connection, Error, Result, ffi};
 
 use crate::db::entry::VALUE_BYTES_MAX;
+use crate::db::state::operation;
 
+/// A low estimate of the time for one step of SQLite's virtual machine.
+const STEP_NANOS: u64 = 10;
 /// How many bytes a function reads in the time of one step of SQLite's virtual machine.
 const BYTES_PER_STEP: usize = 64;
 /// How many pairs of keys SQLite compares in this time.
@@ -30,6 +34,15 @@ const FLAGS: FunctionFlags =
 pub(in crate::db::state) trait Bound: Send + Sync + 'static {
     /// Adds steps, and returns whether the statement may go on.
     fn add(&self, steps: u64) -> bool;
+}
+
+/// The deadline of the current operation.
+pub(in crate::db::state) struct Deadline;
+
+impl Bound for Deadline {
+    fn add(&self, steps: u64) -> bool {
+        operation::has_time_for(Duration::from_nanos(steps.saturating_mul(STEP_NANOS)))
+    }
 }
 
 /// Adds the functions to `connection`.

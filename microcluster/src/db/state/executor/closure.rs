@@ -13,6 +13,7 @@ use crate::db::entry::{Body, Error, QueryResult, Scope, Statement, Touched};
 use crate::db::sql::{Directive, Script, expect_one, prepare_one};
 use crate::db::state::apply::RESET;
 use crate::db::state::authorizer::Mode;
+use crate::db::state::determinism::Hazard;
 
 /// Sets the result of `last_insert_rowid()` to its parameter.
 const PUT_ROWID: &str = "REPLACE INTO microcluster_reset(id) VALUES (?1)";
@@ -25,7 +26,7 @@ const EMPTY_UP_TO: &str = "DELETE FROM microcluster_reset WHERE id BETWEEN 1 AND
 
 /// The results of `last_insert_rowid()` and `changes()`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ConnectionState {
+pub(crate) struct ConnectionState {
     rowid: i64,
     changes: u64,
 }
@@ -38,6 +39,10 @@ pub(crate) struct Analysis {
     pub asks_for_connection_state: bool,
     /// The statement changes the result of `changes()`.
     pub counts_changes: bool,
+    /// The statement only reads.
+    pub is_reading: bool,
+    /// The statement changes a setting of the connection, which no rollback undoes.
+    pub is_directive: bool,
 }
 
 impl Executor {
@@ -56,8 +61,16 @@ impl Executor {
         Ok(())
     }
 
-    /// Runs the `index`th writing statement of a closure. A failed statement changes nothing.
-    pub fn run_in_closure(&self, index: u64, statement: &Statement, analysis: &Analysis) -> Result<QueryResult, Error> {
+    /// Runs the `index`th writing statement of a closure. A failed statement changes nothing. It also fails if it
+    /// has a hazard that `accept` rejects.
+    pub fn run_in_closure(
+        &self,
+        index: u64,
+        statement: &Statement,
+        analysis: &Analysis,
+        accept: impl FnOnce(Hazard) -> Result<(), Error>,
+    ) -> Result<QueryResult, Error> {
+        self.clear_hazard();
         if index == 0 {
             self.reset_connection_state()?;
         }
@@ -66,19 +79,16 @@ impl Executor {
             self.settle_connection_state()?;
         }
         self.environment.begin_statement(index);
+        self.guard.take_touched();
         self.guard.set_mode(Mode::Write(self.scope.get()));
         let mut collected = Collected::default();
         let ran = match self.prepare(&statement.sql) {
-            Ok(prepared) => {
-                self.note_compiled();
-                self.run_prepared(prepared, statement, &mut collected).map(drop)
-            }
+            Ok(prepared) => self.run_prepared(prepared, statement, &mut collected).map(drop),
             Err(error) => Err(error.into()),
         };
         let failure = match ran {
-            Ok(()) => None,
+            Ok(()) => self.take_hazard().and_then(|hazard| accept(hazard).err()),
             Err(Stop::Failure(failure)) => Some(failure.into()),
-            Err(Stop::Sqlite(error)) if is_overtaken(&error) => Some(Error::Conflict { attempts: 1 }),
             Err(Stop::Sqlite(error)) => Some(self.sort(error)?.into()),
         };
         if self.connection.is_autocommit() {
@@ -101,6 +111,20 @@ impl Executor {
             (None, Some(result)) => Ok(result),
             (None, None) => Ok(QueryResult::Changed { rows_affected: 0 }),
         }
+    }
+
+    /// What the next statement of a closure gets from `last_insert_rowid()` and `changes()`.
+    pub fn closure_state(&self) -> Option<ConnectionState> {
+        self.seen.get()
+    }
+
+    /// Rolls back to a savepoint, at which [`Executor::closure_state`] was `state`. The statements since then are not
+    /// applied, so they must leave no trace.
+    pub fn roll_back_closure_to(&self, savepoint: &str, state: Option<ConnectionState>) -> rusqlite::Result<()> {
+        if self.seen.replace(state) != state {
+            self.engine_execute(PUT_ROWID, [state.map_or(0, |state| state.rowid)])?;
+        }
+        self.engine_execute(&format!("ROLLBACK TO {savepoint}"), ()).map(drop)
     }
 
     /// Restores the results of `last_insert_rowid()` and `changes()` before a statement that uses them. A failed
@@ -154,23 +178,9 @@ impl Executor {
 
     /// Sets the same values as before an applied request, so that earlier work of the connection does not show.
     fn reset_connection_state(&self) -> Result<(), Error> {
-        self.engine_execute(RESET, ()).map_err(|error| match is_overtaken(&error) {
-            true => Error::Conflict { attempts: 1 },
-            false => error.into(),
-        })?;
+        self.engine_execute(RESET, ())?;
         self.note_seen();
         Ok(())
-    }
-
-    /// Separates the tables of the compiled statement from those that SQLite reports while the statement runs.
-    fn note_compiled(&self) {
-        self.compiled.replace(self.guard.take_compiled());
-    }
-
-    /// The tables of the last statement: those that SQLite reported when it compiled the statement, and those that it
-    /// reported while the statement ran. Without tables from the statement cache.
-    pub fn take_touched_apart(&self) -> (Touched, Touched) {
-        (self.compiled.take(), self.guard.take_touched())
     }
 
     fn note_seen(&self) {
@@ -190,12 +200,9 @@ impl Executor {
         self.environment.begin_read();
         self.guard.set_mode(Mode::Write(self.scope.get()));
         // A read is not applied, so its work does not count.
-        let read = || {
-            let mut prepared = self.prepare(sql)?;
-            self.note_compiled();
-            query(&mut prepared)
-        };
-        let result = self.work.aside(read);
+        let result = self.work.aside(|| query(&mut *self.prepare(sql)?));
+        self.guard.take_touched();
+        self.guard.take_suspects();
         result.map_err(|error| match self.sort(error) {
             Ok(failure) => failure.into(),
             Err(error) => error.into(),
@@ -209,23 +216,24 @@ impl Executor {
     /// Finds what `sql` would do.
     pub fn analyze(&self, sql: &str) -> Result<Analysis, Error> {
         self.guard.set_mode(Mode::Write(self.scope.get()));
-        let before = self.guard.take_touched();
+        self.guard.take_touched();
         self.guard.take_asks_for_connection_state();
         let prepared = expect_one(&self.connection, sql)
             .and_then(|()| self.connection.prepare(sql))
             .map(|prepared| prepared.readonly());
-        let (mut touched, asks_for_connection_state) =
+        let (touched, asks_for_connection_state) =
             (self.guard.take_touched(), self.guard.take_asks_for_connection_state());
+        let is_directive = self.guard.take_directive().is_some();
+        self.guard.take_suspects();
         let is_reading =
             prepared.or_else(|error| self.sort(error).map_err(Error::from).and_then(|failure| Err(failure.into())))?;
         // SQLite does not count a statement as reading if it could write, such as `CREATE TABLE IF NOT EXISTS` for an
         // existing table.
         let counts_changes = !is_reading && !touched.schema && !touched.writes.is_empty();
-        touched.add(&before);
-        Ok(Analysis { touched, asks_for_connection_state, counts_changes })
+        Ok(Analysis { touched, asks_for_connection_state, counts_changes, is_reading, is_directive })
     }
 
-    /// The next statement of a text; `None` after the last. Its tables count as touched.
+    /// The next statement of a script; `None` after the last.
     pub fn next_statement(&self, script: &mut Script) -> Result<Option<String>, Error> {
         self.guard.set_mode(Mode::Write(self.scope.get()));
         self.guard.set_script(true);
@@ -247,9 +255,4 @@ impl Executor {
         }
         Ok(None)
     }
-}
-
-/// Whether a transaction cannot write because the state has changed since its first read.
-fn is_overtaken(error: &rusqlite::Error) -> bool {
-    error.sqlite_error().is_some_and(|error| error.extended_code == rusqlite::ffi::SQLITE_BUSY_SNAPSHOT)
 }

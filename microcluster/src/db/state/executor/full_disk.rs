@@ -1,7 +1,5 @@
 //! Errors of a full disk or full memory: those of this machine, and those that SQLite reports on every member.
 
-use std::fs;
-
 use super::Executor;
 
 impl Executor {
@@ -25,15 +23,4 @@ impl Executor {
 pub(crate) fn lacks_memory_or_disk(error: &rusqlite::Error) -> bool {
     use rusqlite::ffi::ErrorCode::{CannotOpen, DiskFull, OutOfMemory, SystemIoFailure};
     matches!(error.sqlite_error_code(), Some(CannotOpen | DiskFull | OutOfMemory | SystemIoFailure))
-}
-
-/// Whether the system refuses memory to this process only if a single request exceeds all memory. No value may be that
-/// large, so such a statement also fails on members with more memory.
-pub(super) fn is_memory_unlimited() -> bool {
-    use rustix::process::{Resource, getrlimit};
-    let is_limited = [Resource::As, Resource::Data].into_iter().any(|resource| getrlimit(resource).current.is_some());
-    // A system that hides the file may be strict.
-    let mode = fs::read_to_string("/proc/sys/vm/overcommit_memory");
-    let is_strict = mode.map_or(true, |mode| mode.trim() == "2");
-    !is_limited && !is_strict
 }

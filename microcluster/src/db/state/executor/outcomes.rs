@@ -1,9 +1,9 @@
 //! Sorts SQLite's errors into outcomes, which are the same on every member, and failures of this machine.
 
-use super::full_disk::is_memory_unlimited;
 use super::{Executor, MachineError};
 use crate::db::entry::{Error, Failure, is_corruption};
 use crate::db::state::authorizer::Rules;
+use crate::db::state::operation::{self, is_overcommitted};
 
 /// The longest message of a failure.
 const MESSAGE_BYTES_MAX: usize = 2_048;
@@ -36,6 +36,9 @@ impl Executor {
     /// An error of the SQL is an outcome; an error of this machine is not, and stops the state machine.
     pub(super) fn sort(&self, error: rusqlite::Error) -> Result<Failure, MachineError> {
         use rusqlite::ffi::ErrorCode;
+        if operation::is_stopped() {
+            return Err(interrupted());
+        }
         if let Some(message) = self.guard.take_refusal() {
             return Ok(Failure::Refused { message: cut(message) });
         }
@@ -55,12 +58,12 @@ impl Executor {
             Some(ErrorCode::DiskFull) if self.holds_back.get() => {
                 Ok(Failure::Sql { message: "AUTOINCREMENT has given its largest number in a table".to_owned() })
             }
-            // The message of members with more memory, because the outcome must be the same.
-            Some(ErrorCode::OutOfMemory) if self.holds_back.get() && is_memory_unlimited() => {
+            // No value may be as large as all memory, so members with more memory fail too. This is their message.
+            Some(ErrorCode::OutOfMemory) if self.holds_back.get() && is_overcommitted() => {
                 Ok(Failure::Sql { message: "string or blob too big".to_owned() })
             }
-            _ if is_of_machine(&error) || is_corruption(&error) => Err(error),
             Some(ErrorCode::OperationInterrupted) => Ok(Failure::TooManySteps { limit: self.work.limit() }),
+            _ if is_of_machine(&error) || is_corruption(&error) => Err(error),
             _ => Ok(match bounded(error.into()) {
                 Error::Constraint { unique, message } => Failure::Constraint { unique, message },
                 // SQLite checks for an open transaction before it asks the authorizer.
@@ -73,13 +76,20 @@ impl Executor {
     }
 }
 
-/// Whether an error can come from this machine alone: its disk, its memory, or another program that uses the file.
+/// The error of a statement whose operation was stopped.
+pub(crate) fn interrupted() -> MachineError {
+    rusqlite::Error::SqliteFailure(rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_INTERRUPT), None)
+}
+
+/// Whether an error can come from this machine alone: its disk, its memory, its shutdown, or another process that uses
+/// the file.
 pub(crate) fn is_of_machine(error: &rusqlite::Error) -> bool {
     use rusqlite::ffi::ErrorCode;
     matches!(
         error.sqlite_error_code(),
         Some(
             ErrorCode::SystemIoFailure
+                | ErrorCode::OperationInterrupted
                 | ErrorCode::DiskFull
                 | ErrorCode::OutOfMemory
                 | ErrorCode::CannotOpen

@@ -47,16 +47,38 @@ impl Executor {
         self.guard.take_changes_rows();
         self.guard.take_writes_sequences();
         self.guard.take_directive();
+        self.guard.take_suspects();
         if is_unordered {
             self.set_keys(false)?;
         }
         Ok(())
     }
 
+    /// Whether a deferred foreign key is violated, so that a commit would fail.
+    #[allow(unsafe_code)]
+    pub fn violates_deferred_keys(&self) -> bool {
+        let (mut violations, mut unused) = (0, 0);
+        let status = rusqlite::ffi::SQLITE_DBSTATUS_DEFERRED_FKS;
+        // SAFETY: the connection is open, and SQLite writes one integer through each pointer.
+        unsafe { rusqlite::ffi::sqlite3_db_status(self.connection.handle(), status, &mut violations, &mut unused, 0) };
+        violations != 0
+    }
+
     /// Whether the last request has deferred the check of foreign keys to the end of its transaction, and so must not
     /// share the transaction.
     pub fn needs_own_transaction(&self) -> bool {
         self.request_state.borrow().defers_keys
+    }
+
+    /// Whether the statements so far have effects that take place only at the end of their request.
+    pub fn has_deferred_effects(&self) -> bool {
+        let state = self.request_state.borrow();
+        state.sequences.is_some() || state.writes_schema
+    }
+
+    /// Whether the last script failed before its last statement.
+    pub fn has_unrun_statements(&self) -> bool {
+        self.request_state.borrow().has_more
     }
 
     /// Whether the last text may have failed only because its rows refer to rows that it adds later.

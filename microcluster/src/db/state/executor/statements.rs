@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use rusqlite::{CachedStatement, StatementStatus};
 
-use super::outcomes::last_rowid;
+use super::outcomes::{interrupted, last_rowid};
 use super::rows::{Queried, query};
 use super::virtual_tables::schema_row;
 use super::{Collected, Executor, RESULT_BYTES_MAX, Stop};
@@ -12,6 +12,7 @@ use crate::db::entry::{Body, Failure, QueryResult, Request, Scope, Statement, Va
 use crate::db::sql::{Script, begins_with, names_last_write, prepare_one, tokens};
 use crate::db::state::authorizer::{NO_LAST_WRITE, Rules};
 use crate::db::state::determinism::names_time_zone;
+use crate::db::state::operation;
 
 /// The result of a statement that does nothing.
 const NOTHING: QueryResult = QueryResult::Changed { rows_affected: 0 };
@@ -39,6 +40,7 @@ impl Executor {
             }
             // `restore` runs the statements of a restore itself.
             Body::Mark | Body::Restore(_) => Ok(()),
+            Body::Rejected(failure) => Err(Stop::Failure(failure.clone())),
         }
     }
 
@@ -49,8 +51,12 @@ impl Executor {
         scope: Scope,
         collected: &mut Collected,
     ) -> Result<(), Stop> {
+        if index > 0 && operation::should_stop() {
+            return Err(interrupted().into());
+        }
         self.environment.begin_statement(index);
         self.begin_compiling();
+        operation::note_statement(&statement.sql);
         let prepared = prepare_one(&self.connection, &self.keyed(&statement.sql, scope))?;
         if self.run_prepared(prepared, statement, collected)? {
             self.notes.note(&statement.sql, self.end_compiling());
@@ -84,7 +90,7 @@ impl Executor {
         // SQLite may have compiled the statement again before it ran.
         let is_planned_again = self.environment.is_time_read() && prepared.get_status(StatementStatus::RePrepare) > 0;
         let is_once = is_planned_by_time || is_planned_again || self.environment.is_zone_read();
-        if is_once || self.guard.is_recursive() || !matches!(next, Next::Run) {
+        if self.note_hazard(&statement.sql) || is_once || self.guard.is_recursive() || !matches!(next, Next::Run) {
             // SQLite asks the authorizer only when it compiles a statement, and some must be checked each time. A plan
             // that depends on the time must be that of this request on all members.
             prepared.discard();
@@ -124,6 +130,10 @@ impl Executor {
 
     /// Runs the next statement of a text; `false` after the last.
     fn run_next(&self, script: &mut Script, collected: &mut Collected) -> Result<bool, Stop> {
+        // The progress handler never runs in a script of short statements.
+        if operation::should_stop() {
+            return Err(interrupted().into());
+        }
         let index = collected.next();
         if self.request_state.borrow().writes_schema && schema_row(script.rest()).is_some() {
             self.begin_compiling();
@@ -147,7 +157,10 @@ impl Executor {
             collected.add(NOTHING);
             return Ok(true);
         }
-        self.run_one(&mut prepared, &[], collected)?;
+        operation::note_statement(script.sql());
+        let ran = self.run_one(&mut prepared, &[], collected);
+        self.note_hazard(script.sql());
+        ran?;
         self.request_state.borrow_mut().has_written |= !prepared.readonly();
         let touched = self.end_compiling();
         self.note_written(&touched);
@@ -248,7 +261,7 @@ impl Executor {
             return Ok(());
         }
         self.work.begin_statement();
-        self.last_rowid.store(false, Ordering::Relaxed);
+        self.rowids.has_largest.store(false, Ordering::Relaxed);
         prepared.reset_status(StatementStatus::VmStep);
         if prepared.readonly() && prepared.column_count() == 1 && prepared.column_name(0)? == "data_version" {
             return Err(Stop::refused("PRAGMA data_version is not allowed here: it tells of this member alone"));
@@ -273,7 +286,7 @@ impl Executor {
                 },
             },
         };
-        if self.last_rowid.load(Ordering::Relaxed) {
+        if self.rowids.has_largest.load(Ordering::Relaxed) {
             return Err(Stop::Failure(last_rowid()));
         }
         collected.add(result);

@@ -46,7 +46,7 @@ pub fn statement(rng: &mut StdRng) -> String {
     let (i, j, n): (usize, usize, i32) = (rng.random_range(1..20), rng.random_range(1..20), rng.random_range(-50..50));
     let word = ["ant", "bee", "Cat", "dög", "eel", "fly"][rng.random_range(0..6)];
     let or = ["", "", "OR REPLACE ", "OR IGNORE ", "OR FAIL ", "OR ABORT "][rng.random_range(0..6)];
-    match rng.random_range(0..56) {
+    match rng.random_range(0..62) {
         0 => format!("INSERT {or}INTO a(k) VALUES ('{word}{i}')"),
         1 => format!("INSERT {or}INTO a(k, n) VALUES ('{word}{i}', {n}), ('{word}{j}', random() % 100)"),
         2 => format!(
@@ -101,6 +101,11 @@ pub fn statement(rng: &mut StdRng) -> String {
         42 => format!("PRAGMA legacy_alter_table = {}", i % 2),
         43 => format!("INSERT INTO s(c) SELECT floor(log(id + {i}, 3)) FROM c"),
         44 => format!("CREATE TABLE IF NOT EXISTS local{}(at DEFAULT (datetime('now', 'localtime')))", i % 2),
+        45 => format!("INSERT INTO log(what, rowid_seen) SELECT '{word}', f FROM f WHERE f MATCH '{word}' LIMIT 2"),
+        46 => format!("INSERT INTO log(what, rowid_seen) SELECT 'special', f FROM f('*{}')", ["id", "reads"][i % 2]),
+        47 => format!("INSERT INTO log(what, r) SELECT highlight(f, 0, '<', '>'), rank FROM f('{word}') LIMIT 2"),
+        48 => format!("INSERT INTO log(what) VALUES (hex(fts5_locale('en', '{word}')))"),
+        49 => format!("CREATE TABLE x{} AS SELECT * FROM p{} LIMIT 2", i % 3, ", (SELECT 1 AS id)".repeat(j % 7)),
         _ => definition(rng),
     }
 }

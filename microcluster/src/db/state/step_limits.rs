@@ -1,11 +1,14 @@
-//! The work of requests, which has a limit. It is counted in steps of SQLite's virtual machine and not in time, so that
-//! every member stops at the same place.
+//! Limits by steps of SQLite's virtual machine, for entries that were logged without being executed first.
+//!
+//! Versions up to 0.1.2 wrote only such entries, and a cluster writes them until all its members are upgraded. Each
+//! member has to stop them at the same step, so these limits never change. All other entries have no limit: a
+//! wall-clock deadline was enforced before they were logged.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The limit of one statement of the cluster, such as a schema update, and of any statement by earlier rules.
 const STATEMENT_STEPS_MAX: u64 = if cfg!(test) { 3_000_000 } else { 1_000_000_000 };
-/// Version 8040838 ends a statement at the next million steps after that limit. All members must end it there.
+/// Version 0.1.1 stops a statement at the next million steps after that limit. All members must stop it there.
 const STATEMENT_STEPS_BEYOND: u64 = 999_999;
 /// The limit of a request of a user by [`Rules::Bounded`](super::authorizer::Rules::Bounded). Other requests wait
 /// meanwhile, so it takes less time than they have.
@@ -30,9 +33,19 @@ pub(crate) struct Work {
     steps_before: AtomicU64,
     /// All statements of the request share a limit.
     is_shared: AtomicBool,
+    is_unlimited: AtomicBool,
 }
 
 impl Work {
+    /// Sets whether the limits apply to the following requests.
+    pub fn set_limited(&self, is_limited: bool) {
+        self.is_unlimited.store(!is_limited, Ordering::Relaxed);
+    }
+
+    fn is_unlimited(&self) -> bool {
+        self.is_unlimited.load(Ordering::Relaxed)
+    }
+
     /// Begins a request. Its statements have one limit together, or one each.
     pub fn begin(&self, is_shared: bool) {
         self.steps.store(0, Ordering::Relaxed);
@@ -51,7 +64,8 @@ impl Work {
     #[must_use]
     pub fn add(&self, steps: u64) -> bool {
         let beyond = if self.is_shared.load(Ordering::Relaxed) { 0 } else { STATEMENT_STEPS_BEYOND };
-        self.steps.fetch_add(steps, Ordering::Relaxed).saturating_add(steps) <= self.limit() + beyond
+        self.is_unlimited()
+            || self.steps.fetch_add(steps, Ordering::Relaxed).saturating_add(steps) <= self.limit() + beyond
     }
 
     /// Counts a changed row.
@@ -70,7 +84,7 @@ impl Work {
     pub fn recursion_value_bytes_max(&self) -> Option<u64> {
         let steps = self.steps.load(Ordering::Relaxed).saturating_sub(self.steps_before.load(Ordering::Relaxed));
         let bytes = RECURSION_STEP_BYTES_MAX.checked_div(steps)?.max(RECURSION_VALUE_BYTES_MIN);
-        self.is_shared.load(Ordering::Relaxed).then_some(bytes)
+        (self.is_shared.load(Ordering::Relaxed) && !self.is_unlimited()).then_some(bytes)
     }
 
     /// Runs SQL of the database itself, which does not count as work of the request.

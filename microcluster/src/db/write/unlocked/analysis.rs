@@ -18,7 +18,7 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 const LIMIT: Duration = Duration::from_secs(1);
 
 /// Whether `request` may write to a table that a transaction has touched.
-pub(crate) fn writes_touched(readers: &Readers, request: &Request, touched: &Touched) -> bool {
+pub(super) fn writes_touched(readers: &Readers, request: &Request, touched: &Touched) -> bool {
     if touched.schema {
         return true;
     }
@@ -67,7 +67,7 @@ fn prepare_all(reader: &Reader, request: &Request) -> Option<Touched> {
         return None;
     }
     reader.analyze(request.scope, |connection| match &request.body {
-        Body::Mark | Body::Restore(_) => Ok(()),
+        Body::Mark | Body::Restore(_) | Body::Rejected(_) => Ok(()),
         Body::Statements(statements) | Body::Settled(statements) => statements.iter().try_for_each(|statement| {
             expect_one(connection, &statement.sql)?;
             connection.prepare(&statement.sql).map(drop)

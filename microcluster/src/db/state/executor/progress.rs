@@ -1,8 +1,7 @@
-//! Ends statements that run away: SQLite's progress handler counts their [`Work`], and
-//! lowers the limit of a value while a recursion goes on.
+//! The progress handler of a writing connection. It interrupts a stopped operation, and enforces the
+//! [step limits](crate::db::state::step_limits) on entries that have them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, ErrorCode, ffi};
@@ -10,7 +9,8 @@ use rusqlite::{Connection, ErrorCode, ffi};
 use super::{Executor, Stop};
 use crate::db::entry::VALUE_BYTES_MAX;
 use crate::db::state::authorizer::Guard;
-use crate::db::state::work::Work;
+use crate::db::state::operation;
+use crate::db::state::step_limits::Work;
 
 /// SQLite calls the progress handler after this many steps of a statement.
 const STEPS_PER_CHECK: u16 = 1_000;
@@ -32,13 +32,8 @@ impl RawConnection {
     }
 }
 
-/// Installs the progress handler. It also ends statements while `stop` is set.
-pub(super) fn install(
-    connection: &mut Connection,
-    work: Arc<Work>,
-    guard: Guard,
-    stop: Arc<AtomicBool>,
-) -> rusqlite::Result<()> {
+/// Installs the progress handler.
+pub(super) fn install(connection: &mut Connection, work: Arc<Work>, guard: Guard) -> rusqlite::Result<()> {
     // SAFETY: see `RawConnection::limit_values`, which is the only use.
     #[allow(unsafe_code)]
     let raw = RawConnection(unsafe { connection.handle() });
@@ -47,7 +42,7 @@ pub(super) fn install(
         if let Some(bytes) = work.recursion_value_bytes_max().filter(|_| guard.is_recursive()) {
             raw.limit_values(i32::try_from(bytes).unwrap_or(i32::MAX).min(VALUE_BYTES_MAX));
         }
-        !may_go_on || stop.load(Ordering::SeqCst)
+        !may_go_on || operation::should_stop()
     };
     connection.progress_handler(STEPS_PER_CHECK.into(), Some(must_end))
 }

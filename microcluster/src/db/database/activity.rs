@@ -1,0 +1,71 @@
+//! Lists and cancels the statements and transactions that are running on the members.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::Database;
+use crate::db::raft::{Call, Reply};
+use crate::db::state::Level;
+use crate::db::state::activity::Running;
+
+/// How long a member may take to respond.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+impl Database {
+    /// What is running on this member.
+    pub(crate) fn local_activity(&self) -> Vec<Running> {
+        self.inner.shared.activity.list()
+    }
+
+    /// What is running on each member that responds, with the member's name, longest first.
+    pub(crate) async fn activity(&self) -> Vec<(String, Running)> {
+        let status = self.status();
+        let name = status.nodes.get(&status.node_id).map(|peer| peer.name.clone()).unwrap_or_default();
+        let mut all: Vec<_> = self.local_activity().into_iter().map(|running| (name.clone(), running)).collect();
+        for (name, reply) in self.ask_others(|| Call::Activity).await {
+            if let Reply::Activity(list) = reply {
+                all.extend(list.into_iter().map(|running| (name.clone(), running)));
+            }
+        }
+        all.sort_by_key(|(_, running)| std::cmp::Reverse(running.elapsed));
+        all
+    }
+
+    /// Cancels a statement or transaction on any member. Returns whether it was found.
+    pub(crate) async fn cancel(&self, id: u32) -> bool {
+        self.inner.shared.activity.cancel(id)
+            || self
+                .ask_others(|| Call::Cancel(id))
+                .await
+                .iter()
+                .any(|(_, reply)| matches!(reply, Reply::Cancelled(true)))
+    }
+
+    /// How many writes on this member have been slow.
+    pub(crate) fn slow_writes(&self) -> u64 {
+        self.inner.shared.activity.slow_writes()
+    }
+
+    /// From now on, cancels the writes on this member that would delay its shutdown.
+    pub(crate) fn cancel_slow_writes(&self) {
+        self.inner.shared.activity.start_shutdown();
+    }
+
+    async fn ask_others(&self, call: impl Fn() -> Call) -> Vec<(String, Reply)> {
+        if !self.has_version(Level::WRITE_LOCK) {
+            return Vec::new();
+        }
+        let (status, peers) = (self.status(), &self.inner.consensus.peers);
+        let others = status
+            .nodes
+            .iter()
+            .filter(|(id, peer)| **id != status.node_id && !self.is_silent(**id, &peer.address, TIMEOUT));
+        let mut replies = Vec::new();
+        for (id, peer) in others {
+            let reply = tokio::time::timeout(TIMEOUT, peers.call(*id, &peer.address, call()));
+            replies.push(async move { Some((peer.name.clone(), reply.await.ok()?.ok()?)) });
+        }
+        join_all(replies).await.into_iter().flatten().collect()
+    }
+}

@@ -1,0 +1,36 @@
+//! The header of a log entry whose requests were executed before they were logged.
+
+use super::raft_types::Command;
+
+/// The first byte of such an entry. The second byte holds the flags. Only for clusters at
+/// [`Level::WRITE_LOCK`](crate::db::Level::WRITE_LOCK).
+pub(super) const EXECUTED_VERSION: u8 = 4;
+
+const GROUP: u8 = 1;
+const ISOLATED: u8 = 2;
+
+/// How members apply an entry whose requests have already run once under a deadline. They apply it without limits.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Execution {
+    /// The requests are transactions that have each seen the writes of the earlier ones. If one fails, all later ones
+    /// fail with a conflict, and their member runs them again. Their results are not kept.
+    pub is_group: bool,
+    /// The SQL can observe counters of its connection, so each request is applied on a new connection.
+    pub is_isolated: bool,
+}
+
+impl Execution {
+    /// The header of `command`. `None` if the entry was logged without being executed.
+    pub fn of(command: &Command) -> Option<Execution> {
+        match *command.0 {
+            [EXECUTED_VERSION, flags, ..] => {
+                Some(Execution { is_group: flags & GROUP != 0, is_isolated: flags & ISOLATED != 0 })
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn header(self) -> [u8; 2] {
+        [EXECUTED_VERSION, if self.is_group { GROUP } else { 0 } | if self.is_isolated { ISOLATED } else { 0 }]
+    }
+}

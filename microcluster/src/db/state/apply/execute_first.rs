@@ -1,0 +1,199 @@
+//! The leader runs plain writes on the latest state, under their deadlines, before it proposes them.
+//!
+//! A request that is stopped, panics or would differ between members is replaced by its rejection, so its SQL never
+//! reaches the log. An SQL error is an outcome like any other, and is logged.
+//!
+//! Normally the SQLite transaction stays open while the entry replicates, and is committed when exactly that entry
+//! arrives. If a request cannot share a transaction, it ends the batch: the transaction is rolled back, and the leader
+//! applies the entry as its followers do.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use openraft::{CommittedLeaderId, EntryPayload};
+
+use super::alone::catch_panic;
+use super::position::write_position;
+use super::{Applier, ApplyError, Place, Position, RESET};
+use crate::db::entry::{Answered, Batch, Body, Command, Entry, Execution, Failure, LogId, NodeId, Outcome, Request};
+use crate::db::state::activity::{Activity, Kind};
+use crate::db::state::determinism::Hazard;
+use crate::db::state::executor::cut;
+use crate::db::state::operation::Operation;
+use crate::error::chain;
+
+/// No further request joins a batch that has run for this long, so that waiting transactions get their turn.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(50);
+
+/// A request that waits to be executed.
+pub(crate) struct Candidate {
+    pub request: Request,
+    pub client: String,
+    pub timeout: Duration,
+}
+
+/// A proposed entry whose changes are in the open transaction.
+pub(super) struct Pending {
+    command: Command,
+    /// The position after the entry.
+    position: Position,
+    answers: Vec<Answered>,
+}
+
+/// How the run of a request ended.
+enum Ran {
+    /// Its changes are in the open transaction, and more requests may follow.
+    Kept(Outcome),
+    /// It may be logged, as the last request of its entry.
+    Last,
+    /// It has to be the first request of a batch.
+    NotFirst,
+    /// It must not be logged.
+    Rejected(Failure),
+}
+
+impl Applier {
+    /// Executes a prefix of the `candidates` as the next entry of this leader, and passes that entry and the remaining
+    /// candidates to `propose`.
+    pub fn execute_first(
+        &mut self,
+        mut candidates: VecDeque<Candidate>,
+        (term, node_id): (u64, NodeId),
+        activity: &Arc<Activity>,
+        propose: impl FnOnce(Command, VecDeque<Candidate>),
+    ) -> Result<(), ApplyError> {
+        self.discard_pending()?;
+        let index = self.position.last_applied.map_or(0, |log_id| log_id.index) + 1;
+        let log_id = LogId::new(CommittedLeaderId::new(term, node_id), index);
+        let mut execution = Execution::default();
+        let place = Place { log_id, execution: Some(execution), follows_failure: false };
+        let (mut requests, mut answers, started) = (Vec::new(), Vec::new(), Instant::now());
+        let mut is_kept = true;
+        self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
+        while let Some(Candidate { mut request, client, timeout }) = candidates.pop_front() {
+            let listing = activity.start(Kind::Write, client, Operation::new(timeout));
+            let (ran, is_isolated) = self.try_request(&request, place, requests.is_empty(), &listing.operation)?;
+            execution.is_isolated = is_isolated;
+            match ran {
+                Ran::Kept(outcome) => answers.push((request.id, index, outcome)),
+                Ran::Last => is_kept = false,
+                Ran::NotFirst => {
+                    is_kept = false;
+                    candidates.push_front(Candidate { request, client: listing.client(), timeout });
+                    break;
+                }
+                Ran::Rejected(failure) => (is_kept, request.body) = (false, Body::Rejected(failure)),
+            }
+            requests.push(request);
+            if !is_kept || started.elapsed() > BATCH_TIME_MAX {
+                break;
+            }
+        }
+        let command = Batch { requests }.encode_executed(execution)?;
+        propose(command.clone(), candidates);
+
+        // The rest overlaps with the replication.
+        self.group_ended_by = None;
+        // With deferred foreign keys, members apply each request in a transaction of its own.
+        if !is_kept || self.has_deferred_keys {
+            return self.roll_back();
+        }
+        let position = Position { last_applied: Some(log_id), ..self.position.clone() };
+        self.sessions.save(&self.executor)?;
+        write_position(&self.executor, &self.position, &position)?;
+        self.pending = Some(Pending { command, position, answers });
+        Ok(())
+    }
+
+    /// Commits the open transaction if `entry` is the proposed one, directly after the state that it ran on. Otherwise
+    /// rolls it back.
+    pub(super) fn commit_pending(&mut self, entry: Option<&Entry>) -> Result<Option<Vec<Answered>>, ApplyError> {
+        let is_proposed = |pending: &mut Pending| {
+            entry.is_some_and(|entry| {
+                Some(entry.log_id) == pending.position.last_applied
+                    && matches!(&entry.payload, EntryPayload::Normal(command) if *command == pending.command)
+            })
+        };
+        let Some(Pending { position, answers, .. }) = self.pending.take_if(is_proposed) else {
+            return self.discard_pending().map(|()| None);
+        };
+        if let Err(error) = self.executor.engine_execute("COMMIT", []) {
+            // Applying the entry again finds out whether a request or this machine is at fault.
+            tracing::debug!(%error, "cannot commit the executed entry");
+            return self.reopen().map(|()| None);
+        }
+        self.position = position;
+        Ok(Some(answers))
+    }
+
+    /// Rolls back the open transaction of a proposed entry, if there is one.
+    pub fn discard_pending(&mut self) -> Result<(), ApplyError> {
+        if self.pending.take().is_some() { self.roll_back() } else { Ok(()) }
+    }
+
+    /// Restores a usable connection after an error of [`Applier::execute_first`].
+    pub fn recover(&mut self) -> Result<(), ApplyError> {
+        self.group_ended_by = None;
+        self.reopen()
+    }
+
+    /// Runs a request under `operation`. Also returns whether members have to apply it on a new connection.
+    fn try_request(
+        &mut self,
+        request: &Request,
+        place: Place,
+        is_first: bool,
+        operation: &Operation,
+    ) -> Result<(Ran, bool), ApplyError> {
+        self.executor.clear_hazard();
+        let ran = operation.run(|| catch_panic(|| self.run_request(request, place, is_first)));
+        let ran = match (ran, operation.stopped()) {
+            (_, Some(reason)) => Ran::Rejected(operation.failure(reason)),
+            (Err(error @ ApplyError::Panicked { .. }), None) => {
+                Ran::Rejected(Failure::Sql { message: cut(error.to_string()) })
+            }
+            // When the entry is applied, each member finds out whether the request or its own machine is at fault.
+            (Err(error), None) => {
+                tracing::debug!(error = %chain(&error), "a request failed before it was logged");
+                Ran::Last
+            }
+            (Ok(ran), None) => {
+                return Ok(match self.executor.take_hazard() {
+                    None => (ran, false),
+                    Some(Hazard::Random(message)) => (Ran::Rejected(Failure::Refused { message: cut(message) }), false),
+                    Some(Hazard::ConnectionState) if is_first => (Ran::Last, true),
+                    Some(Hazard::ConnectionState) => (Ran::NotFirst, false),
+                });
+            }
+        };
+        self.reopen()?;
+        Ok((ran, false))
+    }
+
+    /// Runs every attempt that applying the request would make.
+    fn run_request(&mut self, request: &Request, place: Place, is_first: bool) -> Result<Ran, ApplyError> {
+        let was_reset = self.executor.asks_for_connection_state();
+        if let Some(outcome) = self.apply_in_savepoint(request, place)? {
+            let is_last = self.needs_reopening || self.has_deferred_keys && self.executor.violates_deferred_keys();
+            return Ok(if is_last { Ran::Last } else { Ran::Kept(outcome) });
+        }
+        let needs_reset = !was_reset && self.executor.asks_for_connection_state();
+        if !needs_reset && !self.executor.has_unrun_statements() {
+            return Ok(Ran::Last);
+        }
+        if !is_first {
+            return Ok(Ran::NotFirst);
+        }
+        for in_any_order in [false, true] {
+            self.roll_back()?;
+            self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
+            self.executor.engine_execute(RESET, [])?;
+            let ran = self.run(request, place, in_any_order)?;
+            if !ran.is_err_and(|failure| self.executor.may_be_in_any_order(&failure)) {
+                break;
+            }
+        }
+        Ok(Ran::Last)
+    }
+}

@@ -1,0 +1,148 @@
+//! Stops SQLite's compiler by failing its allocations, the only hook that it calls at every level of a statement.
+//!
+//! SQLite limits the depth of one expression. But views, subqueries and generated columns are substituted into each
+//! other, so their depths add up and their sizes multiply. The substitution allocates at the depth that it has reached,
+//! and SQLite recovers from a failed allocation everywhere. So this wrapper around SQLite's allocator sees a stack
+//! overflow, an exponential expansion or a missed deadline in time, whatever the statement looks like.
+
+// SQLite's allocator interface uses raw pointers. The wrappers pass them on unchanged.
+#![allow(unsafe_code)]
+
+use std::cell::Cell;
+use std::ffi::{c_int, c_void};
+use std::mem::MaybeUninit;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use rusqlite::ffi;
+
+use super::{Stopped, with_current};
+
+/// Allocations up to this size count as nodes of a syntax tree. Database pages and large values do not.
+const NODE_BYTES_MAX: c_int = 512;
+/// How many bytes of such nodes an operation may add.
+const TREE_BYTES_MAX: isize = 512 << 20;
+/// The clock is read after this many bytes of allocations.
+const BYTES_PER_CHECK: usize = 256 << 10;
+/// How long a stopped operation may still allocate. A running statement is interrupted sooner, and more gently, by the
+/// progress handler.
+const GRACE: Duration = Duration::from_millis(50);
+
+/// The limits of the current thread.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    /// The lowest stack address at which SQLite may allocate; 0 without limits.
+    stack_floor: usize,
+    tree_bytes: isize,
+    unchecked_bytes: usize,
+}
+
+/// SQLite's own allocator.
+struct Inner {
+    malloc: unsafe extern "C" fn(c_int) -> *mut c_void,
+    free: unsafe extern "C" fn(*mut c_void),
+    size: unsafe extern "C" fn(*mut c_void) -> c_int,
+}
+
+static INNER: OnceLock<Inner> = OnceLock::new();
+
+thread_local! {
+    static LIMITS: Cell<Limits> = const { Cell::new(Limits::NONE) };
+}
+
+/// SQLite accepts an allocator only before its first use, and an application may use SQLite before it starts the
+/// daemon. So this runs before `main`.
+#[used]
+#[unsafe(link_section = ".init_array")]
+static INSTALL: extern "C" fn() = install;
+
+impl Limits {
+    pub const NONE: Limits = Limits { stack_floor: 0, tree_bytes: 0, unchecked_bytes: 0 };
+
+    /// Lets SQLite allocate up to `stack_bytes` below the caller's frame.
+    pub fn below_here(stack_bytes: usize) -> Limits {
+        Limits { stack_floor: stack_pointer().saturating_sub(stack_bytes), ..Limits::NONE }
+    }
+}
+
+/// Runs `work` with these limits on this thread.
+pub(super) fn with_limits<T>(limits: Limits, work: impl FnOnce() -> T) -> T {
+    struct Restore(Limits);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            LIMITS.set(self.0);
+        }
+    }
+    let _restore = Restore(LIMITS.replace(limits));
+    work()
+}
+
+extern "C" fn install() {
+    let mut methods = MaybeUninit::<ffi::sqlite3_mem_methods>::zeroed();
+    // SAFETY: no other thread exists yet. SQLite fills the struct in the first call and copies it in the second. If it
+    // is already initialised, both calls fail and change nothing.
+    unsafe {
+        ffi::sqlite3_config(ffi::SQLITE_CONFIG_GETMALLOC, methods.as_mut_ptr());
+        let mut methods = methods.assume_init();
+        let (Some(malloc), Some(free), Some(size)) = (methods.xMalloc, methods.xFree, methods.xSize) else { return };
+        INNER.get_or_init(|| Inner { malloc, free, size });
+        methods.xMalloc = Some(limited_malloc);
+        methods.xFree = Some(counted_free);
+        ffi::sqlite3_config(ffi::SQLITE_CONFIG_MALLOC, &raw const methods);
+    }
+}
+
+unsafe extern "C" fn limited_malloc(bytes: c_int) -> *mut c_void {
+    match INNER.get() {
+        // SAFETY: SQLite's own call, unchanged.
+        Some(inner) if may_allocate(bytes) => unsafe { (inner.malloc)(bytes) },
+        _ => std::ptr::null_mut(),
+    }
+}
+
+unsafe extern "C" fn counted_free(memory: *mut c_void) {
+    let Some(inner) = INNER.get() else { return };
+    let mut limits = LIMITS.get();
+    if limits.stack_floor != 0 {
+        // SAFETY: SQLite frees only what its allocator has returned, and never null.
+        limits.tree_bytes -= node_bytes(unsafe { (inner.size)(memory) });
+        LIMITS.set(limits);
+    }
+    // SAFETY: SQLite's own call, unchanged.
+    unsafe { (inner.free)(memory) }
+}
+
+fn may_allocate(bytes: c_int) -> bool {
+    let mut limits = LIMITS.get();
+    if limits.stack_floor == 0 {
+        return true;
+    }
+    limits.tree_bytes += node_bytes(bytes);
+    if stack_pointer() < limits.stack_floor || limits.tree_bytes > TREE_BYTES_MAX {
+        with_current(|operation| operation.stop(Stopped::TooComplex));
+        return false;
+    }
+    limits.unchecked_bytes += bytes.unsigned_abs() as usize;
+    if limits.unchecked_bytes >= BYTES_PER_CHECK {
+        let is_overdue = with_current(|operation| {
+            operation.check();
+            operation.stopped.get().is_some_and(|(_, since)| since.elapsed() > GRACE)
+        });
+        if is_overdue == Some(true) {
+            return false;
+        }
+        limits.unchecked_bytes = 0;
+    }
+    LIMITS.set(limits);
+    true
+}
+
+fn node_bytes(bytes: c_int) -> isize {
+    if bytes <= NODE_BYTES_MAX { bytes as isize } else { 0 }
+}
+
+#[inline(always)]
+fn stack_pointer() -> usize {
+    let marker = 0_u8;
+    std::hint::black_box(&raw const marker).addr()
+}

@@ -1,0 +1,286 @@
+//! Transactions that the caller drives statement by statement, from `begin()`.
+//!
+//! To its group, such a transaction is a closure that runs the commands from a channel until the commit.
+
+use std::ops::Deref;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rusqlite::Row;
+use tokio::sync::oneshot;
+
+use super::prepared::{as_results, expect_one_row};
+use super::queue::Queued;
+use super::rows::{Rows, required};
+use super::run::{self, Run, affected, lock_lost};
+use super::{Body, Returned, Transactions};
+use crate::db::entry::{Error, Parameters};
+use crate::db::state::operation::{Operation, Stopped};
+use crate::db::write::Caller;
+
+/// An open transaction that holds the cluster's write lock, from [`Database::begin`](crate::db::Database::begin).
+/// Dropping it rolls it back.
+///
+/// ```
+/// use microcluster::db::{Database, Error, params};
+///
+/// async fn transfer(database: &Database, from: i64, to: i64, amount: i64) -> Result<bool, Error> {
+///     let tx = database.begin().await?;
+///     let balance: i64 = tx.query_row("SELECT balance FROM account WHERE id = ?1", [from], |row| row.get(0)).await?;
+///     if balance < amount {
+///         return Ok(false);
+///     }
+///     let add = "UPDATE account SET balance = balance + ?2 WHERE id = ?1";
+///     tx.execute(add, params![from, -amount]).await?;
+///     tx.execute(add, params![to, amount]).await?;
+///     tx.commit().await?;
+///     Ok(true)
+/// }
+/// ```
+///
+/// # Errors
+/// After [`Error::Sql`], [`Error::Constraint`] or [`Error::Refused`], the statement has changed nothing and the
+/// transaction may continue. After [`Error::RolledBack`], [`Error::TooLong`] or [`Error::Cancelled`], the transaction is
+/// over, and all further calls fail the same way.
+#[must_use = "a transaction is rolled back when it is dropped"]
+pub struct AsyncTransaction {
+    commands: mpsc::Sender<Command>,
+    operation: Arc<Operation>,
+    queued: Queued,
+    last_insert_rowid: AtomicI64,
+}
+
+/// A nested transaction, from [`AsyncTransaction::savepoint`]. Dropping it rolls back the statements since it started.
+#[must_use = "a savepoint is rolled back when it is dropped"]
+pub struct AsyncSavepoint<'a> {
+    transaction: &'a AsyncTransaction,
+    id: u64,
+}
+
+/// A compiled statement, from [`AsyncTransaction::prepare`]. Its methods are those of [`Prepared`](super::Prepared).
+pub struct AsyncPrepared<'a> {
+    transaction: &'a AsyncTransaction,
+    sql: String,
+}
+
+enum Command {
+    Run(Box<dyn FnOnce(&Run<'_>) + Send>),
+    Commit,
+}
+
+impl AsyncTransaction {
+    pub(super) async fn begin(transactions: &Arc<Transactions>, caller: &Caller) -> Result<AsyncTransaction, Error> {
+        let ((commands, receiver), (started, has_started)) = (mpsc::channel(), oneshot::channel());
+        let (channels, idle) = (Mutex::new(Some((receiver, started))), caller.timeouts.idle);
+        let body: Body = Arc::new(move |transaction| {
+            let channels = channels.lock().take();
+            let is_ok = channels.is_some_and(|(receiver, started)| {
+                started.send(Arc::clone(transaction.run.operation)).is_ok() && serve(transaction.run, &receiver, idle)
+            });
+            Returned { value: Ok(Box::new(())), is_ok, depends_on_data: true }
+        });
+        let mut queued = transactions.enqueue(caller, body, true)?;
+        tokio::select! {
+            biased;
+            Ok(operation) = has_started => {
+                Ok(AsyncTransaction { commands, operation, queued, last_insert_rowid: AtomicI64::new(0) })
+            }
+            outcome = queued.outcome() => Err(outcome.err().unwrap_or_else(lock_lost)),
+        }
+    }
+
+    /// Commits the transaction. If it only read, this confirms that it saw the latest state.
+    ///
+    /// # Errors
+    /// See [`AsyncTransaction`]; [`Error::Constraint`] for a deferred foreign key. Only [`Error::OutcomeUnknown`]
+    /// leaves it open whether the transaction was committed.
+    pub async fn commit(mut self) -> Result<(), Error> {
+        // If the transaction is already over, the outcome says why.
+        drop(self.commands.send(Command::Commit));
+        if self.queued.outcome().await?.is_ok { Ok(()) } else { Err(lock_lost()) }
+    }
+
+    /// Rolls the transaction back, like dropping it, and waits until that is done.
+    ///
+    /// # Errors
+    /// None at present: a transaction that is already over has been rolled back too.
+    pub async fn rollback(self) -> Result<(), Error> {
+        let AsyncTransaction { commands, mut queued, .. } = self;
+        drop(commands);
+        drop(queued.outcome().await);
+        Ok(())
+    }
+
+    /// See [`Transaction::execute`](super::Transaction::execute).
+    pub async fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
+        let (values, sql) = (parameters.into_values(sql)?, sql.to_owned());
+        self.call(move |run| Ok(affected(&run.execute(&sql, values)?))).await
+    }
+
+    /// See [`Transaction::execute_batch`](super::Transaction::execute_batch).
+    pub async fn execute_batch(&self, sql: &str) -> Result<(), Error> {
+        let sql = sql.to_owned();
+        self.call(move |run| run.execute_batch(&sql)).await
+    }
+
+    /// See [`Transaction::query_row`](super::Transaction::query_row).
+    pub async fn query_row<T>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+        map: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<T, Error> {
+        required(self.query_optional(sql, parameters, map).await?)
+    }
+
+    /// See [`Transaction::query_optional`](super::Transaction::query_optional).
+    pub async fn query_optional<T>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+        map: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<Option<T>, Error> {
+        self.rows(sql, parameters, 1).await?.map_first(map)
+    }
+
+    /// See [`Transaction::query`](super::Transaction::query).
+    pub async fn query<T>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+        map: impl FnMut(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<Vec<T>, Error> {
+        self.rows(sql, parameters, usize::MAX).await?.map(map)
+    }
+
+    /// Compiles a statement for repeated use.
+    pub async fn prepare(&self, sql: &str) -> Result<AsyncPrepared<'_>, Error> {
+        let sql = sql.to_owned();
+        let sql = self.call(move |run| run.analyze(&sql).map(|_| sql)).await?;
+        Ok(AsyncPrepared { transaction: self, sql })
+    }
+
+    /// Starts a savepoint, which is rolled back unless it is committed.
+    pub async fn savepoint(&self) -> Result<AsyncSavepoint<'_>, Error> {
+        Ok(AsyncSavepoint { transaction: self, id: self.call(|run| run.start_savepoint(None)).await? })
+    }
+
+    /// The rowid of the row that this transaction inserted last, or 0.
+    pub fn last_insert_rowid(&self) -> i64 {
+        self.last_insert_rowid.load(Ordering::Relaxed)
+    }
+
+    async fn rows(&self, sql: &str, parameters: impl Parameters, rows_max: usize) -> Result<Rows, Error> {
+        let (values, sql) = (parameters.into_values(sql)?, sql.to_owned());
+        self.call(move |run| run.copy_rows(&sql, values, rows_max)).await
+    }
+
+    /// Runs `work` on the thread of the transaction.
+    async fn call<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Run<'_>) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (sender, result) = oneshot::channel();
+        // If the thread has left, the command is dropped with its sender.
+        drop(
+            self.commands
+                .send(Command::Run(Box::new(|run| drop(sender.send((work(run), run.last_insert_rowid.get())))))),
+        );
+        let Ok((result, rowid)) = result.await else {
+            return Err(run::error(&self.operation, self.operation.stopped().unwrap_or(Stopped::LockLost)));
+        };
+        self.last_insert_rowid.store(rowid, Ordering::Relaxed);
+        result
+    }
+}
+
+/// Runs the commands of a transaction, and returns whether it is to be committed.
+fn serve(run: &Run<'_>, commands: &mpsc::Receiver<Command>, idle: Duration) -> bool {
+    while run.operation.stopped().is_none() {
+        match commands.recv_timeout(idle) {
+            Ok(Command::Run(work)) => work(run),
+            Ok(Command::Commit) => return true,
+            Err(mpsc::RecvTimeoutError::Timeout) => run.operation.stop(Stopped::Idle(idle)),
+            Err(mpsc::RecvTimeoutError::Disconnected) => break,
+        }
+    }
+    false
+}
+
+impl AsyncSavepoint<'_> {
+    /// Keeps the statements as part of the enclosing transaction.
+    #[doc(alias = "release")]
+    pub async fn commit(self) -> Result<(), Error> {
+        let id = self.id;
+        self.call(move |run| run.end_savepoint(id, true)).await
+    }
+
+    /// Undoes the statements.
+    pub async fn rollback(self) -> Result<(), Error> {
+        let id = self.id;
+        self.call(move |run| run.end_savepoint(id, false)).await
+    }
+}
+
+impl Deref for AsyncSavepoint<'_> {
+    type Target = AsyncTransaction;
+
+    fn deref(&self) -> &AsyncTransaction {
+        self.transaction
+    }
+}
+
+impl Drop for AsyncSavepoint<'_> {
+    fn drop(&mut self) {
+        let id = self.id;
+        // Commands run in order, so this comes before the next statement or the commit.
+        drop(self.transaction.commands.send(Command::Run(Box::new(move |run| run.abandon_savepoint(id)))));
+    }
+}
+
+impl AsyncPrepared<'_> {
+    /// See [`Transaction::execute`](super::Transaction::execute).
+    pub async fn execute(&mut self, parameters: impl Parameters) -> Result<u64, Error> {
+        self.transaction.execute(&self.sql, parameters).await
+    }
+
+    /// See [`Prepared::insert`](super::Prepared::insert).
+    pub async fn insert(&mut self, parameters: impl Parameters) -> Result<i64, Error> {
+        expect_one_row(self.execute(parameters).await?)?;
+        Ok(self.transaction.last_insert_rowid())
+    }
+
+    /// Whether the query returns a row.
+    pub async fn exists(&mut self, parameters: impl Parameters) -> Result<bool, Error> {
+        Ok(self.query_optional(parameters, |_| Ok(())).await?.is_some())
+    }
+
+    /// See [`Transaction::query_row`](super::Transaction::query_row).
+    pub async fn query_row<T>(
+        &mut self,
+        parameters: impl Parameters,
+        map: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<T, Error> {
+        self.transaction.query_row(&self.sql, parameters, map).await
+    }
+
+    /// See [`Transaction::query_optional`](super::Transaction::query_optional).
+    pub async fn query_optional<T>(
+        &mut self,
+        parameters: impl Parameters,
+        map: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<Option<T>, Error> {
+        self.transaction.query_optional(&self.sql, parameters, map).await
+    }
+
+    /// See [`Prepared::query_map`](super::Prepared::query_map).
+    pub async fn query_map<T>(
+        &mut self,
+        parameters: impl Parameters,
+        map: impl FnMut(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<std::vec::IntoIter<Result<T, Error>>, Error> {
+        Ok(as_results(self.transaction.query(&self.sql, parameters, map).await?))
+    }
+}
