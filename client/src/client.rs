@@ -103,6 +103,8 @@ pub struct Client {
     renewed_token: Option<watch::Receiver<Secret>>,
     /// Set by [`Client::timeout`]. `None` means [`TIMEOUT_DEFAULT`], or [`TIMEOUT_INIT`] for calls that run hooks.
     timeout: Option<Duration>,
+    /// Set by [`Client::write_timeout`].
+    write_timeout: Option<Duration>,
     response_limit: usize,
 }
 
@@ -270,6 +272,7 @@ impl Client {
             headers: HeaderMap::new(),
             renewed_token: None,
             timeout: None,
+            write_timeout: None,
             response_limit: RESPONSE_BYTES_MAX,
         }
     }

@@ -83,3 +83,4 @@ pub use types::{
     Approval, Labels, MemberUpdate, RegistrationRecord, RegistrationState, RoleWish, TicketRecord, TicketRequest,
 };
 pub use types::{CredentialKind, CredentialRecord, InvitationRequest, SignedIn, UserRecord, UserRequest};
+pub use types::{RunningStatement, StatementKind};

@@ -1,5 +1,6 @@
 //! The request and response types of the Core API. Field names match the wire format.
 
+mod activity;
 mod backup;
 mod certificates;
 mod change;
@@ -26,6 +27,7 @@ mod timestamp;
 mod upgrade;
 mod users;
 
+pub use activity::{RunningStatement, StatementKind};
 pub use backup::{BackupDescription, BackupGap, BucketStatus, RestoreReport};
 pub use certificates::{BootstrapOptions, CertificateRenewal, RenewedCertificate};
 pub use change::{Change, ChangeKind};

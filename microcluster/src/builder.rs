@@ -263,6 +263,12 @@ impl Builder {
         self
     }
 
+    /// Sets the deadlines of the writes and transactions that start on this member.
+    pub fn write_timeouts(mut self, timeouts: crate::db::WriteTimeouts) -> Self {
+        self.product.write_timeouts = timeouts;
+        self
+    }
+
     /// For tests: sets how long this member, as the leader, waits for an admitted daemon to confirm its join. Default:
     /// 60 s.
     #[cfg(feature = "test-util")]

@@ -252,6 +252,9 @@ impl Core {
         let drain = shared.state.settings().drain_timeout;
         // Ends running hooks, and so the tasks that wait for them.
         shared.state.stopping().cancel();
+        if let Ok(node) = shared.state.joined_node() {
+            node.db.cancel_slow_writes();
+        }
         shared.changes.shutdown(INIT_STOP_TIMEOUT).await;
         // The next member begins the jobs when these have ended.
         tokio::join!(shared.on_stop(drain), shared.has_ended_jobs(drain));

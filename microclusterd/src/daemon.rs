@@ -14,6 +14,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use clap::builder::{FalseyValueParser, RangedU64ValueParser};
+use microcluster::db::WriteTimeouts;
 use microcluster::{BackupBucket, BackupSchedule, Builder, Daemon, Issuers, RunError};
 use microcluster_client::Address;
 use tokio::signal::unix::{SignalKind, signal};
@@ -89,6 +90,18 @@ pub struct Options {
     /// Maximum time until an application route starts its response [default: no limit]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_REQUEST_TIMEOUT", value_parser = parse_duration)]
     request_timeout: Option<Duration>,
+    /// Maximum time that a write or transaction may run; all other writes wait meanwhile [default: 5s]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_WRITE_TIMEOUT", value_parser = positive)]
+    write_timeout: Option<Duration>,
+    /// Maximum time that a write or transaction waits for the write lock [default: 30s]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_WRITE_QUEUE_TIMEOUT", value_parser = positive)]
+    write_queue_timeout: Option<Duration>,
+    /// Maximum time that an open transaction may be idle between two statements [default: 1s]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_TRANSACTION_IDLE_TIMEOUT", value_parser = positive)]
+    transaction_idle_timeout: Option<Duration>,
+    /// Maximum time that the schema migrations of an upgrade may run [default: 10m]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_MIGRATION_TIMEOUT", value_parser = positive)]
+    migration_timeout: Option<Duration>,
     /// Interval between scheduled backups [default: 24h with --backup-dir or --backup-to, otherwise none]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_EVERY", value_parser = parse_duration)]
     backup_every: Option<Duration>,
@@ -157,7 +170,7 @@ impl Options {
     }
 
     fn builder(self, state_dir: PathBuf) -> anyhow::Result<Builder> {
-        let builder = self.with_backups(Daemon::builder(state_dir))?;
+        let builder = self.with_backups(Daemon::builder(state_dir))?.write_timeouts(self.write_timeouts());
         let Options { heartbeat, voters, stand_bys, listen, socket_group, pre_init_listen, allow_plain_http, .. } =
             self;
         let Options { health_listen, audit_log, requests, request_timeout, .. } = self;
@@ -200,6 +213,14 @@ impl Options {
             builder = builder.bootstrap(file);
         }
         Ok(builder)
+    }
+
+    fn write_timeouts(&self) -> WriteTimeouts {
+        let mut timeouts = WriteTimeouts::default();
+        timeouts = self.write_timeout.map_or(timeouts, |timeout| timeouts.execution(timeout));
+        timeouts = self.write_queue_timeout.map_or(timeouts, |timeout| timeouts.queue(timeout));
+        timeouts = self.transaction_idle_timeout.map_or(timeouts, |timeout| timeouts.idle(timeout));
+        self.migration_timeout.map_or(timeouts, |timeout| timeouts.migration(timeout))
     }
 
     fn with_backups(&self, mut builder: Builder) -> anyhow::Result<Builder> {
@@ -282,6 +303,13 @@ impl DemoDaemon {
 fn heartbeat(text: &str) -> Result<Duration, String> {
     match parse_duration(text).map_err(|e| e.to_string())? {
         Duration::ZERO => Err("the interval must be longer than 0 s; the default is 10s".into()),
+        duration => Ok(duration),
+    }
+}
+
+pub(crate) fn positive(text: &str) -> Result<Duration, String> {
+    match parse_duration(text).map_err(|e| e.to_string())? {
+        Duration::ZERO => Err("the timeout must be longer than 0 s".into()),
         duration => Ok(duration),
     }
 }

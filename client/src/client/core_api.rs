@@ -263,7 +263,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]; 400 for invalid SQL, 409 for a unique constraint violation.
     pub async fn sql(&self, request: &SqlRequest) -> Result<SqlResults, Error> {
-        self.query(Method::POST, "/core/internal/sql", request).await
+        self.query(Method::POST, &self.sql_path(), request).await
     }
 
     /// Dumps the database, or only its schema, as an SQL script of at most 1 GiB.

@@ -1,5 +1,8 @@
 //! SQL calls for batches, and for scripts and dumps that are too large for one request or response.
 
+use std::borrow::Cow;
+use std::time::Duration;
+
 use bytes::Bytes;
 use http::Method;
 use http::header::CONTENT_TYPE;
@@ -8,7 +11,9 @@ use hyper::body::Incoming;
 
 use super::core_api::DUMP_BYTES_MAX;
 use super::{Client, refusal};
-use crate::{Error, SqlBatch, SqlDump, SqlResults, SqlStatement};
+use crate::{Empty, Error, RunningStatement, SqlBatch, SqlDump, SqlResults, SqlStatement};
+
+const ACTIVITY: &str = "/core/1.0/database/activity";
 
 impl Client {
     /// Runs statements that each have their own parameters, as one atomic transaction.
@@ -16,7 +21,36 @@ impl Client {
     /// # Errors
     /// As [`Client::sql`].
     pub async fn sql_batch(&self, batch: &SqlBatch) -> Result<SqlResults, Error> {
-        self.query(Method::POST, "/core/internal/sql", batch).await
+        self.query(Method::POST, &self.sql_path(), batch).await
+    }
+
+    /// Sets how long each SQL write may execute, instead of the member's default of 5 s. All other writes of the
+    /// cluster wait meanwhile. Raise [`Client::timeout`] to match.
+    #[must_use]
+    pub fn write_timeout(&self, timeout: Duration) -> Self {
+        Client { write_timeout: Some(timeout), ..self.clone() }
+    }
+
+    pub(super) fn sql_path(&self) -> Cow<'static, str> {
+        const PATH: &str = "/core/internal/sql";
+        self.write_timeout.map_or(PATH.into(), |timeout| format!("{PATH}?timeout_ms={}", timeout.as_millis()).into())
+    }
+
+    /// Lists the statements and transactions that are running on all reachable members, longest first.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn running_statements(&self) -> Result<Vec<RunningStatement>, Error> {
+        self.query(Method::GET, ACTIVITY, ()).await
+    }
+
+    /// Cancels the statement or transaction with this [`RunningStatement::id`], on any member.
+    ///
+    /// # Errors
+    /// See [`Error`]; 404 if it has finished or is already committed.
+    pub async fn cancel_statement(&self, id: &str) -> Result<(), Error> {
+        let id: String = id.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        self.query::<Empty>(Method::DELETE, &format!("{ACTIVITY}/{id}"), ()).await.map(drop)
     }
 
     /// Runs the next chunk of a long SQL script as one atomic transaction. Use

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::activity::RunningStatement;
 use super::backup::BucketStatus;
 use super::daemon::DaemonStatus;
 use super::jobs::JobStatus;
@@ -53,6 +54,10 @@ pub struct DaemonReport {
     /// The OIDC issuers whose keys this member cannot fetch, by name, with the reasons.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub failed_issuers: BTreeMap<Name, String>,
+    /// The writes on any member that have been running for more than two seconds. Their SQL and client are omitted
+    /// for users; admins find them under `/core/1.0/database/activity`.
+    #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
+    pub slow_writes: Vec<RunningStatement>,
 }
 
 /// The status of a member's scheduled backups.
@@ -127,6 +132,7 @@ impl DaemonReport {
             cluster_name: None,
             bucket: None,
             failed_issuers: BTreeMap::new(),
+            slow_writes: Vec::new(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The store: keys, values and their revisions, as transactions on the database.
 
-use microcluster::db::{self, Consistency, Database, Transaction};
+use microcluster::db::{self, Consistency, Database, Transaction, TransactionBehavior};
 use microcluster::{Error, Metrics, Result, State};
 
 /// The most bytes of a value.
@@ -17,20 +17,20 @@ pub async fn change(database: &Database, key: String, value: Option<String>, exp
     if value.as_ref().is_some_and(|value| value.len() > VALUE_BYTES_MAX) {
         return Err(Error::too_large(format!("a value has at most {VALUE_BYTES_MAX} bytes")));
     }
-    // The closure runs on the replica of this member. The leader then checks that the rows read here are unchanged. The
-    // closure may run more than once, so it only borrows its values.
-    let change = database.transaction(move |tx| {
+    // The closure holds the cluster's write lock, so the revision cannot change between the read and the write. It runs
+    // again after a failover, so it only borrows its values.
+    let change = database.transaction_with_behavior(TransactionBehavior::Immediate, move |tx| {
         let sql = "SELECT coalesce(max(revision), 0) FROM kv WHERE key = ?1";
         let revision: i64 = tx.query_row(sql, [&key], |row| row.get(0))?;
         if expected.is_some_and(|expected| expected != revision) {
-            return Err(Error::conflict(format!("the key {key:?} has the revision {revision}")).into());
+            return Err(Error::conflict(format!("the key {key:?} has the revision {revision}")));
         }
         if value.is_none() && revision == 0 {
-            return Err(unknown(&key).into());
+            return Err(unknown(&key));
         }
-        write(tx, &key, value.as_deref())
+        Ok(write(tx, &key, value.as_deref())?)
     });
-    Ok(change.await?)
+    change.await
 }
 
 /// Writes a value, or deletes the key, without a condition. The revision is the number of the change in the feed.

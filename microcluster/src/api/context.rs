@@ -7,12 +7,12 @@ use std::time::Duration;
 use axum::extract::{DefaultBodyLimit, Request};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use http::{Extensions, HeaderValue};
+use http::{Extensions, HeaderValue, Method, Uri};
 use hyper::upgrade::OnUpgrade;
 
 use super::caller::Caller;
 use super::closing::End;
-use super::routes::Connection;
+use super::routes::{Connection, Peer};
 use crate::cluster::Credential;
 use crate::error::Error;
 use crate::state::State;
@@ -41,6 +41,30 @@ pub(crate) struct RequestId {
     /// Random for each listener and start of the daemon.
     pub run: u32,
     pub number: u64,
+}
+
+/// Describes a request in the list of running statements. Formatted only for writes and slow reads.
+pub(super) struct SqlClient {
+    method: Method,
+    uri: Uri,
+    peer: Peer,
+    user: Option<Arc<Credential>>,
+}
+
+impl SqlClient {
+    pub fn of(request: &Request) -> SqlClient {
+        let context = request.extensions().get::<RequestContext>();
+        let peer = context.map_or(Peer::Unknown, |context| context.connection.peer);
+        let user = context.and_then(|context| context.user.clone());
+        SqlClient { method: request.method().clone(), uri: request.uri().clone(), peer, user }
+    }
+}
+
+impl fmt::Display for SqlClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {:.100} from {}", self.method, self.uri.path(), self.peer)?;
+        self.user.as_ref().map_or(Ok(()), |credential| write!(f, " as {}", credential.user.full_name()))
+    }
 }
 
 impl RequestContext {

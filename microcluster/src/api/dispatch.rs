@@ -25,7 +25,7 @@ use tracing::{Instrument, Span, field};
 use super::audited::Audited;
 use super::body::{self, bound, drain_refused};
 use super::checks::{check, find_caller, is_on_socket};
-use super::context::{RequestContext, RequestId};
+use super::context::{RequestContext, RequestId, SqlClient};
 use super::endless::{end_when, is_endless};
 use super::envelope::log_error;
 use super::forward::{self, Outcome};
@@ -35,6 +35,7 @@ use super::sign_in::{self, SignIn};
 use super::table::{health_routes, table};
 use super::{proxy, revocation};
 use crate::cluster::Credential;
+use crate::db::with_client;
 use crate::error::Error;
 use crate::metrics::Gauge;
 use crate::state::{NotNow, State};
@@ -389,7 +390,8 @@ async fn forward_or_handle(route: &Route, state: State, request: &mut Request) -
         }
     }
     let usual = state.settings().request_timeout.filter(|_| !route.is_core());
-    within(route.timeout.or(usual), (route.handler)(std::mem::take(request), state)).await
+    let client = Arc::new(SqlClient::of(request));
+    within(route.timeout.or(usual), with_client(client, (route.handler)(std::mem::take(request), state))).await
 }
 
 async fn forward(route: &Route, state: &State, request: Request) -> Result<Outcome, Error> {

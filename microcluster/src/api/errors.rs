@@ -29,9 +29,10 @@ impl From<db::Error> for Error {
         };
         let message = error.to_string();
         match error {
-            db::Error::NoQuorum { .. } | db::Error::NotLeader { .. } | db::Error::Busy { .. } => {
-                Error::unavailable(message).retry_after(1)
-            }
+            db::Error::NoQuorum { .. }
+            | db::Error::NotLeader { .. }
+            | db::Error::Busy { .. }
+            | db::Error::RolledBack { .. } => Error::unavailable(message).retry_after(1),
             db::Error::ShuttingDown => Error::unavailable(message),
             db::Error::Conflict { .. } | db::Error::Constraint { unique: true, .. } | db::Error::Fenced { .. } => {
                 Error::conflict(message)
@@ -42,6 +43,7 @@ impl From<db::Error> for Error {
             }
             db::Error::Constraint { unique: false, .. }
             | db::Error::TooLong { .. }
+            | db::Error::Cancelled { .. }
             | db::Error::TooManySteps { .. } => Error::bad_request(message),
             db::Error::TooLarge { .. } => Error::too_large(message),
             db::Error::NoRoom { .. } => Error::new(StatusCode::INSUFFICIENT_STORAGE, message),

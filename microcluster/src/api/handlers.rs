@@ -1,7 +1,9 @@
 //! Route handlers, one file per resource. A handler parses the request, makes one call into `cluster` or `db`, and maps
 //! the result.
 
+pub(super) mod activity;
 pub(super) mod backup;
+pub(super) mod bench;
 pub(super) mod certificates;
 pub(super) mod cluster;
 pub(super) mod control;

@@ -53,6 +53,10 @@ impl Node {
         }
         let elections = into.counter("microcluster_raft_elections_total", "Elections started by this member");
         elections.add(number(figures.candidacies));
+        let help = "How long the current write or transaction on this member has been running";
+        into.gauge("microcluster_write_running_seconds", help).set(self.db.running_write().as_secs_f64());
+        let help = "Writes and transactions on this member that ran for more than two seconds";
+        into.counter("microcluster_slow_writes_total", help).add(number(self.db.slow_writes()));
         into.show_histogram(
             "microcluster_log_sync_seconds",
             "Time to sync log entries to stable storage",

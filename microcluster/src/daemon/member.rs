@@ -97,7 +97,7 @@ impl CoreShared {
             is_member,
             connector: Arc::new(peers.clone()),
             internal_schema: schema::INTERNAL.to_vec(),
-            timings: Timings::default(),
+            timings: Timings { writes: self.product.write_timeouts, ..Timings::default() },
         };
         // In a task of its own, because Raft keeps the span in which it is opened, and outlives the request that opens
         // it.

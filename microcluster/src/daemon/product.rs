@@ -19,6 +19,7 @@ use crate::state::{Measurement, SharedValues};
 #[derive(Clone, Debug)]
 pub(crate) struct Product {
     pub settings: Settings,
+    pub write_timeouts: crate::db::WriteTimeouts,
     /// The address that is open until bootstrap or join; the start parses it.
     pub pre_init_listen: Option<String>,
     /// Where the daemon listens as a member, if not on its cluster address; the start parses it.
@@ -66,6 +67,7 @@ impl Product {
     pub fn new(settings: Settings) -> Self {
         Product {
             settings,
+            write_timeouts: Default::default(),
             pre_init_listen: None,
             listen: None,
             values: SharedValues::default(),

@@ -14,7 +14,7 @@ use super::part::{fence_of_job, fence_of_part};
 use super::progress::Progress;
 use crate::aligned_timers::due;
 use crate::cluster::Node;
-use crate::db::{Consistency, Database, Error};
+use crate::db::{Consistency, Database, Error, with_client};
 use crate::error::Chain;
 use crate::state::State;
 use crate::tasks::panic_message;
@@ -109,7 +109,8 @@ impl Runs {
         let fence = fence_of_job(self.generation, &self.job.name, cut_off);
         let state = self.state.for_job(self.node.clone(), cancelled.clone(), fence);
         // Unwind safe: the future is dropped after a panic. The product has to keep its shared values consistent.
-        let run = AssertUnwindSafe(async { (self.job.work)(state).await }).catch_unwind();
+        let client = Arc::new(format!("job {}", self.job.name));
+        let run = AssertUnwindSafe(with_client(client, async { (self.job.work)(state).await })).catch_unwind();
         let mut run = std::pin::pin!(run);
         let limit = self.limit();
         let ended = tokio::select! {

@@ -4,6 +4,7 @@ mod connection;
 mod disk;
 mod report;
 
+use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -61,6 +62,10 @@ enum Workload {
     SelectLinearizable,
     /// Update one row and insert another in one transaction
     Transaction,
+    /// Read a row and write it back in an SDK transaction; clients use different rows
+    ReadModifyWrite,
+    /// The same, with all clients contending for one row
+    HotRow,
 }
 
 impl Workload {
@@ -70,16 +75,21 @@ impl Workload {
             Workload::SelectLocal => "select-local",
             Workload::SelectLinearizable => "select-linearizable",
             Workload::Transaction => "transaction",
+            Workload::ReadModifyWrite => "read-modify-write",
+            Workload::HotRow => "hot-row",
         }
     }
 
-    /// The body of the `n`th request.
-    fn request(self, n: i64, text: &str) -> SqlRequest {
+    /// The path and the body of the `n`th request.
+    fn request(self, n: i64, text: &str) -> serde_json::Result<(Cow<'static, str>, Vec<u8>)> {
+        let increment = |row: i64| Ok((format!("/core/control/bench?row={row}").into(), Vec::new()));
         let by_key = || {
             SqlRequest::new(format!("SELECT text FROM {TABLE} WHERE id = ?1"))
                 .with_parameters(vec![json!(n % ROWS + 1)])
         };
-        match self {
+        let request = match self {
+            Workload::ReadModifyWrite => return increment(n % ROWS + 1),
+            Workload::HotRow => return increment(1),
             Workload::Insert => SqlRequest::new(format!("INSERT INTO {TABLE}(n, text) VALUES (?1, ?2)"))
                 .with_parameters(vec![json!(n), Value::from(text)]),
             Workload::SelectLocal => by_key().with_consistency(Consistency::Local),
@@ -88,7 +98,8 @@ impl Workload {
                 "UPDATE {TABLE} SET n = {n} WHERE id = {}; INSERT INTO {TABLE}(n, text) VALUES ({n}, '{text}')",
                 n % ROWS + 1
             )),
-        }
+        };
+        Ok(("/core/internal/sql".into(), serde_json::to_vec(&request)?))
     }
 }
 
@@ -179,9 +190,9 @@ async fn one_client(
     let mut done = Done { latencies: Histogram::new(3)?, errors: 0, first_error: None };
     let mut connection = Connection::open(socket, busy_poll).await?;
     while Instant::now() < deadline {
-        let request = serde_json::to_vec(&workload.request(counter.fetch_add(1, Ordering::Relaxed), text))?;
+        let (path, body) = workload.request(counter.fetch_add(1, Ordering::Relaxed), text)?;
         let started = Instant::now();
-        let answer = connection.sql(&request).await;
+        let answer = connection.post(&path, &body).await;
         let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX).max(1);
         let error = match answer {
             Ok(Ok(())) => {

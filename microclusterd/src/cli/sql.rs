@@ -8,6 +8,7 @@ mod load;
 mod pieces;
 mod progress;
 mod prompt;
+mod running;
 mod text;
 
 use std::io::{self, IsTerminal};
@@ -33,8 +34,10 @@ End a statement with a semicolon. All statements in one input run as one transac
 .help    show this help
 .exit    exit the prompt (or press Ctrl-D)
 ";
-/// Longer than a read may take, so that the daemon says why it has ended.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer than a read or the wait for the write lock may take, so that the daemon reports the reason for a timeout.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long each transaction of a script or an import may run.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -44,6 +47,7 @@ is loaded in chunks. On a terminal, `microctl sql` without a query opens an inte
 Examples:
   microctl sql \"SELECT name, role FROM members\"
   microctl sql \"INSERT INTO t VALUES (1); SELECT * FROM t\"
+  microctl sql --timeout 2m \"CREATE INDEX by_day ON orders (day)\"
   microctl sql .dump > backup.sql
   sqlite3 app.db .dump | microctl sql -
   microctl sql --import people.csv people
@@ -68,6 +72,16 @@ pub struct Arguments {
     /// With `-` or `--import`: resume an interrupted load at this line; implies `--pieces`
     #[arg(long, value_name = "LINE")]
     from_line: Option<NonZeroUsize>,
+    /// Maximum time that a write may run; all other writes wait meanwhile [default: the daemon's --write-timeout, or
+    /// 1m for `-` and `--import`]
+    #[arg(long, value_name = "DURATION", value_parser = crate::daemon::positive)]
+    timeout: Option<Duration>,
+    /// List the running statements and transactions, and the holder of the write lock
+    #[arg(long, conflicts_with_all = ["query", "import", "cancel"])]
+    running: bool,
+    /// Cancel the statement or transaction with this ID from `--running`
+    #[arg(long, value_name = "ID", conflicts_with_all = ["query", "import"])]
+    cancel: Option<String>,
     #[command(flatten)]
     output: Output,
 }
@@ -76,7 +90,17 @@ impl Arguments {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let form = Form { format: self.output.format, has_header: self.header };
         let query = self.query.as_deref();
-        let client = &client.timeout(ANSWER_TIMEOUT);
+        if self.running {
+            return running::list(client, form.format).await;
+        }
+        if let Some(id) = &self.cancel {
+            return running::cancel(client, id).await;
+        }
+        let is_load = query == Some("-") || self.import.is_some();
+        let write_timeout = self.timeout.or(is_load.then_some(LOAD_TIMEOUT));
+        // The leader may run a write twice: before it is logged, and when it is applied.
+        let client = client.timeout(ANSWER_TIMEOUT + write_timeout.unwrap_or_default() * 2);
+        let client = &write_timeout.map_or_else(|| client.clone(), |timeout| client.write_timeout(timeout));
         if self.header && form.format != Format::Csv {
             return Err(Usage::new(
                 "--header applies only to `-f csv`: the other formats already include the column names",

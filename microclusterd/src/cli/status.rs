@@ -111,6 +111,7 @@ pub(super) fn headline(problems: &[Problem]) -> &'static str {
         Some(Problem::NotReached { .. }) => "This member has no quorum and cannot accept writes:",
         Some(Problem::NoRoom { .. }) => "The cluster is out of disk space and cannot accept writes:",
         Some(Problem::NoneServes) => "No member can serve requests until the upgrade completes:",
+        Some(Problem::SlowWrite { .. } | Problem::SlowApply { .. }) => "A slow write is delaying other writes:",
         Some(_) => "The cluster is available but needs attention:",
     }
 }

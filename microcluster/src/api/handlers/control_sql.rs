@@ -17,10 +17,11 @@ use declared::Declared;
 pub(in crate::api) async fn control_sql_run(
     state: State,
     key: Option<sql::IdempotencyKey>,
+    flags: Flags,
     Body(request): Body<SqlRequest>,
 ) -> Result<Answer<SqlResults>, Error> {
     let text = request.query.clone();
-    let results = sql::run(&state, key, request).await?;
+    let results = sql::run(&state, key, &flags, request).await?;
     let mut types = declared_types(&state, &text, &results).await.into_iter();
     let typed = |result| match result {
         QueryResult::Changed { rows_affected } => SqlResult::exec(rows_affected),

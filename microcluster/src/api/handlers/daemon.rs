@@ -7,6 +7,8 @@ use microcluster_client::{
     Empty, Leader, Name, ServerConfig, ServerStatus, UpgradeStatus,
 };
 
+use super::activity::slow_writes;
+use crate::api::caller::Caller;
 use crate::api::envelope::{Answer, EMPTY};
 use crate::api::extract::{Body, Flags, MapBody};
 use crate::backup::{Backups, Shipping};
@@ -93,9 +95,9 @@ pub(in crate::api) async fn servers_replace(
 }
 
 /// GET `/core/1.0/daemon/status`
-pub(in crate::api) async fn status_show(state: State) -> Result<Answer<DaemonReport>, Error> {
+pub(in crate::api) async fn status_show(state: State, caller: Caller) -> Result<Answer<DaemonReport>, Error> {
     let node = state.node()?;
-    let quorum = node.has_quorum().await;
+    let (quorum, mut slow_writes) = tokio::join!(node.has_quorum(), slow_writes(&node.db));
     let raft = node.db.status();
     let (role, members) = node.own_role().await?;
     let leader = raft
@@ -131,6 +133,13 @@ pub(in crate::api) async fn status_show(state: State) -> Result<Answer<DaemonRep
             addresses.get(&name).map(|at| ClosedServer::new(*at, reason)).map(|closed| (name, closed))
         })
         .collect();
+    if matches!(caller, Caller::User(_)) {
+        // Viewers may not see SQL.
+        for write in &mut slow_writes {
+            (write.sql, write.client) = (String::new(), String::new());
+        }
+    }
+    report.slow_writes = slow_writes;
     report.not_reached_by = node.not_reached_by();
     report.cluster_name = node.cluster_name().await?;
     report.backups = state.shared::<Backups>().and_then(|backups| backups.status(&state));

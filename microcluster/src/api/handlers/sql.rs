@@ -3,6 +3,9 @@
 mod json;
 mod key;
 
+use std::borrow::Cow;
+use std::time::Duration;
+
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use http::header::CONTENT_TYPE;
@@ -14,7 +17,7 @@ use serde_json::Value as Json;
 use crate::api::envelope::{Answer, json_response};
 use crate::api::errors::of_given_sql;
 use crate::api::extract::{Body, Flags};
-use crate::db::{self, Contents, Statement, Value, written_rows};
+use crate::db::{self, Contents, Database, Statement, Value, written_rows};
 use crate::error::Error;
 use crate::state::State;
 use json::{results, value};
@@ -35,6 +38,7 @@ pub(in crate::api) struct SqlCall {
 pub(in crate::api) async fn statements_run(
     state: State,
     key: Option<IdempotencyKey>,
+    flags: Flags,
     Body(asked): Body<SqlCall>,
 ) -> Result<Response, Error> {
     let SqlCall { query, parameters, consistency, statements, piece } = asked;
@@ -44,7 +48,7 @@ pub(in crate::api) async fn statements_run(
                 .with_parameters(parameters.unwrap_or_default())
                 .with_consistency(consistency.unwrap_or_default());
             let written = written_rows([request.query.as_str()]);
-            (run(&state, key, request).await?, written)
+            (run(&state, key, &flags, request).await?, written)
         }
         (None, Some(statements)) if !statements.is_empty() => {
             let written = written_rows(statements.iter().map(|statement| statement.query.as_str()));
@@ -53,9 +57,10 @@ pub(in crate::api) async fn statements_run(
             if !piece {
                 Box::pin(node.feeds.check_change(&node.database, &parts)).await.map_err(of_given_sql)?;
             }
+            let database = with_timeout(&node.database, &flags)?;
             let results = match key {
-                Some(key) => Box::pin(key.run(&node.database, parts, piece)).await?,
-                None => Box::pin(node.database.parts(parts, piece)).await.map_err(of_given_sql)?,
+                Some(key) => Box::pin(key.run(&database, parts, piece)).await?,
+                None => Box::pin(database.parts(parts, piece)).await.map_err(of_given_sql)?,
             };
             (results, written)
         }
@@ -70,6 +75,7 @@ pub(in crate::api) async fn statements_run(
 pub(in crate::api) async fn run(
     state: &State,
     key: Option<IdempotencyKey>,
+    flags: &Flags,
     request: SqlRequest,
 ) -> Result<Vec<db::QueryResult>, Error> {
     if request.query.is_empty() {
@@ -82,9 +88,19 @@ pub(in crate::api) async fn run(
     let text = Statement { sql: request.query, parameters: values(request.parameters)? };
     let node = state.node()?;
     Box::pin(node.feeds.check_change(&node.database, std::slice::from_ref(&text))).await.map_err(of_given_sql)?;
+    let database = with_timeout(&node.database, flags)?;
     match key {
-        Some(key) => Box::pin(key.run(&node.database, vec![text], false)).await,
-        None => node.database.sql(&text.sql, text.parameters, consistency).await.map_err(of_given_sql),
+        Some(key) => Box::pin(key.run(&database, vec![text], false)).await,
+        None => database.sql(&text.sql, text.parameters, consistency).await.map_err(of_given_sql),
+    }
+}
+
+/// The database with the deadline from `?timeout_ms=`.
+fn with_timeout<'a>(database: &'a Database, flags: &Flags) -> Result<Cow<'a, Database>, Error> {
+    match flags.number("timeout_ms")? {
+        None => Ok(Cow::Borrowed(database)),
+        Some(0) => Err(Error::bad_request("timeout_ms must be greater than 0; every write has a deadline")),
+        Some(millis) => Ok(Cow::Owned(database.with_timeout(Duration::from_millis(millis)))),
     }
 }
 

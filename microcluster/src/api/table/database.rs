@@ -5,14 +5,16 @@ use std::borrow::Cow;
 use microcluster_client::{SqlBatch, SqlDump, SqlRequest, SqlResults};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
-use super::row::{get, post};
-use crate::api::handlers::{backup, control_sql, database, sql};
+use super::row::{delete, get, post};
+use crate::api::handlers::{activity, backup, bench, control_sql, database, sql};
 use crate::api::openapi::Success;
 use crate::api::routes::{Phase, Route};
 
+const TIMEOUT: &str = "How long a write may execute, in milliseconds. The default is the member's `--write-timeout`.";
+
 const SQL_ERRORS: &[(u16, &str)] = &[
-    (400, "The SQL is invalid or not allowed here, or the parameters do not match it."),
-    (409, "A unique constraint was violated, or the transaction conflicts with another."),
+    (400, "The SQL is invalid or not allowed, the parameters do not match, or it timed out or was cancelled."),
+    (409, "A unique constraint was violated."),
     (413, "The result is too large."),
     (503, "There is no quorum, or too many requests are queued. Nothing was changed."),
     (504, "The request timed out; whether the statements ran is unknown."),
@@ -63,6 +65,23 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .fails(503, "Too few members are reachable.")
             .fails(504, "The comparison timed out."),
+        get("/core/1.0/database/activity", "List running statements and transactions", activity::activity_list)
+            .admins()
+            .details(
+                "From all reachable members, longest first. A `write` or a `transaction` holds the cluster's write \
+                 lock. Reads are listed once they have run for a few milliseconds.",
+            ),
+        delete("/core/1.0/database/activity/{id}", "Cancel a statement or transaction", activity::statement_cancel)
+            .admins()
+            .details("Its client gets a 400, and nothing is changed.")
+            .fails(404, "It has finished, or is already committed."),
+        post("/core/control/bench", "Run one transaction of `microctl bench`", bench::bench_increment)
+            .on_socket()
+            .bounded()
+            .attached()
+            .untraced()
+            .details("Reads and increments a row of the table `microctl_bench` in a closure transaction.")
+            .query("row", "The row's id."),
         get("/core/control/sql", "Dump the database as SQL over the control socket", control_sql::control_sql_dump)
             .on_socket()
             .bounded()
@@ -81,6 +100,7 @@ pub(super) fn routes() -> Vec<Route> {
                  column's declared type, numbers become `true` or `false` and timestamps become RFC 3339. A blob is \
                  returned as a string if it is valid UTF-8. An empty set of rows is `null`.",
             )
+            .query("timeout_ms", TIMEOUT)
             .fails_with(SQL_ERRORS),
         get("/core/internal/sql", "Dump the database as SQL", sql::database_dump)
             .bounded()
@@ -114,6 +134,7 @@ pub(super) fn routes() -> Vec<Route> {
                  CLIENT:NUMBER`, a retried request returns its first response and does not run again.",
             )
             .answers(Success::of::<SqlResults>())
+            .query("timeout_ms", TIMEOUT)
             .fails_with(SQL_ERRORS),
     ]
 }

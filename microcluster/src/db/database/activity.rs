@@ -7,22 +7,24 @@ use futures_util::future::join_all;
 use super::Database;
 use crate::db::raft::{Call, Reply};
 use crate::db::state::Level;
-use crate::db::state::activity::Running;
+use crate::db::state::activity::{Kind, Running};
 
 /// How long a member may take to respond.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Database {
-    /// What is running on this member.
-    pub(crate) fn local_activity(&self) -> Vec<Running> {
-        self.inner.shared.activity.list()
+    /// For how long the current write on this member has been running.
+    pub(crate) fn running_write(&self) -> Duration {
+        let writes = self.inner.shared.activity.list().into_iter().filter(|running| running.kind != Kind::Read);
+        writes.map(|running| running.elapsed).max().unwrap_or_default()
     }
 
     /// What is running on each member that responds, with the member's name, longest first.
     pub(crate) async fn activity(&self) -> Vec<(String, Running)> {
         let status = self.status();
         let name = status.nodes.get(&status.node_id).map(|peer| peer.name.clone()).unwrap_or_default();
-        let mut all: Vec<_> = self.local_activity().into_iter().map(|running| (name.clone(), running)).collect();
+        let mut all: Vec<_> =
+            self.inner.shared.activity.list().into_iter().map(|running| (name.clone(), running)).collect();
         for (name, reply) in self.ask_others(|| Call::Activity).await {
             if let Reply::Activity(list) = reply {
                 all.extend(list.into_iter().map(|running| (name.clone(), running)));

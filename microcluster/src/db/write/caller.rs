@@ -37,8 +37,15 @@ impl Caller {
         }
     }
 
+    pub fn client(&self) -> String {
+        match client() {
+            client if client.is_empty() && self.scope == Scope::Core => "the cluster".to_owned(),
+            client => client,
+        }
+    }
+
     pub fn terms(&self) -> Terms {
-        Terms { client: client(), execution: self.timeouts.execution, queue: self.timeouts.queue }
+        Terms { client: self.client(), execution: self.timeouts.execution, queue: self.timeouts.queue }
     }
 }
 

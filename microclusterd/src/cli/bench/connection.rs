@@ -39,13 +39,13 @@ impl Connection {
         Ok(Connection { stream, busy_poll, buffer: Vec::new() })
     }
 
-    /// Sends an SQL request with this body. The inner result is the daemon's answer; the outer error means that no
+    /// Sends a request with this body. The inner result is the daemon's answer; the outer error means that no
     /// answer arrived.
-    pub async fn sql(&mut self, body: &[u8]) -> anyhow::Result<Result<(), String>> {
+    pub async fn post(&mut self, path: &str, body: &[u8]) -> anyhow::Result<Result<(), String>> {
         self.buffer.clear();
         write!(
             self.buffer,
-            "POST /core/internal/sql HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
+            "POST {path} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
             body.len()
         )?;
         self.buffer.extend_from_slice(body);

@@ -17,7 +17,7 @@ use microcluster_client::{Client, SqlRequest, SqlResult, SqlResults};
 use serde_json::{Value, json};
 
 use super::input::Input;
-use super::load::{Load, REQUEST_TIMEOUT, place};
+use super::load::{Load, place};
 use super::pieces::REQUEST_BYTES_MAX;
 use super::{Form, render};
 use crate::cli::failure::Usage;
@@ -57,9 +57,8 @@ pub(super) async fn import(
     in_pieces: bool,
     from_line: usize,
 ) -> anyhow::Result<()> {
-    let client = client.timeout(REQUEST_TIMEOUT);
     let mut file = open(path)?;
-    let existing = columns(&client, table).await?;
+    let existing = columns(client, table).await?;
     let survey = Survey::of(&file, csv, table, existing.as_deref())?;
     if existing.is_none() {
         let columns: Vec<String> =
@@ -74,7 +73,10 @@ pub(super) async fn import(
     let mut source = Statements::new(file, survey, csv, table, existing.is_none())?;
     source.by_ref().take(REQUEST_BYTES_MAX as u64 + 1).read_to_end(&mut text)?;
     if in_pieces || text.len() > REQUEST_BYTES_MAX {
-        return Load::begin(client, form, from_line).await?.run_all(Input::new(Cursor::new(text).chain(source))).await;
+        return Load::begin(client.clone(), form, from_line)
+            .await?
+            .run_all(Input::new(Cursor::new(text).chain(source)))
+            .await;
     }
     let sent = client.sql(&SqlRequest::new(String::from_utf8(text)?)).await;
     let results = sent.map_err(|error| {

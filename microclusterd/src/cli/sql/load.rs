@@ -14,8 +14,6 @@ use super::text::{not_utf8, refuse_invalid_in};
 use super::{Form, hints, render, run};
 use crate::cli::output::{Look, print, tell};
 
-/// How long one transaction may take.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a piece is retried while the cluster answers 503, and the pause between two tries unless the daemon names
 /// one.
 const RETRIES_DURATION: Duration = Duration::from_secs(120);
@@ -35,17 +33,16 @@ pub(super) async fn load(client: &Client, form: Form, in_pieces: bool, from_line
         text.extend(part);
     }
     hints::refuse_files(&text)?;
-    let client = client.timeout(REQUEST_TIMEOUT);
     if text.len() > REQUEST_BYTES_MAX || in_pieces && !text.is_empty() {
-        return Load::begin(client, form, from_line).await?.run(input, text).await;
+        return Load::begin(client.clone(), form, from_line).await?.run(input, text).await;
     }
     let text = String::from_utf8(text).map_err(|e| not_utf8(e.as_bytes(), 1, e.utf8_error()))?;
     if matches!(text.trim(), ".dump" | ".schema") {
-        return run(&client, &text, form).await;
+        return run(client, &text, form).await;
     }
     refuse_invalid_in(&text)?;
     // The remaining NUL bytes are between statements. SQLite would stop reading there.
-    run(&client, &text.replace('\0', " "), form).await
+    run(client, &text.replace('\0', " "), form).await
 }
 
 /// The load of a text in pieces.

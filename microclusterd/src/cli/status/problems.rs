@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use microcluster_client::{DaemonReport, Member, MemberReport, MemberStatus, Name, Role, Timestamp};
+use microcluster_client::{
+    DaemonReport, Member, MemberReport, MemberStatus, Name, Role, RunningStatement, StatementKind, Timestamp,
+};
 
 use super::details::{EXPIRY_WARNING_DAYS, upgrade};
 use crate::cli::sample::{Sample, bytes};
@@ -30,6 +32,13 @@ pub(in crate::cli) enum Problem {
         full: String,
     },
     NoneServes,
+    SlowWrite {
+        what: String,
+        id: String,
+    },
+    SlowApply {
+        what: String,
+    },
     Waits,
     NotStarted,
     Silent {
@@ -130,6 +139,15 @@ impl fmt::Display for Problem {
             Problem::NoQuorum { silent } => write!(f, "Too few voters are reachable. Start the daemons on: {silent}"),
             Problem::NoRoom { full } => write!(f, "Too many disks are full. Free disk space on: {full}"),
             Problem::NoneServes => f.write_str("All reachable members are waiting for the upgrade."),
+            Problem::SlowWrite { what, id } => {
+                write!(f, "A write is holding the write lock: {what}. To cancel it, run: microctl sql --cancel {id}")
+            }
+            Problem::SlowApply { what } => {
+                write!(
+                    f,
+                    "A member is applying a committed write: {what}. It cannot be cancelled; wait for it to finish."
+                )
+            }
             Problem::Waits => {
                 f.write_str("This member serves no requests until the upgrade completes. Use another member.")
             }
@@ -256,10 +274,15 @@ pub(in crate::cli) fn of(
     let is_leader = status.leader.as_ref().is_some_and(|leader| leader.name == status.name);
     let lacks_majority = silent_voters > 0 && 2 * silent_voters >= voters;
     let has_quorum = status.quorum && !(lacks_majority && (is_leader || members.iter().any(is_leader_silent)));
-    if !has_quorum && (!is_not_reached || members.iter().any(|member| is_silent(&member))) {
+    // A member that applies for long cannot complete the read that proves its quorum.
+    let is_applying =
+        |write: &RunningStatement| write.kind == StatementKind::Apply && write.member == status.name.as_str();
+    let is_only_busy = !lacks_majority && report.slow_writes.iter().any(is_applying);
+    if !has_quorum && !is_only_busy && (!is_not_reached || members.iter().any(|member| is_silent(&member))) {
         let silent = members.iter().filter(is_silent).map(|member| member.member.name.as_str());
         problems.push(Problem::NoQuorum { silent: silent.collect::<Vec<_>>().join(", ") });
     }
+    problems.extend(report.slow_writes.iter().map(slow_write));
     if has_quorum && !has_room(members, samples) {
         let full = samples.iter().filter(|(_, sample)| sample.disk_full > 0.0).map(|(name, _)| name.as_str());
         problems.push(Problem::NoRoom { full: full.collect::<Vec<_>>().join(", ") });
@@ -382,6 +405,22 @@ fn has_room(members: &[MemberReport], samples: &BTreeMap<Name, Sample>) -> bool 
     full == 0 || 2 * (full + silent) < voters.len()
 }
 
+fn slow_write(write: &RunningStatement) -> Problem {
+    let mut what = format!("{} s on {}", write.elapsed_ms / 1_000, write.member);
+    // The statement is a client's text, and may contain terminal escapes.
+    let printable = |text: &str| text.replace(char::is_control, " ");
+    if !write.client.is_empty() {
+        what += &format!(" for {}", printable(&write.client));
+    }
+    if !write.sql.is_empty() {
+        what += &format!(" ({:.80})", printable(&write.sql));
+    }
+    match write.kind {
+        StatementKind::Apply => Problem::SlowApply { what },
+        _ => Problem::SlowWrite { what, id: write.id.clone() },
+    }
+}
+
 /// Whether the disk of a member has too little room. A member of an earlier version does not tell its size.
 fn disk(member: &Name, sample: &Sample) -> Option<Problem> {
     let member = member.to_string();
@@ -409,6 +448,8 @@ mod tests {
             Problem::NoQuorum { silent: text() },
             Problem::NoRoom { full: text() },
             Problem::NoneServes,
+            Problem::SlowWrite { what: text(), id: text() },
+            Problem::SlowApply { what: text() },
             Problem::Waits,
             Problem::NotStarted,
             Problem::Silent { member: text() },

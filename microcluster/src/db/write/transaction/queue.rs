@@ -11,8 +11,8 @@ use tokio::time::Instant;
 use super::run::lock_lost;
 use super::{Body, CLOSURES_MAX, Returned, Transactions, group};
 use crate::db::entry::{Error, Scope};
+use crate::db::write::Caller;
 use crate::db::write::forward::BUSY;
-use crate::db::write::{Caller, client};
 
 /// How many transactions may wait.
 const WAITING_MAX: usize = 4_096;
@@ -64,8 +64,8 @@ impl Transactions {
             });
         }
         let (id, (sender, done)) = (self.queue.next_id.fetch_add(1, Ordering::Relaxed), oneshot::channel());
-        let (caller, queued_at) = (caller.clone(), Instant::now());
-        let job = Job { id, body, caller, client: client(), is_interactive, queued_at, done: sender };
+        let (client, caller, queued_at) = (caller.client(), caller.clone(), Instant::now());
+        let job = Job { id, body, caller, client, is_interactive, queued_at, done: sender };
         let queued = Queued { transactions: Arc::clone(self), id, deadline: job.deadline(), done };
         let mut jobs = self.queue.jobs.lock();
         if jobs.is_closed {

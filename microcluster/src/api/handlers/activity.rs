@@ -1,0 +1,50 @@
+//! Handlers that list and cancel running statements and transactions.
+
+use axum::extract::Path;
+use microcluster_client::{Empty, RunningStatement, StatementKind};
+
+use crate::api::envelope::{Answer, EMPTY};
+use crate::db::Database;
+use crate::db::activity::{Kind, Running, SLOW};
+use crate::error::Error;
+use crate::state::State;
+
+/// GET `/core/1.0/database/activity`
+pub(in crate::api) async fn activity_list(state: State) -> Result<Answer<Vec<RunningStatement>>, Error> {
+    Ok(Answer(state.node()?.db.activity().await.into_iter().map(public).collect()))
+}
+
+/// DELETE `/core/1.0/database/activity/{id}`
+pub(in crate::api) async fn statement_cancel(state: State, Path(id): Path<String>) -> Result<Answer<Empty>, Error> {
+    let node = state.node()?;
+    let number = u32::from_str_radix(&id, 16).map_err(|_| {
+        Error::bad_request(format!("{id:?} is not the id of a statement; see `microctl sql --running`"))
+    })?;
+    if !node.db.cancel(number).await {
+        return Err(Error::not_found(format!(
+            "statement {id} is not running on a reachable member, or is already committed and cannot be cancelled"
+        )));
+    }
+    tracing::info!(id, "cancelled a statement");
+    Ok(EMPTY)
+}
+
+/// The writes in the cluster that take long.
+pub(super) async fn slow_writes(database: &Database) -> Vec<RunningStatement> {
+    let all = database.activity().await.into_iter();
+    all.filter(|(_, running)| running.kind != Kind::Read && running.elapsed > SLOW).map(public).collect()
+}
+
+fn public((member, running): (String, Running)) -> RunningStatement {
+    let mut statement = RunningStatement::default();
+    statement.id = format!("{:08x}", running.id);
+    statement.kind = match running.kind {
+        Kind::Read => StatementKind::Read,
+        Kind::Write => StatementKind::Write,
+        Kind::Transaction => StatementKind::Transaction,
+        Kind::Apply => StatementKind::Apply,
+    };
+    statement.elapsed_ms = u64::try_from(running.elapsed.as_millis()).unwrap_or(u64::MAX);
+    (statement.member, statement.client, statement.sql) = (member, running.client, running.statement);
+    statement
+}

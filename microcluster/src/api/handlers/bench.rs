@@ -1,0 +1,23 @@
+//! The transaction that `microctl bench` measures. SQL over REST has no client code between its statements, so it
+//! cannot exercise the SDK's transactions.
+
+use microcluster_client::Empty;
+
+use crate::api::envelope::{Answer, EMPTY};
+use crate::api::errors::of_given_sql;
+use crate::api::extract::Flags;
+use crate::error::Error;
+use crate::state::State;
+
+/// POST `/core/control/bench?row=ID`
+pub(in crate::api) async fn bench_increment(state: State, flags: Flags) -> Result<Answer<Empty>, Error> {
+    let row =
+        flags.number("row")?.ok_or_else(|| Error::bad_request("the query parameter row is missing"))?.cast_signed();
+    let node = state.node()?;
+    let increment = node.database.transaction(move |tx| {
+        let n: i64 = tx.query_row("SELECT n FROM microctl_bench WHERE id = ?1", [row], |row| row.get(0))?;
+        tx.execute("UPDATE microctl_bench SET n = ?1 WHERE id = ?2", [n.wrapping_add(1), row])
+    });
+    increment.await.map_err(of_given_sql)?;
+    Ok(EMPTY)
+}
