@@ -261,9 +261,7 @@ pub(super) fn cluster_address(text: &str) -> Result<Address, microcluster_client
 
 fn secret(text: &str) -> Result<Secret, String> {
     match text.trim() {
-        "the token is empty; create one with `microctl tokens add NAME` on a member" => {
-            Err("the token is empty; `microctl tokens add NAME` on a member makes one".into())
-        }
+        "" => Err("the token is empty; create one with `microctl tokens add NAME` on a member".into()),
         token => Ok(Secret::new(token)),
     }
 }
