@@ -22,4 +22,5 @@ pub(super) struct ProductParts {
     pub histories: Histories,
     /// The schema updates of the product's modules.
     pub module_schemas: ModuleSchemas,
+    pub write_timeouts: crate::db::WriteTimeouts,
 }

@@ -79,6 +79,7 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
         counters,
         histories,
         module_schemas,
+        write_timeouts,
         ..
     } = product;
     values.insert(Arc::new(Restores::new(counters)));
@@ -129,6 +130,7 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
             feeds,
             histories,
             module_schemas,
+            write_timeouts,
         },
         control: control.clone(),
     });

@@ -439,6 +439,6 @@ async fn a_text_of_thousands_of_statements_runs_or_is_refused() {
     several(db.transaction(move |tx| tx.execute(&text, ())).await.unwrap_err());
     // A schema update that shares a transaction with a function.
     let few: String = rows.lines().take(500).collect();
-    db.transaction(move |tx| tx.script(&few)).await.unwrap();
+    db.transaction(move |tx| tx.execute_batch(&few)).await.unwrap();
     assert_eq!(count(&cluster, 1, "t").await, ROWS as i64);
 }

@@ -92,7 +92,7 @@ async fn writes_that_wait_together_share_an_entry() {
     let db = cluster.db(1);
     db.execute("CREATE TABLE t(a)", ()).await.unwrap();
     let holder = db.begin().await.unwrap();
-    let mut waiting = FuturesUnordered::new();
+    let waiting = FuturesUnordered::new();
     for sequence in 1..=3 {
         let mut submitted = Box::pin(db.inner.service.sequencer.submit(insertion(sequence, Value::Integer(1)), None));
         assert!(submitted.as_mut().now_or_never().is_none());

@@ -91,7 +91,7 @@ fn call() -> impl Strategy<Value = Call> {
         Just(()).prop_map(|()| Call::Room),
         Just(()).prop_map(|()| Call::Activity),
         any::<u32>().prop_map(Call::Cancel),
-        any::<u64>().prop_map(|lease| Call::Lock(crate::db::entry::LockCall::Renew { lease })),
+        any::<u64>().prop_map(|lease| Call::Lock(LockCall::Renew { lease })),
         option(log_id()).prop_map(Call::PreVote),
         any::<u64>().prop_map(Call::Digest),
         any::<String>().prop_map(Call::Condemn),
