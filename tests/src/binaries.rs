@@ -19,8 +19,8 @@ pub fn binary(name: &str) -> PathBuf {
         return path;
     }
     let test = std::env::current_exe().expect("the path of this test");
-    // The test is `target/PROFILE/deps/NAME-HASH`, the programs are in `target/PROFILE`.
-    let directory = test.parent().and_then(|deps| deps.parent()).expect("the build directory");
+    // A test is `target/PROFILE/deps/NAME-HASH`. The programs and the benchmark are in `target/PROFILE`.
+    let directory = test.ancestors().skip(1).find(|path| !path.ends_with("deps")).expect("the build directory");
     let path = directory.join(name);
     assert!(path.is_file(), "{} is missing: run `cargo build --workspace` first", path.display());
     path

@@ -5,6 +5,8 @@
 struct Tutorial;
 #[doc = include_str!("../../doc/database.md")]
 struct Database;
+#[doc = include_str!("../../doc/transactions.md")]
+struct Transactions;
 #[doc = include_str!("../../doc/migrations.md")]
 struct Migrations;
 #[doc = include_str!("../../doc/endpoints.md")]

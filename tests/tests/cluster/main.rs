@@ -32,6 +32,7 @@ mod repairs;
 mod replace;
 mod roles;
 mod rotation;
+mod slow_writes;
 mod sqlite_versions;
 mod statuses;
 mod step_crash;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_tests::{Daemon, eventually};
+use microcluster_client::StatementKind;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
@@ -17,6 +18,8 @@ pub const CLOCK_SPEED_MAX: i64 = 200;
 const JUMPS_S: [i64; 4] = [5, 600, 86_400, 400 * 86_400];
 /// How many answers the clients get between two faults, at least.
 const ANSWERS_BETWEEN: u64 = 10;
+/// How many times to look for a transaction that holds the write lock. Some workloads have none.
+const HOLDER_POLLS: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
@@ -35,18 +38,23 @@ enum Fault {
 #[derive(Clone, Copy)]
 enum Victim {
     Leader,
+    /// The member whose transaction holds the write lock, or any member if none does.
+    LockHolder,
     Any,
 }
 
 /// One round of faults.
-const ROUND: [(Fault, Victim); 11] = [
+const ROUND: [(Fault, Victim); 14] = [
     (Fault::Kill, Victim::Leader),
+    (Fault::Kill, Victim::LockHolder),
     (Fault::Kill, Victim::Any),
     (Fault::KillAll, Victim::Any),
     (Fault::Restart, Victim::Any),
     (Fault::Suspend, Victim::Leader),
+    (Fault::Suspend, Victim::LockHolder),
     (Fault::Suspend, Victim::Any),
     (Fault::CutOff, Victim::Leader),
+    (Fault::CutOff, Victim::LockHolder),
     (Fault::CutOff, Victim::Any),
     (Fault::ClockJump, Victim::Any),
     (Fault::ClockDrift, Victim::Any),
@@ -60,7 +68,7 @@ impl Bed {
         let answers_min = setting("HISTORY_ANSWERS").unwrap_or_default();
         let faults_min = setting("HISTORY_FAULTS").unwrap_or_default();
         let mut counts = BTreeMap::<Fault, u64>::new();
-        let mut round = ROUND.to_vec();
+        let (mut round, mut holders) = (ROUND.to_vec(), 0);
         round.retain(|(fault, _)| *fault != Fault::CutOff || self.network.is_some());
         while counts.is_empty() || self.run.answers() < answers_min || counts.values().sum::<u64>() < faults_min {
             round.shuffle(&mut self.random);
@@ -68,6 +76,13 @@ impl Bed {
                 self.pause(0.1, 0.8).await;
                 let victim = match victim {
                     Victim::Leader => self.cluster.leader().await,
+                    Victim::LockHolder => match self.lock_holder().await {
+                        Some(holder) => {
+                            holders += 1;
+                            holder
+                        }
+                        None => self.random.random_range(0..MEMBERS),
+                    },
                     Victim::Any => self.random.random_range(0..MEMBERS),
                 };
                 self.bring(*fault, victim).await;
@@ -77,7 +92,18 @@ impl Bed {
             }
         }
         self.run.end();
-        println!("{} faults: {counts:?}", counts.values().sum::<u64>());
+        println!("{} faults, {holders} aimed at a lock holder: {counts:?}", counts.values().sum::<u64>());
+    }
+
+    async fn lock_holder(&self) -> Option<usize> {
+        let client = self.cluster.any().client();
+        for _ in 0..HOLDER_POLLS {
+            let running = client.running_statements().await.unwrap_or_default();
+            if let Some(holder) = running.iter().find(|statement| statement.kind == StatementKind::Transaction) {
+                return self.cluster.members.iter().position(|member| member.name().as_str() == holder.member);
+            }
+        }
+        None
     }
 
     async fn bring(&mut self, fault: Fault, victim: usize) {

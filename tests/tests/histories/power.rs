@@ -22,7 +22,7 @@ use rand::{RngExt, SeedableRng};
 
 use self::site::{Cuts, Site};
 use crate::bed::{Load, assert_undamaged, assert_whole};
-use crate::sql::{Tables, Workload};
+use crate::sql::{Forms, Tables, Workload};
 use crate::{assert_none, setting};
 
 const LOAD: Load = Load { clients: 3, pause_max: Duration::from_millis(30) };
@@ -69,7 +69,7 @@ async fn life(random: StdRng, cuts: Cuts) -> (Site, usize) {
         // Released versions do not sync the name of a new state directory.
         site.disks.iter().for_each(|disk| std::fs::File::open(disk.path()).unwrap().sync_all().unwrap());
     }
-    let workload = Workload::start(&site.cluster, &site.run, LOAD, &mut site.random).await;
+    let workload = Workload::start(&site.cluster, &site.run, LOAD, Forms::Scripts, &mut site.random).await;
     site.upgrade().await;
     let mut scenes: Vec<_> = SCENES.into_iter().flat_map(|(scene, count)| vec![scene; count]).collect();
     scenes.shuffle(&mut site.random);
@@ -101,7 +101,7 @@ async fn life(random: StdRng, cuts: Cuts) -> (Site, usize) {
 #[ignore = "needs FUSE"]
 async fn writes_that_disks_have_not_synced_are_found_lost() {
     let mut site = Site::start(Seed::new().random, |_| {}).await;
-    let workload = Workload::start(&site.cluster, &site.run, LOAD, &mut site.random).await;
+    let workload = Workload::start(&site.cluster, &site.run, LOAD, Forms::Scripts, &mut site.random).await;
     site.run.advance(50).await;
     site.disks.iter().for_each(disk::Disk::begin_to_lie);
     site.run.advance(100).await;

@@ -4,21 +4,22 @@ mod backups;
 mod history;
 mod notes;
 mod order;
+mod sdk;
 mod workload;
 
-use cluster_tests::{Network, TestCluster, eventually};
+use cluster_tests::{Network, TestCluster, binary, eventually};
 
 use self::history::{Step, Transaction};
 pub use self::notes::{Notes, Tables, Violation};
-pub use self::workload::Workload;
+pub use self::workload::{Forms, Workload};
 use crate::bed::{Bed, Load, assert_whole};
 use crate::clients::{Outcome, Span};
 use crate::{assert_none, porcupine};
 
 #[tokio::test]
 async fn transactions_have_one_order() {
-    let mut bed = Bed::start(|_, _| {}).await;
-    let workload = Workload::start(&bed.cluster, &bed.run, Load::chosen(), &mut bed.random).await;
+    let mut bed = Bed::start(|daemon, _| daemon.run_program(binary("transaction-daemon"))).await;
+    let workload = Workload::start(&bed.cluster, &bed.run, Load::chosen(), Forms::All, &mut bed.random).await;
     bed.disturb().await;
     let notes = workload.notes().await;
     println!("SQL: {notes}");

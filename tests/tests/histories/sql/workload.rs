@@ -9,9 +9,9 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::task::JoinSet;
 
-use super::backups;
 use super::history::{Step, TABLES, Transaction, elements};
 use super::notes::Notes;
+use super::{backups, sdk};
 use crate::bed::Load;
 use crate::clients::{Outcome, Run, Session, Span};
 
@@ -23,11 +23,26 @@ const ACCOUNTS: u64 = 8;
 const BALANCE: u64 = 50;
 pub const MONEY: u64 = 2 * ACCOUNTS * BALANCE;
 
+/// How clients run transactions on lists.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Forms {
+    /// As scripts over REST.
+    Scripts,
+    /// Also as closures and with `begin()`, through the routes of `transaction-daemon`.
+    All,
+}
+
 /// The clients at work.
 pub struct Workload(JoinSet<Notes>);
 
 impl Workload {
-    pub async fn start(cluster: &TestCluster, run: &Arc<Run>, load: Load, random: &mut StdRng) -> Workload {
+    pub async fn start(
+        cluster: &TestCluster,
+        run: &Arc<Run>,
+        load: Load,
+        forms: Forms,
+        random: &mut StdRng,
+    ) -> Workload {
         let accounts = (0..ACCOUNTS).map(|account| format!("({account}, {BALANCE})")).collect::<Vec<_>>().join(", ");
         let schema = format!(
             "CREATE TABLE odd (list TEXT PRIMARY KEY, elements TEXT NOT NULL);
@@ -45,7 +60,7 @@ impl Workload {
             eventually("the member has the tables", async || member.sql_local("SELECT * FROM names").await).await;
         }
         let members: Vec<_> = cluster.members.iter().map(Daemon::client).collect();
-        let work = |session| Worker { session, notes: Notes::default() }.work(load.pause_max);
+        let work = |session| Worker { session, forms, notes: Notes::default() }.work(load.pause_max);
         let mut clients = run.clients(load.clients, &members, random, work);
         clients.spawn(backups::take(run.session(load.clients, &members, random)));
         Workload(clients)
@@ -66,6 +81,7 @@ pub fn present_lists(run: &Run) -> Vec<String> {
 /// One client.
 struct Worker {
     session: Session,
+    forms: Forms,
     notes: Notes,
 }
 
@@ -73,6 +89,7 @@ impl Worker {
     async fn work(mut self, pause_max: Duration) -> Notes {
         while self.session.goes_on(pause_max).await {
             match self.session.random.random_range(0..100) {
+                0..45 if self.forms == Forms::All => self.notes.history.push(sdk::transact(&mut self.session).await),
                 0..70 => self.use_lists().await,
                 70..78 => self.transfer().await,
                 78..86 => self.add_up().await,

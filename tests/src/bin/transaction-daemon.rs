@@ -1,0 +1,137 @@
+//! `microclusterd` with routes that run the SDK's transactions, for the histories and the write benchmark.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Parser;
+use microcluster::db::{Consistency, Transaction, rusqlite::TransactionBehavior};
+use microcluster::{Endpoint, Error, Json, Path, Resources, Response, Result, Server, State};
+use microclusterd::daemon::Options;
+use serde::Deserialize;
+
+/// A daemon for tests of transactions
+#[derive(Debug, Parser)]
+struct TransactionDaemon {
+    /// State directory of this member
+    #[arg(long)]
+    state_dir: PathBuf,
+    #[command(flatten)]
+    options: Options,
+}
+
+fn main() -> ExitCode {
+    let TransactionDaemon { state_dir, options } = TransactionDaemon::parse();
+    let routes = Resources::at("1.0")
+        .endpoint(Endpoint::new("lists").post(lists))
+        .endpoint(Endpoint::new("hold/{ms}").post(hold))
+        .endpoint(Endpoint::new("import/{rows}").post(import));
+    options.run(state_dir, |builder| builder.server("transactions", Server::core_api().serve_unix().resources(routes)))
+}
+
+#[derive(Deserialize)]
+struct ListTransaction {
+    form: Form,
+    steps: Vec<Step>,
+    /// How long the transaction pauses after its steps, so that faults hit the holder of the write lock.
+    pause_ms: u64,
+    /// Whether it rolls back instead of committing.
+    aborts: bool,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Form {
+    Deferred,
+    Immediate,
+    Begin,
+}
+
+/// Reads a list, and optionally writes it back with one more element. Without isolation, that loses updates.
+#[derive(Deserialize)]
+struct Step {
+    table: String,
+    key: String,
+    append: Option<u64>,
+}
+
+impl Step {
+    fn select(&self) -> String {
+        format!("SELECT elements FROM {} WHERE list = ?1", self.table)
+    }
+
+    fn replace(&self) -> String {
+        format!("INSERT OR REPLACE INTO {} VALUES (?1, ?2)", self.table)
+    }
+
+    fn appended(&self, list: Option<&String>) -> Option<String> {
+        self.append.map(|element| list.map_or_else(|| element.to_string(), |list| format!("{list},{element}")))
+    }
+}
+
+/// Returns the list that each step has read.
+async fn lists(state: State, Json(request): Json<ListTransaction>) -> Result<Json<Vec<Option<String>>>> {
+    let (database, pause) = (state.database()?, Duration::from_millis(request.pause_ms));
+    let aborted = || Error::bad_request("aborted on request");
+    let behavior = match request.form {
+        Form::Deferred => TransactionBehavior::Deferred,
+        Form::Immediate => TransactionBehavior::Immediate,
+        Form::Begin => {
+            let (tx, mut found) = (database.begin().await?, Vec::new());
+            for step in &request.steps {
+                let list = tx.query_optional(&step.select(), [&step.key], |row| row.get(0)).await?;
+                if let Some(longer) = step.appended(list.as_ref()) {
+                    tx.execute(&step.replace(), [&step.key, &longer]).await?;
+                }
+                found.push(list);
+            }
+            tokio::time::sleep(pause).await;
+            if request.aborts {
+                return Err(aborted());
+            }
+            tx.commit().await?;
+            return Ok(Json(found));
+        }
+    };
+    let body = move |tx: &Transaction<'_>| {
+        let mut found = Vec::new();
+        for step in &request.steps {
+            let list = tx.query_optional(&step.select(), [&step.key], |row| row.get(0))?;
+            if let Some(longer) = step.appended(list.as_ref()) {
+                tx.execute(&step.replace(), [&step.key, &longer])?;
+            }
+            found.push(list);
+        }
+        std::thread::sleep(pause);
+        if request.aborts { Err(aborted()) } else { Ok(Json(found)) }
+    };
+    database.transaction_with_behavior(behavior, body).await
+}
+
+/// Counts the rows of `items`, holds the write lock for some time, and inserts the count.
+async fn hold(state: State, Path(ms): Path<u64>) -> Result<Response> {
+    let database = state.database()?;
+    database.query_row(Consistency::Linearizable, "SELECT 1 FROM items LIMIT 0", (), |_| Ok(())).await?;
+    let held = database.with_timeout(Duration::from_millis(ms) * 2 + Duration::from_secs(5)).transaction(move |tx| {
+        let count: i64 = tx.query_row("SELECT count(*) FROM items", (), |row| row.get(0))?;
+        tx.execute("INSERT INTO items (value) VALUES (?1)", [format!("held after {count}")])?;
+        std::thread::sleep(Duration::from_millis(ms));
+        Ok(())
+    });
+    held.await?;
+    Ok(Response::empty())
+}
+
+/// Inserts rows into `items` one by one, each after a read of the same table.
+async fn import(state: State, Path(rows): Path<u64>) -> Result<Response> {
+    let database = state.database()?;
+    let imported = database.transaction(move |tx| {
+        for _ in 0..rows {
+            let last: Option<i64> = tx.query_row("SELECT max(id) FROM items", (), |row| row.get(0))?;
+            tx.execute("INSERT INTO items VALUES (?1, 'imported')", [last.unwrap_or(0) + 1])?;
+        }
+        Ok(())
+    });
+    imported.await?;
+    Ok(Response::empty())
+}

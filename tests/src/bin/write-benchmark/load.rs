@@ -1,0 +1,108 @@
+//! Clients that send requests without a pause, spread evenly over the members.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use cluster_tests::TestCluster;
+use http::Method;
+use microcluster_client::{Client, Consistency, Error, SqlRequest};
+use serde::de::IgnoredAny;
+use serde_json::json;
+use tokio::task::JoinSet;
+
+pub const SCHEMA: &str = "CREATE TABLE items (id INTEGER PRIMARY KEY, value TEXT NOT NULL);
+    CREATE TABLE microctl_bench (id INTEGER PRIMARY KEY, n INTEGER NOT NULL);
+    WITH RECURSIVE n (i) AS (VALUES (0) UNION ALL SELECT i + 1 FROM n LIMIT 64)
+    INSERT INTO microctl_bench SELECT i, 0 FROM n";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Workload {
+    Insert,
+    ReadLocal,
+    ReadLinearizable,
+    /// A read-modify-write transaction on a row for each client.
+    OwnRow,
+    /// The same on one row for all clients.
+    SameRow,
+    /// An unconditional put of `kvd`, with a key for each client.
+    KvPut,
+}
+
+impl Workload {
+    async fn send(self, member: &Client, client: usize) -> Result<(), Error> {
+        let read = || SqlRequest::new(format!("SELECT n FROM microctl_bench WHERE id = {client}"));
+        let (method, path, body) = match self {
+            Workload::Insert => {
+                return member
+                    .sql(&SqlRequest::new("INSERT INTO items (value) VALUES ('a small row')"))
+                    .await
+                    .map(drop);
+            }
+            Workload::ReadLocal => return member.sql(&read().with_consistency(Consistency::Local)).await.map(drop),
+            Workload::ReadLinearizable => return member.sql(&read()).await.map(drop),
+            Workload::OwnRow => (Method::POST, format!("/core/control/bench?row={client}"), json!(null)),
+            Workload::SameRow => (Method::POST, "/core/control/bench?row=0".to_owned(), json!(null)),
+            Workload::KvPut => (Method::PUT, format!("/1.0/kv/key{client}"), json!({"value": "x"})),
+        };
+        member.query::<IgnoredAny>(method, &path, body).await.map(drop)
+    }
+}
+
+pub struct Load {
+    started: Instant,
+    members: usize,
+    is_stopped: Arc<AtomicBool>,
+    /// Each client returns the latencies of its successful requests, and the number of failed ones.
+    clients: JoinSet<(usize, Vec<Duration>, u64)>,
+}
+
+pub struct Measured {
+    /// Successful requests per second.
+    pub rate: f64,
+    pub p99_ms: f64,
+    pub failed: u64,
+    /// The lowest rate per client of any member, relative to the mean of all clients.
+    pub smallest_share: f64,
+}
+
+impl Load {
+    pub fn start(cluster: &TestCluster, workload: Workload, clients: usize) -> Load {
+        let (is_stopped, members) = (Arc::new(AtomicBool::new(false)), cluster.members.len());
+        let client = |number: usize| {
+            let (member, is_stopped) = (cluster.members[number % members].client(), Arc::clone(&is_stopped));
+            async move {
+                let (mut latencies, mut failed) = (Vec::new(), 0);
+                while !is_stopped.load(Ordering::Relaxed) {
+                    let sent = Instant::now();
+                    match workload.send(&member, number).await {
+                        Ok(()) => latencies.push(sent.elapsed()),
+                        Err(_) => failed += 1,
+                    }
+                }
+                (number, latencies, failed)
+            }
+        };
+        let clients = (0..clients).map(client).collect();
+        Load { started: Instant::now(), members, is_stopped, clients }
+    }
+
+    pub async fn stop(self) -> Measured {
+        self.is_stopped.store(true, Ordering::Relaxed);
+        let clients = self.clients.join_all().await;
+        let elapsed = self.started.elapsed();
+        let mut latencies: Vec<_> = clients.iter().flat_map(|(_, latencies, _)| latencies).collect();
+        latencies.sort_unstable();
+        let share = |member: usize| {
+            let own = || clients.iter().filter(|(number, ..)| number % self.members == member);
+            let requests: usize = own().map(|(_, latencies, _)| latencies.len()).sum();
+            (requests * clients.len()) as f64 / (own().count() * latencies.len()) as f64
+        };
+        Measured {
+            rate: latencies.len() as f64 / elapsed.as_secs_f64(),
+            p99_ms: latencies.get(latencies.len() * 99 / 100).map_or(f64::NAN, |p99| p99.as_secs_f64() * 1e3),
+            failed: clients.iter().map(|(.., failed)| failed).sum(),
+            smallest_share: (0..self.members.min(clients.len())).map(share).fold(f64::INFINITY, f64::min),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Benchmarks the write path on clusters of three processes. `doc/performance.md` has the command and the results.
+//!
+//! Each figure is the median of alternating rounds, so that changes in the machine's speed affect all alike.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod faults;
+mod load;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Parser;
+use cluster_tests::{Daemon, TestCluster, binary};
+use http::Method;
+use microcluster_client::Empty;
+
+use load::{Load, Measured, Workload};
+
+/// How many long transactions of each kind run next to the inserts.
+const LONG_TRANSACTIONS: usize = 20;
+
+/// Benchmark of inserts, reads, contended transactions and failover
+#[derive(Parser)]
+struct Arguments {
+    /// Directory with `microclusterd` and `kvd` of another version, to compare with
+    #[arg(long)]
+    baseline: Option<PathBuf>,
+    /// Number of rounds
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// Duration of each workload in a round, in seconds
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
+    seconds: u64,
+    /// Run only these parts [default: all]
+    #[arg(value_enum)]
+    parts: Vec<Part>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    Sql,
+    Kv,
+    Long,
+    Failover,
+    Holder,
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() {
+    let arguments = Arguments::parse();
+    let runs = |part| arguments.parts.is_empty() || arguments.parts.contains(&part);
+    if runs(Part::Sql) {
+        let workloads = [
+            (Workload::Insert, 1),
+            (Workload::Insert, 64),
+            (Workload::ReadLocal, 16),
+            (Workload::ReadLinearizable, 16),
+            (Workload::OwnRow, 1),
+            (Workload::OwnRow, 64),
+            (Workload::SameRow, 64),
+        ];
+        throughput(&arguments, "microclusterd", &workloads).await;
+    }
+    if runs(Part::Kv) {
+        throughput(&arguments, "kvd", &[(Workload::KvPut, 1), (Workload::KvPut, 64)]).await;
+    }
+    if runs(Part::Long) {
+        long_transactions().await;
+    }
+    if runs(Part::Failover) {
+        faults::failover(&versions(&arguments, "microclusterd"), arguments.rounds).await;
+    }
+    if runs(Part::Holder) {
+        faults::failing_holder(arguments.rounds).await;
+    }
+}
+
+/// The name and the program of this build, and of the baseline.
+fn versions(arguments: &Arguments, program: &str) -> Vec<(&'static str, PathBuf)> {
+    let baseline = arguments.baseline.iter().map(|directory| ("baseline", directory.join(program)));
+    [("this build", binary(program))].into_iter().chain(baseline).collect()
+}
+
+/// Starts the daemons as a cluster of `program`, with the tables of the workloads.
+async fn start(program: &Path, mut daemons: Vec<Daemon>) -> TestCluster {
+    daemons.iter_mut().for_each(|daemon| daemon.run_program(program));
+    let cluster = TestCluster::of(daemons).await;
+    cluster.any().sql(load::SCHEMA).await;
+    for member in &cluster.members {
+        member.sql("SELECT count(*) FROM items").await;
+    }
+    cluster
+}
+
+fn three_daemons() -> Vec<Daemon> {
+    ["c1", "c2", "c3"].map(Daemon::new).into()
+}
+
+async fn throughput(arguments: &Arguments, program: &str, workloads: &[(Workload, usize)]) {
+    let mut clusters = Vec::new();
+    for (version, program) in versions(arguments, program) {
+        clusters.push((version, start(&program, three_daemons()).await));
+    }
+    let mut results = BTreeMap::<_, Vec<Measured>>::new();
+    for _ in 0..arguments.rounds {
+        for &(workload, clients) in workloads {
+            // Earlier versions lack the route of the read-modify-write transactions.
+            let count = if matches!(workload, Workload::OwnRow | Workload::SameRow) { 1 } else { clusters.len() };
+            for (version, cluster) in &clusters[..count] {
+                let load = Load::start(cluster, workload, clients);
+                tokio::time::sleep(Duration::from_secs(arguments.seconds)).await;
+                results.entry((workload, clients, *version)).or_default().push(load.stop().await);
+            }
+        }
+        clusters[0].1.leader().await;
+    }
+    println!("workload         clients version     per second   p99 ms  failed  smallest share of a member");
+    for ((workload, clients, version), rounds) in results {
+        let (rate, p99) =
+            (median(rounds.iter().map(|round| round.rate)), median(rounds.iter().map(|round| round.p99_ms)));
+        let failed: u64 = rounds.iter().map(|round| round.failed).sum();
+        let share = rounds.iter().map(|round| round.smallest_share).fold(f64::INFINITY, f64::min);
+        let workload = format!("{workload:?}");
+        println!("{workload:<16} {clients:>7} {version:<11} {rate:>10.0} {p99:>8.1} {failed:>7}  {share:.2}");
+    }
+}
+
+async fn long_transactions() {
+    let cluster = start(&binary("transaction-daemon"), three_daemons()).await;
+    for (what, path) in [("200 ms transaction", "/1.0/hold/200"), ("import of 2,000 rows", "/1.0/import/2000")] {
+        let inserts = Load::start(&cluster, Workload::Insert, 16);
+        let mut committed = 0;
+        for member in cluster.members.iter().cycle().take(LONG_TRANSACTIONS) {
+            committed += usize::from(member.client().query::<Empty>(Method::POST, path, ()).await.is_ok());
+        }
+        let Measured { rate, failed, .. } = inserts.stop().await;
+        println!("{what}: {committed} of {LONG_TRANSACTIONS} committed, next to {rate:.0} inserts/s ({failed} failed)");
+    }
+}
+
+fn median(values: impl IntoIterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.into_iter().collect();
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
