@@ -1,11 +1,11 @@
-//! The database: SQLite, replicated by Raft. The rest of the crate reaches SQL and Raft only through this module.
+//! An embedded SQLite database, replicated with Raft. The rest of the crate uses SQL and Raft only through this module.
 //!
-//! Every member takes every call. A write reaches the leader in at most one hop, and is answered after a majority has
-//! it on stable storage. Every member applies it once, with the same result. The local replica answers reads. For a
-//! linearizable read, the leader first says which log index the replica must have applied.
+//! Any member accepts reads and writes. A write reaches the leader in at most one hop, and is acknowledged once a
+//! majority has synced it to disk. Every member applies it exactly once, with the same result. Reads are served by the
+//! local replica. A linearizable read first asks the leader which log index the replica must have applied.
 //!
-//! Each module uses only those above it in this list: `sql`, `entry`, `log`, `state`, `raft`, `write`, `peer_calls`,
-//! and then `database`, `recovery` and `replay`.
+//! The submodules are layered, and each uses only those before it: `sql`, `entry`, `log`, `state`, `raft`, `write`,
+//! `peer_calls`, and then `database`, `recovery` and `replay`.
 
 mod database;
 mod entry;

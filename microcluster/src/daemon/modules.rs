@@ -7,7 +7,7 @@ use crate::db::SchemaUpdate;
 use crate::module::Module;
 use crate::state::PartError;
 
-/// A mistake in the modules of a product.
+/// An invalid module configuration.
 #[derive(Debug, thiserror::Error)]
 enum ModuleError {
     #[error("{name:?} cannot be the name of a module: {source}")]

@@ -1,4 +1,4 @@
-//! The parts of the database that the benchmarks use.
+//! Entry points into the Raft log, the state machine and the wire format, for the benchmarks.
 
 use std::io;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The handle on a member's database.
+//! [`Database`], the handle through which applications read and write the replicated database.
 
 mod activity;
 mod clock;
@@ -54,20 +54,21 @@ pub(crate) use shrink::StateSize;
 pub(crate) use text::written_rows;
 pub use verify::{Verdict, Verification};
 
-/// How new the state must be that a read sees.
+/// The consistency level of a read: how stale its result may be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consistency {
-    /// Any state of the local replica, perhaps a little behind. Needs no network.
+    /// Reads the local replica as it is, so the result may be stale. Works without a network or a quorum.
     Local,
-    /// All writes that were acknowledged on any member before the read began.
+    /// Sees every write that was acknowledged on any member before the read started. Requires a quorum.
     Linearizable,
-    /// The log up to this index, on the local replica. The member must have met a leader since its start. With the
-    /// [`Database::seen_index`] of any member, the read sees what was written or read there, without asking the leader.
+    /// Waits until the local replica has applied the log up to this index. The member must have been in contact with a
+    /// leader since it started. Pass the [`Database::seen_index`] of any member to get read-your-writes and monotonic
+    /// reads across members, without a round trip to the leader.
     AtLeast(u64),
 }
 
-/// A member's database, the same on every member. [`State::database`](crate::State::database) returns it, and the
-/// daemon opens and closes it. Cheap to clone.
+/// A handle to the replicated SQLite database. Get one from [`State::database`](crate::State::database); the daemon
+/// opens and closes the database. Cheap to clone.
 ///
 /// ```
 /// use microcluster::db::{Consistency, Database, Error};
@@ -99,53 +100,53 @@ pub(super) struct Inner {
     pub(super) cancelled: CancellationToken,
 }
 
-/// Why a member did not answer a ping.
+/// Why a ping to a member failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PingError {
-    /// No member answers.
+    /// The member is unreachable or unresponsive.
     #[error("{detail}")]
     Silent {
         /// What was tried.
         detail: String,
     },
-    /// A server answers that does not trust this member, or that this member does not trust.
+    /// A server responded, but one side does not trust the other's certificate.
     #[error("{detail}")]
     NotTrusted {
         /// Which side does not trust the other.
         detail: String,
     },
-    /// A member with another id answers.
+    /// A member with a different node id responded.
     #[error("{detail}")]
     OtherNode {
-        /// Which member.
+        /// Which member responded.
         detail: String,
     },
-    /// A member answers whose database stems from another recovery.
+    /// The member's database belongs to a different recovery generation.
     #[error("{detail}")]
     OtherRecovery {
-        /// What to do.
+        /// How to resolve the mismatch.
         detail: String,
     },
 }
 
 impl Database {
-    /// The same database with the right to write the cluster's own tables, and with the deadline of migrations.
+    /// Returns a handle that may write to the cluster's internal tables, and uses the migration timeout.
     pub(crate) fn core(&self) -> Database {
         let mut database = self.with_timeout(self.caller.timeouts.migration);
         database.caller.scope = Scope::Core;
         database
     }
 
-    /// The same database, whose writes are applied only while the fence is open.
+    /// Returns a handle whose writes are applied only while the fence is open.
     pub(crate) fn fenced(&self, fence: Fence) -> Database {
         let mut database = self.clone();
         database.caller.fence = Some(fence);
         database
     }
 
-    /// A handle whose writes and transactions may each run for `timeout`, instead of
-    /// [the default](crate::db::WriteTimeouts::execution). All other writes of the cluster wait meanwhile.
+    /// Returns a handle whose writes and transactions may each run for `timeout`, instead of [the
+    /// default](crate::db::WriteTimeouts::execution). A running write blocks all other writes in the cluster.
     ///
     /// ```
     /// # async fn example(database: microcluster::db::Database) -> Result<(), microcluster::db::Error> {
@@ -159,7 +160,7 @@ impl Database {
         self.with_timeouts(self.caller.timeouts.execution(timeout))
     }
 
-    /// A handle with other [`WriteTimeouts`] than those of its member.
+    /// Returns a handle that overrides the member's [`WriteTimeouts`].
     #[must_use]
     pub fn with_timeouts(&self, timeouts: WriteTimeouts) -> Database {
         let mut database = self.clone();
@@ -167,10 +168,10 @@ impl Database {
         database
     }
 
-    /// Runs one statement and returns how many rows it inserted, updated or deleted.
+    /// Executes one statement and returns the number of rows that it inserted, updated or deleted.
     ///
     /// # Errors
-    /// Any [`Error`]. Only [`Error::OutcomeUnknown`] leaves it open whether the statement took effect.
+    /// Any [`Error`]. Only after [`Error::OutcomeUnknown`] is it unknown whether the statement was committed.
     pub async fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
         let statement = Statement { sql: sql.to_owned(), parameters: parameters.into_values(sql)? };
         match self.batch(vec![statement]).await?.pop() {
@@ -180,23 +181,23 @@ impl Database {
         }
     }
 
-    /// Runs statements as one transaction and returns the result of each.
+    /// Executes the statements in one transaction and returns the result of each.
     ///
     /// # Errors
-    /// As [`Database::execute`].
+    /// Same as [`Database::execute`].
     pub async fn batch(&self, statements: Vec<Statement>) -> Result<Vec<QueryResult>, Error> {
         Ok(self.submit(Body::Statements(statements)).await?.1)
     }
 
-    /// Runs a text of any number of statements as one transaction.
+    /// Executes an SQL script in one transaction.
     pub(crate) async fn script(&self, script: String) -> Result<Vec<QueryResult>, Error> {
         Ok(self.submit(Body::Script(script)).await?.1)
     }
 
-    /// Runs `read` on a read-only connection, in one transaction, on a thread that may block.
+    /// Runs `read` in a read-only transaction, on a thread where it may block.
     ///
     /// # Errors
-    /// [`Error::Sql`], [`Error::TooLong`]; for a linearizable read also [`Error::NoQuorum`].
+    /// [`Error::Sql`] or [`Error::TooLong`]. A linearizable read can also fail with [`Error::NoQuorum`].
     pub async fn read<T, F>(&self, consistency: Consistency, read: F) -> Result<T, Error>
     where
         T: Send + 'static,
@@ -208,10 +209,10 @@ impl Database {
             .await
     }
 
-    /// All rows of one query, each mapped by `map`. Quick queries run on the calling thread.
+    /// Runs a query and returns all rows, each converted by `map`. Fast queries run on the calling thread.
     ///
     /// # Errors
-    /// As [`Database::read`].
+    /// Same as [`Database::read`].
     pub async fn query<T, F>(
         &self,
         consistency: Consistency,
@@ -236,10 +237,10 @@ impl Database {
         .await
     }
 
-    /// The first row of one query, mapped by `map`; `None` without rows.
+    /// Runs a query and returns the first row, converted by `map`, or `None` if there are no rows.
     ///
     /// # Errors
-    /// As [`Database::read`].
+    /// Same as [`Database::read`].
     pub async fn query_row<T, F>(
         &self,
         consistency: Consistency,
@@ -264,8 +265,8 @@ impl Database {
         .await
     }
 
-    /// Waits until a quorum has confirmed the leader, and this member has applied all writes acknowledged before this
-    /// call.
+    /// A read barrier: waits until a quorum has confirmed the leader and this member has applied every write that was
+    /// acknowledged before the call.
     ///
     /// # Errors
     /// [`Error::NoQuorum`] if that takes longer than the request timeout.
@@ -275,45 +276,46 @@ impl Database {
         self.applied(index, deadline).await
     }
 
-    /// Whether the database takes calls: from the start of the member until the daemon stops or can no longer use its
-    /// files. It may still have no quorum: see [`Database::status`].
+    /// Whether the database accepts calls. This is true from member startup until the daemon shuts down or its storage
+    /// fails. An open database may still lack a quorum: see [`Database::status`].
     pub fn is_open(&self) -> bool {
         !self.inner.cancelled.is_cancelled() && !self.status().is_shut_down()
     }
 
-    /// How many of the product's schema updates the cluster has applied, on this replica. That is all updates of this
-    /// daemon, unless it [serves an older schema](crate::Builder::serves_schema_since) during an upgrade.
+    /// Returns the number of the application's schema migrations that the local replica has applied. This equals the
+    /// number of migrations in this binary, unless it [serves an older schema](crate::Builder::serves_schema_since)
+    /// during a rolling upgrade.
     ///
     /// # Errors
-    /// As [`Database::read`] of the local replica.
+    /// Same as [`Database::read`] on the local replica.
     pub async fn schema_version(&self) -> Result<u64, Error> {
         Ok(self.read(Consistency::Local, level).await?.external)
     }
 
-    /// The present status of this member's database.
+    /// Returns this member's current Raft status.
     pub fn status(&self) -> Status {
         self.inner.consensus.status()
     }
 
-    /// The status, for callers that wait for a change of the leader, the members or the quorum. Changes of the indices
-    /// alone cause no notification.
+    /// Subscribes to the status. The receiver is notified when the leader, the membership or the quorum changes, but
+    /// not when only the log indices advance.
     pub fn status_watch(&self) -> watch::Receiver<Status> {
         self.inner.consensus.status_watch.clone()
     }
 
-    /// A log index that covers all writes and reads that this member has answered. A later read on any member with
-    /// [`Consistency::AtLeast`] this index sees at least as much.
+    /// Returns a log index that covers every write and read that this member has served. A later read with
+    /// [`Consistency::AtLeast`] and this index, on any member, sees a state that is at least as recent.
     pub fn seen_index(&self) -> u64 {
         self.inner.forwarder.answered_index().max(*self.inner.shared.applied.borrow())
     }
 
-    /// The index of the last applied entry. It changes after each write that this replica shows.
+    /// Subscribes to the applied log index, which advances whenever a write becomes visible on the local replica.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.inner.shared.applied.subscribe()
     }
 
-    /// Notifies of each committed entry that has written to one of these tables, on any member, also through triggers
-    /// and foreign keys. It needs no network.
+    /// Watches tables for changes. The watch is notified of every committed write to one of them, from any member,
+    /// including writes by triggers and foreign key actions. It uses only the local replica.
     ///
     /// ```no_run
     /// # async fn example(database: microcluster::db::Database) -> Result<(), microcluster::db::Error> {
@@ -334,23 +336,22 @@ impl Database {
         Watch::new(tables, clock, self.changes(), self.inner.cancelled.clone())
     }
 
-    /// Why Raft does not run any more.
+    /// Why Raft has stopped.
     pub(crate) fn stop_reason(&self) -> String {
         self.inner.consensus.stop_reason()
     }
 
-    /// How much room the disk of this member has for writes.
+    /// Whether this member has enough free disk space for writes.
     pub(crate) fn room(&self) -> watch::Receiver<DiskRoom> {
         self.inner.shared.room.subscribe()
     }
 
-    /// Set to the reason once this member's files must no longer be used, so that the member is rebuilt from the
-    /// others.
+    /// Set to the reason when this member's files are corrupt and the member must be rebuilt from its peers.
     pub(crate) fn damage(&self) -> watch::Receiver<Option<String>> {
         self.inner.shared.damage.subscribe()
     }
 
-    /// Prepares this member to be rebuilt: syncs the reason to disk, and starts no more elections.
+    /// Marks this member for a rebuild: persists the reason and disables elections.
     pub(crate) async fn condemn_own(&self, reason: String) {
         let inner = Arc::clone(&self.inner);
         let _ = tokio::task::spawn_blocking(move || inner.condemn(&reason)).await;
@@ -368,10 +369,10 @@ impl Database {
         }
     }
 
-    /// Pings the member with node `id` at `address`, and waits until it counts as silent.
+    /// Pings node `id` at `address`, and waits until it responds or is considered unresponsive.
     ///
     /// # Errors
-    /// If it does not answer, or another server does.
+    /// If the member does not respond, or a different server does.
     pub(crate) async fn is_there(
         &self,
         id: NodeId,
@@ -398,27 +399,27 @@ impl Database {
         })
     }
 
-    /// Whether the member with node `id` answers within `timeout`, and has room for writes. A member of an earlier
-    /// version cannot tell of its room, so its answer to a ping is enough.
+    /// Whether node `id` responds within `timeout` and has disk space for writes. Members of earlier versions do not
+    /// report disk space, so for them a successful ping is enough.
     pub(crate) async fn has_room(&self, id: NodeId, address: &str, timeout: Duration) -> bool {
         let call = if self.has_version(Level::BOUNDED) { Call::Room } else { Call::Ping };
         let reply = tokio::time::timeout(timeout, self.inner.consensus.peers.call(id, address, call)).await;
         matches!(reply, Ok(Ok(Reply::HasRoom(true) | Reply::Pong(_))))
     }
 
-    /// The recovery that this database stems from, now and later.
+    /// A live view of this database's recovery generation.
     pub(crate) fn era(&self) -> Arc<RecoveryGeneration> {
         Arc::clone(&self.inner.consensus.generation)
     }
 
-    /// Whether this database stems from the recovery `other`, like the sender of a request. If not, and if the sender
-    /// `is_member`, the log says once what to do.
+    /// Whether this database belongs to the recovery generation `other` of a request's sender. If not, and the sender
+    /// `is_member`, logs once how to resolve the mismatch.
     pub(crate) fn stems_from(&self, other: RecoveryMark, is_member: bool) -> bool {
         let generation = &self.inner.consensus.generation;
         if is_member { generation.check(Some(other)).is_ok() } else { generation.is_same(Some(other)) }
     }
 
-    /// Pings a member, and returns when it no longer answers.
+    /// Keeps pinging a member, and returns when it stops responding.
     pub(crate) async fn gone(&self, id: NodeId, address: &str, patience: SilenceTimeout) {
         if id == self.inner.service.node_id {
             return std::future::pending().await;
@@ -426,12 +427,12 @@ impl Database {
         self.inner.consensus.peers.gone(id, address, patience).await;
     }
 
-    /// Whether a member has had an unanswered call for `limit`.
+    /// Whether a call to a member has been waiting for a response for at least `limit`.
     pub(crate) fn is_silent(&self, id: NodeId, address: &str, limit: Duration) -> bool {
         id != self.inner.service.node_id && self.inner.consensus.peers.is_silent(id, address, limit)
     }
 
-    /// The last log index that was dropped.
+    /// The index of the last entry that log compaction has purged.
     #[cfg(test)]
     pub(crate) fn purged_index(&self) -> u64 {
         self.inner.consensus.openraft().metrics().borrow().purged.map_or(0, |log_id| log_id.index)
@@ -442,7 +443,7 @@ impl Database {
         self.inner.forwarder.submit(&self.caller, body).await
     }
 
-    /// Runs `read`, which executes `sql`, on this thread if it is quick.
+    /// Runs `read`, which executes `sql`, on the calling thread if the query is fast.
     async fn read_sql<T: Send + 'static>(
         &self,
         sql: &str,

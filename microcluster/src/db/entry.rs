@@ -1,4 +1,4 @@
-//! What the log and the connections between members carry: identifiers, requests, values, and their encoding.
+//! The data types of the Raft log and the peer protocol (identifiers, requests and values), and their encoding.
 
 mod clock;
 pub(crate) mod codec;

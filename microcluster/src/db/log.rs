@@ -2,16 +2,15 @@
 //!
 //! # Guarantees
 //!
-//! The log acknowledges an append, a vote, a truncation or a purge after `fdatasync` has returned. The change then
-//! survives any crash. Of the changes that were not acknowledged, a crash keeps the first ones and loses the others. So
-//! there is never a gap, and never an older vote after a newer one. Damage to acknowledged changes is an error that
-//! names the place.
+//! The log acknowledges an append, a vote, a truncation or a purge only after `fdatasync` has returned, so the change
+//! survives any crash. A crash preserves a prefix of the unacknowledged changes. The log therefore never has a gap, and
+//! the vote never regresses. Corruption of acknowledged changes is reported as an error with the file and offset.
 //!
 //! # Files
 //!
-//! The log is a directory of segments, `{sequence:020}.log`, of about 8 MiB. Each is written from front to back, and
-//! deleted as a whole once all its entries are purged. The log never changes data in place: a truncation is a record
-//! like an entry or a vote, so all changes stay in one order.
+//! The log is a directory of segments, `{sequence:020}.log`, of about 8 MiB each. A segment is written sequentially,
+//! and deleted once all its entries are purged. The log is append-only: a truncation is a record, like an entry or a
+//! vote, so all changes are totally ordered.
 //!
 //! ```text
 //! segment  = prologue group* zeros
@@ -21,34 +20,34 @@
 //! record   = length u32 | crc32c u32 | version u8 | kind u8 | payload
 //! ```
 //!
-//! Integers are little-endian. The checksums of group headers and records include the sequence number of the segment
-//! and their own offset, so old bytes from another place never look valid. The first record of a segment is a summary
-//! of the log before it: vote, last purged log id, last log id. So older segments can be deleted, and the next opening
-//! notices missing or exchanged segments.
+//! Integers are little-endian. The checksums of group headers and records cover the segment's sequence number and their
+//! own offset, so stale or misplaced bytes never look valid. The first record of a segment summarises the log before
+//! it: vote, last purged log id and last log id. This allows older segments to be deleted, and lets recovery detect
+//! missing or swapped segments.
 //!
 //! # Torn or damaged
 //!
-//! A group is the result of one write and one sync, which all waiting changes share. Groups are numbered without gaps
-//! through all segments, and group *n + 1* is written only after the sync of group *n* has returned. So, at the first
-//! group that is not intact:
+//! A group is the unit of group commit: one write and one fsync, shared by all pending changes. Groups are numbered
+//! consecutively across segments, and group *n + 1* is written only after the fsync of group *n* has returned. Recovery
+//! therefore classifies the first invalid group as follows:
 //!
-//! - If there is a later segment, or an intact header of a later group in the same segment, the group had been synced
-//!   and perhaps acknowledged. It is **damaged**, and the log does not open.
-//! - Otherwise it is the last group, and the crash came before its sync returned. It is **torn**. None of it was
-//!   acknowledged, and all of it is cut.
+//! - If there is a later segment, or a valid header of a later group in the same segment, the group was synced and may
+//!   have been acknowledged. It is **corrupt**, and the log does not open.
+//! - Otherwise it is the last group, and the crash happened before its fsync returned. It is a **torn write**. None of
+//!   it was acknowledged, and all of it is truncated.
 //!
-//! Damage within the last group looks like a torn write. A segment whose first group is torn was never in use, and is
-//! removed.
+//! Corruption within the last group is indistinguishable from a torn write. A segment whose first group is torn was
+//! never used, and is removed.
 //!
-//! After a failed sync, the page cache has the last group, but the disk may lack it. So opening a log writes and syncs
-//! the last group again, before a vote or an acknowledgement relies on it.
+//! After a failed fsync, the last group may be in the page cache but not on disk. Recovery therefore rewrites and syncs
+//! the last group before any vote or acknowledgement depends on it.
 //!
 //! # Threads
 //!
-//! openraft's task puts a change into the [`state`], where readers see it at once, and queues it for the thread of the
-//! [`writer`]. The writer thread writes and syncs the group, adds it to the [`index`] and answers the waiting callers.
-//! Recent entries are read from memory, older ones from their segment on a thread that may block. After a failed write
-//! or sync, the content of the disk is unknown, so the log refuses every change until it is opened again.
+//! openraft's task adds a change to the [`state`], where readers see it immediately, and queues it for the [`writer`]
+//! thread. That thread writes and syncs the group, adds it to the [`index`] and notifies the waiting callers. Recent
+//! entries are read from memory, older ones from their segment on a blocking thread. After a failed write or fsync, the
+//! contents of the disk are unknown, so the log rejects all changes until it is reopened.
 
 mod error;
 mod files;

@@ -1,4 +1,4 @@
-//! The calls that other members may make. Reads them from a connection, runs many at once, and writes the replies.
+//! The RPC server for other members: reads calls from a connection, runs them concurrently and writes the replies.
 
 mod log_agreement;
 mod receive_snapshot;

@@ -1,7 +1,7 @@
-//! Raft between the members. This room alone has openraft's handle; the rooms above use [`Consensus`].
+//! Raft consensus, built on openraft. Only this module holds the openraft handle; higher layers use [`Consensus`].
 //!
-//! `elections`, `hand_over`, `leading_log` and `network::direct_replication` add what openraft 0.9 lacks. They can go
-//! with a version that has PreVote, a transfer of the lead, and replication beside the leader's own sync.
+//! `elections`, `hand_over`, `leading_log` and `network::direct_replication` add what openraft 0.9 lacks. They can be
+//! removed once openraft has PreVote, leadership transfer, and replication in parallel with the leader's fsync.
 
 mod consensus;
 mod elections;

@@ -1,7 +1,7 @@
-//! A database folder without Raft: reads it, copies it with the whole log applied, and gives the copy another
-//! membership.
+//! Offline disaster recovery: reads a database directory without starting Raft, copies it with the whole log applied,
+//! and gives the copy a new membership.
 //!
-//! Each recovery begins a new era of terms ([`ERA_TERMS`]), so that earlier entries and votes cannot count as later
+//! Each recovery starts a new range of terms ([`ERA_TERMS`]), so that old entries and votes can never supersede new
 //! ones.
 
 use std::collections::{BTreeMap, BTreeSet};

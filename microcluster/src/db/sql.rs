@@ -1,4 +1,4 @@
-//! SQL as text: tokens, the statements of a script, and directives.
+//! Lexical analysis of SQL: tokens, statement boundaries and directives.
 
 mod directives;
 mod script;

@@ -1,4 +1,4 @@
-//! The SQLite state of one member: applies committed entries and answers reads.
+//! The Raft state machine: a member's SQLite replica, which applies committed entries and serves reads.
 
 pub(crate) mod activity;
 mod apply;

@@ -1,4 +1,4 @@
-//! The difference between the clocks of two members.
+//! Measures the clock offset between two members.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

@@ -1,4 +1,4 @@
-//! Copies the database into a file of its own while it is in use.
+//! Online backup: copies the live database to a separate file.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The declared types of result columns. SQLite knows them for a compiled statement, but the result of a write, which
-//! comes from the leader, does not contain them.
+//! Looks up the declared types of result columns. SQLite reports them for a prepared statement, but a write's result
+//! comes from the leader and does not include them.
 
 use super::Database;
 use crate::db::entry::{Error, Scope};

@@ -1,4 +1,4 @@
-//! Figures of the replication and the storage, for metrics.
+//! Replication and storage statistics for the metrics endpoint.
 
 use std::collections::BTreeMap;
 use std::fs;

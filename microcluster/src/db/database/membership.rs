@@ -1,4 +1,4 @@
-//! Changes of the members and of the leader, as the cluster asks for them. [`Consensus`] says how each can fail.
+//! Membership changes and leadership transfer, as requested by the cluster layer. [`Consensus`] documents the errors.
 //!
 //! [`Consensus`]: crate::db::raft::Consensus
 

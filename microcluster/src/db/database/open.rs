@@ -1,4 +1,4 @@
-//! Opens a member's database, makes it a cluster of one, and closes it.
+//! Opens a member's database, bootstraps a single-member cluster, and shuts the database down.
 
 use std::fs::{DirBuilder, File, Permissions};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -23,39 +23,39 @@ use crate::error::chain;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// The folder cannot be used.
+    /// The database directory is not usable.
     #[error("cannot use the database folder {dir}")]
     Folder {
-        /// The folder.
+        /// The database directory.
         dir: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The log cannot be read.
+    /// The Raft log cannot be read.
     #[error("cannot open the log in {dir}: {message}")]
     Log {
-        /// The folder.
+        /// The database directory.
         dir: PathBuf,
-        /// What is wrong, and where.
+        /// The cause and its location.
         message: String,
     },
-    /// The state file cannot be read.
+    /// The SQLite state file cannot be read.
     #[error("cannot open the state in {dir}: {message}")]
     State {
-        /// The folder.
+        /// The database directory.
         dir: PathBuf,
-        /// What is wrong, and where.
+        /// The cause and its location.
         message: String,
     },
-    /// Files of a member are damaged or missing. The member has to be rebuilt from the others.
+    /// Database files are corrupt or missing. The member must be rebuilt from its peers.
     #[error("the database in {dir} is damaged: {message}")]
     Damaged {
-        /// The folder.
+        /// The database directory.
         dir: PathBuf,
-        /// What is wrong, and where.
+        /// The cause and its location.
         message: String,
     },
-    /// Raft refused to start.
+    /// Raft failed to start.
     #[error("cannot start Raft: {0}")]
     Raft(String),
 }

@@ -1,5 +1,5 @@
-//! The state from before the last restore, which stays beside the new one. Keeping it needs no copy: the state file
-//! gets a second name before the restore removes the first one.
+//! Retains the state file that the last restore replaced. No copy is needed: the file gets a second name before the
+//! restore removes the first.
 
 use std::fs;
 use std::io;

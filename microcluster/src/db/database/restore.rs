@@ -1,4 +1,4 @@
-//! Restores the product's tables in the whole cluster with one log entry.
+//! Online restore: replaces the application's tables on all members with a single log entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! Rows as values of a product's own types: each column goes to the field with its name.
+//! Deserializes rows into application types with serde, matching columns to fields by name.
 
 use std::fmt::Display;
 
@@ -15,8 +15,8 @@ use crate::db::entry::{Error, Parameters, QueryResult, Statement, Value};
 use crate::db::{Consistency, Database};
 
 impl Database {
-    /// All rows of one query, each as a `T`: a struct whose fields have the names of the columns, a tuple of the
-    /// columns in their order, or a single value. See [`from_row`] for the types of the fields.
+    /// Runs a query and deserializes each row into a `T`: a struct whose field names match the column names, a tuple in
+    /// column order, or a single value. [`from_row`] lists the supported field types.
     ///
     /// ```
     /// use microcluster::db::{Consistency, Database, Error};
@@ -35,7 +35,7 @@ impl Database {
     /// ```
     ///
     /// # Errors
-    /// As [`Database::read`]; [`Error::Sql`] names the column that does not fit.
+    /// Same as [`Database::read`]. If a column cannot be converted, [`Error::Sql`] names it.
     pub async fn query_as<T>(
         &self,
         consistency: Consistency,
@@ -48,11 +48,11 @@ impl Database {
         self.query(consistency, sql, parameters, from_row).await
     }
 
-    /// The first row of one query as a `T`, like [`Database::query_as`]; `None` if there is no row.
-    /// [`OrNotFound`](crate::OrNotFound) makes a 404 of that.
+    /// Like [`Database::query_as`], but returns only the first row, or `None` if there are no rows.
+    /// [`OrNotFound`](crate::OrNotFound) converts `None` to a 404 response.
     ///
     /// # Errors
-    /// As [`Database::query_as`].
+    /// Same as [`Database::query_as`].
     pub async fn query_row_as<T>(
         &self,
         consistency: Consistency,
@@ -65,7 +65,7 @@ impl Database {
         self.query_row(consistency, sql, parameters, from_row).await
     }
 
-    /// Runs one statement that writes, and returns the rows of its `RETURNING`, each as a `T`.
+    /// Executes one write statement and deserializes each row of its `RETURNING` clause into a `T`.
     ///
     /// ```
     /// use microcluster::db::{Database, Error};
@@ -76,7 +76,8 @@ impl Database {
     /// ```
     ///
     /// # Errors
-    /// As [`Database::execute`]. If the rows do not fit `T`, the write has happened, and [`Error::Sql`] says so.
+    /// Same as [`Database::execute`]. If the rows cannot be converted to `T`, the write is still committed, and the
+    /// message of [`Error::Sql`] says so.
     pub async fn execute_as<T: DeserializeOwned>(
         &self,
         sql: &str,
@@ -92,10 +93,10 @@ impl Database {
         rows.iter().map(read).collect::<Result<_, _>>().map_err(|error| unfit(&error))
     }
 
-    /// Like [`Database::execute_as`], for a statement that writes one row; `None` if it has written no row.
+    /// Like [`Database::execute_as`], for a statement that writes one row. Returns `None` if no row was written.
     ///
     /// # Errors
-    /// As [`Database::execute_as`].
+    /// Same as [`Database::execute_as`].
     pub async fn execute_row_as<T: DeserializeOwned>(
         &self,
         sql: &str,
@@ -105,11 +106,11 @@ impl Database {
     }
 }
 
-/// Reads a row as a value of any type with `Deserialize`, for [`Database::read`] and in transactions.
+/// Deserializes a row into any type that implements `Deserialize`. Use it with [`Database::read`] and in transactions.
 ///
-/// A field can be a number, a text, a blob (`Vec<u8>`), an `Option` for NULL, a `bool` for 0 and 1, an enum for the
-/// names of its variants, and each type that is read from a text, such as a time. A list, a map or a struct is read
-/// from JSON in the column.
+/// A field can be a number, a string, a blob (`Vec<u8>`), an `Option` (for NULL), a `bool` (from 0 or 1), an enum (from
+/// a variant name), or any type that deserializes from a string, such as a timestamp. Sequences, maps and structs are
+/// parsed from JSON in the column.
 ///
 /// ```
 /// use microcluster::db::{Database, Error, from_row};
@@ -120,7 +121,7 @@ impl Database {
 /// ```
 ///
 /// # Errors
-/// An error that names the column which does not fit, or the field without a column.
+/// If a column cannot be converted, or a field has no matching column. The error names the column or field.
 pub fn from_row<T: DeserializeOwned>(row: &Row<'_>) -> rusqlite::Result<T> {
     // Of the errors of rusqlite, this one shows the cause without words of its own.
     T::deserialize(RowReader::Queried(row)).map_err(|e| rusqlite::Error::UserFunctionError(Box::new(e)))

@@ -1,5 +1,5 @@
-//! Schema updates: lists of SQL texts that only grow. Their length is the version. The replicated state has the version
-//! of the cluster, so it changes with the updates themselves.
+//! Schema migrations. They form append-only lists, and a list's length is the schema version. The cluster's version is
+//! stored in the replicated state, so it changes atomically with the migrations.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +21,7 @@ const GUARDED: &str = "NOT NULL constraint failed: core_schema.version";
 /// Follows each update in a script. On its own line, because the update may end in a comment.
 const UPDATE_END: &str = "\n;\n";
 
-/// One update of a product's schema.
+/// A schema migration: one step in the history of an application's schema.
 ///
 /// ```
 /// use microcluster::SchemaUpdate;
@@ -50,14 +50,14 @@ enum Update {
 }
 
 impl SchemaUpdate {
-    /// One or more SQL statements.
+    /// Creates a migration from one or more SQL statements.
     pub fn sql(text: impl Into<String>) -> Self {
         SchemaUpdate(Update::Sql(text.into()))
     }
 
-    /// A function in a transaction, for updates that SQL alone cannot express. It runs on the leader, perhaps more than
-    /// once, and all members apply what it has written. It has the deadline of
-    /// [migrations](crate::db::WriteTimeouts::migration).
+    /// Creates a migration from a function, for changes that SQL alone cannot express. The function runs in a
+    /// transaction on the leader, possibly more than once, and its writes are replicated to all members. The [migration
+    /// timeout](crate::db::WriteTimeouts::migration) applies.
     pub fn function(update: impl Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync + 'static) -> Self {
         SchemaUpdate(Update::Function(Arc::new(update)))
     }
@@ -100,17 +100,17 @@ pub(crate) type ModuleSchemas = BTreeMap<String, Vec<SchemaUpdate>>;
 pub(crate) struct Upgrade<'a> {
     pub from: Level,
     pub to: Level,
-    /// All updates of the daemon's own tables.
+    /// All migrations of the daemon's internal tables.
     pub internal: &'a [&'a str],
-    /// All updates of the product's tables.
+    /// All migrations of the application's tables.
     pub external: &'a [SchemaUpdate],
-    /// All updates of the product's modules.
+    /// All migrations of the application's modules.
     pub modules: &'a ModuleSchemas,
     /// An SQL expression. While it is true, nothing is changed.
     pub unless: &'a str,
-    /// SQL that runs before the updates.
+    /// SQL that runs before the migrations.
     pub first: &'a str,
-    /// SQL that runs after the updates.
+    /// SQL that runs after the migrations.
     pub finally: &'a str,
 }
 
@@ -198,7 +198,7 @@ impl Database {
 }
 
 impl Upgrade<'_> {
-    /// The SQL that changes the product's tables, without the updates that are functions.
+    /// The SQL that migrates the application's tables, excluding function migrations.
     pub fn product_texts(&self) -> Vec<String> {
         let updates = Upgrade { internal: &[], finally: "", ..self.clone() }.updates();
         let updates: Vec<SchemaUpdate> = updates.into_iter().map(SchemaUpdate).collect();

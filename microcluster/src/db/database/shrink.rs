@@ -1,4 +1,4 @@
-//! Gives the space of deleted rows back to the disk, while writes go on.
+//! Online vacuum: returns the space of deleted rows to the file system while writes continue.
 
 use std::path::PathBuf;
 

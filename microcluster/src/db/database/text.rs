@@ -1,5 +1,4 @@
-//! SQL as text, from people and from programs in other languages: several statements as one transaction, and dumps of
-//! the database.
+//! Executes SQL scripts from the CLI and REST clients as one transaction, and produces SQL dumps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,12 +22,12 @@ const CHUNK_LIMIT: Duration = Duration::from_secs(60);
 const DUMP_LIMIT: Duration = Duration::from_secs(24 * 3600);
 
 impl Database {
-    /// Runs SQL text as the REST API takes it: any number of statements in one transaction. A text that only reads sees
-    /// a state as new as `consistency` says. Several statements share the values of numbered `parameters` (`?1`); each
-    /// parameter without a number takes the next value.
+    /// Executes an SQL script in one transaction, as the REST API does. `consistency` applies if the script is
+    /// read-only. Numbered `parameters` (`?1`) are shared by all statements; each unnumbered parameter binds the next
+    /// value.
     ///
     /// # Errors
-    /// Any [`Error`]. If the text has several statements or lines, the message begins with the place.
+    /// Any [`Error`]. If the script has several statements or lines, the message starts with the position of the error.
     pub async fn sql(
         &self,
         sql: &str,
@@ -102,10 +101,10 @@ impl Database {
         Ok(self.inner.forwarder.submit_numbered(&self.caller, body, write).await?.1)
     }
 
-    /// The whole database as SQL text that restores it, or only its schema. The read is linearizable.
+    /// Dumps the whole database, or only its schema, as an SQL script that recreates it. The read is linearizable.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] above 256 MiB; and as [`Database::read`].
+    /// [`Error::TooLarge`] if the dump exceeds 256 MiB; otherwise the same as [`Database::read`].
     pub async fn dump(&self, schema_only: bool) -> Result<String, Error> {
         self.linearize().await?;
         let (shared, limit) = (Arc::clone(&self.inner.shared), self.inner.timings.read);

@@ -1,4 +1,4 @@
-//! The time of the cluster, which one wrong clock does not change.
+//! Cluster time, which tolerates one member with an incorrect clock.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 

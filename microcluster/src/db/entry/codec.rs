@@ -1,4 +1,4 @@
-//! The binary form of a log entry, shared by the log on disk and the Raft transport.
+//! The binary encoding of a log entry, shared by the on-disk log and the Raft transport.
 //!
 //! ```text
 //! version u8 | kind u8 | term u64 | node id u64 | index u64 | payload, to the end

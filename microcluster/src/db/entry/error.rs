@@ -1,4 +1,4 @@
-//! The error of a database call.
+//! The error type of database operations.
 
 use std::any::Any;
 use std::time::Duration;
@@ -6,17 +6,17 @@ use std::time::Duration;
 use super::raft_types::Peer;
 use super::value::VALUE_BYTES_MAX;
 
-/// Why a database call failed.
+/// Why a database operation failed.
 ///
-/// After [`Error::OutcomeUnknown`], the write may or may not have happened. After [`Error::ResultLost`], it has
-/// happened. After every other error, nothing was changed.
+/// After [`Error::OutcomeUnknown`], the write may or may not have been committed. After [`Error::ResultLost`], it has
+/// been committed. After any other error, nothing was changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// No majority of the voters can be reached, or no leader was elected in time. Nothing was changed.
+    /// A majority of the voters is unreachable, or no leader was elected in time. Nothing was changed.
     #[error("the cluster has no quorum: {detail}")]
     NoQuorum {
-        /// What was missing.
+        /// Why the quorum is unavailable.
         detail: String,
     },
     /// The call must run on the leader, and this member is not the leader.
@@ -28,14 +28,14 @@ pub enum Error {
         /// The leader, if this member knows it.
         leader: Option<Peer>,
     },
-    /// The transaction has to run again. [`Database::transaction`](crate::db::Database::transaction) does that
-    /// itself, so its caller sees this error only during an upgrade from 0.1.2 or earlier.
+    /// The transaction must be retried. [`Database::transaction`](crate::db::Database::transaction) retries
+    /// automatically, so its caller sees this error only during an upgrade from 0.1.2 or earlier.
     #[error("the transaction conflicted with other writers {attempts} times and was given up")]
     Conflict {
         /// How many times the closure ran.
         attempts: u32,
     },
-    /// A constraint of the schema refused the change.
+    /// The write violated a constraint.
     #[error("{message}")]
     Constraint {
         /// Whether it was a `UNIQUE` or `PRIMARY KEY` constraint.
@@ -43,7 +43,7 @@ pub enum Error {
         /// SQLite's message.
         message: String,
     },
-    /// The SQL is wrong: syntax, names, types, number of parameters.
+    /// The SQL is invalid: a syntax error, an unknown name, a type mismatch or the wrong number of parameters.
     #[error("{message}")]
     Sql {
         /// SQLite's message.
@@ -52,16 +52,16 @@ pub enum Error {
     /// The SQL is valid, but not allowed in a replicated database.
     #[error("{message}")]
     Refused {
-        /// What was refused, and why.
+        /// What was rejected, and why.
         message: String,
     },
-    /// The caller is a job that this member no longer runs. Nothing was changed.
+    /// The write was fenced off: it came from a job that this member no longer runs. Nothing was changed.
     #[error("{message}")]
     Fenced {
-        /// Why the write was refused.
+        /// Why the write was rejected.
         message: String,
     },
-    /// Too many calls are waiting.
+    /// The database is overloaded or locked. Retry later.
     #[error("the database is busy: {detail}; try again")]
     Busy {
         /// Which limit was reached.
@@ -80,12 +80,12 @@ pub enum Error {
     /// A statement or a closure exceeded its time limit and was interrupted. Nothing was changed.
     #[error("{what} ran longer than {limit:?} and was interrupted")]
     TooLong {
-        /// What ran.
+        /// What timed out.
         what: &'static str,
         /// The time limit.
         limit: Duration,
     },
-    /// A request took more steps than a replicated one may. Nothing was changed.
+    /// A replicated request exceeded its limit of SQLite virtual machine steps. Nothing was changed.
     #[error(
         "the SQL kept the database busy for too long: it took more than {limit} steps and was interrupted; split it \
          into smaller requests"
@@ -94,7 +94,7 @@ pub enum Error {
         /// The limit, in steps of SQLite's virtual machine.
         limit: u64,
     },
-    /// The write was sent, but no answer came in time. The write may or may not have happened.
+    /// The write was sent, but timed out without a response. It may or may not have been committed.
     #[error("no answer within {waited:.1?}: the outcome of the write is not known")]
     OutcomeUnknown {
         /// How long the caller waited.
@@ -106,19 +106,19 @@ pub enum Error {
     /// The database is being shut down.
     #[error("the database is shutting down")]
     ShuttingDown,
-    /// The disk or the replicated state failed. The daemon must stop.
+    /// The disk or the state machine failed. The daemon must stop.
     #[error("the database failed: {0}")]
     Fatal(String),
-    /// The state file of this member is damaged, and the member is rebuilt from the others.
+    /// This member's state file is corrupt. The member will be rebuilt from its peers.
     #[error("the state file of this member is damaged: {message}")]
     Damaged {
         /// SQLite's message.
         message: String,
     },
-    /// The disk of a member is full but for a reserve. Nothing was changed. `DELETE` and `DROP` still work.
+    /// A member's disk is full except for its reserved space. Nothing was changed. `DELETE` and `DROP` still work.
     #[error("{message}")]
     NoRoom {
-        /// What to do.
+        /// The cause and how to resolve it.
         message: String,
     },
     /// An operator, or the shutdown of a member, cancelled the statement or transaction. Nothing was changed.
@@ -134,23 +134,23 @@ pub enum Error {
         /// Why it lost the lock.
         reason: String,
     },
-    /// A closure returned an error of its own. [`Error::downcast`] returns that error.
+    /// A transaction closure returned an application error. [`Error::downcast`] recovers it.
     #[error("{message}")]
     Other {
-        /// The error as text.
+        /// The error's message.
         message: String,
-        /// The error itself.
+        /// The original error.
         payload: Box<dyn Any + Send + Sync>,
     },
 }
 
 impl Error {
-    /// Wraps an error with which a closure aborts its transaction.
+    /// Wraps an application error, so that a closure can abort its transaction with it.
     pub fn other<E: std::error::Error + Send + Sync + 'static>(error: E) -> Self {
         Error::Other { message: error.to_string(), payload: Box::new(error) }
     }
 
-    /// The error with `place` before its message.
+    /// Prefixes the error's message with the position `place`.
     pub(crate) fn at(self, place: &str) -> Error {
         let put = |message: String| format!("{place}{message}");
         match self {
@@ -173,14 +173,14 @@ impl Error {
     }
 }
 
-/// Lets a closure of a handler abort its transaction with an error of the API. The client gets that error unchanged.
+/// Lets a closure in a handler abort its transaction with an API error, which the client receives unchanged.
 impl From<crate::error::Error> for Error {
     fn from(error: crate::error::Error) -> Self {
         Error::other(error)
     }
 }
 
-/// Sorts SQLite's errors: constraint, wrong SQL, refused, broken.
+/// Classifies a SQLite error as a constraint violation, invalid SQL, a rejected statement or a storage failure.
 impl From<rusqlite::Error> for Error {
     fn from(error: rusqlite::Error) -> Self {
         use rusqlite::ffi::ErrorCode;
@@ -209,8 +209,8 @@ impl From<rusqlite::Error> for Error {
     }
 }
 
-/// Whether SQLite reports a damaged file. A full-text index that does not match its table is not damage, because it is
-/// the same on every member.
+/// Whether SQLite reports a corrupt file. A full-text index that is out of sync with its table does not count, because
+/// it is the same on every member.
 pub(crate) fn is_corruption(error: &rusqlite::Error) -> bool {
     use rusqlite::ffi::{self, ErrorCode};
     matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))

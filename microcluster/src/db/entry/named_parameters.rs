@@ -1,4 +1,4 @@
-//! Named parameters: assigns values to the places in a statement. The tables of the statement need not exist.
+//! Binds named parameters to their positions in a statement. The statement's tables need not exist.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,9 @@ use super::parameters::{Parameters, value};
 use super::value::Value;
 use crate::db::sql::token_length;
 
-/// Values for the named parameters of a statement: `:name`, `@name` or `$name`, each with its sign as in the SQL.
+/// Values for a statement's named parameters: `:name`, `@name` or `$name`. Names include the prefix character.
 ///
-/// Closures may also use `rusqlite::named_params!`. Async handlers and hooks may not, because it is not `Send`.
+/// Closures can also use `rusqlite::named_params!`. Async handlers and hooks cannot, because it is not `Send`.
 ///
 /// ```
 /// use microcluster::db::{Database, Error, Named};
@@ -26,15 +26,15 @@ use crate::db::sql::token_length;
 pub struct Named(BTreeMap<String, Value>);
 
 impl Named {
-    /// Starts without values.
+    /// Creates an empty set of parameters.
     pub fn new() -> Named {
         Named::default()
     }
 
-    /// Adds the value of one parameter.
+    /// Binds a value to a parameter name.
     ///
     /// # Errors
-    /// If SQLite has no type for the value.
+    /// If the value cannot be converted to a SQLite type.
     pub fn bind(mut self, name: impl Into<String>, parameter: impl ToSql) -> Result<Named, Error> {
         self.0.insert(name.into(), value(&parameter)?);
         Ok(self)

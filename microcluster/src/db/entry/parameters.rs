@@ -7,8 +7,8 @@ use super::error::Error;
 use super::named_parameters::places;
 use super::value::Value;
 
-/// Values for `?1`, `?2`, …: `()`, an array of one type, a tuple of up to eight types, or a vector of [`Value`]s. Each
-/// type implements rusqlite's [`ToSql`]. For more values, use [`params!`](crate::db::params) or
+/// Values for `?1`, `?2`, …: `()`, an array, a tuple of up to eight values, or a vector of [`Value`]s. Each element
+/// must implement rusqlite's [`ToSql`]. For more values, use [`params!`](crate::db::params) or
 /// [`params_from_iter`](rusqlite::params_from_iter). For named parameters, use [`Named`](crate::db::Named), or
 /// `rusqlite::named_params!` in a closure.
 #[diagnostic::on_unimplemented(
@@ -78,7 +78,7 @@ impl<I: IntoIterator<Item: ToSql>> Parameters for ParamsFromIter<I> {
     }
 }
 
-/// Owned parameter values, made by [`params!`](crate::db::params).
+/// Owned parameter values, created by [`params!`](crate::db::params).
 #[derive(Debug)]
 pub struct Params(Result<Vec<Value>, Error>);
 

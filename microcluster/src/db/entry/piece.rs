@@ -1,4 +1,4 @@
-//! The binary form of consecutive log entries: each has its length in four bytes, little-endian, and then its own form.
+//! Encodes a chunk of consecutive log entries, each prefixed with its length as a little-endian `u32`.
 
 use bytes::Bytes;
 use openraft::EntryPayload;

@@ -1,4 +1,4 @@
-//! The types that openraft is instantiated with.
+//! The type configuration for openraft.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::snapshot::{IncomingSnapshot, SnapshotSource};
 
-/// Identifies a member in the Raft log. Node ids come from the log and are never reused.
+/// Identifies a member in Raft. Node ids are allocated through the log and never reused.
 pub type NodeId = u64;
 /// Reserved node id for a vote that names no candidate.
 pub(crate) const NOBODY: NodeId = NodeId::MAX;
@@ -36,7 +36,7 @@ pub(crate) type StoredMembership = openraft::StoredMembership<NodeId, Peer>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<NodeId, Peer>;
 pub(crate) type Snapshot = openraft::Snapshot<TypeConfig>;
 
-/// The name and the address of a member in the Raft membership.
+/// A member's name and address, as recorded in the Raft membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     /// The member's name.

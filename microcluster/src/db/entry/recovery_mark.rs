@@ -1,4 +1,4 @@
-//! The identity of a recovery from a lost quorum.
+//! Identifies a recovery from quorum loss.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,7 +1,7 @@
 //! The requests of a log entry, and their outcomes.
 //!
-//! All of these types are written to the log and sent between members. So the encoding has a version, and a member
-//! refuses unknown versions.
+//! These types are written to the log and sent between members, so the encoding is versioned, and a member rejects
+//! unknown versions.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -42,12 +42,12 @@ pub struct Statement {
 }
 
 impl Statement {
-    /// A statement without parameters.
+    /// Creates a statement without parameters.
     pub fn new(sql: impl Into<String>) -> Self {
         Statement { sql: sql.into(), parameters: Vec::new() }
     }
 
-    /// A statement with all its parameters, with or without names.
+    /// Creates a statement and binds all its parameters, positional or named.
     ///
     /// ```
     /// use microcluster::db::{Named, Statement};
@@ -70,7 +70,7 @@ impl Statement {
         self.sql.len() + self.parameters.iter().map(Value::size).sum::<usize>() + 48
     }
 
-    /// The statement with one more parameter bound.
+    /// Binds the next positional parameter.
     #[must_use]
     pub fn bind(mut self, value: impl Into<Value>) -> Self {
         self.parameters.push(value.into());
@@ -83,14 +83,14 @@ impl Statement {
 pub enum QueryResult {
     /// The statement returns rows, possibly zero.
     Rows {
-        /// The names of the columns.
+        /// The column names.
         columns: Vec<String>,
         /// The rows, each with one value for each column.
         rows: Vec<Vec<Value>>,
     },
     /// The statement does not return rows.
     Changed {
-        /// How many rows it inserted, updated or deleted.
+        /// The number of rows that it inserted, updated or deleted.
         rows_affected: u64,
     },
 }
@@ -115,7 +115,7 @@ pub(crate) struct Request {
     pub seed: u64,
     /// The term in which the leader checked an interactive transaction. Under another term, the transaction conflicts.
     pub only_in_term: Option<u64>,
-    /// The rights of the statements.
+    /// The permissions of the statements.
     pub scope: Scope,
     pub body: Body,
 }
@@ -123,9 +123,9 @@ pub(crate) struct Request {
 /// The source of SQL, which decides which tables the SQL may write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Scope {
-    /// A product or an operator: all tables except the cluster's own.
+    /// An application or an operator: all tables except the cluster's internal ones.
     User,
-    /// The cluster itself: also its own `core_` tables.
+    /// The cluster itself: all tables, including the internal `core_` tables.
     Core,
 }
 
@@ -149,9 +149,9 @@ fn version(entry: &Entry) -> Option<u8> {
 /// What a request runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Body {
-    /// Statements, one after the other.
+    /// Statements that run in order.
     Statements(Vec<Statement>),
-    /// A text of any number of statements, split by SQLite's own parser.
+    /// An SQL script, split into statements by SQLite's parser.
     Script(String),
     /// No SQL. Every member pins its state here and computes a digest of it. The only request of its entry.
     Mark,
@@ -168,7 +168,7 @@ pub(crate) enum Body {
         /// off are not checked at the end of this piece.
         is_piece: bool,
     },
-    /// Other tables for the product. The only request of its entry. Only for clusters whose members all know it: see
+    /// Replaces the application's tables. The only request of its entry. Logged only once all members support it: see
     /// `restores_version`.
     Restore(Restoration),
     /// Stands in for a request that was rejected before the log, so that a retry gets the same outcome and the SQL

@@ -1,4 +1,4 @@
-//! What a restore of the product's tables needs to be the same on every member.
+//! The parameters of a restore, which are logged so that every member restores identically.
 
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
@@ -8,12 +8,12 @@ use super::request::Statement;
 /// More numbers than a cluster gives while a backup or one member's log is behind.
 const FAR: i64 = 1_000_000_000;
 
-/// Numbers in the database that clients remember, and that the cluster must therefore not give twice: the places in a
-/// history, or versions.
+/// A monotonic counter in the database whose values clients remember, such as change feed positions or revisions. The
+/// cluster must never issue the same value twice.
 ///
-/// A restore from a backup brings back an older counter. In the same step, every member has it jump ahead of all
-/// numbers that were given. [`Builder::counter`](crate::Builder::counter) tells a daemon of a counter; the feeds of a
-/// product have theirs already.
+/// Restoring a backup would move the counter backwards. As part of the restore, every member therefore advances it past
+/// all values issued so far. Register a counter with [`Builder::counter`](crate::Builder::counter). Change feeds
+/// register theirs automatically.
 ///
 /// ```
 /// use microcluster::Daemon;
@@ -35,11 +35,11 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// A counter. `newest` is a query for the highest number that was given. `jump` are statements with a parameter
-    /// `?1`: after them, the counter gives only numbers from `?1` on, and clients that know older ones can tell that
-    /// they missed something.
+    /// Defines a counter. `newest` is a query that returns the highest value issued. `jump` is a list of statements
+    /// with the parameter `?1`. After they run, the counter must issue only values of at least `?1`, and clients that
+    /// hold an older value must be able to detect the gap.
     ///
-    /// A backup may be older than the tables. Then the statements do not run.
+    /// The statements are skipped if the backup predates their tables.
     pub fn new<S: Into<String>>(newest: impl Into<String>, jump: impl IntoIterator<Item = S>) -> Counter {
         Counter { newest: newest.into(), table: None, jump: jump.into_iter().map(Into::into).collect() }
     }

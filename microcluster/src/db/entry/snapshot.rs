@@ -1,4 +1,4 @@
-//! Snapshots between members: their source, and the file that receives them.
+//! The two ends of a snapshot transfer: the sender's source and the receiver's file.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Requests to the leader's sequencer, and their answers.
+//! Requests to the leader's sequencer, and its responses.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! The tables that SQL uses.
+//! The set of tables that a statement accesses.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A value of SQLite.
+//! An owned SQLite value.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,18 +9,18 @@ pub(crate) const VALUE_BYTES_MAX: i32 = 32 << 20;
 /// The memory of a value without its text or bytes.
 const VALUE_BYTES: usize = size_of::<Value>();
 
-/// A value of SQLite's five storage classes.
+/// A value in one of SQLite's five storage classes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Value {
     /// `NULL`.
     Null,
     /// A signed 64-bit integer.
     Integer(i64),
-    /// A double.
+    /// A 64-bit floating-point number.
     Real(f64),
-    /// Text.
+    /// A UTF-8 string.
     Text(String),
-    /// Bytes.
+    /// A byte string.
     Blob(Vec<u8>),
 }
 

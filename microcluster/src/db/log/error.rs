@@ -1,4 +1,4 @@
-//! The error of the log.
+//! The error type of the Raft log.
 
 use std::io;
 use std::path::PathBuf;

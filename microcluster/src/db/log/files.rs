@@ -1,4 +1,4 @@
-//! The file operations of the log. Tests replace them with a faulty disk.
+//! The file system interface of the Raft log. Tests substitute a disk that injects faults.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;

@@ -1,5 +1,4 @@
-//! Encodes and checks the prologue and the groups of a segment. The documentation of the parent module describes the
-//! format.
+//! Encodes and validates the prologue and the groups of a log segment. The parent module documents the format.
 
 mod record;
 #[cfg(test)]

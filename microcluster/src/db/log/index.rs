@@ -1,4 +1,4 @@
-//! The index of the log on stable storage: its summary, its segments, and the position of each entry.
+//! The index of the durable part of the Raft log: its summary, its segments and the offset of each entry.
 //!
 //! Opening a log replays all records into the index. The writer thread adds new records after their sync.
 

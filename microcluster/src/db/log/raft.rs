@@ -1,4 +1,4 @@
-//! openraft's storage traits for the log.
+//! Implements openraft's log storage traits.
 
 use std::fmt::Debug;
 use std::ops::{Bound, Range, RangeBounds};

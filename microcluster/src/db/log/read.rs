@@ -1,4 +1,4 @@
-//! Reads entries: finds them under the lock, and reads their segments without it.
+//! Reads log entries: locates them under the lock, then reads their segments without it.
 
 use std::path::PathBuf;
 use std::sync::Arc;

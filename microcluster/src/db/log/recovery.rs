@@ -1,4 +1,4 @@
-//! Opening a log: replays the segments, cuts a torn tail, refuses damage.
+//! Crash recovery of the Raft log: replays the segments, truncates a torn tail and rejects corruption.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The log as its readers see it: the newest entries from memory, older ones through the index.
+//! The readers' view of the Raft log: recent entries from memory, older ones through the index.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Tests of the log, on real files and on a disk in memory that can fail and lose data.
+//! Tests of the Raft log, on real files and on an in-memory disk that can fail and lose data.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod damage;

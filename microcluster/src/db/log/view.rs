@@ -1,4 +1,4 @@
-//! A read-only view of a log, to which a daemon may write at the same time.
+//! A read-only view of a Raft log that a running daemon may be writing concurrently.
 
 use std::fs::File;
 use std::io;

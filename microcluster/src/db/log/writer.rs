@@ -1,4 +1,4 @@
-//! The thread that writes the log. All waiting changes share one write and one sync.
+//! The log writer thread. It batches all pending changes into one write and one fsync (group commit).
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};

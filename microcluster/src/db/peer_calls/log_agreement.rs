@@ -1,14 +1,14 @@
-//! Compares the log of this member with the log of each leader that it meets.
+//! Detects log divergence by comparing this member's log with that of each new leader.
 //!
-//! In Raft, a leader's log has every entry that a member has applied. This is no longer true if machines were restored
-//! from snapshots of different moments, or if disks have lost synced data. Then a majority continues from an older
-//! state, and the member with the newest copy has applied entries that the others lack. openraft would append the
-//! leader's later entries to these, and the rows would differ.
+//! Raft guarantees that the leader's log contains every entry that any member has applied. The guarantee breaks if
+//! machines are restored from snapshots taken at different times, or if disks lose synced data. A majority then
+//! continues from an older state, while the member with the newest copy has applied entries that the others lack.
+//! openraft would append the leader's later entries after these, and the replicas would diverge.
 //!
-//! So openraft gets a leader's entries only after a comparison. One log id that both logs have is enough, because then
-//! all earlier entries are the same too. A member whose log differs counts as damaged: it is rebuilt from the others,
-//! and its database is kept in `database.damaged`. Until the comparison, its replica answers only reads with
-//! `Consistency::Local`.
+//! A leader's entries therefore reach openraft only after the comparison. One common log id is enough, because it
+//! implies that all earlier entries match. A member whose log has diverged is treated as corrupt: it is rebuilt from
+//! its peers, and its database is preserved in `database.damaged`. Until the comparison, the replica serves only
+//! `Consistency::Local` reads.
 
 use std::time::Duration;
 

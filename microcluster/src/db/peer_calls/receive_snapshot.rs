@@ -1,4 +1,4 @@
-//! Receives a snapshot from the leader, checks it, and has Raft install it.
+//! Receives a snapshot from the leader, verifies it and passes it to Raft for installation.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! What a restore asks of other members: to store its file, and later to send the state to a member without the file.
+//! Handles the RPCs of a restore: stores the restore file, and sends the state to a member that lacks the file.
 
 use std::io;
 use std::sync::Arc;

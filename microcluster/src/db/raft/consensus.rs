@@ -1,4 +1,4 @@
-//! The one door to Raft: starts openraft with all that stands around it, and takes every call of the rooms above.
+//! Facade over openraft: starts it with its supporting tasks. Higher layers use Raft only through this type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

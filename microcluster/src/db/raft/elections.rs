@@ -1,19 +1,19 @@
-//! When this member becomes a candidate.
+//! Leader election: decides when this member becomes a candidate.
 //!
 //! - **PreVote** (section 9.6 of Ongaro's dissertation "Consensus: Bridging Theory and Practice"). A voter without a
-//!   leader waits for the lease and a random time. Then it asks the other voters whether they would vote for it, and
-//!   becomes a candidate, in a new term, only if a majority would. So a voter that was cut off does not raise the term,
-//!   and does not depose the leader when it is back.
-//! - **A closed connection** of the leader means that its process is gone. Then the voters skip the random time, and
-//!   ask in the order of their ids. As always, a candidate needs a majority, and gets no votes during the lease.
-//! - **Slow disks.** A vote counts once it is on stable storage, and openraft waits no longer than a lease for it. So
-//!   the candidate first collects the votes itself, for up to [`VOTE_TIMEOUT`]; openraft then gets the same answers at
-//!   once. After a vote, a voter starts no election until the result is due, which takes longer if its disk is slow. Of
-//!   two candidates, the one with the smaller vote gives way.
-//! - **Failed elections.** If openraft gets no majority all the same, this member becomes a follower again once a
-//!   majority would vote for it, and starts over.
-//! - **Upgrades.** A member that waits for an upgrade starts its elections [`UPGRADE_DELAY`] later, because as the
-//!   leader it would run none of the product's actions.
+//!   leader waits for the lease plus a random delay. It then asks the other voters whether they would vote for it, and
+//!   becomes a candidate in a new term only if a majority would. A partitioned voter therefore does not increase the
+//!   term, and does not depose the leader when it reconnects.
+//! - **A closed connection** from the leader means that its process has exited. The voters then skip the random delay
+//!   and campaign in node id order. A candidate still needs a majority, and gets no votes during the lease.
+//! - **Slow disks.** A vote counts only once it is durable, and openraft waits at most one lease for it. The candidate
+//!   therefore collects the votes itself first, for up to [`VOTE_TIMEOUT`]; openraft then gets the same responses
+//!   immediately. After voting, a voter starts no election until the result is due, which takes longer if its disk is
+//!   slow. Of two candidates, the one with the smaller vote yields.
+//! - **Failed elections.** If openraft still gets no majority, this member reverts to follower once a majority would
+//!   vote for it, and starts over.
+//! - **Upgrades.** A member that is waiting for an upgrade delays its elections by [`UPGRADE_DELAY`], because as leader
+//!   it would run none of the application's actions.
 
 use std::collections::BTreeSet;
 use std::future::Future;

@@ -1,8 +1,8 @@
-//! Waits a moment for more requests, so that they share a log entry or a message to the leader.
+//! Group commit: waits briefly for more requests, so that they share a log entry or a message to the leader.
 //!
-//! Clients that were answered together ask again together. If the first of them got a log entry alone, the others would
-//! wait until that is done, and then half of the clients would always wait for the other half. PostgreSQL has the same
-//! delay (`commit_delay`, `commit_siblings`).
+//! Clients that get their responses together send their next requests together. If the first request got its own log
+//! entry, the others would wait for it to commit, and half of the clients would then always wait for the other half.
+//! PostgreSQL has the same delay (`commit_delay`, `commit_siblings`).
 
 use std::thread;
 use std::time::{Duration, Instant};

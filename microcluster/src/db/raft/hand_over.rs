@@ -1,5 +1,5 @@
-//! How the leader hands the lead to another voter. openraft 0.9 has no transfer, so the leader sends nothing for the
-//! length of its lease, and then has the voter with the newest log start an election.
+//! Leadership transfer. openraft 0.9 does not implement it, so the leader stops sending until its lease expires, and
+//! then asks the voter with the most recent log to start an election.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,7 +1,7 @@
-//! The one way to the leader: attempts at one leader after the other, until a leader has answered.
+//! Calls the leader, and retries across leader changes until one responds.
 //!
-//! Writes, linearizable reads and requests of the API all go this way. They differ in how they reach the leader, and in
-//! what they may repeat.
+//! Writes, linearizable reads and API requests all use this loop. They differ in their transport, and in what is safe
+//! to retry.
 
 use std::future::Future;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What this member knows of its leader beside the metrics of Raft's own task.
+//! Tracks what this member knows about the leader, in addition to openraft's metrics.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};

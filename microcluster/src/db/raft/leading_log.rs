@@ -1,4 +1,4 @@
-//! The log as openraft gets it: it reports a leader's entries before they are durable, for `direct_replication`.
+//! Wraps the Raft log for openraft, and reports a leader's entries before they are durable, for `direct_replication`.
 //!
 //! Followers may then have entries that the leader loses in a crash, and new entries of the same term would get the
 //! same log ids. So a restarted leader must win an election in a later term: openraft reads its vote as not committed.

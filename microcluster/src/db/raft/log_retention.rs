@@ -1,5 +1,5 @@
-//! Bounds the log. When it is too large, the state is synced and the entries behind it are dropped, except for the
-//! newest ones: with these, a member that was away for a moment can catch up.
+//! Log compaction. When the log grows too large, the state file is synced and the entries that it covers are purged.
+//! The most recent ones are retained, so that a member can catch up after a short outage without a snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Changes of Raft's membership. Only the leader makes them, one at a time.
+//! Raft membership changes. Only the leader makes them, one at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! How members exchange Raft messages. One long-lived connection for each pair and direction carries many calls at
-//! once, in a compact binary format with a version. Large calls have a second connection.
+//! The Raft transport. One long-lived connection per pair of members and direction multiplexes concurrent calls, in a
+//! compact, versioned binary format. Large calls use a second connection.
 
 mod backlog;
 mod client;

@@ -1,4 +1,4 @@
-//! How a database is opened.
+//! Database configuration: startup options, Raft timings and write timeouts.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,24 +8,23 @@ use super::network::PeerConnector;
 use crate::db::entry::NodeId;
 use crate::db::state::operation::TIMEOUT_MAX;
 
-/// What a database needs to start.
+/// The options for opening a database.
 #[derive(Clone)]
 pub struct Options {
-    /// The folder of the log and the state; created if it is absent.
+    /// The directory of the Raft log and the state file. Created if it does not exist.
     pub dir: PathBuf,
-    /// This member's Raft node id. It must never change for this folder, and never have been another member's.
+    /// This member's Raft node id. It must never change for this directory, or have been used by another member.
     pub node_id: NodeId,
-    /// Whether the node was a member of a cluster before. Then the folder must hold its whole log and state.
+    /// Whether the node is already a cluster member. If so, the directory must contain its complete log and state.
     pub is_member: bool,
-    /// How other members are reached.
+    /// Opens connections to other members.
     pub connector: Arc<dyn PeerConnector>,
-    /// The schema of the cluster's own tables: an append-only list of SQL texts, applied when a cluster is
-    /// bootstrapped.
+    /// The migrations of the cluster's internal tables: an append-only list of SQL scripts, applied at bootstrap.
     pub internal_schema: Vec<&'static str>,
     pub timings: Timings,
 }
 
-/// The times of the replication. The defaults are for members a few milliseconds apart.
+/// Raft timings. The defaults assume a network latency of a few milliseconds.
 #[derive(Debug, Clone)]
 pub struct Timings {
     /// How often a leader sends heartbeats. Also how long a follower may take to store the entries of one call.
@@ -40,9 +39,9 @@ pub struct Timings {
     pub writes: WriteTimeouts,
 }
 
-/// The deadlines of the writes that start on a member, for [`Builder::write_timeouts`](crate::Builder::write_timeouts).
+/// The timeouts of writes that start on a member, for [`Builder::write_timeouts`](crate::Builder::write_timeouts).
 ///
-/// One write runs at a time in the cluster, so these also bound how long it can delay the others.
+/// The cluster executes one write at a time, so these timeouts also limit how long a write can block others.
 /// [`Database::with_timeout`](crate::db::Database::with_timeout) gives a single write more time.
 ///
 /// ```
@@ -79,7 +78,7 @@ impl WriteTimeouts {
         WriteTimeouts { execution: timeout.min(TIMEOUT_MAX), ..self }
     }
 
-    /// How long it may wait for the write lock before it fails with [`Error::Busy`](crate::db::Error::Busy). The
+    /// How long a write may wait for the write lock before it fails with [`Error::Busy`](crate::db::Error::Busy). The
     /// default is 30 s.
     pub fn queue(self, timeout: Duration) -> Self {
         WriteTimeouts { queue: timeout.min(TIMEOUT_MAX), ..self }

@@ -1,13 +1,13 @@
-//! Linearizable reads: the log index that a member must have applied before it may answer a read. Reads that arrive
-//! together share one confirmation by the quorum.
+//! Linearizable reads (ReadIndex): finds the log index that a member must have applied before it serves a read.
+//! Concurrent reads share one quorum confirmation.
 //!
-//! This is the read index of section 6.4 of Ongaro's dissertation "Consensus: Bridging Theory and Practice". The leader
-//! takes the highest index that any reader can have seen, and only then asks the voters whose vote they follow. A voter
-//! that follows the leader has not voted for a later one, and a later leader needs a majority. So if a majority
-//! confirms, there was no later leader when the leader asked, and it knows all writes that were acknowledged by then.
+//! See section 6.4 of Ongaro's dissertation "Consensus: Bridging Theory and Practice". The leader records the highest
+//! index that any reader can have seen, and only then asks the voters for their current vote. A voter that still
+//! follows the leader has not voted for a newer one, and a newer leader needs a majority. So if a majority confirms, no
+//! newer leader existed when the leader asked, and the leader has every write acknowledged by then.
 //!
-//! A follower's question names the vote that it follows, which it has read after its reads began. So it confirms the
-//! leader for these reads. With three voters, the two are a majority, and the leader asks no other voter.
+//! A follower's request includes its current vote, read after its reads started, so the request itself confirms the
+//! leader for those reads. With three voters, the two form a majority, and the leader contacts no other voter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

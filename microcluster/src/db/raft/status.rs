@@ -1,4 +1,4 @@
-//! The status of this member's database, from Raft's metrics.
+//! Derives this member's Raft status from openraft's metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,52 +15,52 @@ use crate::db::raft::Raft;
 /// The Raft state of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RaftState {
-    /// It puts the writes in order.
+    /// Orders writes and replicates them to the other members.
     Leader,
-    /// It votes, and follows the leader.
+    /// Replicates the leader's log, and votes in elections.
     Follower,
-    /// It asks for votes.
+    /// Is requesting votes in an election.
     Candidate,
-    /// It gets the log, and does not vote.
+    /// Replicates the leader's log, but does not vote.
     Learner,
-    /// It has stopped.
+    /// Raft has stopped on this member.
     Shutdown,
 }
 
-/// The status of this member's database.
+/// The Raft status of this member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
     /// This member's Raft node id.
     pub node_id: NodeId,
-    /// Its Raft state.
+    /// This member's Raft state.
     pub state: RaftState,
-    /// Its term.
+    /// The current term.
     pub term: u64,
-    /// The leader, as far as this member knows. `None` after some time without a message from it.
+    /// The leader, as far as this member knows. Becomes `None` if the leader has not been heard from for some time.
     pub leader: Option<NodeId>,
-    /// The index of the last entry in its log.
+    /// The index of the last entry in this member's log.
     pub last_log_index: u64,
-    /// The last log index that it has applied.
+    /// The index of the last entry applied to the state machine.
     pub applied_index: u64,
-    /// As leader: whether a majority has answered lately. Otherwise: whether the leader has sent a message lately.
+    /// On the leader, whether a majority has responded recently. Elsewhere, whether the leader was heard from recently.
     pub has_quorum: bool,
-    /// The nodes that vote.
+    /// The voting members.
     pub voters: BTreeSet<NodeId>,
-    /// Whether a change of the voters is unfinished. Then a majority of the old and one of the new voters is needed.
+    /// Whether a membership change is in joint consensus, which requires majorities of both the old and new voters.
     pub is_joint: bool,
-    /// The nodes that get the log and do not vote.
+    /// The non-voting members that replicate the log.
     pub learners: BTreeSet<NodeId>,
-    /// The addresses of all nodes.
+    /// The names and addresses of all nodes.
     pub nodes: BTreeMap<NodeId, Peer>,
 }
 
 impl Status {
-    /// Whether this member leads.
+    /// Whether this member is the leader.
     pub fn is_leader(&self) -> bool {
         self.state == RaftState::Leader && self.leader == Some(self.node_id)
     }
 
-    /// The leader's address, if a leader is known.
+    /// Returns the leader's name and address, if a leader is known.
     pub fn leader_peer(&self) -> Option<&Peer> {
         self.nodes.get(&self.leader?)
     }

@@ -1,5 +1,5 @@
-//! Directives: statements that tell SQLite how to work, instead of reading or writing rows. In a replicated database
-//! all statements of a request are one transaction, and a setting ends with its request.
+//! Parses directives: statements that control SQLite instead of reading or writing rows. In a replicated database, all
+//! statements of a request form one transaction, and a setting lasts only for its request.
 
 /// What a directive asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,6 @@
-//! Splits a text into its statements, in one pass.
+//! Splits an SQL script into statements in a single pass.
 //!
-//! All members must split a text alike, so SQLite's own parser finds where each statement ends.
+//! All members must split a script identically, so SQLite's own parser determines the statement boundaries.
 
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::{CachedStatement, Connection, Error, Statement};

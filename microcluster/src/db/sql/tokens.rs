@@ -1,4 +1,4 @@
-//! Splits SQL text into tokens, as SQLite does. The tables that the text names need not exist.
+//! An SQL tokenizer that matches SQLite's. It needs no schema.
 
 /// SQLite treats this character as white space, except within a name.
 const BYTE_ORDER_MARK: char = '\u{feff}';

@@ -1,6 +1,6 @@
-//! Applies committed log entries to the state file. All waiting entries share one SQLite transaction, which also has
-//! the last applied log id. Each request has a savepoint, or a transaction of its own (`alone`). The leader
-//! has usually run the requests already, and only commits them (`execute_first`).
+//! Applies committed log entries to the state file. All pending entries share one SQLite transaction, which also
+//! records the last applied log id. Each request runs in a savepoint, or in its own transaction (`alone`). The leader
+//! has usually executed the requests already, and only commits them (`execute_first`).
 
 mod alone;
 mod execute_first;

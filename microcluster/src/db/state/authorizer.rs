@@ -1,5 +1,5 @@
-//! SQLite's authorizer: decides what SQL may do in a replicated database, and notes the tables that it uses. SQLite
-//! asks the authorizer when it compiles a statement.
+//! The SQLite authorizer: restricts SQL to what is safe to replicate, and records the tables that it accesses. SQLite
+//! calls the authorizer when it prepares a statement.
 
 use std::sync::Arc;
 

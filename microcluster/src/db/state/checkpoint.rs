@@ -1,9 +1,9 @@
-//! Checkpoints: a separate thread copies SQLite's write-ahead log (WAL) into the state file, so that no write waits for
-//! it.
+//! Background checkpoints: a separate thread copies SQLite's write-ahead log (WAL) into the state file, so that writes
+//! do not wait for it.
 //!
-//! A snapshot that is being sent, a check or a long read can delay a checkpoint, which then copies many pages. This
-//! thread copies most of them while the writer thread continues. The writer thread itself copies only the last few, and
-//! then SQLite begins the WAL again from its start.
+//! A snapshot transfer, a check or a long read can delay a checkpoint, which then has many pages to copy. This thread
+//! copies most of them while the writer thread continues. The writer thread copies only the last few, and SQLite then
+//! resets the WAL.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

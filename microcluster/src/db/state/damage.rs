@@ -1,4 +1,4 @@
-//! Distinguishes damaged files from the normal result of a crash, and remembers the damage until the member is rebuilt.
+//! Distinguishes corruption from the normal effects of a crash, and records it until the member is rebuilt.
 
 use std::fs;
 use std::io;

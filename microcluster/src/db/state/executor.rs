@@ -1,5 +1,5 @@
-//! Runs requests on a writing connection. Separates outcomes, which are the same on every member, from failures of this
-//! machine.
+//! Executes requests on a write connection. Separates deterministic outcomes, which are the same on every member, from
+//! local failures.
 
 mod closure;
 mod full_disk;

@@ -1,4 +1,4 @@
-//! The level of a member or of the cluster: versions that grow with each release.
+//! The feature level of a member or of the cluster: version numbers that increase with releases.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! How many schema updates each module of the product has, on a member or in the cluster.
+//! The schema version of each application module, on a member or in the cluster.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Answers SQL texts that only read from the local replica. Other texts must go to the leader.
+//! Serves read-only SQL scripts from the local replica. All other scripts must go to the leader.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The pool of read-only connections. A read sees one consistent state and never waits for the writer.
+//! The pool of read-only connections. A read sees a consistent snapshot and never waits for the writer.
 
 mod kept_view;
 

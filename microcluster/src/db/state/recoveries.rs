@@ -1,4 +1,4 @@
-//! The recoveries from a lost quorum in the history of a state.
+//! Records the history of recoveries from quorum loss in the state file.
 
 use rusqlite::{Connection, OptionalExtension};
 

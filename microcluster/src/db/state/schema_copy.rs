@@ -1,5 +1,5 @@
-//! A database in memory with the schema of the state and without rows. It shows what a request does to the schema, and
-//! whether a request fails for a reason that is not in the state file.
+//! An empty in-memory database with the replica's schema. It shows how a request changes the schema, and whether a
+//! failure is independent of the state file.
 
 use rusqlite::Connection;
 

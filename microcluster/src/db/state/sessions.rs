@@ -1,14 +1,15 @@
-//! Makes requests idempotent: the replicated state keeps their outcomes, so a retry gets the first outcome and is not
-//! applied again.
+//! Deduplicates retries: the replicated state stores each request's outcome, so a retry returns the original outcome
+//! and is not applied again.
 //!
-//! The scheme is that of client sessions in section 6.3 of Ongaro's Raft dissertation (2014). An origin numbers its
-//! requests. Each request says below which number all requests have been answered, and the session drops their
-//! outcomes.
+//! This implements the client sessions of section 6.3 of Ongaro's Raft dissertation (2014). An origin numbers its
+//! requests. Each request carries the number below which the origin has received all responses, and the session
+//! discards those outcomes.
 //!
 //! An origin is a member, or a client that numbers its writes itself ([`NumberedWrite`]).
 //!
-//! A session ends when [`SESSION_MS_MAX`] and [`SESSION_ENTRIES_MIN`] entries have passed since its last request. The
-//! times come from the clocks of several members, and one wrong clock must not end the sessions of requests in flight.
+//! A session expires when both [`SESSION_MS_MAX`] and [`SESSION_ENTRIES_MIN`] entries have passed since its last
+//! request. The timestamps come from several members' clocks, and one incorrect clock must not expire sessions with
+//! requests in flight.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -1,4 +1,4 @@
-//! Makes the state file smaller after large deletions: a compact copy catches up with the log and takes its place.
+//! Shrinks the state file after large deletions: a vacuumed copy catches up with the log and replaces it.
 
 use std::io;
 use std::ops::Range;

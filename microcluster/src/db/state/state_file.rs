@@ -1,5 +1,5 @@
-//! Finds and replaces the state file. The file `current` names it, `state-N.db`, so a snapshot is installed by one
-//! atomic rename.
+//! Locates and replaces the SQLite state file, `state-N.db`. The pointer file `current` names it, so a snapshot is
+//! installed with one atomic rename.
 
 pub(crate) mod files;
 

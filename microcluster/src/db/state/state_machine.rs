@@ -1,4 +1,4 @@
-//! openraft's storage traits for the state: applies entries, and creates and installs snapshots.
+//! Implements openraft's state machine traits: applies entries, and builds and installs snapshots.
 
 mod disk_space;
 mod snapshot;

@@ -1,4 +1,4 @@
-//! Limits by steps of SQLite's virtual machine, for entries that were logged without being executed first.
+//! Limits on SQLite virtual machine steps, for entries that were logged without being executed first.
 //!
 //! Versions up to 0.1.2 wrote only such entries, and a cluster writes them until all its members are upgraded. Each
 //! member has to stop them at the same step, so these limits never change. All other entries have no limit: a

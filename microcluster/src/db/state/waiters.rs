@@ -1,5 +1,5 @@
-//! The callers that wait for the outcomes of their requests. The writer thread answers them once the transaction with
-//! their request is committed.
+//! Tracks callers that are waiting for the outcome of a request. The writer thread notifies them once the request's
+//! transaction has committed.
 
 use std::collections::HashMap;
 

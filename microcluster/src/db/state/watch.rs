@@ -1,4 +1,4 @@
-//! Waits for writes to tables: the time of the last write to each table, and the callers that wait for the next one.
+//! Table change notifications: tracks the last write to each table, and wakes the callers that wait for the next one.
 
 use std::collections::HashMap;
 use std::panic::RefUnwindSafe;
@@ -85,7 +85,7 @@ impl TableClock {
     }
 }
 
-/// Waits for writes to some tables. Created by [`Database::watch`](crate::db::Database::watch).
+/// A subscription to changes in a set of tables. Created by [`Database::watch`](crate::db::Database::watch).
 #[derive(Debug)]
 pub struct Watch {
     tables: Vec<String>,
@@ -113,11 +113,11 @@ impl Watch {
         Watch { tables, clock, applied, closed, written, seen }
     }
 
-    /// Waits for a committed write to one of the tables since the last call, or since the watch was created. Returns a
-    /// log index; a read that follows sees all writes up to it.
+    /// Waits until a write to one of the tables has been committed since the last call, or since the watch was created.
+    /// Returns a log index; a subsequent read sees all writes up to that index.
     ///
-    /// Several writes may cause a single wake-up, but none is missed. Changes of the schema, and some writes without
-    /// effect, also wake the watch.
+    /// Several writes may be coalesced into one notification, but none is missed. Schema changes, and some writes that
+    /// change nothing, also trigger a notification.
     ///
     /// # Errors
     /// [`Error::ShuttingDown`] if the database was closed.

@@ -1,4 +1,4 @@
-//! The writer thread, which alone applies entries to the state file.
+//! The writer thread, the only thread that applies entries to the state file.
 
 use std::collections::VecDeque;
 use std::io;

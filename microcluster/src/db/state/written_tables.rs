@@ -1,4 +1,4 @@
-//! Notes the tables that applied statements write.
+//! Records which tables the applied statements modify.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};

@@ -1,4 +1,4 @@
-//! Encodes and decodes the records of the log, each with its length and its checksum.
+//! Encodes and decodes the length-prefixed, checksummed records of the Raft log.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! A segment reads back as it was written, and any other bytes are read or refused without a panic.
+//! Tests that segments round-trip, and that arbitrary bytes are decoded or rejected without a panic.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use bytes::Bytes;

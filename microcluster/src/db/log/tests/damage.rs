@@ -1,4 +1,4 @@
-//! Opening a log with torn or damaged files.
+//! Tests log recovery with torn writes and corrupt files.
 
 use std::path::Path;
 

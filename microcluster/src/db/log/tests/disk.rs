@@ -1,5 +1,5 @@
-//! A disk in memory that fails on request, and loses unsynced data in a power failure. A [`Disk`] is one folder.
-//! Folders of the same machine lose power at the same moment.
+//! An in-memory disk that injects faults and loses unsynced data on power loss. A [`Disk`] is one directory. All
+//! directories of a machine lose power together.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! Changes that share a sync, and failures of the disk.
+//! Tests group commit and disk failures.
 
 use std::io::ErrorKind;
 

@@ -1,5 +1,4 @@
-//! After any changes and a power failure at any moment, a log still has all acknowledged changes, and the first ones of
-//! the others.
+//! Tests that after a power loss at any point, the log has all acknowledged changes and a prefix of the others.
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};

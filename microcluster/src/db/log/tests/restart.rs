@@ -1,4 +1,4 @@
-//! Opening, rotation, purging, reading, on real files.
+//! Tests reopening, segment rotation, purging and reading on real files.
 
 use std::fs;
 

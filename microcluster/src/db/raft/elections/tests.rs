@@ -1,4 +1,4 @@
-//! Elections among members in one process, with connections that are cut.
+//! Tests elections among in-process members under network partitions.
 
 use openraft::CommittedLeaderId;
 

@@ -1,4 +1,4 @@
-//! The log of a leader reports its entries before they are durable.
+//! Tests that a leader's log reports its entries before they are durable.
 
 use std::sync::Arc;
 

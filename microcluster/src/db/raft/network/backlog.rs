@@ -1,9 +1,10 @@
-//! Holds the leader's entries back while this member's state falls behind: committed entries that are not applied yet
-//! wait in memory, and that needs a bound.
+//! Backpressure on replication: delays the leader's entries while this member's state machine lags, which bounds the
+//! memory used by committed but unapplied entries.
 //!
-//! At the bound, new entries wait here for less than a heartbeat. Then the leader learns that they were not taken, and
-//! sends them again: it sees a slow member, not a dead one. While nothing is applied at all, it gets an error now and
-//! then. Otherwise it would keep its log for entries that it believes to be on their way.
+//! At the limit, new entries wait here for less than a heartbeat interval. The leader is then told that they were not
+//! accepted, and resends them, so it sees a slow member rather than a dead one. If the state machine makes no progress
+//! at all, the leader periodically gets an error. Otherwise it would retain its log for entries that it believes to be
+//! in flight.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Calls to other members. Large calls have their own connection to a member, so that on a slow network they delay
-//! neither heartbeats nor votes nor other calls.
+//! The RPC client for other members. Large calls use a separate connection, so that on a slow network they do not delay
+//! heartbeats, votes or other calls.
 
 use std::collections::HashMap;
 use std::io;

@@ -1,5 +1,4 @@
-//! One connection to another member. It opens with the first call, carries many calls at once, and fails them if it
-//! breaks.
+//! A multiplexed connection to another member. It opens on the first call, and fails all pending calls if it breaks.
 
 use std::collections::HashMap;
 use std::io;

@@ -1,21 +1,21 @@
-//! Sends entries to the followers while this member, the leader, still syncs them to its own disk (section 10.2.1 of
-//! Ongaro's dissertation "Consensus: Bridging Theory and Practice").
+//! Replicates entries to the followers in parallel with the leader's own fsync (section 10.2.1 of Ongaro's dissertation
+//! "Consensus: Bridging Theory and Practice").
 //!
 //! openraft 0.9 waits for its own log before it replicates. Here, the log reports new entries as soon as they are
-//! queued, and each follower gets them as soon as it has all earlier entries. When openraft sends the same entries
-//! later, it gets the reply to the call that is under way, never before its own log is durable. So it counts no copy
-//! too early, and only gets its answer sooner.
+//! queued, and each follower receives them as soon as it has all earlier entries. When openraft later sends the same
+//! entries, it gets the reply to the call already in flight, but never before its own log is durable. It therefore
+//! counts no replica too early, and only gets the reply sooner.
 //!
-//! The commit index goes with the next entries if these follow at once, and otherwise alone, a moment later. This saves
-//! a message for each write. If another member waits for an answer of this one, or has just got one, the commit index
-//! goes at once, because that member may want to read what it wrote.
+//! The commit index is piggybacked on the next entries if they follow immediately, and is otherwise sent alone after a
+//! short delay. This saves one message per write. If another member is waiting for a response from this one, or has
+//! just received one, the commit index is sent immediately, because that member may want to read its own write.
 //!
-//! While openraft waits for the leader's disk, it sends no heartbeats, so [`DirectReplication::send_heartbeats`] sends
-//! them. Otherwise the followers would start elections, which cannot help when a shared disk is slow for a moment. A
-//! leader sends no heartbeats if only its own disk is slow, or if a sync hangs: then the followers replace it.
+//! openraft sends no heartbeats while it waits for the leader's disk, so [`DirectReplication::send_heartbeats`] sends
+//! them. Otherwise the followers would start elections, which cannot help when a shared disk is briefly slow. The
+//! leader sends no heartbeats if only its own disk is slow, or if an fsync hangs, so that the followers replace it.
 //!
-//! A leader that stops meanwhile may have lost entries that a follower has, under the same log ids. So it must not lead
-//! again in the same term: see [`leading_log`](crate::db::raft::leading_log).
+//! A leader that crashes before its fsync may lose entries that a follower has stored. It must not reuse their log ids,
+//! so it must not lead again in the same term: see [`leading_log`](crate::db::raft::leading_log).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -1,5 +1,5 @@
-//! The messages between members, and their encoding: a length-delimited frame with a kind, the number of the call, and
-//! a body. Entries have the encoding of the log.
+//! The wire format of the peer protocol: length-delimited frames with a kind, a call number and a body. Entries use the
+//! same encoding as in the log.
 
 use std::time::Duration;
 

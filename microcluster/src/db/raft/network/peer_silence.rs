@@ -1,6 +1,6 @@
-//! How long to wait for a member that does not answer.
+//! Failure detection: decides how long to wait for an unresponsive member.
 //!
-//! A leader's heartbeats show at once which members are silent, so other calls need not wait to find out again.
+//! The leader's heartbeats already show which members are unresponsive, so other calls can fail fast.
 
 use std::time::{Duration, Instant};
 

@@ -1,11 +1,11 @@
-//! Keeps members apart whose databases stem from different recoveries of their cluster.
+//! Prevents split brain after disaster recovery, by isolating members of different recovery generations.
 //!
-//! After a recovery from the loss of the quorum, some members may still have the earlier database: the recovery gave
-//! them up, or it was a mistake and they are the cluster that goes on. In both cases the two sides must not obey each
-//! other. Over Raft, an earlier member would bring its votes and entries; over the API, one side could remove members
-//! of the other. So each connection for Raft, and each request to another member, names the recovery that the sender's
-//! database stems from, and a member of another recovery refuses it. With the recovery's archive, a member changes to
-//! the recovered cluster.
+//! After a recovery from quorum loss, some members may still have the old database: either the recovery dropped them,
+//! or it was a mistake and they are the surviving cluster. In both cases the two sides must not accept each other's
+//! requests. Over Raft, an old member would introduce its votes and entries; over the API, one side could remove the
+//! other's members. Every Raft connection and every request between members therefore carries the sender's recovery
+//! generation, and a member of a different generation rejects it. Installing the recovery archive moves a member to the
+//! recovered cluster.
 
 use std::fmt;
 use std::sync::Arc;

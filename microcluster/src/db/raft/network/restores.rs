@@ -1,4 +1,4 @@
-//! What a restore needs of other members: each stores its file first, and a member without the file asks for the state.
+//! The client side of a restore: distributes the restore file, and fetches the state if this member lacks the file.
 
 use std::collections::BTreeMap;
 use std::io;

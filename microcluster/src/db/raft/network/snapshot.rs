@@ -1,5 +1,5 @@
-//! Sends a snapshot to a member that is behind: a copy of the state in chunks, with a checksum. It has its own
-//! connection, so that a slow transfer delays no heartbeat.
+//! Sends a snapshot to a lagging follower, in chunks and with a checksum. The transfer uses its own connection, so that
+//! it does not delay heartbeats.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};

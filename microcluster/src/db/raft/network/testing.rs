@@ -1,4 +1,4 @@
-//! The other side of a connection, for tests.
+//! A mock peer for connection tests.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,8 +1,8 @@
-//! Applies a request in a transaction of its own, and decides whether the request or this machine causes an error.
+//! Applies a request in its own transaction, and determines whether an error is deterministic or local to this machine.
 //!
-//! A request that fails on every member has failed: its changes are rolled back and the caller gets the error. A member
-//! that stopped over it would stop over the same log entry after each start. So an error counts once a newly opened
-//! connection gives it, too, and only an error that a single machine can have stops this member.
+//! If a request fails on every member, its changes are rolled back and the caller gets the error. A member that stopped
+//! on such an error would crash-loop on the same log entry. An error therefore becomes the request's outcome once it
+//! recurs on a new connection, and only machine-specific errors stop this member.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,4 +1,4 @@
-//! The leader runs plain writes on the latest state, under their deadlines, before it proposes them.
+//! Executes plain writes on the leader's latest state, under their deadlines, before they are proposed to Raft.
 //!
 //! A request that is stopped, panics or would differ between members is replaced by its rejection, so its SQL never
 //! reaches the log. An SQL error is an outcome like any other, and is logged.

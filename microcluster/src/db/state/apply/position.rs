@@ -1,4 +1,4 @@
-//! The position of the state in the log, which the state file itself has.
+//! The last applied log position, which is stored in the state file.
 
 use rusqlite::{Connection, OptionalExtension};
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! Outcomes of entries that are applied together or alone.
+//! Tests the outcomes of entries that are applied in a batch or individually.
 #![allow(clippy::unwrap_used)]
 
 mod bounded;

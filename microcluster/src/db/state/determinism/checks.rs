@@ -1,8 +1,9 @@
-//! Checks that depend on the present time, such as `CHECK (born <= date('now'))`.
+//! Supports CHECK constraints that depend on the current time, such as `CHECK (born <= date('now'))`.
 //!
-//! SQLite refuses each row of such a table, because it marks its date functions as deterministic. Clusters below
-//! [`Rules::Bounded`] accept the rows, so later ones must, too. SQLite allows a function in a CHECK that is not marked
-//! so. Therefore `julianday()` is such a function here, and takes the place of the present time in each CHECK.
+//! SQLite rejects every row of such a table, because it marks its date functions as deterministic. Clusters below
+//! [`Rules::Bounded`] accept the rows, so later ones must too. SQLite does allow a function without that mark in a
+//! CHECK. This module therefore registers `julianday()` without it, and substitutes it for the current time in each
+//! CHECK.
 //!
 //! [`Rules::Bounded`]: super::super::authorizer::Rules::Bounded
 

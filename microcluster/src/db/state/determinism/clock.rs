@@ -1,8 +1,8 @@
-//! The time and the time zone that SQLite's own date functions use in writes.
+//! Controls the time and time zone that SQLite's built-in date functions see during writes.
 //!
-//! SQLite asks the VFS of its connection for the time. Connections that write have a copy of the default VFS, whose
-//! clock shows the time of the request. A time zone comes from the machine, so this module notes when a statement has
-//! used it, and the statement is refused.
+//! SQLite gets the time from the connection's VFS. Write connections use a copy of the default VFS whose clock returns
+//! the request's timestamp. The time zone is machine-specific, so this module detects statements that use it, and they
+//! are rejected.
 
 // SQLite's interface for file systems and its test control use raw pointers. By SQLite's documentation, a registered
 // VFS must live until the process ends, and the pointers that a callback gets are valid during the call.

@@ -1,5 +1,5 @@
-//! The date functions of clusters below [`Rules::Bounded`], in place of SQLite's own ones. Their results must stay, as
-//! members of earlier versions apply the same log.
+//! Replacements for SQLite's date functions in clusters below [`Rules::Bounded`]. Their results must never change,
+//! because members of earlier versions apply the same log.
 //!
 //! [`Rules::Bounded`]: super::super::authorizer::Rules::Bounded
 

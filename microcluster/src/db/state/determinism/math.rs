@@ -1,6 +1,6 @@
-//! SQLite's mathematical functions, from the crate `libm`, which computes the same bits everywhere. SQLite's own
-//! functions are left out of the build: they call the C library of the machine, whose results differ in their last
-//! bits, so members would store different rows.
+//! Deterministic SQL math functions, based on the `libm` crate, which is bit-exact on all platforms. SQLite's built-in
+//! versions are compiled out: they call the system C library, whose results vary in the last bits, so replicas would
+//! diverge.
 
 use std::f64::consts::PI;
 

@@ -1,4 +1,4 @@
-//! The time, the random numbers and the time zones of writes, by the rules of new and of older clusters.
+//! Tests time, randomness and time zones in writes, under the current and the older rules.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use rusqlite::OpenFlags;

@@ -1,8 +1,8 @@
-//! Functions in place of SQLite's own ones whose work grows faster than their arguments. There, one call with texts of
-//! some megabytes takes minutes, and nothing can interrupt it.
+//! Linear-time replacements for SQLite's superlinear string functions. A single call to one of the built-in versions
+//! can take minutes on strings of a few megabytes, and cannot be interrupted.
 //!
-//! The results are those of SQLite. The work grows with the length of the arguments, and counts towards the limit of
-//! the statement.
+//! The results match SQLite's. The work is proportional to the length of the arguments, and counts towards the
+//! statement's limit.
 
 use std::borrow::Cow;
 use std::ffi::c_uint;

@@ -1,5 +1,5 @@
-//! Runs the statements of a closure. `last_insert_rowid()` and `changes()` answer each statement as they will when the
-//! statement is applied.
+//! Executes the statements of a transaction closure, so that `last_insert_rowid()` and `changes()` return the same
+//! values as when the statements are applied.
 //!
 //! Only successful statements are recorded and applied. A failed statement also changes the results of these functions,
 //! and no savepoint restores them. So this module restores them with statements of its own, whose changes it rolls

@@ -1,4 +1,4 @@
-//! Errors of a full disk or full memory: those of this machine, and those that SQLite reports on every member.
+//! Distinguishes local disk-full and out-of-memory errors from those that SQLite reports on every member.
 
 use super::Executor;
 

@@ -1,4 +1,4 @@
-//! Sorts SQLite's errors into outcomes, which are the same on every member, and failures of this machine.
+//! Classifies SQLite errors as deterministic outcomes, which are the same on every member, or local failures.
 
 use super::{Executor, MachineError};
 use crate::db::entry::{Error, Failure, is_corruption};

@@ -1,5 +1,5 @@
-//! The state of a request between its statements: the effects of directives, such as foreign keys that are off until a
-//! check at the end, and the virtual tables of a dump.
+//! Per-request state that spans statements: the effects of directives, such as foreign keys disabled until a final
+//! check, and the virtual tables of a dump.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Reserved names of the cluster, the replication and SQLite. A request may not create anything with such a name, or a
-//! foreign key to such a table.
+//! Protects names reserved by the cluster, the replication layer and SQLite. A request may not create an object with
+//! such a name, or a foreign key to such a table.
 
 use rusqlite::{Connection, OptionalExtension};
 

@@ -1,8 +1,7 @@
-//! Writes of requests to `sqlite_sequence`, SQLite's table of the last AUTOINCREMENT numbers. All dumps contain such
-//! writes.
+//! Handles writes to `sqlite_sequence`, SQLite's table of AUTOINCREMENT counters. All dumps contain such writes.
 //!
-//! The numbers of the cluster's own tables do not change. A dump deletes all rows before it adds its own, so the rows
-//! of tables that are not in the dump are restored.
+//! The counters of the cluster's internal tables are left unchanged. A dump deletes all rows before it inserts its own,
+//! so the rows of tables that are not in the dump are restored.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The statements of a request, one after the other.
+//! Executes the statements of a request in order.
 
 use std::sync::atomic::Ordering;
 

@@ -1,7 +1,7 @@
-//! Keeps a read transaction on the newest state open between reads, because that makes reads faster.
+//! Speeds up reads by keeping a read transaction on the latest state open between them.
 //!
-//! Each read locks a mark in SQLite's write-ahead log. The lock of the file takes two system calls, unless another
-//! connection of this process has already locked the same mark. Between writes, the kept view has that lock.
+//! Each read locks a read mark in SQLite's write-ahead log. The file lock costs two system calls, unless another
+//! connection in this process already holds the same mark. Between writes, the kept view holds it.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 

@@ -1,4 +1,5 @@
-//! The file operations of the state, apart from SQLite's own. Tests replace them with a disk that can lose power.
+//! The file system interface of the state machine, excluding SQLite's own I/O. Tests substitute a disk that can lose
+//! power.
 
 use std::fs::{self, File};
 use std::io;

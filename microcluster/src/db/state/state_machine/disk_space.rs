@@ -1,4 +1,4 @@
-//! The free space on the disk of the database: what a snapshot needs, and a reserve that clients cannot use.
+//! Monitors free disk space: checks that a snapshot fits, and maintains a reserve that clients cannot use.
 
 use std::io;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Snapshots of the state: a read transaction pins a view, which is copied page by page while writes go on.
+//! Builds snapshots: a read transaction pins a view of the state, which is copied page by page while writes continue.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! How calls share a connection, and how long it lasts.
+//! Tests call multiplexing and the lifetime of a connection.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::future::Future;

@@ -1,4 +1,4 @@
-//! Entries on their way to a follower, before and after the leader has synced them.
+//! Tests replication to a follower before and after the leader's fsync.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::future::Future;

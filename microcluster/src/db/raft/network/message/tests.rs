@@ -1,4 +1,4 @@
-//! Frames from other members: any bytes are a message or an error, and a message is read as it was written.
+//! Tests that messages round-trip, and that arbitrary bytes decode to a message or an error.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use bytes::BytesMut;

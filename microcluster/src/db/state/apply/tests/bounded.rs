@@ -1,4 +1,4 @@
-//! What changes with [`Level::BOUNDED`], and what stays as it was.
+//! Tests which behaviour changes at [`Level::BOUNDED`], and which does not.
 
 use super::*;
 
