@@ -62,7 +62,7 @@ impl Product {
         Ok(self)
     }
 
-    /// The schema updates of the product and of its modules, in the order in which a new cluster applies them.
+    /// The schema migrations of the application and its modules, in the order in which a new cluster applies them.
     pub(super) fn all_updates(&self) -> Vec<SchemaUpdate> {
         self.schema.iter().chain(self.module_schemas.values().flatten()).cloned().collect()
     }
@@ -102,7 +102,7 @@ impl Product {
         self.jobs.extend(jobs);
         self.checks.extend(checks);
         self.measurements.extend(measurements);
-        // A module without updates is no reason to wait for an upgrade.
+        // A module without migrations must not make the cluster wait for an upgrade.
         if !schema.is_empty() {
             self.settings.modules.insert(name.clone(), Some(schema.len() as u64));
             self.module_schemas.insert(name, schema);
@@ -144,7 +144,7 @@ mod tests {
         for (modules, given_up, named) in [
             (vec![module("a b")], &[][..], "\"a b\" cannot be the name of a module"),
             (vec![module("a"), module("b"), module("a")], &[], "two modules named a;"),
-            (vec![module("a")], &["a"], "the module a is there"),
+            (vec![module("a")], &["a"], "the module a was added"),
             (vec![], &["b's"], "\"b's\" cannot be"),
             (vec![module("a").schema(["x"]).schema(["y"])], &[], "twice for the module a"),
             (vec![module("a").shared(Arc::new(1_u8))], &[], "module a shares a second u8"),

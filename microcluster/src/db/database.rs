@@ -365,7 +365,7 @@ impl Database {
             served = peer_calls::serve(&self.inner.service, stream) => served,
         };
         if let Err(error) = served {
-            tracing::debug!(%error, "a member's connection ended");
+            tracing::debug!(%error, "a peer connection closed");
         }
     }
 
@@ -385,7 +385,7 @@ impl Database {
         let error = match self.inner.consensus.peers.ask(id, address, Call::Ping, patience).await {
             Ok(Reply::Pong(pong)) => return Ok(pong),
             Ok(_) => {
-                let detail = format!("the member at {address} gave an answer of the wrong kind");
+                let detail = format!("the member at {address} sent an unexpected response");
                 return Err(PingError::Silent { detail });
             }
             Err(error) => error,
@@ -478,9 +478,9 @@ impl Database {
             Err(_) => {
                 let received = self.status().last_log_index;
                 if received > *self.inner.shared.applied.borrow() {
-                    return Err(Error::Busy { detail: "this member still applies earlier writes" });
+                    return Err(Error::Busy { detail: "this member is still applying earlier writes" });
                 }
-                Err(Error::NoQuorum { detail: format!("this member has not received the log up to {index} in time") })
+                Err(Error::NoQuorum { detail: format!("this member did not receive the log up to {index} in time") })
             }
         }
     }

@@ -25,7 +25,7 @@
 //! it: vote, last purged log id and last log id. This allows older segments to be deleted, and lets recovery detect
 //! missing or swapped segments.
 //!
-//! # Torn or damaged
+//! # Torn writes and corruption
 //!
 //! A group is the unit of group commit: one write and one fsync, shared by all pending changes. Groups are numbered
 //! consecutively across segments, and group *n + 1* is written only after the fsync of group *n* has returned. Recovery
@@ -87,21 +87,21 @@ use format::Mark;
 use state::{Shared, State};
 use writer::{Change, Done, Request, WriterThread};
 
-/// Sizes of the log. The defaults are meant for production.
+/// Size limits of the log. The defaults are suitable for production.
 #[derive(Debug, Clone)]
 pub(crate) struct LogOptions {
-    /// A segment with this many bytes is full, and a new one follows. At most 1 GiB.
+    /// The size at which the log rotates to a new segment. At most 1 GiB.
     pub(crate) segment_bytes: u64,
-    /// Segments grow by this many zeros at once. So most syncs write only data, and do not wait for the file system's
-    /// journal to record a new length.
+    /// Segments are preallocated with zeros in steps of this size, so that most fsyncs write only data and do not wait
+    /// for the file system journal to record a new length.
     ///
-    /// `fallocate` would leave extents that each write must convert. On an idle ext4, write and sync of 4 KiB took 205
-    /// µs with zeros, 240–320 µs with `fallocate` and 270–500 µs with neither; of 256 bytes 215, 165–200 and 240–260
-    /// µs.
+    /// `fallocate` would leave unwritten extents that each write must convert. On an idle ext4, writing and syncing 4
+    /// KiB took 205 µs with zeros, 240–320 µs with `fallocate` and 270–500 µs with neither. For 256 bytes, the times
+    /// were 215, 165–200 and 240–260 µs.
     pub(crate) allocate_bytes: u64,
     /// How many bytes of recent entries are kept in memory.
     pub(crate) cache_bytes: u64,
-    /// How many bytes of entries a replication task reads at once. A single entry may be larger.
+    /// How many bytes of entries a replication task reads per batch. A single entry may be larger.
     pub(crate) read_bytes: u64,
 }
 
@@ -114,7 +114,7 @@ impl Default for LogOptions {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct LogStats {
     pub(crate) segments: usize,
-    /// The used bytes of all segments.
+    /// The bytes in use across all segments.
     pub(crate) bytes: u64,
     /// The index of the first entry; `None` for a log without entries.
     pub(crate) first_index: Option<u64>,
@@ -189,13 +189,12 @@ impl LogStore {
         shared.lock().warm(newest);
         let dir = shared.storage().path("");
         let (requests, thread) = writer::spawn(shared, options, recovered.tail, recovered.last_group)
-            .map_err(LogError::io("start the thread that writes", dir))?;
+            .map_err(LogError::io("start the writer thread for", dir))?;
         let owner = Owner { requests, thread: Mutex::new(thread) };
         Ok(Self { applied: Arc::default(), owner: Arc::new(owner), reader })
     }
 
-    /// Writes all queued changes and ends the writer thread. After that, the log refuses changes, but can still be
-    /// read.
+    /// Flushes all queued changes and stops the writer thread. The log then rejects changes, but remains readable.
     pub(crate) async fn close(&self) {
         // Fails only if the writer thread has ended already.
         let _ = self.owner.requests.send(Request::Close).await;
@@ -205,22 +204,21 @@ impl LogStore {
         let _ = join.await;
     }
 
-    /// From now on, a purge waits until `applied`, the last index that the state machine has applied, includes the
-    /// entries.
+    /// Makes every later purge wait until `applied`, the state machine's last applied index, covers the purged entries.
     pub(crate) fn follow(&self, applied: watch::Receiver<u64>) {
         // Only the first call counts: the state machine of a log does not change.
         let _ = self.applied.set(applied);
     }
 
-    /// Waits until the state machine has applied the entries. A large snapshot on a slow disk takes long, and an error
-    /// here would stop the node.
+    /// Waits until the state machine has applied the entries. Installing a large snapshot on a slow disk takes a long
+    /// time, and an error here would stop the node.
     async fn wait_applied(&self, index: u64) -> Result<(), LogError> {
         let Some(applied) = self.applied.get() else { return Ok(()) };
         let mut applied = applied.clone();
         applied.wait_for(|applied| *applied >= index).await.map(drop).map_err(|_| LogError::Closed)
     }
 
-    /// The last vote on stable storage.
+    /// The last durable vote.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.shared().lock().vote()
     }
@@ -240,7 +238,7 @@ impl LogStore {
         self.shared().lock().stats()
     }
 
-    /// How long the syncs took since the log was opened.
+    /// A histogram of fsync latency since the log was opened.
     pub(crate) fn sync_times(&self) -> &RawHistogram {
         &self.shared().sync_times
     }
@@ -253,8 +251,8 @@ impl LogStore {
         self.reader.clone()
     }
 
-    /// Changes the state and queues the change, in the same order as all others. Returns the ticket of the change;
-    /// `None` if `make` finds nothing to change.
+    /// Updates the in-memory state and queues the change, in the same order as all other changes. Returns the change's
+    /// ticket, or `None` if `make` finds nothing to change.
     async fn queue(
         &self,
         make: impl FnOnce(&mut State) -> Result<Option<(Change, u64, Done)>, LogError>,
@@ -270,7 +268,7 @@ impl LogStore {
         Ok(Some(ticket))
     }
 
-    /// As [`queue`](Self::queue). The returned [`Durable`] waits until the change is durable.
+    /// Like [`queue`](Self::queue), but returns a [`Durable`] that waits until the change is durable.
     async fn queue_mark(
         &self,
         make: impl FnOnce(&mut State) -> Result<Option<(Mark, u64)>, LogError>,
@@ -294,7 +292,7 @@ impl LogStore {
         }
     }
 
-    /// Lets an empty log begin after `log_id`, the last log id of an existing state, and saves `vote`.
+    /// Makes an empty log start after `log_id`, the last log id of an existing state file, and saves `vote`.
     pub(crate) async fn begin_behind(&self, vote: Vote, log_id: LogId) -> Result<(), LogError> {
         self.change(|state| Ok(Some((Mark::Vote(vote), state.ticket())))).await?;
         self.change(|state| Ok(state.purge(log_id).map(|ticket| (Mark::Purge(log_id), ticket)))).await
@@ -313,12 +311,12 @@ impl LogStore {
         self.change(|state| Ok(Some((Mark::Truncate { since, last }, state.truncate(since, last))))).await
     }
 
-    /// The entries in `range` that the log has.
+    /// Returns the entries in `range` that are in the log.
     pub(crate) async fn entries(&self, range: Range<u64>) -> Result<Vec<Entry>, LogError> {
         self.reader.entries(range, u64::MAX).await
     }
 
-    /// The same up to `bytes_max` in total, but at least one.
+    /// Returns the entries in `range`, up to `bytes_max` in total, but at least one.
     pub(crate) async fn entries_within(&self, range: Range<u64>, bytes_max: u64) -> Result<Vec<Entry>, LogError> {
         self.reader.entries(range, bytes_max).await
     }

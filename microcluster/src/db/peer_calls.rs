@@ -52,7 +52,7 @@ impl Service {
     pub fn condemn(&self, reason: &str) {
         if let Err(error) = damage::condemn(&self.dir, self.node_id, reason) {
             // The member is rebuilt anyway, unless the daemon stops before.
-            tracing::error!(%error, "cannot record that the database is damaged");
+            tracing::error!(%error, "cannot record that the database is corrupt");
         }
         self.shared.damage.send_replace(Some(reason.to_owned()));
     }
@@ -81,7 +81,7 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
     } else if hello.to != service.node_id {
         Welcome::WrongNode { node_id: service.node_id }
     } else if let Err(reason) = service.consensus.generation.check(hello.recovery) {
-        tracing::debug!(reason, "a member of another era is sent away");
+        tracing::debug!(reason, "rejected a member of a different recovery generation");
         Welcome::WrongRecovery { recovery }
     } else {
         Welcome::Accepted { version: VERSION }
@@ -219,7 +219,7 @@ async fn run(service: &Service, caller: &Caller, followed: Option<&Mutex<Option<
             Reply::Condemned
         }
         Call::Campaign if service.shared.damage.borrow().is_some() => {
-            Reply::Failed("the state of this member is damaged".to_owned())
+            Reply::Failed("the state of this member is corrupt".to_owned())
         }
         Call::Campaign => {
             service.consensus.campaign().await;

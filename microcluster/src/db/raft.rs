@@ -37,5 +37,5 @@ pub use status::{RaftState, Status};
 use crate::db::entry::TypeConfig;
 
 type Raft = openraft::Raft<TypeConfig>;
-/// The entries of a leader, or its heartbeat.
+/// An AppendEntries request: the leader's entries, or a heartbeat.
 pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;

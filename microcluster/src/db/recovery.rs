@@ -40,7 +40,7 @@ pub(crate) enum OfflineError {
     State { dir: PathBuf, source: ApplyError },
     #[error("cannot copy the state in {}", .dir.display())]
     Copy { dir: PathBuf, source: SnapshotError },
-    #[error("the database in {} is damaged: {reason}", .dir.display())]
+    #[error("the database in {} is corrupt: {reason}", .dir.display())]
     Damaged { dir: PathBuf, reason: String },
 }
 
@@ -149,7 +149,7 @@ impl Draft {
     pub fn copy(from: &Path, node_id: NodeId, dir: &Path) -> Result<(Draft, Outline), OfflineError> {
         let log = open_log(from)?;
         let damaged = |reason| OfflineError::Damaged { dir: from.to_owned(), reason };
-        let condemned = damage::condemned(from, node_id).map_err(file_error("look for damage in", from))?;
+        let condemned = damage::condemned(from, node_id).map_err(file_error("check for corruption in", from))?;
         if let Some(reason) = condemned {
             return Err(damaged(reason));
         }
@@ -265,7 +265,7 @@ impl Draft {
         let log_id = LogId::from(recovery);
         let state_dir = dir.join("state");
         state_file::install(&state_dir, file.path(), log_id.index)
-            .map_err(file_error("put the state in place in", &state_dir))?;
+            .map_err(file_error("install the state file in", &state_dir))?;
         // In the term of the recovery, all members have voted for the member that made it.
         let leader_vote = Vote::new(log_id.leader_id.term, log_id.leader_id.node_id);
         let vote = vote.filter(|vote| vote.leader_id.term > leader_vote.leader_id.term).unwrap_or(leader_vote);

@@ -24,7 +24,7 @@ use crate::error::chain;
 #[non_exhaustive]
 pub enum OpenError {
     /// The database directory is not usable.
-    #[error("cannot use the database folder {dir}")]
+    #[error("cannot use the database directory {dir}")]
     Folder {
         /// The database directory.
         dir: PathBuf,
@@ -32,7 +32,7 @@ pub enum OpenError {
         source: std::io::Error,
     },
     /// The Raft log cannot be read.
-    #[error("cannot open the log in {dir}: {message}")]
+    #[error("cannot open the Raft log in {dir}: {message}")]
     Log {
         /// The database directory.
         dir: PathBuf,
@@ -40,7 +40,7 @@ pub enum OpenError {
         message: String,
     },
     /// The SQLite state file cannot be read.
-    #[error("cannot open the state in {dir}: {message}")]
+    #[error("cannot open the state file in {dir}: {message}")]
     State {
         /// The database directory.
         dir: PathBuf,
@@ -48,7 +48,7 @@ pub enum OpenError {
         message: String,
     },
     /// Database files are corrupt or missing. The member must be rebuilt from its peers.
-    #[error("the database in {dir} is damaged: {message}")]
+    #[error("the database in {dir} is corrupt: {message}")]
     Damaged {
         /// The database directory.
         dir: PathBuf,

@@ -36,9 +36,9 @@ pub(crate) struct RestoreFile {
 /// unknown outcome.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestoreError {
-    #[error("cannot read the file of the restore")]
+    #[error("cannot read the restore file")]
     File(#[from] io::Error),
-    #[error("too few members have the file of the restore: {reasons}")]
+    #[error("too few members received the restore file: {reasons}")]
     Members { reasons: String },
     #[error(transparent)]
     Database(#[from] Error),
@@ -87,10 +87,10 @@ impl Database {
     ) -> Result<Restored, RestoreError> {
         let path = file.path();
         if !self.has_version(Level::BOUNDED)
-            && !blocking("file of a restore", move || can_read_schema(&path).map_err(Error::from)).await??
+            && !blocking("restore file", move || can_read_schema(&path).map_err(Error::from)).await??
         {
-            let message = "the file has date functions in an index or a generated column, which members of an earlier \
-                version cannot read; upgrade all members, and restore it then";
+            let message = "the file uses date functions in an index or a generated column, which members of an \
+                 earlier version cannot read; upgrade all members, then retry the restore";
             return Err(Error::Refused { message: message.to_owned() }.into());
         }
         let (path, dir) = (file.path(), file.dir.clone());
@@ -99,7 +99,7 @@ impl Database {
             state_file::sync_dir(&dir)?;
             Ok(measured)
         };
-        let (size, digest) = blocking("file of a restore", measured).await??;
+        let (size, digest) = blocking("restore file", measured).await??;
         reached("restore prepared");
         let start = RestoreFileStart { file: file.id, size, digest };
         let without_file = self.send_to_all(&start, &file.path()).await?;
@@ -118,7 +118,7 @@ impl Database {
         };
         // The answer comes from the leader, and the caller looks for the replaced state on this member.
         if let Err(error) = self.applied(index, tokio::time::Instant::now() + OUTCOME_TIMEOUT).await {
-            tracing::warn!(%error, "the restore is done, but this member has not applied it yet");
+            tracing::warn!(%error, "the restore is committed, but this member has not applied it yet");
         }
         Ok(Restored { index, without_file })
     }

@@ -87,7 +87,7 @@ impl Database {
         let Some(QueryResult::Rows { columns, rows }) =
             self.batch(vec![Statement::with(sql, parameters)?]).await?.pop()
         else {
-            return Err(unfit(&"it has no RETURNING"));
+            return Err(unfit(&"it has no RETURNING clause"));
         };
         let read = |values: &Vec<Value>| T::deserialize(RowReader::Returned { names: &columns, values });
         rows.iter().map(read).collect::<Result<_, _>>().map_err(|error| unfit(&error))
@@ -138,17 +138,19 @@ impl de::Error for RowError {
     }
 
     fn missing_field(field: &'static str) -> Self {
-        RowError(format!("the query has no column {field:?}, which a field needs: add it, or name one with AS {field}"))
+        RowError(format!(
+            "the query has no column {field:?}, which a field requires: add it, or alias a column with AS {field}"
+        ))
     }
 
     fn duplicate_field(field: &'static str) -> Self {
-        RowError(format!("the query has two columns {field:?}: name one of them differently with AS"))
+        RowError(format!("the query has two columns named {field:?}: rename one of them with AS"))
     }
 }
 
 impl RowError {
     fn in_column(self, name: &str) -> Self {
-        RowError(format!("the column {name:?} does not fit: {}", self.0))
+        RowError(format!("the column {name:?} cannot be converted: {}", self.0))
     }
 }
 
@@ -192,7 +194,7 @@ impl<'a> RowReader<'a> {
     fn single(self) -> Result<Column<'a>, RowError> {
         match self.column_count() {
             1 => self.column(0),
-            count => Err(RowError(format!("the query has {count} columns, and the type takes one value"))),
+            count => Err(RowError(format!("the query has {count} columns, but the type expects a single value"))),
         }
     }
 }
@@ -229,7 +231,7 @@ impl<'de> de::Deserializer<'de> for RowReader<'_> {
     fn deserialize_tuple<V: Visitor<'de>>(self, count: usize, visitor: V) -> Result<V::Value, RowError> {
         match self.column_count() {
             columns if columns == count => self.deserialize_seq(visitor),
-            columns => Err(RowError(format!("the query has {columns} columns, and the type takes {count}"))),
+            columns => Err(RowError(format!("the query has {columns} columns, but the type expects {count}"))),
         }
     }
 
@@ -312,14 +314,14 @@ struct Column<'a> {
 impl<'a> Column<'a> {
     fn text(&self) -> Result<Option<&'a str>, RowError> {
         let ValueRef::Text(text) = self.value else { return Ok(None) };
-        std::str::from_utf8(text).map(Some).map_err(|e| RowError(format!("its text is not UTF-8: {e}")))
+        std::str::from_utf8(text).map(Some).map_err(|e| RowError(format!("invalid UTF-8: {e}")))
     }
 
     /// Reads a list, a map or a struct from JSON in the column.
     fn json<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
         let Some(text) = self.text()? else { return self.deserialize_any(visitor) };
         let json = serde_json::from_str::<serde_json::Value>(text).and_then(|json| json.deserialize_any(visitor));
-        json.map_err(|e| RowError(format!("its JSON: {e}")))
+        json.map_err(|e| RowError(format!("invalid JSON: {e}")))
     }
 }
 
@@ -470,20 +472,28 @@ mod tests {
     #[test]
     fn errors_name_the_column() {
         for (from, to, named) in [
-            ("8 AS cores", "800 AS cores", "column \"cores\" does not fit: invalid value: integer `800`"),
-            ("8 AS cores", "NULL AS cores", "column \"cores\" does not fit: invalid type"),
+            ("8 AS cores", "800 AS cores", "column \"cores\" cannot be converted: invalid value: integer `800`"),
+            ("8 AS cores", "NULL AS cores", "column \"cores\" cannot be converted: invalid type"),
             ("8 AS cores", "8 AS cpus", "no column \"cores\""),
-            ("8 AS cores", "8 AS cores, 9 AS cores", "two columns \"cores\""),
-            ("'down'", "'off'", "column \"status\" does not fit: unknown variant `off`, expected `up` or `down`"),
-            ("1 AS isV", "2 AS isV", "column \"isVirtual\" does not fit: invalid value: integer `2`, expected 0 or 1"),
-            ("[\"a\"]", "[1]", "column \"disks\" does not fit: its JSON: invalid type"),
-            ("[\"a\"]", "[", "column \"disks\" does not fit: its JSON: EOF"),
+            ("8 AS cores", "8 AS cores, 9 AS cores", "two columns named \"cores\""),
+            (
+                "'down'",
+                "'off'",
+                "column \"status\" cannot be converted: unknown variant `off`, expected `up` or `down`",
+            ),
+            (
+                "1 AS isV",
+                "2 AS isV",
+                "column \"isVirtual\" cannot be converted: invalid value: integer `2`, expected 0 or 1",
+            ),
+            ("[\"a\"]", "[1]", "column \"disks\" cannot be converted: invalid JSON: invalid type"),
+            ("[\"a\"]", "[", "column \"disks\" cannot be converted: invalid JSON: EOF"),
         ] {
             let error = read::<Host>(&HOST.replace(from, to)).unwrap_err().to_string();
             assert!(error.contains(named), "{error}");
         }
         let error = read::<(i64, i64)>("SELECT 1").unwrap_err().to_string();
-        assert!(error.contains("1 columns") && error.contains("takes 2"), "{error}");
+        assert!(error.contains("1 columns") && error.contains("expects 2"), "{error}");
         assert!(read::<i64>("SELECT 1, 2").unwrap_err().to_string().contains("2 columns"));
         assert!(read::<i64>("SELECT 'a' AS b").unwrap_err().to_string().contains("column \"b\""));
     }

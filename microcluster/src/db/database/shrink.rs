@@ -28,13 +28,13 @@ pub(crate) struct StateSize {
 pub(crate) enum ShrinkError {
     #[error(transparent)]
     Room(#[from] SnapshotError),
-    #[error("cannot copy the state")]
+    #[error("cannot copy the state file")]
     Copy(#[from] rusqlite::Error),
-    #[error("the copy of the state was given up")]
+    #[error("copying the state file was aborted")]
     GivenUp(#[from] CopyLost),
-    #[error("writes came faster than the copy could follow")]
+    #[error("writes arrived faster than the compacted copy could catch up")]
     Busy,
-    #[error("the copy cannot take the place of the state")]
+    #[error("cannot replace the state file with the compacted copy")]
     Writer(#[from] WriterError),
     #[error(transparent)]
     Database(#[from] Error),
@@ -52,7 +52,7 @@ impl Database {
             Ok(StateSize { bytes: bytes.cast_unsigned(), unused: unused.cast_unsigned() })
         };
         let sizes = self.query_row(Consistency::Local, sql, (), size).await?;
-        sizes.ok_or_else(|| Error::Fatal("the state file has no size".to_owned()))
+        sizes.ok_or_else(|| Error::Fatal("cannot determine the size of the state file".to_owned()))
     }
 
     /// Replaces this member's state file by a copy without the space of deleted rows.

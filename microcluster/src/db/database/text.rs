@@ -70,8 +70,8 @@ impl Database {
             return Ok(self.submit(Body::Parts { parts, is_piece }).await?.1);
         }
         if is_piece {
-            let message =
-                "the cluster takes texts in pieces once all members are upgraded; give it as one text of up to 16 MiB";
+            let message = "sending a script in chunks requires all members to be upgraded; send it as one request \
+                 of up to 16 MiB";
             return Err(Error::Refused { message: message.to_owned() });
         }
         self.batch(parts).await
@@ -143,7 +143,7 @@ impl Database {
                 })
             });
             if let Err(error) = dumped {
-                tracing::debug!(error = chain(&error), "a dump was given up");
+                tracing::debug!(error = chain(&error), "a dump was aborted");
                 // The reader may have stopped.
                 let _ = send(Err(error));
             }
@@ -160,8 +160,10 @@ fn without_end(sql: &str) -> Result<&str, Error> {
         None => Ok(sql),
         Some(at) => {
             let line = 1 + sql[..at].matches('\n').count();
-            let message =
-                format!("line {line}: the text contains a NUL, where SQL ends; write char(0) instead, or remove it");
+            let message = format!(
+                "line {line}: the text contains a NUL character, which would truncate the SQL; write char(0) \
+                     instead, or remove it"
+            );
             Err(Error::Sql { message })
         }
     }
@@ -248,7 +250,7 @@ fn parts(sql: &str, values: &[Value]) -> Result<Option<Vec<Statement>>, Error> {
             let given = values.len();
             Err(Error::Sql {
                 message: format!(
-                    "the {count} statements have {highest} parameters together, and {given} values were given"
+                    "the {count} statements have {highest} parameters in total, but {given} values were given"
                 ),
             })
         }

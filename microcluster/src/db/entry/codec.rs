@@ -39,10 +39,10 @@ pub(crate) enum CodecError {
     #[error("log entry has the unknown kind {found}")]
     UnknownKind { found: u8 },
     /// A blank entry with a payload, or bytes after a membership.
-    #[error("log entry has {count} bytes too many")]
+    #[error("log entry has {count} trailing bytes")]
     Trailing { count: usize },
     /// The payload of a membership entry cannot be decoded.
-    #[error("log entry holds no valid membership")]
+    #[error("log entry contains an invalid membership")]
     Membership(#[source] postcard::Error),
 }
 

@@ -30,7 +30,7 @@ pub enum Error {
     },
     /// The transaction must be retried. [`Database::transaction`](crate::db::Database::transaction) retries
     /// automatically, so its caller sees this error only during an upgrade from 0.1.2 or earlier.
-    #[error("the transaction conflicted with other writers {attempts} times and was given up")]
+    #[error("the transaction conflicted with other writers {attempts} times and was aborted")]
     Conflict {
         /// How many times the closure ran.
         attempts: u32,
@@ -95,7 +95,7 @@ pub enum Error {
         limit: u64,
     },
     /// The write was sent, but timed out without a response. It may or may not have been committed.
-    #[error("no answer within {waited:.1?}: the outcome of the write is not known")]
+    #[error("no response within {waited:.1?}: the outcome of the write is not known")]
     OutcomeUnknown {
         /// How long the caller waited.
         waited: Duration,
@@ -110,7 +110,7 @@ pub enum Error {
     #[error("the database failed: {0}")]
     Fatal(String),
     /// This member's state file is corrupt. The member will be rebuilt from its peers.
-    #[error("the state file of this member is damaged: {message}")]
+    #[error("the state file of this member is corrupt: {message}")]
     Damaged {
         /// SQLite's message.
         message: String,

@@ -12,17 +12,16 @@ use super::value::Value;
 /// [`params_from_iter`](rusqlite::params_from_iter). For named parameters, use [`Named`](crate::db::Named), or
 /// `rusqlite::named_params!` in a closure.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` does not fit the parameters of an SQL statement",
-    label = "give a tuple such as `(name,)`, an array, or `()` for no parameters",
-    note = "a tuple has at most eight values; for more, give a `Vec<db::Value>`, such as `vec![name.into(), at.into()]`",
-    note = "each value is a number, a text, a blob, an `Option` of one, or another type with rusqlite's `ToSql`; \
-        of an own type give such a part"
+    message = "`{Self}` cannot be used as the parameters of an SQL statement",
+    label = "pass a tuple such as `(name,)`, an array, or `()` for no parameters",
+    note = "a tuple holds at most eight values; for more, pass a `Vec<db::Value>`, such as `vec![a.into(), b.into()]`",
+    note = "each value must be a number, a string, a blob, an `Option` of one, or another `rusqlite::ToSql` type"
 )]
 pub trait Parameters {
-    /// The values in the order of the parameters of this statement.
+    /// Returns the values in the order of the parameters in `sql`.
     ///
     /// # Errors
-    /// If SQLite has no type for a value, or the names do not match the statement.
+    /// If a value cannot be converted to a SQLite type, or the names do not match the statement's parameters.
     fn into_values(self, sql: &str) -> Result<Vec<Value>, Error>;
 }
 

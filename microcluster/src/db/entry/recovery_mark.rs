@@ -27,7 +27,7 @@ impl fmt::Display for RecoveryMark {
 
 /// The text is not a recovery mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a recovery is written as four numbers with dashes between them")]
+#[error("a recovery generation must be four numbers separated by dashes")]
 pub(crate) struct NoRecovery;
 
 impl FromStr for RecoveryMark {

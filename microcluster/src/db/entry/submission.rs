@@ -36,10 +36,10 @@ pub(crate) enum SubmitError {
     #[error("the transaction conflicts with one sequenced before it")]
     Conflict,
     /// Too many requests wait.
-    #[error("too many requests wait for the leader")]
+    #[error("too many requests are waiting for the leader")]
     Busy,
     /// The leader stopped before it answered.
-    #[error("the leader stopped before it answered")]
+    #[error("the leader stopped before it responded")]
     Lost,
     /// The disk of the leader is full. Version 8040838 gets [`Answer::no_room_for_8040838`] instead.
     #[error("{NO_ROOM}")]

@@ -21,7 +21,7 @@ pub(crate) enum LogError {
         source: io::Error,
     },
     /// Data on stable storage is missing or changed.
-    #[error("the Raft log is damaged: {} at byte {offset}: {what}", file.display())]
+    #[error("the Raft log is corrupt: {} at byte {offset}: {what}", file.display())]
     Damaged { file: PathBuf, offset: u64, what: String },
     /// Another build wrote the file in another format.
     #[error(

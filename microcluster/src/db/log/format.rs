@@ -84,7 +84,7 @@ impl GroupEncoder {
 /// Checks the start of a segment.
 pub(super) fn check_prologue(segment: u64, file: &[u8]) -> Result<(), FormatError> {
     let Some(prologue) = file.first_chunk::<PROLOGUE_BYTES>() else {
-        return Err("the segment ends within its prologue".into());
+        return Err("the segment is truncated within its prologue".into());
     };
     let (content, crc) = prologue.split_at(PROLOGUE_BYTES - 4);
     if &content[..8] != PROLOGUE_MAGIC || crc != crc32c::crc32c(content).to_le_bytes() {
@@ -96,7 +96,7 @@ pub(super) fn check_prologue(segment: u64, file: &[u8]) -> Result<(), FormatErro
     }
     let stored = read_u64(content, 12);
     if stored != segment {
-        return Err(FormatError::Malformed(format!("the file is segment {stored} by its content")));
+        return Err(FormatError::Malformed(format!("the file's prologue identifies it as segment {stored}")));
     }
     Ok(())
 }

@@ -96,7 +96,7 @@ impl Stretch {
         let damaged = |what| LogError::Damaged { file: self.path.clone(), offset, what };
         match format::decode_entry_record(self.segment, offset, record) {
             Ok(entry) if entry.log_id.index == index => Ok(entry),
-            Ok(entry) => Err(damaged(format!("found entry {} in the place of entry {index}", entry.log_id.index))),
+            Ok(entry) => Err(damaged(format!("found entry {} instead of entry {index}", entry.log_id.index))),
             Err(FormatError::Malformed(what)) => Err(damaged(what)),
             Err(FormatError::UnknownVersion(found)) => {
                 Err(LogError::UnknownVersion { file: self.path.clone(), offset, found })

@@ -137,7 +137,7 @@ impl Scan<'_> {
             info!(
                 file = %self.storage.path(&name).display(),
                 offset = end,
-                "cutting a write that was interrupted before it was acknowledged"
+                "truncating a torn write that was never acknowledged"
             );
             // Later groups go here, and no part of the torn write may remain after them.
             allocated = end as u64;
@@ -184,7 +184,7 @@ impl Scan<'_> {
     fn group(&mut self, contents: &Contents<'_>, group: &Group<'_>, at: usize) -> Result<(), LogError> {
         let expected = self.recovered.last_group + 1;
         if group.number != expected {
-            let what = format!("group {} follows where group {expected} should", group.number);
+            let what = format!("found group {} instead of group {expected}", group.number);
             return Err(self.damaged(contents, at, what));
         }
         let starts_segment = at == format::PROLOGUE_BYTES;
@@ -196,7 +196,7 @@ impl Scan<'_> {
                 return Err(self.damaged(
                     contents,
                     offset,
-                    "a segment must begin with a summary, and have no other one".into(),
+                    "a segment must contain exactly one summary, as its first record".into(),
                 ));
             }
             first = false;
@@ -211,11 +211,11 @@ impl Scan<'_> {
             && !contents.oldest
             && summary != self.recovered.index.summary()
         {
-            let what = "the segment does not continue the one before".to_owned();
+            let what = "the segment does not continue the previous one".to_owned();
             return Err(self.damaged(contents, offset, what));
         }
         self.recovered.index.apply(record).map_err(|gap| {
-            let what = format!("entry {} follows where entry {} should", gap.found, gap.expected);
+            let what = format!("found entry {} instead of entry {}", gap.found, gap.expected);
             self.damaged(contents, offset, what)
         })
     }
@@ -255,7 +255,7 @@ impl Scan<'_> {
     fn lost_end(&self, first: &Group<'_>) -> LogError {
         let (segment, offset) = self.recovered.tail.as_ref().map_or((FIRST, 0), |tail| (tail.segment, tail.position));
         let last = self.recovered.last_group;
-        let what = format!("group {last} is the last here, and the next segment starts with group {}", first.number);
+        let what = format!("this segment ends with group {last}, but the next one starts with group {}", first.number);
         LogError::Damaged { file: self.storage.path(&segment_name(segment)), offset, what }
     }
 

@@ -64,7 +64,7 @@ impl WriterThread {
         if let Some(handle) = self.0.take()
             && handle.join().is_err()
         {
-            error!("the thread that writes the Raft log panicked");
+            error!("the Raft log writer thread panicked");
         }
     }
 }
@@ -287,7 +287,7 @@ impl Writer {
             return Arc::clone(reason);
         }
         let reason: Arc<str> = Arc::from(error.with_causes());
-        error!(error = %reason, "the Raft log cannot be written any more");
+        error!(error = %reason, "the Raft log is no longer writable");
         self.shared.lock().stop(Arc::clone(&reason));
         self.stopped = Some(Arc::clone(&reason));
         reason

@@ -23,7 +23,7 @@ const HOLD: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this member has applied log entry {} of term {}, and the leader's log has entry {} of term {}: one of them was \
-     restored from an older copy, such as a snapshot of its machine; what only this member has is left in \
+     restored from an older copy, such as a machine snapshot; data that only this member has is preserved in \
      database.damaged",
     .local.index, .local.leader_id.term, .leaders.index, .leaders.leader_id.term
 )]

@@ -27,7 +27,7 @@ pub(crate) async fn receive(service: &Service, start: Frame, frames: &mut Frames
     });
     let received = received.await?;
     if received != start.size || checksum != start.checksum {
-        return Ok(Reply::Failed(format!("the snapshot arrived damaged: {received} of {} bytes", start.size)));
+        return Ok(Reply::Failed(format!("the received snapshot is corrupt: {received} of {} bytes", start.size)));
     }
     let snapshot = Snapshot { meta: start.meta, snapshot: Box::new(SnapshotData::Incoming(incoming)) };
     Ok(service.consensus.install_snapshot(start.vote, snapshot).await)

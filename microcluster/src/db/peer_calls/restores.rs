@@ -23,14 +23,14 @@ pub(crate) async fn receive_file(service: &Service, start: Frame, frames: &mut F
     if let Err(error) = check_room(&dir, start.size) {
         return Ok(Reply::Failed(error.to_string()));
     }
-    tracing::info!(size = start.size, "receiving the file of a restore");
+    tracing::info!(size = start.size, "receiving a restore file");
     let (incoming, mut digest) = (IncomingSnapshot::create(&dir)?, Sha256::new());
     let received = receive(frames, incoming.path(), start.size, |chunk| digest.update(chunk)).await?;
     if received != start.size || *digest.finalize() != start.digest {
-        return Ok(Reply::Failed(format!("the file arrived damaged: {received} of {} bytes", start.size)));
+        return Ok(Reply::Failed(format!("the received file is corrupt: {received} of {} bytes", start.size)));
     }
     let path = restore::file_path(&dir, start.file);
-    blocking("file of a restore", move || {
+    blocking("restore file", move || {
         std::fs::rename(incoming.path(), path)?;
         state_file::sync_dir(&dir)
     })
@@ -45,7 +45,7 @@ pub(crate) async fn send_state(service: &Service, call: &Frame, writer: &mut Wri
     let mut buffer = Vec::with_capacity(CHUNK_BYTES + 64);
     let applied = *service.shared.applied.borrow();
     if applied < least {
-        let reply = Reply::Failed(format!("it has applied the log up to {applied} alone"));
+        let reply = Reply::Failed(format!("it has applied the log only up to {applied}"));
         message::put_frame(&mut buffer, kind::REPLY, call.number, &reply).map_err(io::Error::other)?;
         writer.write_all(&buffer).await?;
         return writer.flush().await;
@@ -57,7 +57,7 @@ pub(crate) async fn send_state(service: &Service, call: &Frame, writer: &mut Wri
         io::Result::Ok((StateStart { index: meta.last_log_id.map_or(0, |log_id| log_id.index), size, checksum }, file))
     };
     let (start, file) = blocking("copy of the state", copy).await.map_err(io::Error::other)??;
-    tracing::info!(size = start.size, index = start.index, "sending the state to a member that lacks a file");
+    tracing::info!(size = start.size, index = start.index, "sending the state to a member that lacks a restore file");
     message::put_frame(&mut buffer, kind::STATE, call.number, &start).map_err(io::Error::other)?;
     writer.write_all(&buffer).await?;
     let mut source = tokio::fs::File::open(file.path()).await?;

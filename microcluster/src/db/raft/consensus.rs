@@ -28,7 +28,7 @@ use crate::db::entry::{Command, Error, IncomingSnapshot, LogId, NodeId, Peer, Sn
 use crate::db::log::LogStore;
 use crate::db::state::{Shared, StateMachine};
 
-/// Raft on this member.
+/// This member's Raft node.
 pub(crate) struct Consensus {
     pub node_id: NodeId,
     /// The connections to the other members.
@@ -38,7 +38,7 @@ pub(crate) struct Consensus {
     pub held: log_retention::HeldEntries,
     pub leadership: Arc<Leadership>,
     pub read_index: ReadIndex,
-    /// Changes with the leader, the members and the quorum.
+    /// Updated when the leader, the membership or the quorum changes.
     pub status_watch: watch::Receiver<Status>,
     /// Held while a member has the write lock. Membership changes and leadership transfers queue for it, because they
     /// would roll that member's transaction back.
@@ -49,11 +49,11 @@ pub(crate) struct Consensus {
     log: LogStore,
     shared: Arc<Shared>,
     replication: Arc<DirectReplication>,
-    /// Holds entries back while this member cannot apply them fast enough.
+    /// Applies backpressure while the state machine cannot keep up with the log.
     backlog: Backlog,
 }
 
-/// What Raft starts with.
+/// The inputs for starting Raft.
 pub(crate) struct Start {
     pub node_id: NodeId,
     pub log: LogStore,
@@ -62,9 +62,9 @@ pub(crate) struct Start {
     pub timings: Timings,
 }
 
-/// Start and stop.
+/// Startup and shutdown.
 impl Consensus {
-    /// Starts Raft. Its tasks belong to `tasks`, and end with `cancelled`.
+    /// Starts Raft. Its tasks are tracked by `tasks`, and stop when `cancelled` fires.
     pub async fn start(start: Start, tasks: &TaskTracker, cancelled: &CancellationToken) -> Result<Consensus, String> {
         let Start { node_id, log, state_machine, connector, timings } = start;
         let shared = Arc::clone(state_machine.shared());
@@ -130,12 +130,12 @@ impl Consensus {
         Ok(consensus)
     }
 
-    /// Makes this node a cluster of one.
+    /// Bootstraps a cluster with this node as its only member.
     pub async fn initialise(&self, peer: Peer) -> Result<(), Error> {
         match self.raft.initialize(BTreeMap::from([(self.node_id, peer)])).await {
             Ok(()) => Ok(()),
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
-                Err(Error::Refused { message: "the database is initialised already".to_owned() })
+                Err(Error::Refused { message: "the database is already initialised".to_owned() })
             }
             Err(error) => Err(Error::Fatal(error.to_string())),
         }
@@ -143,15 +143,15 @@ impl Consensus {
 
     pub async fn shutdown(&self) {
         if let Err(error) = self.raft.shutdown().await {
-            tracing::error!(%error, "Raft's task panicked");
+            tracing::error!(%error, "the Raft task panicked");
         }
     }
 
-    /// Why Raft does not run any more.
+    /// Why Raft has stopped.
     pub fn stop_reason(&self) -> String {
         let metrics = self.raft.metrics();
         let state = &metrics.borrow().running_state;
-        state.as_ref().err().map_or_else(|| "Raft has ended".to_owned(), ToString::to_string)
+        state.as_ref().err().map_or_else(|| "Raft has stopped".to_owned(), ToString::to_string)
     }
 
     /// The task that sends heartbeats while openraft waits for the disk of this member.
@@ -166,7 +166,7 @@ impl Consensus {
     }
 }
 
-/// What this member asks of Raft.
+/// Local operations.
 impl Consensus {
     pub fn status(&self) -> Status {
         Status::from_metrics(&self.raft.metrics().borrow(), self.timings.quorum(), &self.leadership.contact)
@@ -176,7 +176,7 @@ impl Consensus {
         self.raft.metrics().borrow().current_term
     }
 
-    /// The last entry that each follower has on stable storage, while this member leads.
+    /// The index of the last durable entry on each follower, while this member is the leader.
     pub fn stored_by_followers(&self) -> BTreeMap<NodeId, u64> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
@@ -184,13 +184,13 @@ impl Consensus {
         followers.map(|(id, stored)| (*id, stored.map_or(0, |log_id| log_id.index))).collect()
     }
 
-    /// The vote of this member and the last committed entry. Waits for Raft's task; `None` if that has ended.
+    /// This member's vote and the last committed log id. Waits for the Raft task; `None` if it has stopped.
     pub async fn vote_and_committed(&self) -> Option<(Vote, Option<LogId>)> {
         self.raft.with_raft_state(|state| (*state.vote_ref(), state.committed)).await.ok()
     }
 
-    /// The term and the last index of the log, after all earlier proposals and before any later one. `None` without an
-    /// elected leader.
+    /// The term and the last log index, after all earlier proposals and before any later one. `None` if no leader is
+    /// elected.
     pub async fn term_and_last_index(&self) -> Option<(u64, u64)> {
         let log = self.log.clone();
         let position = self.raft.with_raft_state(move |state| (*state.vote_ref(), log.stats().last_index));
@@ -198,37 +198,38 @@ impl Consensus {
         vote.is_committed().then(|| (vote.leader_id.term, last_index.unwrap_or(0)))
     }
 
-    /// Appends an entry to the leader's log; `None` if Raft has ended.
+    /// Appends an entry to the leader's log; `None` if Raft has stopped.
     ///
-    /// The returned future has the index of the entry once it is applied. Its `None` leaves the outcome open: another
-    /// leader may have replaced the entry here, though it is in other logs and may still be committed.
+    /// The returned future resolves to the entry's index once it is applied, or to `None` if the outcome is unknown:
+    /// another leader may have overwritten the entry here, but it may survive in other logs and still be committed.
     pub async fn propose(&self, command: Command) -> Option<impl Future<Output = Option<u64>> + use<>> {
         let applied = self.raft.client_write_ff(command).await.ok()?;
         Some(async move { Some(applied.await.ok()?.ok()?.log_id.index) })
     }
 
-    /// Sets whether this member leaves the lead to other voters if possible.
+    /// Sets whether this member prefers other voters to become the leader.
     pub fn stand_back(&self, stands_back: bool) {
         self.elections.stand_back(stands_back);
     }
 
-    /// For tests that make openraft do what it would do later, or never.
+    /// For tests that force openraft to do something that it would otherwise do later, or never.
     #[cfg(test)]
     pub fn openraft(&self) -> &Raft {
         &self.raft
     }
 }
 
-/// What other members ask of Raft.
+/// Handlers for RPCs from other members.
 impl Consensus {
-    /// Notes a message of the leader with `vote` before Raft handles it, because Raft may be waiting for the disk.
+    /// Records contact from the leader with `vote` before Raft handles the message, as Raft may be waiting for the
+    /// disk.
     pub fn note_leader(&self, vote: Vote) {
         if self.log.vote().is_none_or(|stored| vote >= stored) {
             self.leadership.contact.note(vote);
         }
     }
 
-    /// The reply to the entries of a leader.
+    /// Handles an AppendEntries RPC.
     pub async fn append(&self, request: AppendRequest) -> Reply {
         let vote = request.vote;
         let reply = match self.backlog.append(&self.raft, &self.shared, request).await {
@@ -241,15 +242,15 @@ impl Consensus {
         reply
     }
 
-    /// A file for a snapshot that a leader sends.
+    /// Creates the file that receives a snapshot from the leader.
     pub async fn begin_snapshot(&self) -> std::io::Result<Arc<IncomingSnapshot>> {
         match *self.raft.begin_receiving_snapshot().await.map_err(std::io::Error::other)? {
             SnapshotData::Incoming(file) => Ok(file),
-            SnapshotData::Own(_) => Err(std::io::Error::other("no place to receive a snapshot")),
+            SnapshotData::Own(_) => Err(std::io::Error::other("cannot create a file to receive the snapshot")),
         }
     }
 
-    /// The reply to the whole snapshot of the leader with `vote`.
+    /// Installs a fully received snapshot from the leader with `vote`.
     pub async fn install_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Reply {
         match self.raft.install_full_snapshot(vote, snapshot).await {
             Ok(response) => Reply::Snapshot(response.vote),
@@ -257,33 +258,33 @@ impl Consensus {
         }
     }
 
-    /// The reply to a candidate.
+    /// Handles a RequestVote RPC.
     pub async fn vote(&self, request: VoteRequest<NodeId>) -> Reply {
         self.elections.vote(request).await.map_or_else(|error| Reply::Failed(error.to_string()), Reply::Vote)
     }
 
-    /// Whether this member would vote for a candidate whose log ends with `last`.
+    /// PreVote: whether this member would vote for a candidate whose last log id is `last`.
     pub fn would_vote(&self, last: Option<LogId>) -> bool {
         self.elections.would_vote(last)
     }
 
-    /// Becomes a candidate, because the leader hands over to this member.
+    /// Starts an election because the leader is transferring leadership to this member.
     pub async fn campaign(&self) {
         self.elections.campaign().await;
     }
 
-    /// Starts an election in this member's turn, because the connection of the leader with `vote` has ended.
+    /// Starts an election in this member's turn, because the connection from the leader with `vote` has closed.
     pub async fn succeed(&self, vote: Vote) {
         self.elections.succeed(vote).await;
     }
 
-    /// While the guard lives, another member waits for an answer, so followers get the commit index at once.
+    /// While the guard lives, another member is waiting for a response, so followers get the commit index immediately.
     pub fn open_call(&self) -> OpenCall {
         self.replication.open_call()
     }
 }
 
-/// Lets the state machine get the state of another member, if it lacks the file of a restore.
+/// Lets the state machine fetch another member's state if it lacks a restore file.
 fn fetch_from_others(state_machine: &StateMachine, node_id: NodeId, peers: Arc<Peers>, cancelled: CancellationToken) {
     state_machine.fetch_with(Box::new(move |mut nodes, least, dir| {
         nodes.remove(&node_id);

@@ -132,7 +132,7 @@ impl Elections {
             () = sleep_until(turn.into()) => {}
         }
         if self.leadership.contact.last() == Some(last) {
-            tracing::info!(?leader, "the leader's connection has ended and its lease is over");
+            tracing::info!(?leader, "the leader's connection closed and its lease has expired");
             self.try_election().await;
         }
     }
@@ -239,7 +239,7 @@ impl Elections {
         }
         let nobody = VoteRequest::new(Vote::new(candidacy.leader_id.term, NOBODY), last);
         if let Err(error) = self.raft.vote(nobody).await {
-            tracing::debug!(%error, "this member could not step back from an election");
+            tracing::debug!(%error, "this member could not withdraw from an election");
         }
     }
 

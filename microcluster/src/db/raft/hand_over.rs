@@ -47,7 +47,7 @@ impl Consensus {
         }
         let no_successor = |detail: &str| Error::NoQuorum { detail: detail.to_owned() };
         if status.voters.iter().eq([&status.node_id]) {
-            return Err(no_successor("there is no other voter to lead"));
+            return Err(no_successor("there is no other voter to transfer leadership to"));
         }
         let raft = &self.raft;
         // Lets a short transaction commit first, and keeps new ones from starting.
@@ -75,7 +75,7 @@ impl Consensus {
                 if status.is_leader()
                     && let Err(error) = self.peers.call(id, &peer.address, Call::Campaign).await
                 {
-                    tracing::debug!(%error, "the successor could not be asked");
+                    tracing::debug!(%error, "cannot ask the successor to start an election");
                 }
                 let other_leads = |status: &Status| status.leader.is_some_and(|leader| leader != status.node_id);
                 changes.wait_for(other_leads).await.map(|_| ())

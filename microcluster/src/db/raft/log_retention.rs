@@ -107,20 +107,17 @@ async fn shorten(raft: &Raft, log: &LogStore, transfers: &SnapshotTransfers, hel
         return;
     }
     if let Err(error) = purge(raft, purge_upto).await {
-        tracing::warn!(%error, bytes = stats.bytes, "the log could not be shortened");
+        tracing::warn!(%error, bytes = stats.bytes, "cannot compact the Raft log");
     }
 }
 
 async fn purge(raft: &Raft, upto: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     raft.trigger().snapshot().await?;
     raft.wait(Some(SYNC_TIMEOUT))
-        .metrics(
-            |metrics| metrics.snapshot.is_some_and(|log_id| log_id.index >= upto),
-            "the state is on stable storage",
-        )
+        .metrics(|metrics| metrics.snapshot.is_some_and(|log_id| log_id.index >= upto), "synced the state file")
         .await?;
     raft.trigger().purge_log(upto).await?;
-    tracing::debug!(upto, "shortened the log");
+    tracing::debug!(upto, "compacted the Raft log");
     Ok(())
 }
 

@@ -117,7 +117,7 @@ impl Consensus {
             }
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::InProgress(_),
-            )))) => Err(Error::Busy { detail: "another change of the members is under way" }),
+            )))) => Err(Error::Busy { detail: "another membership change is in progress" }),
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
                 Err(Error::Refused { message: error.to_string() })
             }

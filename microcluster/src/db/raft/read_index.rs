@@ -171,7 +171,7 @@ impl Quorum {
             match confirmations.next().await {
                 Some((id, Ok(Reply::Confirmed(true)))) => _ = confirmed.insert(id),
                 Some((peer, refused)) => {
-                    tracing::debug!(peer, ?refused, "a voter does not confirm that this member leads")
+                    tracing::debug!(peer, ?refused, "a voter did not confirm this member's leadership")
                 }
                 None => return Err(SubmitError::NoQuorum),
             }

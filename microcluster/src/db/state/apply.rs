@@ -46,9 +46,9 @@ pub(crate) enum ApplyError {
     Entry { index: u64, source: DecodeError },
     #[error("cannot decode the log position in the state file")]
     Bookkeeping(#[from] postcard::Error),
-    #[error("this member does not have the file of the restore at log entry {index}")]
+    #[error("this member does not have the restore file for log entry {index}")]
     LacksFile { index: u64 },
-    #[error("cannot copy the file of a restore")]
+    #[error("cannot copy the restore file")]
     Copy(#[source] std::io::Error),
     #[error("the daemon panicked over a request: {message}")]
     Panicked { message: String },
@@ -64,7 +64,7 @@ struct Decoded<'a> {
     execution: Option<Execution>,
 }
 
-/// A request's place in the log.
+/// A request's position in the log.
 #[derive(Clone, Copy)]
 struct Place {
     log_id: LogId,
@@ -80,10 +80,10 @@ pub(crate) struct Applier {
     sessions: Sessions,
     position: Position,
     has_deferred_keys: bool,
-    /// The request that has rolled back the transaction of its group, and its failure.
+    /// The request that rolled back its group's transaction, and its failure.
     group_ended_by: Option<(RequestId, Failure)>,
     is_reopened: bool,
-    /// The last request has changed the rules to those that only a newly opened connection can have.
+    /// The last request switched to rules that require a new connection.
     needs_reopening: bool,
     /// The open transaction with the entry that this member has proposed.
     pending: Option<Pending>,
@@ -125,12 +125,12 @@ impl Applier {
         self.executor.engine()
     }
 
-    /// As [`Applier::connection`], to set hooks.
+    /// Like [`Applier::connection`], for installing hooks.
     pub fn connection_mut(&mut self) -> &mut Connection {
         self.executor.engine_mut()
     }
 
-    /// Whether there is another connection since the last call, without the hooks of the earlier one.
+    /// Whether the connection was reopened since the last call, which drops its hooks.
     pub fn take_reopened(&mut self) -> bool {
         std::mem::take(&mut self.is_reopened)
     }
@@ -257,7 +257,7 @@ impl Applier {
         Ok(Some(outcome))
     }
 
-    /// Runs the statements of a request in the open transaction.
+    /// Executes a request's statements in the open transaction.
     fn run(
         &self,
         request: &Request,
@@ -270,7 +270,7 @@ impl Applier {
         Ok(ran.map(|results| if place.is_in_group() { Vec::new() } else { results }))
     }
 
-    /// Records the position after an entry whose requests are done.
+    /// Records the log position after all requests of an entry are applied.
     fn advance(&mut self, entry: &Entry) -> Result<(), ApplyError> {
         let position = self.position_after(std::iter::once(entry));
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
@@ -280,9 +280,9 @@ impl Applier {
         Ok(())
     }
 
-    /// Called after each request, in its transaction. If the request changed the schema or the planner's statistics, or
-    /// tried to, all connections read them again. Otherwise SQLite would keep old details, also of changes that were
-    /// rolled back. Then members that started at different times could choose different query plans, and get rows in
+    /// Called after each request, in its transaction. If the request changed the schema or the planner statistics, or
+    /// tried to, all connections reload them. Otherwise SQLite would keep stale details, even from changes that were
+    /// rolled back, and members that started at different times could choose different query plans and return rows in
     /// different orders.
     fn reload_changed_schema(&mut self) -> Result<(), ApplyError> {
         if self.executor.take_schema_changed() {
@@ -313,7 +313,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Rolls back the transaction, and opens the file with another connection, which knows nothing of the last one.
+    /// Rolls back the transaction, and reopens the file with a new connection that shares no state with the old one.
     fn reopen(&mut self) -> Result<(), ApplyError> {
         if self.executor.is_in_transaction() {
             // Before, because the new connection waits for the lock. An error may be the very reason for this call.
@@ -353,8 +353,8 @@ fn has_deferred_keys(connection: &Connection) -> rusqlite::Result<bool> {
 }
 
 impl Place {
-    /// Whether the request ran on a state that it does not follow in the log: in another term, or after a transaction
-    /// that has failed.
+    /// Whether the request was executed on a state other than the one that precedes it in the log: in another term, or
+    /// after a transaction that failed.
     fn conflicts(self, request: &Request) -> bool {
         self.follows_failure || request.only_in_term.is_some_and(|only| only != self.log_id.leader_id.term)
     }
@@ -387,7 +387,7 @@ impl Decoded<'_> {
         Ok(Decoded { entry, requests: batch.requests, execution: Execution::of(command) })
     }
 
-    /// The place of the first request.
+    /// The position of the first request.
     fn start(&self) -> Place {
         Place { log_id: self.entry.log_id, execution: self.execution, follows_failure: false }
     }

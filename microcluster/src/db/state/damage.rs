@@ -28,16 +28,18 @@ impl Standing {
         let index = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index);
         let applied = index(self.applied);
         if self.vote.is_none() {
-            return Err("the log holds no vote, so it is not the one this member had".to_owned());
+            return Err("the Raft log contains no vote, so it is not this member's original log".to_owned());
         }
         if applied < index(self.purged) {
             let purged = index(self.purged);
-            return Err(format!("the state ends at log entry {applied}, and the log begins behind entry {purged}"));
+            return Err(format!(
+                "the state file ends at log entry {applied}, but the log begins behind entry {purged}"
+            ));
         }
         // A crash may come after the installation of a snapshot, but before the purge of the log.
         if index(self.last) < applied && applied != self.snapshot {
             let last = index(self.last);
-            return Err(format!("the log ends at entry {last}, and entry {applied} was applied already"));
+            return Err(format!("the log ends at entry {last}, but entry {applied} was applied already"));
         }
         Ok(())
     }

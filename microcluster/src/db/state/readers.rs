@@ -184,7 +184,7 @@ impl Readers {
                 self.damage.send_replace(Some(error.to_string()));
                 return;
             }
-            Err(error) => return tracing::error!(%error, "the state file may be damaged, and cannot be checked"),
+            Err(error) => return tracing::error!(%error, "the state file may be corrupt, and cannot be checked"),
         };
         let (interrupt, damage) = (connection.get_interrupt_handle(), self.damage.clone());
         let check = move || {
@@ -194,7 +194,7 @@ impl Readers {
         };
         match std::thread::Builder::new().name("sqlite-check".to_owned()).spawn(check) {
             Ok(thread) => *checking = Some((thread, interrupt)),
-            Err(error) => tracing::error!(%error, "the state file may be damaged, and cannot be checked"),
+            Err(error) => tracing::error!(%error, "the state file may be corrupt, and cannot be checked"),
         }
     }
 
@@ -301,7 +301,7 @@ impl Drop for Readers {
         // A shutdown does not wait for the check of a large file.
         interrupt.interrupt();
         if thread.join().is_err() {
-            tracing::error!("the check of the state file panicked");
+            tracing::error!("the integrity check of the state file panicked");
         }
     }
 }

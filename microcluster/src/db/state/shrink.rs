@@ -20,9 +20,9 @@ const ENTRIES_MAX: u64 = 64;
 /// Why the copy did not take the place of the state.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CopyLost {
-    #[error("the log does not have all entries since the copy any more")]
+    #[error("the log no longer has all entries since the copy was made")]
     Purged,
-    #[error("the tables were restored meanwhile")]
+    #[error("the tables were restored in the meantime")]
     Restored,
     #[error(transparent)]
     Apply(#[from] ApplyError),

@@ -23,8 +23,7 @@ pub(crate) fn current(dir: &Path) -> io::Result<PathBuf> {
     for entry in fs::read_dir(dir)? {
         let name = entry?.file_name();
         if name.to_str().is_some_and(is_state) {
-            let what =
-                format!("the file {POINTER}, which says which state file is in force, is missing beside {name:?}");
+            let what = format!("the file {POINTER}, which names the active state file, is missing next to {name:?}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
     }

@@ -70,7 +70,7 @@ impl StateMachine {
     /// after it.
     async fn replace_state(&self, mut entries: Vec<Entry>) -> Result<Vec<Entry>, WriterError> {
         let least = entries.first().map_or(0, |entry| entry.log_id.index);
-        tracing::warn!(least, "this member lacks the file of a restore, and gets the state of another member");
+        tracing::warn!(least, "this member lacks a restore file; fetching the state from another member");
         let position = self.writer.position().await?;
         let nodes = position.membership.nodes().map(|(id, peer)| (*id, peer.clone())).collect();
         let fetch = self.fetch.get().ok_or(WriterError::Ended)?;

@@ -72,7 +72,7 @@ impl Shared {
         match self.readers.with(VERSION_READ_TIMEOUT, |reader| Ok(super::level(reader.connection())?.internal)) {
             Ok(stored) => self.known_version.fetch_max(stored, Ordering::Relaxed).max(stored) >= version,
             Err(error) => {
-                tracing::debug!(%error, "the version of the cluster's own tables cannot be read now");
+                tracing::debug!(%error, "cannot read the internal schema version at the moment");
                 false
             }
         }
@@ -98,11 +98,11 @@ pub(crate) enum WriterError {
     #[error("cannot replace or sync the state file")]
     Io(#[from] io::Error),
     /// The state is at the entry before these.
-    #[error("this member does not have the file of a restore")]
+    #[error("this member does not have the restore file")]
     LacksFile { rest: Vec<Entry> },
     #[error(transparent)]
     CopyLost(#[from] CopyLost),
-    #[error("the writer thread has ended")]
+    #[error("the writer thread has stopped")]
     Ended,
 }
 
@@ -233,7 +233,7 @@ impl Writer {
     /// empty.
     pub async fn close(&self) {
         if let Err(error) = self.ask(|done| Job::Close { done }).await {
-            tracing::debug!(%error, "the state file was closed already");
+            tracing::debug!(%error, "the state file is already closed");
         }
     }
 
@@ -369,7 +369,7 @@ impl State {
         if replaces {
             self.install(&file, index)?;
             self.reached("restore in place");
-            tracing::info!(index, "the product's tables were restored");
+            tracing::info!(index, "the application's tables were restored");
         } else {
             self.shared.applied.send_replace(index);
             self.shared.tables.advance(index, self.applier.take_written());

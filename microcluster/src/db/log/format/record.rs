@@ -117,10 +117,10 @@ pub(super) fn encode_mark_record(mark: &Mark, segment: u64, base: u64, out: &mut
 /// Checks and decodes one entry record read from `offset` of a segment.
 pub(crate) fn decode_entry_record(segment: u64, offset: u64, record: Bytes) -> Result<Entry, FormatError> {
     let Some(header) = record.first_chunk::<RECORD_HEADER_BYTES>() else {
-        return Err("the entry's record is cut".into());
+        return Err("the entry's record is truncated".into());
     };
     if read_u32(header, 4) != crc_at(segment, offset, &record[8..]) {
-        return Err("the entry's checksum is wrong".into());
+        return Err("the entry's checksum does not match".into());
     }
     if header[8] != RECORD_VERSION {
         return Err(FormatError::UnknownVersion(header[8].into()));

@@ -262,5 +262,5 @@ async fn a_read_finds_damage_in_an_open_log() {
     let name = &disk.names()[0];
     disk.flip(name, 300);
     let error = openraft::RaftLogReader::try_get_log_entries(&mut log.clone(), 0..10).await.unwrap_err();
-    assert!(error.to_string().contains("the Raft log is damaged: 00000000000000000001.log at byte"), "{error}");
+    assert!(error.to_string().contains("the Raft log is corrupt: 00000000000000000001.log at byte"), "{error}");
 }

@@ -46,7 +46,7 @@ struct State {
 pub(crate) enum BacklogError {
     #[error(transparent)]
     Raft(Box<RaftError<NodeId>>),
-    #[error("this member has applied nothing of its log for {STUCK_MAX:?}, or its disk is full")]
+    #[error("this member has applied no log entries for {STUCK_MAX:?}, or its disk is full")]
     Stuck,
 }
 

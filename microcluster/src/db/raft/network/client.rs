@@ -37,10 +37,10 @@ pub(crate) enum CallError {
     #[error("the connection to the member at {address} broke: {reason}")]
     Broken { address: String, reason: Arc<str> },
     /// The peer sends nothing. It may have run the call.
-    #[error("the member at {address} does not answer")]
+    #[error("the member at {address} is not responding")]
     Silent { address: String },
     /// The call was not sent, because too many calls wait for the peer.
-    #[error("too many calls wait for the member at {address}")]
+    #[error("too many calls are waiting for the member at {address}")]
     Full { address: String },
 }
 

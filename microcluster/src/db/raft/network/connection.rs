@@ -84,7 +84,7 @@ impl Connection {
                 Ok((frames, writer)) => {
                     silence.note_message();
                     if std::mem::take(&mut is_lost) {
-                        tracing::warn!(peer = id, %address, "this member is reached again");
+                        tracing::warn!(peer = id, %address, "the peer is reachable again");
                     }
                     tracing::debug!(peer = id, %address, is_bulk, "connected");
                     let reason = self.converse(frames, writer, first, &mut calls, &progress).await;
@@ -93,7 +93,7 @@ impl Connection {
                 Err(error) => {
                     // Logged once, not with each retry.
                     if !*is_bulk && !std::mem::replace(&mut is_lost, true) {
-                        tracing::warn!(peer = id, %address, %error, "this member cannot be reached");
+                        tracing::warn!(peer = id, %address, %error, "the peer is unreachable");
                     }
                     // The calls that were queued meanwhile fail too, instead of waiting for a second attempt.
                     let (reason, found) = (error.to_string().into(), AtAddress::of(&error));
@@ -348,21 +348,21 @@ async fn connect(
         match next_frame(&mut frames).await?.decode().map_err(io::Error::other)? {
             Welcome::Accepted { .. } => Ok((frames, writer)),
             Welcome::WrongVersion { version } => Err(io::Error::other(format!(
-                "it speaks version {version} of the member protocol, this member version {VERSION}: \
-                 upgrade the older one"
+                "it uses version {version} of the member protocol, but this member uses version {VERSION}: upgrade \
+                 the older one"
             ))),
             Welcome::WrongRecovery { recovery: other } => {
                 let reason = generation
                     .check(other)
                     .err()
-                    .unwrap_or_else(|| "it has the database of another recovery".to_owned());
+                    .unwrap_or_else(|| "its database belongs to another recovery generation".to_owned());
                 Err(io::Error::other(OtherRecovery(reason)))
             }
             Welcome::WrongNode { node_id } => Err(io::Error::other(OtherNode { found: node_id, wanted: id })),
         }
     };
     tokio::time::timeout(CONNECT_TIMEOUT, greeted).await.unwrap_or_else(|_| {
-        Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {CONNECT_TIMEOUT:?}")))
+        Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {CONNECT_TIMEOUT:?}")))
     })
 }
 
@@ -371,7 +371,7 @@ pub(crate) async fn next_frame(frames: &mut Frames) -> io::Result<Frame> {
     match frames.next().await {
         Some(Ok(bytes)) => Frame::parse(bytes.freeze()).map_err(io::Error::other),
         Some(Err(error)) => Err(error),
-        None => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the other side closed the connection")),
+        None => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the peer closed the connection")),
     }
 }
 

@@ -98,19 +98,18 @@ fn compare(local: Option<RecoveryMark>, other: Option<RecoveryMark>) -> Result<(
         return Ok(());
     }
     if local.term > other.term {
-        let reason = "it has the database of before the cluster was recovered, and needs the archive \
-                      recovery_db.tar.gz; if it still has a quorum the recovery was a mistake, and this member is the \
-                      one to join anew";
+        let reason = "its database predates the cluster's recovery, so it needs the archive recovery_db.tar.gz; if \
+             it still has a quorum, the recovery was a mistake, and this member must rejoin instead";
         return Err(Difference { reason, is_own: false });
     }
     let reason = if local.term < other.term {
-        "another member was recovered from the loss of the quorum, and this one has the database of before. If this \
-         one still has a quorum the recovery was a mistake: remove the other member here, empty its state directory, \
-         and have it join anew. If not, stop this one, copy recovery_db.tar.gz from the member that the cluster was \
-         recovered on into its state directory, and start it again"
+        "another member was recovered from quorum loss, and this member's database predates that recovery. If this \
+         member still has a quorum, the recovery was a mistake: remove the other member here, empty its state \
+         directory, and join it again. Otherwise stop this member, copy recovery_db.tar.gz from the member on which \
+         the cluster was recovered into this member's state directory, and start it again"
     } else {
-        "the cluster was recovered more than once, each time without the other: stop both members, choose one, copy \
-         its recovery_db.tar.gz into the state directory of the other, and start them again"
+        "the cluster was recovered more than once, independently: stop both members, choose one, copy its \
+         recovery_db.tar.gz into the state directory of the other, and start them again"
     };
     Err(Difference { reason, is_own: true })
 }
@@ -132,8 +131,8 @@ mod tests {
             let found = compare(own, other);
             assert!(found.as_ref().is_err_and(|d| d.is_own == is_own && d.reason.contains(hint)), "{hint}: {found:?}");
         };
-        refused(before, after, true, "stop this one, copy recovery_db.tar.gz from the member");
-        refused(after, before, false, "it has the database of before");
+        refused(before, after, true, "stop this member, copy recovery_db.tar.gz from the member");
+        refused(after, before, false, "its database predates");
         refused(after, mark(5, 2), true, "more than once");
     }
 }

@@ -45,7 +45,7 @@ pub(crate) async fn fetch_state(
         for (id, peer) in nodes {
             match fetch_from(peers, *id, &peer.address, least, &dir).await {
                 Ok(fetched) => return fetched,
-                Err(error) => tracing::warn!(member = %peer, %error, "cannot get the state of a member"),
+                Err(error) => tracing::warn!(member = %peer, %error, "cannot fetch the state from a member"),
             }
         }
         tokio::time::sleep(PAUSE).await;
@@ -74,7 +74,7 @@ async fn fetch_from(
     let note = |chunk: &[u8]| checksum = crc32c::crc32c_append(checksum, chunk);
     let received = receive_file(&mut frames, incoming.path(), start.size, note).await?;
     if received != start.size || checksum != start.checksum {
-        return Err(io::Error::other(format!("the state arrived damaged: {received} of {} bytes", start.size)));
+        return Err(io::Error::other(format!("the received state is corrupt: {received} of {} bytes", start.size)));
     }
     Ok((start.index, incoming))
 }

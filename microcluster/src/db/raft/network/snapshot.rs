@@ -37,9 +37,9 @@ pub(crate) struct SnapshotTransfer(SnapshotTransfers);
 pub(crate) enum SendError {
     #[error("{0}")]
     Unreachable(io::Error),
-    #[error("it did not arrive: {0}")]
+    #[error("the transfer failed: {0}")]
     Broken(io::Error),
-    #[error("the member refused it: {0}")]
+    #[error("the member rejected it: {0}")]
     Refused(String),
 }
 
@@ -98,7 +98,7 @@ pub(crate) async fn send(
         // Dropping the copy removes the rest of it, and so does the next start.
         let _ = removing
             .unwrap_or_else(|lost| Err(io::Error::other(lost)))
-            .inspect_err(|error| tracing::debug!(%error, "the copy of a snapshot was not removed in steps"));
+            .inspect_err(|error| tracing::debug!(%error, "cannot delete the snapshot copy incrementally"));
     }
     match sent.map_err(SendError::Broken)? {
         Reply::Snapshot(vote) => {

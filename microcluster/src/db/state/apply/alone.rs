@@ -146,7 +146,7 @@ impl Applier {
             ApplyError::Sqlite(error) if !is_of_machine(error) => error.to_string(),
             _ => return Err(error),
         };
-        tracing::warn!(error = %chain(&error), "a request failed on a new connection, too: it changes nothing");
+        tracing::warn!(error = %chain(&error), "a request also failed on a new connection; it has no effect");
         Ok(Failure::Sql { message: cut(message) })
     }
 

@@ -34,7 +34,7 @@ impl KeptView {
         if self.reads.fetch_add(1, Ordering::Relaxed) == READS_MIN
             && let Err(error) = self.begin(take)
         {
-            tracing::debug!(%error, "no view of the state is kept for reads");
+            tracing::debug!(%error, "cannot keep a read transaction open between reads");
         }
     }
 

@@ -64,7 +64,7 @@ pub(crate) async fn watch_room(dir: &Path, room: &watch::Sender<DiskRoom>, mut a
                     room.send_replace(now);
                 }
             }
-            Err(error) => tracing::warn!(%error, "cannot look for free space on the disk of the database"),
+            Err(error) => tracing::warn!(%error, "cannot determine the free space on the database disk"),
         }
         tokio::time::sleep(INTERVAL).await;
         if *room.borrow() == DiskRoom::Enough {
@@ -79,13 +79,14 @@ pub(crate) async fn watch_room(dir: &Path, room: &watch::Sender<DiskRoom>, mut a
 fn say(dir: &Path, now: DiskRoom, free: u64) {
     let disk = dir.display();
     match now {
-        DiskRoom::Enough => tracing::info!(%disk, free, "the disk has room again; this member takes writes"),
+        DiskRoom::Enough => tracing::info!(%disk, free, "the disk has free space again; this member accepts writes"),
         DiskRoom::Reserve => tracing::error!(
             %disk, free,
-            "the disk is full but for a reserve: this member takes no writes of clients except DELETE and DROP; make room"
+            "the disk is full except for its reserve: this member rejects client writes other than DELETE and DROP; \
+             free up disk space"
         ),
         DiskRoom::None => {
-            tracing::error!(%disk, free, "the disk is full: this member takes no log entries until there is room");
+            tracing::error!(%disk, free, "the disk is full: this member accepts no log entries until space is freed");
         }
     }
 }

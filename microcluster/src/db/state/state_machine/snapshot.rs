@@ -26,10 +26,11 @@ pub(crate) enum SnapshotError {
     Sqlite(#[from] rusqlite::Error),
     #[error("cannot read the log position of the state")]
     Position(#[from] ApplyError),
-    #[error("cannot write the snapshot's file")]
+    #[error("cannot write the snapshot file")]
     Io(#[from] io::Error),
     #[error(
-        "no room for a copy of the state: it needs {needed} bytes beside a reserve of 64 MiB, and the disk has {free} free"
+        "not enough disk space for a copy of the state: it needs {needed} bytes plus a reserve of 64 MiB, and the \
+         disk has {free} free"
     )]
     NoRoom { needed: u64, free: u64 },
 }
