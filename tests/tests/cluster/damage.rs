@@ -29,7 +29,7 @@ const DAMAGES: &[Damage] = &[
     (
         "the name of the state file is missing",
         |database| fs::remove_file(database.join("state/current")).unwrap(),
-        "is missing beside",
+        "is missing next to",
     ),
 ];
 
@@ -120,7 +120,7 @@ async fn a_single_member_with_damaged_files_does_not_start() {
     flip_log_bit(&member.dir().join("database"));
     let before = fs::read(file(&log, ".log")).unwrap();
     let log_text = member.fail_to_start().await;
-    assert!(log_text.contains("the Raft log is damaged"), "{log_text}");
+    assert!(log_text.contains("the Raft log is corrupt"), "{log_text}");
     assert_eq!(fs::read(file(&log, ".log")).unwrap(), before);
 }
 
