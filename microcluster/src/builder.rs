@@ -347,8 +347,11 @@ mod tests {
         for (twice, named) in [
             (builder().schema(["CREATE TABLE b (x)"]), "Builder::schema was called twice"),
             (builder().api_extensions(["b"]), "Builder::api_extensions was called twice"),
-            (builder().serves_schema_since(2), "Builder::serves_schema_since(2) names more than the 1 schema updates"),
-            (builder().module(Module::new("m").serves_schema_since(1)), "0 schema updates of the module m"),
+            (
+                builder().serves_schema_since(2),
+                "Builder::serves_schema_since(2) names more than the 1 schema migrations",
+            ),
+            (builder().module(Module::new("m").serves_schema_since(1)), "0 schema migrations of the module m"),
         ] {
             let refused = twice.start().await.map(|_| ()).unwrap_err().to_string();
             assert!(refused.contains(named), "{refused}");

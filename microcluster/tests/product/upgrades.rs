@@ -410,7 +410,7 @@ async fn a_failed_update_changes_nothing_and_can_be_replaced() {
     for member in &members {
         eventually(&format!("{} names the reason", member.name), async || {
             let (_, message) = refused(member.client().ready().await);
-            message.contains("already exists") && message.contains("go back to the version before")
+            message.contains("already exists") && message.contains("roll back to the previous version")
         })
         .await;
         // The product waits. SQL does not, because it may mend the reason.

@@ -368,7 +368,7 @@ async fn the_pre_init_address_makes_way_for_the_cluster_address() {
         daemon.bootstrap().await;
         let shown = daemon.shown_certificate().await.unwrap();
         assert_eq!(shown, Fingerprint::of_pem(&daemon.read("cluster.crt")).unwrap());
-        assert!(!daemon.log().contains("the pre-init address is not served"), "{}", daemon.log());
+        assert!(!daemon.log().contains("cannot serve the pre-init address"), "{}", daemon.log());
     }
 }
 

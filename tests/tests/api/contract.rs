@@ -47,7 +47,7 @@ async fn a_joining_go_daemon_is_refused_as_another_program() {
     let joins = |exchange: &&Exchange| exchange.is("member-to-member: POST /core/internal/cluster#200");
     let recorded = recorded("recorded-exchanges.jsonl");
     let message = recorded.iter().find(joins).unwrap().sent_by_a_go_daemon(&cluster).await.error(409);
-    assert!(message.contains("another program") && !message.contains("the same version"), "{message}");
+    assert!(message.contains("a different implementation") && !message.contains("the same version"), "{message}");
     assert_eq!(cluster.members[0].member_names().await.unwrap(), ["c1"]);
 }
 

@@ -111,7 +111,7 @@ async fn answers_and_log_lines_have_the_same_request_id() {
             eventually("the refusal is in the log", async || {
                 let log = daemon.log();
                 let lines: Vec<_> = log.lines().filter(|line| line.contains(&id)).map(str::to_owned).collect();
-                let refusal = lines.iter().find(|line| line.contains("a request was refused"));
+                let refusal = lines.iter().find(|line| line.contains("request rejected"));
                 match refusal {
                     Some(line) if line.contains(path) && line.contains(&who) => Ok(()),
                     _ => Err(format!("{request} by {caller:?}, {id}: {lines:?}")),
@@ -138,7 +138,7 @@ async fn log_lines_name_their_request_at_each_log_level() {
     let who = format!("process {}", std::process::id());
     let begun = logged(&cluster.members[0], ["bootstrapped a cluster", "/core/control"]).await;
     assert!(begun.contains(&who), "{begun}");
-    let asked = logged(&cluster.members[0], ["asked to change", "/core/control/tokens"]).await;
+    let asked = logged(&cluster.members[0], ["control socket request to change", "/core/control/tokens"]).await;
     assert!(asked.contains(&who), "{asked}");
     // Raft runs beyond the request that started it, so its lines must not name that request.
     for member in &cluster.members {

@@ -75,7 +75,7 @@ async fn files_with_other_encodings_and_line_ends_are_loaded() {
     assert_eq!(rows, [[json!("x"), json!(2)], [json!("é"), json!(2)]]);
     for (input, named) in [
         (&b"INSERT INTO n VALUES (1);\n.mode csv\nINSERT INTO n VALUES (2);\n"[..], "line 2: .mode"),
-        (b"INSERT INTO n VALUES (1);\nINSERT INTO n VALUES ('\xe9');\n", "line 2: the text is not UTF-8"),
+        (b"INSERT INTO n VALUES (1);\nINSERT INTO n VALUES ('\xe9');\n", "line 2: the input is not UTF-8"),
         (b"INSERT INTO n VALUES (1);\nINSERT INTO n VALUES ('\0');\n", "line 2: a NUL byte"),
     ] {
         let said = load(daemon, input).await.failed();
@@ -148,7 +148,7 @@ async fn a_file_that_is_no_sql_is_named() {
     let daemon = cluster.any();
     for (input, named) in [
         (&b"SQLite format 3\0\x10\0"[..], "microctl restore"),
-        (b"\x1f\x8b\x08\0\0", "unpack it"),
+        (b"\x1f\x8b\x08\0\0", "decompress it"),
         (b"SET statement_timeout = 0;\nSET client_encoding = 'UTF8';\n", "PostgreSQL"),
         (b"id,name\n1,one\n", "--import"),
         (b"SELECT\xc2\xa01", "a no-break space"),

@@ -61,7 +61,7 @@ async fn each_invalid_token_is_refused_with_the_reason() {
     let text = good.expose();
     for (token, named) in [
         (Secret::new("###"), "base64"),
-        (Secret::new(&text[..text.len() / 2 - 1]), "token is damaged"),
+        (Secret::new(&text[..text.len() / 2 - 1]), "token is corrupt"),
         (Secret::new(STANDARD.encode("no json")), "JSON"),
         (Secret::new(STANDARD.encode("{}")), "secret"),
         (with(&|content| content["secret"] = json!("00")), "64"),
@@ -73,7 +73,7 @@ async fn each_invalid_token_is_refused_with_the_reason() {
     }
 
     // The cluster does not know this secret.
-    refused(&joiner, &with(&|content| content["secret"] = json!("ab".repeat(32))), 404, "not known").await;
+    refused(&joiner, &with(&|content| content["secret"] = json!("ab".repeat(32))), 404, "unknown join token").await;
     // With the fingerprint of another cluster the joiner must not send its secret.
     let foreign = with(&|content| content["fingerprint"] = json!("cd".repeat(32)));
     refused(&joiner, &foreign, 403, &first.address().to_string()).await;
@@ -84,7 +84,7 @@ async fn each_invalid_token_is_refused_with_the_reason() {
     let other_cluster = TestCluster::start(1).await;
     let foreign = other_cluster.members[0].token(&name("new")).await;
     let mixed = with(&|own| own["secret"] = content(&foreign)["secret"].take());
-    refused(&joiner, &mixed, 404, "not known").await;
+    refused(&joiner, &mixed, 404, "unknown join token").await;
 
     joiner.rename("another");
     refused(&joiner, &good, 403, "new").await;
@@ -141,7 +141,7 @@ async fn only_valid_tokens_and_members_reserve_a_name() {
     let listed = client.tokens().await.unwrap();
     assert_eq!(listed.iter().map(|token| token.name.as_str()).collect::<Vec<_>>(), ["c3"]);
     let joiner = Daemon::start("c3").await;
-    refused(&joiner, &expired, 404, "not known").await;
+    refused(&joiner, &expired, 404, "unknown join token").await;
     joiner.join(&good).await.unwrap();
     for member in ["c1", "c2", "c3"] {
         let taken = add(member, None).await.unwrap_err();

@@ -139,7 +139,7 @@ async fn microctl_controls_a_remote_cluster() {
     // The user may remove itself, and gets an answer.
     remote(&["--remote", "prod", "users", "remove", "alice"]).await.done();
     let message = remote(&["--remote", "prod", "cluster", "list"]).await.failed();
-    assert!(message.contains("no user"), "{message}");
+    assert!(message.contains("no member or user"), "{message}");
     remote(&["remote", "remove", "prod"]).await.done();
     assert_eq!(remote(&["remote", "list", "-f", "csv"]).await.done(), "");
 }

@@ -36,7 +36,7 @@ async fn a_backup_is_restored_here_and_in_a_new_cluster() {
     assert_eq!(taken.stderr, "");
     taken.done();
     let again = microctl(other, &back_up).await;
-    assert!(again.stderr.contains("has replaced the earlier"), "{again:?}");
+    assert!(again.stderr.contains("overwrote the existing"), "{again:?}");
     again.done();
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "no part of it is left");
@@ -73,7 +73,7 @@ async fn a_backup_is_restored_here_and_in_a_new_cluster() {
     let address = new.address().to_string();
     let init = ["init", "n1", &address, "--bootstrap", "--restore", file, "--keep", "users,members"];
     let refused = microctl(&new, &init).await.failed();
-    assert!(refused.contains("the cluster of this backup still runs"), "{refused}");
+    assert!(refused.contains("the source cluster of this backup is still running"), "{refused}");
     new.is_uninitialised().await.unwrap();
     let joins = microctl(&new, &[&init[..], &["--beside"]].concat()).await.done();
     let joins: Vec<&str> = joins.lines().collect();
@@ -107,7 +107,7 @@ async fn an_sqlite_file_and_its_dump_are_restored() {
     assert_eq!(notes(daemon).await, ["b"]);
     drop(old);
     let failed = microctl(daemon, &["restore", text(folder.path())]).await.failed();
-    assert!(failed.contains("is a folder"), "{failed}");
+    assert!(failed.contains("is a directory"), "{failed}");
     let failed = microctl_with(daemon, &["restore", "-"], "").await.failed();
     assert!(failed.contains("empty"), "{failed}");
 }
@@ -154,7 +154,8 @@ async fn the_status_tells_of_backups_that_fail() {
     daemon.bootstrap().await;
     eventually("the status says why", async || {
         let status = microctl(&daemon, &["status", "--check"]).await;
-        let is_told = status.code == Some(1) && status.stdout.contains("The backups of c1 fail: cannot use the folder");
+        let is_told =
+            status.code == Some(1) && status.stdout.contains("Backups on c1 are failing: cannot use the folder");
         if is_told { Ok(()) } else { Err(format!("{status:?}")) }
     })
     .await;

@@ -183,7 +183,7 @@ async fn no_operation_waits_for_an_unreachable_member() {
         let client = setup.client(setup.other);
         let refused = client.remove_cluster_member(&silent, false);
         let refused = after.note("removal of the unreachable member", refused).await.unwrap_err();
-        assert!(refused.to_string().contains("does not answer"), "{refused}");
+        assert!(refused.to_string().contains("does not respond"), "{refused}");
         let found = client.verify_database().await.unwrap();
         let is_unknown = found.members.iter().any(|m| m.name == silent.as_str() && m.verdict == Verdict::Unknown);
         assert!(is_unknown, "{found:?}");

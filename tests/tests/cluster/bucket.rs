@@ -207,7 +207,7 @@ async fn faults_of_the_server_hold_no_write_and_are_told() {
     assert_eq!(status(daemon).await.error, None, "the write was done before the request timed out");
     site.s3.store().writes_left = Some(0);
     site.s3.store().hangs = false;
-    problem(daemon, "The backups to S3 fail: S3 refuses to write s3://backups/production/log/").await;
+    problem(daemon, "Backups to S3 are failing: S3 refuses to write s3://backups/production/log/").await;
     assert!(daemon.client().metrics().await.unwrap().contains("microcluster_bucket_failed 1"));
     site.s3.store().writes_left = None;
     shipped(daemon, Timestamp::now()).await;

@@ -81,7 +81,7 @@ async fn a_wrong_clock_is_logged_once_and_reported_until_it_is_right() {
     restart(&mut cluster.members[wrong], 0).await;
     wait_for_clocks(&cluster, |clocks| clocks == [None; 3]).await;
     let is_logged = |text: &str| cluster.members.iter().any(|member| member.log().contains(text));
-    let right = format!("the clock of {name} is right again");
+    let right = format!("the clock of {name} is correct again");
     eventually("the leader logs that the clock is right", async || {
         is_logged(&right).then_some(()).ok_or("no member has logged it")
     })
@@ -114,7 +114,7 @@ async fn wrong_clocks_delete_nothing_and_date_nothing() {
         .await;
         let until_agreed = async || {
             let log = daemon.log();
-            log.contains("the cluster's time counts").then_some(()).ok_or("it has not compared the clocks")
+            log.contains("using the cluster time").then_some(()).ok_or("it has not compared the clocks")
         };
         eventually("the member corrects its time", until_agreed).await;
     }

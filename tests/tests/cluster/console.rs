@@ -222,7 +222,7 @@ async fn the_console_goes_on_through_other_members() {
         let is_dead =
             |news: &Value| news["cluster"]["members"][0]["status"] == "UNREACHABLE" && news["error"].is_null();
         console.shows("c1 is dead", is_dead).await;
-        let has_event = |news: &Value| news["events"].to_string().contains("c1 does not answer");
+        let has_event = |news: &Value| news["events"].to_string().contains("c1 is unresponsive");
         console.shows("the event of its death", has_event).await;
         eventually("a write from the page", async || {
             let write = json!({"text": "CREATE TABLE IF NOT EXISTS t (a)", "may_write": true});

@@ -55,10 +55,10 @@ async fn members_with_full_disks_leave_the_writes_to_the_one_with_room() {
     })
     .await;
     for name in [full.name(), also_full.name()] {
-        until_said(other, &format!("- The disk of {name} is full, so it takes no writes.")).await;
+        until_said(other, &format!("- The disk of {name} is full, so it cannot accept writes.")).await;
     }
     let status = microctl(other, &["status"]).await.done();
-    assert!(status.starts_with("The cluster works, but"), "{status}");
+    assert!(status.starts_with("The cluster is available but"), "{status}");
     let refused = full.try_sql(INSERT).await.unwrap_err();
     assert!(matches!(refused, Error::Status { code: 507, .. }), "{refused}");
     other.sql(INSERT).await;
@@ -67,7 +67,7 @@ async fn members_with_full_disks_leave_the_writes_to_the_one_with_room() {
     [full, also_full].iter().for_each(|daemon| set_free(daemon, None));
     eventually("the member takes writes again", async || full.try_sql(INSERT).await).await;
     assert_eq!(other.sql("SELECT a FROM t").await, [[json!(1)]]);
-    until_forgotten(other, "takes no writes").await;
+    until_forgotten(other, "cannot accept writes").await;
 }
 
 /// A library whose syncs do not end while a file exists.
@@ -121,9 +121,9 @@ async fn a_stand_by_takes_the_vote_of_a_voter_whose_disk_hangs() {
         if is_replaced { Ok(()) } else { Err(format!("{members:?}")) }
     })
     .await;
-    until_said(leader, &format!("{hung} answers, but its disk stores nothing.")).await;
+    until_said(leader, &format!("{hung} is reachable, but its disk is unresponsive.")).await;
     fs::remove_file(format!("{}{}", switch.display(), &hung.as_str()[1..])).unwrap();
-    until_forgotten(leader, "its disk stores nothing").await;
+    until_forgotten(leader, "its disk is unresponsive").await;
 }
 
 /// The leader reaches both followers, so the cluster has a quorum, but no majority can store a log entry.
@@ -137,13 +137,13 @@ async fn a_cluster_without_room_names_the_full_disks() {
     full.iter().for_each(|daemon| set_free(daemon, Some("1")));
     let names = format!("{}, {}", full[0].name(), full[1].name());
     let asked = &cluster.members[leader];
-    until_said(asked, &format!("- Too few disks have room. Make room on those of: {names}")).await;
+    until_said(asked, &format!("- Too many disks are full. Free disk space on: {names}")).await;
     let status = microctl(asked, &["status", "--check"]).await;
     assert_eq!(status.code, Some(1), "{status:?}");
     assert!(!status.stdout.contains("is full"), "each disk is named once: {status:?}");
-    assert!(status.stdout.starts_with("The cluster has no room, so it takes no writes:"), "{status:?}");
+    assert!(status.stdout.starts_with("The cluster is out of disk space and cannot accept writes:"), "{status:?}");
 
     full.iter().for_each(|daemon| set_free(daemon, None));
     eventually("the cluster takes writes again", async || asked.try_sql(INSERT).await).await;
-    until_forgotten(asked, "Too few disks").await;
+    until_forgotten(asked, "Too many disks").await;
 }

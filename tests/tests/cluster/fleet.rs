@@ -146,16 +146,16 @@ async fn refusals_say_why() {
     // The image was made from a machine that had registered.
     fs::copy(one.dir().join("machine.json"), twin.dir().join("machine.json")).unwrap();
     twin.spawn();
-    says(&one, "another machine registers with the same key").await;
+    says(&one, "another machine is registering with the same key").await;
     twin.kill();
     let fingerprint = waits.fingerprint.to_string();
     microctl(&fleet.first, &["cluster", "refuse", &fingerprint[..6]]).await.done();
-    says(&one, "this machine was refused").await;
+    says(&one, "this machine was rejected").await;
     assert_eq!(microctl(&fleet.first, &["cluster", "waiting", "--format", "csv"]).await.done(), "");
     // Another ticket keeps the key of the tickets, so the machine still gets an answer.
     fleet.ticket(TicketRequest::new("rack-b".parse().unwrap())).await;
     microctl(&fleet.first, &["tickets", "revoke", "rack-a"]).await.done();
-    says(&one, "the ticket is not known here").await;
+    says(&one, "unknown ticket").await;
     assert_eq!(fleet.registrations().await, []);
     one.is_uninitialised().await.unwrap();
 }

@@ -98,9 +98,9 @@ async fn a_token_gives_the_rights_of_its_groups_until_it_ends() {
     let of_stranger = site.partner.issuer().token(json!({"iss": "https://stranger.example"}));
     for (token, reason) in [
         (&expired, "has expired"),
-        (&other_audience, "another audience"),
-        (&of_other_issuer, "not signed by a present key"),
-        (&of_stranger, "no issuer that this member trusts"),
+        (&other_audience, "audience is not"),
+        (&of_other_issuer, "not signed by a current key"),
+        (&of_stranger, "does not trust the token's issuer"),
         (&format!("{}.{claims}.", URL_SAFE_NO_PAD.encode(r#"{"alg":"none"}"#)), "must be signed"),
     ] {
         let error = send(daemon, "GET /core/1.0/users", token).await.error(401);
@@ -176,7 +176,7 @@ async fn keys_change_and_an_issuer_that_is_down_stops_no_other_user() {
     let third = token_of_next_key();
     assert_eq!(status(daemon, &third).await, 503);
     let problems = microctl(daemon, &["status"]).await.stdout;
-    assert!(problems.contains("The users of the issuer corp cannot sign in anew") && !problems.contains("partner"));
+    assert!(problems.contains("New sign-ins with the issuer corp are failing") && !problems.contains("partner"));
     assert!(daemon.client().metrics().await.unwrap().contains("microcluster_issuer_failed{issuer=\"corp\"} 1"));
     site.corp.issuer().is_down = false;
     assert_eq!(status(daemon, &third).await, 200);
@@ -201,7 +201,7 @@ async fn microctl_signs_in_and_renews_its_token() {
     let back = redirect.headers()["location"].to_str().unwrap();
     assert_eq!(browse(&format!("{back}0")).await.status(), 400, "another state");
     assert_eq!(browse(back).await.status(), 200);
-    assert!(lines.next_line().await.unwrap().unwrap().starts_with("you are corp:alice@example.com, in admins"));
+    assert!(lines.next_line().await.unwrap().unwrap().starts_with("signed in as corp:alice@example.com, in admins"));
     assert!(adding.wait().await.unwrap().success());
 
     let list = async || finished(&mut site.microctl(&["--remote", "prod", "users", "list"])).await;

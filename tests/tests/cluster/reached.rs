@@ -56,7 +56,7 @@ async fn an_unreachable_joiner_is_refused_at_once_with_the_reason() {
     for (address, reason) in [
         (address_free(), "refused"),
         (silent_address, "timed out"),
-        (other.members[0].address(), "another server answers there"),
+        (other.members[0].address(), "another server, which is not a microcluster daemon, is listening there"),
     ] {
         joiner.moved(address);
         let begun = Instant::now();
@@ -162,7 +162,7 @@ async fn a_member_is_told_that_the_others_cannot_reach_it() {
         .await;
     };
     until_said(daemon, &format!("cannot reach this member at {}", daemon.address())).await;
-    until_said(other, &format!("{} reaches this member, but does not answer", daemon.name())).await;
+    until_said(other, &format!("{} can reach this member but is unreachable", daemon.name())).await;
     let status = microctl(daemon, &["status"]).await.done();
     assert!(names.iter().all(|name| status.contains(name)), "{status}");
     assert!(daemon.log().contains("readdress"), "the log has the way out");

@@ -56,9 +56,9 @@ async fn the_last_of_three_members_continues_alone() {
     let mut writers = Writers::start(&cluster, 3).await;
     writers.advance(30).await;
     let beside = microctl(&cluster.members[0], &["cluster", "edit"]).await.failed();
-    assert!(beside.contains("runs; stop it first"), "{beside}");
+    assert!(beside.contains("is running; stop it first"), "{beside}");
     let listed = microctl(&cluster.members[0], &["cluster", "list", "--local", "-f", "csv"]).await;
-    assert!(listed.stderr.contains("The log on this disk ends in term"), "{listed:?}");
+    assert!(listed.stderr.contains("The last log entry on this disk is in term"), "{listed:?}");
     assert_eq!(listed.done().lines().count(), 3, "the members on disk");
     cluster.members.iter_mut().for_each(Daemon::kill);
 
@@ -68,10 +68,10 @@ async fn the_last_of_three_members_continues_alone() {
     let lost: Vec<String> = cluster.members.iter().map(|member| member.name().to_string()).collect();
     cluster.members.iter_mut().for_each(Daemon::wipe);
     for (input, hint) in [
-        (String::new(), "the list of members is empty"),
-        ("[{]".to_owned(), "not a list of members"),
+        (String::new(), "the member list is empty"),
+        ("[{]".to_owned(), "invalid member list"),
         (voters(&survivor, &[]).await, "there is no voter"),
-        ("- {id: 1, name: c1, address: '127.0.0.1:1', role: leader}".to_owned(), "\"leader\" is no role"),
+        ("- {id: 1, name: c1, address: '127.0.0.1:1', role: leader}".to_owned(), "\"leader\" is not a role"),
         ("- {id: 9, name: c9, address: '127.0.0.1:1', role: voter}".to_owned(), "no member named c9"),
     ] {
         let said = microctl_with(&survivor, &["cluster", "edit"], &input).await.failed();
@@ -84,7 +84,9 @@ async fn the_last_of_three_members_continues_alone() {
     }
     let members = voters(&survivor, &[&name]).await;
     let report = microctl_with(&survivor, &["cluster", "edit"], &members).await.done();
-    for what in [&format!("recovered on {name}"), "db_backup.", ARCHIVE, "spare, was voter", &lost[0], &lost[1]] {
+    for what in
+        [&format!("Recovered the cluster on {name}"), "db_backup.", ARCHIVE, "spare, was voter", &lost[0], &lost[1]]
+    {
         assert!(report.contains(what), "{what} is not in {report}");
     }
     survivor.start_again().await;
@@ -125,13 +127,13 @@ async fn another_member_continues_from_the_archive() {
     assert_eq!(cluster.members[1].sql("SELECT a FROM t ORDER BY a").await, [[json!(1)], [json!(2)]]);
     assert_eq!(files(&cluster.members[1], ARCHIVE), [""; 0], "the archive is still there");
     assert_eq!(files(&cluster.members[1], "db_backup.").len(), 1);
-    assert!(cluster.members[1].log().contains("took the database that the cluster was recovered with"));
+    assert!(cluster.members[1].log().contains("imported the recovered database"));
 
     // A second copy of the archive must not undo later writes.
     bring_archive(&cluster.members[0], &cluster.members[1]);
     cluster.members[1].kill();
     cluster.members[1].start_again().await;
-    assert!(cluster.members[1].log().contains("this archive was taken before"));
+    assert!(cluster.members[1].log().contains("this archive was already imported"));
     cluster.any().sql("INSERT INTO t VALUES (3)").await;
     cluster.all_same(2).await;
 
@@ -163,7 +165,7 @@ async fn another_member_continues_from_the_archive() {
     eventually("the member is rebuilt without the archive", async || {
         let log = cluster.members[1].log();
         let is_logged =
-            log.contains("the archive is not taken, and left aside") && log.contains("this member was rebuilt");
+            log.contains("the archive is set aside and not imported") && log.contains("this member was rebuilt");
         is_logged.then_some(()).ok_or(log)
     })
     .await;
@@ -270,12 +272,12 @@ async fn a_wrong_archive_is_refused() {
     let member = &mut cluster.members[1];
     let before = App::new(member.dir()).local_members().await.unwrap();
     for (content, hint) in [
-        (&b"no archive"[..], "it is damaged or not complete"),
-        (&[], "it is damaged or not complete"),
-        (&archive[..archive.len() / 2], "it is damaged or not complete"),
-        (&archive[..archive.len() - 3], "it is damaged or not complete"),
-        (&flipped, "it is damaged or not complete"),
-        (&foreign, "has another certificate"),
+        (&b"no archive"[..], "it is corrupt or incomplete"),
+        (&[], "it is corrupt or incomplete"),
+        (&archive[..archive.len() / 2], "it is corrupt or incomplete"),
+        (&archive[..archive.len() - 3], "it is corrupt or incomplete"),
+        (&flipped, "it is corrupt or incomplete"),
+        (&foreign, "has a different certificate"),
     ] {
         fs::write(member.dir().join(ARCHIVE), content).unwrap();
         let log = member.fail_to_start().await;
@@ -285,7 +287,7 @@ async fn a_wrong_archive_is_refused() {
         assert_eq!(files(member, "db_backup").len(), 0);
     }
     fs::write(free.dir().join(ARCHIVE), &archive).unwrap();
-    assert!(free.fail_to_start().await.contains("this daemon is no member"));
+    assert!(free.fail_to_start().await.contains("this daemon is not a member"));
     // The archive of a cluster that has no member with this name.
     let stranger = &mut other.members[0];
     fs::write(stranger.dir().join(ARCHIVE), &archive).unwrap();
@@ -400,7 +402,7 @@ async fn running_members_ignore_a_member_that_was_recovered_by_mistake() {
         microctl(&apart, &["cluster", "remove", name, "--force"]).await.done();
     }
     eventually("the log says why the others were not told", async || {
-        let logged = apart.log().matches("is not told to forget its cluster").count();
+        let logged = apart.log().matches("not resetting a removed member").count();
         (logged == 2).then_some(()).ok_or_else(|| apart.log())
     })
     .await;

@@ -140,7 +140,7 @@ async fn a_daemon_without_its_address_names_the_commands_that_help() {
     fs::write(daemon.dir().join("daemon.yaml"), config).unwrap();
     let said = daemon.fail_to_start().await;
     for expected in
-        ["does not have the address 192.0.2.1 any more", "cluster readdress", "reset`", daemon.dir().to_str().unwrap()]
+        ["no longer has the address 192.0.2.1", "cluster readdress", "reset`", daemon.dir().to_str().unwrap()]
     {
         assert!(said.contains(expected), "{said}");
     }
@@ -186,7 +186,7 @@ async fn a_reset_keeps_the_data_and_can_be_undone() {
     let kept = daemon.dir().join("database.removed");
     assert!(said.contains(kept.to_str().unwrap()), "{said}");
     daemon.is_uninitialised().await.unwrap();
-    assert!(microctl(&daemon, &["reset"]).await.done().contains("belongs to no cluster"), "a second reset fails");
+    assert!(microctl(&daemon, &["reset"]).await.done().contains("is not in a cluster"), "a second reset fails");
     // The operator has reset the wrong member and restores its data.
     assert_eq!(daemon.stop().await.code(), Some(0));
     fs::rename(&kept, daemon.dir().join("database")).unwrap();
@@ -266,7 +266,7 @@ async fn a_recovery_on_a_full_disk_leaves_no_files_behind() {
     let refused: Vec<_> = tries.iter().filter(|line| !is_done(line)).collect();
     assert!(refused.len() >= 3, "{said}");
     for line in refused {
-        assert!(line.contains("the disk has no room for this") && line.ends_with("left:"), "{line}");
+        assert!(line.contains("not enough disk space, and nothing was changed") && line.ends_with("left:"), "{line}");
     }
 }
 

@@ -190,9 +190,7 @@ async fn the_number_of_voters_is_set_at_the_bootstrap() {
         let what = format!("{} logs that its flag has no effect", member.name());
         eventually(&what, async || {
             let log = member.log();
-            log.contains("--voters 5 of this daemon has no effect: the setting of the cluster is 1")
-                .then_some(())
-                .ok_or(log)
+            log.contains("--voters 5 of this daemon has no effect: the cluster setting is 1").then_some(()).ok_or(log)
         })
         .await;
     }
@@ -215,7 +213,7 @@ async fn the_number_of_voters_is_a_setting_of_the_cluster() {
     wait_voters(&cluster, &["c1"]).await;
     eventually("the leader logs that only one member votes", async || {
         let log = cluster.members[0].log();
-        log.contains("the settings of the cluster allow only one voter").then_some(()).ok_or(log)
+        log.contains("the cluster settings allow only one voter").then_some(()).ok_or(log)
     })
     .await;
     let listed = microctl(&cluster.members[1], &["cluster", "list"]).await;

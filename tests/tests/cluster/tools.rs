@@ -33,7 +33,7 @@ async fn top_shows_the_members_with_their_rates() {
         if shown.contains(" - ") { Err(shown) } else { Ok(shown) }
     })
     .await;
-    assert!(shown.starts_with(&format!("2 members, {leader} leads, term ")), "{shown}");
+    assert!(shown.starts_with(&format!("2 members, leader {leader}, term ")), "{shown}");
     assert!(shown.contains("MEMBER") && shown.contains("LAG"), "{shown}");
     assert!(shown.lines().all(|line| line.len() <= 80), "{shown}");
     assert!(!shown.contains('\x1b'), "no terminal: {shown}");

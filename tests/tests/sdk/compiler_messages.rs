@@ -23,7 +23,7 @@ fn the_compiler_says_what_to_do() {
         ("async fn h(_: Zone) {} pub fn f() -> Endpoint { Endpoint::new(\"x\").get(h) }", "`Json(host): Json<Host>`"),
         (
             "async fn h() -> Zone { todo!() } pub fn f() -> Endpoint { Endpoint::new(\"x\").get(h) }",
-            "an own type as `Json<Host>`",
+            "a custom type as `Json<Host>`",
         ),
         (
             "pub async fn f(db: Database) -> Result<u64, Error> { db.execute(\"\", (1, 2, 3, 4, 5, 6, 7, 8, 9)).await }",

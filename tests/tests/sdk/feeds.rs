@@ -203,9 +203,9 @@ async fn a_daemon_does_not_start_with_a_feed_that_cannot_be() {
     let dir = tempfile::tempdir().unwrap();
     let builder = || Daemon::builder(dir.path()).schema([HOSTS, "CREATE UNIQUE INDEX zones ON hosts (lower(zone))"]);
     for (builder, expected) in [
-        (builder().feed("Hosts", ["hosts"]), "\"Hosts\" cannot be the name of a feed"),
+        (builder().feed("Hosts", ["hosts"]), "\"Hosts\" is not a valid feed name"),
         (builder().feed("a", ["racks"]), "the feed a cannot follow the table racks: there is no such table"),
-        (builder().feed("a", ["hosts"]), "rows by the unique index zones, which is on an expression"),
+        (builder().feed("a", ["hosts"]), "rows through the unique index zones, which is on an expression"),
         (builder().feed("a", [""; 0]), "the feed a has no tables"),
     ] {
         let refused = builder.start().await.map(|_| ()).unwrap_err().to_string();

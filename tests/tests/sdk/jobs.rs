@@ -241,5 +241,5 @@ async fn a_daemon_with_two_jobs_of_one_name_does_not_start() {
     let dir = tempfile::tempdir().unwrap();
     let builder = microcluster::Daemon::builder(dir.path()).job("a", INTERVAL, note).leader_task("a", note);
     let refused = builder.start().await.map(drop).unwrap_err().to_string();
-    assert!(refused.contains("there are two of the job \"a\""), "{refused}");
+    assert!(refused.contains("duplicate job \"a\""), "{refused}");
 }

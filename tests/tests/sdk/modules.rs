@@ -157,7 +157,7 @@ async fn a_module_grows_in_a_rolling_upgrade_and_can_be_given_up() {
         (builder().module(billing()), "inventory"),
     ] {
         let refused = older.start().await.map(drop).unwrap_err().to_string();
-        let named = format!("lacks schema updates of the module {lacking}:");
+        let named = format!("lacks schema migrations of the module {lacking}:");
         assert!(refused.contains("too old") && refused.contains(&named), "{refused}");
     }
     // Members without the module serve at once, beside members that still have it.

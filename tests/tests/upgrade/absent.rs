@@ -11,14 +11,14 @@ async fn after_the_set_time_the_upgrade_goes_on_and_the_dead_member_catches_up_l
     let mut dead = cluster.members.pop().unwrap();
     dead.kill();
     assert_has(&restart(&mut cluster.members[0], 2).await, &["While c2 restarts, the cluster has no quorum."]);
-    assert_has(&restart(&mut cluster.members[1], 2).await, &["c3 does not answer, and blocks", "--without c3"]);
+    assert_has(&restart(&mut cluster.members[1], 2).await, &["c3 is unreachable and blocks", "--without c3"]);
     assert_eq!(microctl(cluster.any(), &["cluster", "upgrade", "--check"]).await.code, Some(1));
 
     let settings = microctl(cluster.any(), &["cluster", "settings", "--upgrade-without-after", "2s"]).await.done();
     assert_has(&settings, &["upgrade-without-after", "2s"]);
     eventually("the upgrade goes on", async || cluster.any().try_sql("INSERT INTO tags VALUES ('new')").await).await;
     let printed = microctl(cluster.any(), &["cluster", "upgrade", "--check"]).await.done();
-    assert_has(&printed, &["left out", "c3 serves again once it has the new version."]);
+    assert_has(&printed, &["left out", "c3 will serve requests again once it runs the new version."]);
 
     // At the first start the leader tells it, at the second its own files do.
     for _ in 0..2 {
@@ -30,7 +30,7 @@ async fn after_the_set_time_the_upgrade_goes_on_and_the_dead_member_catches_up_l
     // A member that was left behind does not block the next upgrade.
     microctl(cluster.any(), &["cluster", "settings", "--upgrade-without-after", "never"]).await.done();
     restart(&mut cluster.members[0], 3).await;
-    assert_has(&restart(&mut cluster.members[1], 3).await, &["No upgrade is under way", "schema 3"]);
+    assert_has(&restart(&mut cluster.members[1], 3).await, &["No upgrade is in progress", "schema 3"]);
     install(&mut dead, 3);
     dead.start_again().await;
     assert_eq!(dead.sql("SELECT name FROM tags").await, [[json!("new")]]);
@@ -52,5 +52,5 @@ async fn only_a_member_that_is_old_and_silent_is_left_out() {
     assert_has(&microctl(cluster.any(), &without).await.done(), &["left out", "Next: install the new version on c2"]);
     cluster.members[2].start_again().await;
     let printed = restart(&mut cluster.members[1], 2).await;
-    assert_has(&printed, &["An upgrade is under way", "Next: install the new version on c3"]);
+    assert_has(&printed, &["An upgrade is in progress", "Next: install the new version on c3"]);
 }

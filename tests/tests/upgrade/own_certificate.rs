@@ -87,7 +87,7 @@ async fn an_operator_gives_a_certificate_by_command_or_as_files() {
     assert_has(&microctl(member, &["certificates", "renew", "server"]).await.failed(), &["certificates set server"]);
 
     give_next(member, &authority.sign("c2", -9, -2));
-    let is_logged = async || member.log().contains("the certificate has expired").then_some(()).ok_or("not yet");
+    let is_logged = async || member.log().contains("the certificate expired").then_some(()).ok_or("not yet");
     eventually("the member refuses the files", is_logged).await;
     assert_eq!(member.read("server.crt"), first.cert);
     let second = authority.sign("c2", -1, 90);

@@ -30,24 +30,27 @@ async fn newest_change(member: &Daemon) -> i64 {
 async fn what_is_new_comes_when_all_members_have_it() {
     let mut cluster = cluster_of(3, 1).await;
     let printed = restart(&mut cluster.members[1], 2).await;
-    assert_has(&printed, &["An upgrade is under way", "Next: install the new version on", "1.0", "2.0"]);
+    assert_has(&printed, &["An upgrade is in progress", "Next: install the new version on", "1.0", "2.0"]);
     let upgraded = &cluster.members[1];
     add_note(upgraded, 1).await;
     assert_eq!(row_after(upgraded, 0).await, r#"{"id":1,"draft":null}"#);
     for path in ["/1.0/tags", "/1.0/tags/count", "/1.0/changes/tags"] {
         let refused = count(upgraded, path).await.unwrap_err();
         assert_eq!(refused.code(), Some(503), "{path}: {refused}");
-        assert_has(&refused.to_string(), &["comes with the upgrade", "not upgraded yet: c1, c3"]);
+        assert_has(
+            &refused.to_string(),
+            &["is not available until the cluster is upgraded", "not upgraded yet: c1, c3"],
+        );
     }
     let has_tags = async |member: &Daemon| member.client().status().await.unwrap().extensions.contains(&"tags".into());
     assert!(!has_tags(upgraded).await);
     assert_eq!(count(upgraded, "/1.0/labels/version").await.unwrap(), 0);
     for member in [upgraded, &cluster.members[0]] {
-        assert_has(&microctl(member, &["status"]).await.done(), &["An upgrade waits for c1, c3", "3 online"]);
+        assert_has(&microctl(member, &["status"]).await.done(), &["The upgrade waits for c1, c3", "3 online"]);
     }
 
     restart(&mut cluster.members[0], 2).await;
-    assert_has(&restart(&mut cluster.members[2], 2).await, &["No upgrade is under way", "schema 2"]);
+    assert_has(&restart(&mut cluster.members[2], 2).await, &["No upgrade is in progress", "schema 2"]);
     for member in &cluster.members {
         assert_eq!(count(member, "/1.0/tags").await.unwrap(), 0, "at once on every member");
         assert!(has_tags(member).await);
@@ -74,7 +77,7 @@ async fn both_versions_join_during_an_upgrade() {
         cluster.members.push(joiner);
     }
     assert_has(&restart(&mut cluster.members[0], 2).await, &["Next: install the new version on c4"]);
-    assert_has(&restart(&mut cluster.members[3], 2).await, &["No upgrade is under way"]);
+    assert_has(&restart(&mut cluster.members[3], 2).await, &["No upgrade is in progress"]);
     cluster.all_same(4).await;
 }
 
@@ -129,7 +132,7 @@ async fn a_new_sqlite_serves_if_the_product_says_so_and_otherwise_the_pause_is_a
     assert_has(&printed, &["SQLite 9.1.0", "Upgraded members wait.", "until the members have compared their rows"]);
     eventually("waitready says for whom the member waits", async || {
         let said = microctl(&cluster.members[0], &["waitready", "-t", "2"]).await.stderr;
-        if said.contains("ready once these members are upgraded too: c2, c3") { Ok(()) } else { Err(said) }
+        if said.contains("ready once these members are also upgraded: c2, c3") { Ok(()) } else { Err(said) }
     })
     .await;
     for member in &mut cluster.members {
@@ -155,11 +158,11 @@ async fn the_status_says_when_no_member_serves() {
         let status = microctl(member, &["status"]).await.done();
         if parts.iter().all(|part| status.contains(part)) { Ok(status) } else { Err(status) }
     };
-    let parts = ["The cluster works", "This member does not serve"];
+    let parts = ["The cluster is available", "This member serves no requests"];
     eventually("c3 serves", async || says(&cluster.members[0], &parts).await).await;
 
     assert!(cluster.members[2].stop().await.success());
-    let parts = ["No member serves", "c3 does not answer. Start it with the new version."];
+    let parts = ["No member can serve", "c3 is unreachable. Start it with the new version."];
     let status = eventually("no member serves", async || says(&cluster.members[0], &parts).await).await;
     assert!(!status.contains("remove"), "{status}");
 }

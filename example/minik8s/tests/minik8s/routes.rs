@@ -56,7 +56,7 @@ async fn each_route_answers_as_its_conversation_says() {
 async fn the_table_in_the_readme_has_all_routes() {
     let cluster = Cluster::start(1, product(settings())).await;
     let client = cluster.member(0).client();
-    let (_, table) = include_str!("../../README.md").split_once("| kind | routes |\n").unwrap();
+    let (_, table) = include_str!("../../README.md").split_once("| Kind | Routes |\n").unwrap();
     let rows = table.lines().skip(1).take_while(|line| line.starts_with('|'));
     // `GET, POST `N`; GET `N/{name}/pods`, `N/{name}/jobs``
     for routes in rows.flat_map(|row| row.split('|').nth(2).unwrap().split(';')) {
