@@ -425,7 +425,7 @@ async fn running_members_ignore_a_member_that_was_recovered_by_mistake() {
     assert_eq!(json!(cluster.members[0].sql("SELECT a FROM t ORDER BY a").await), rows);
 
     // The log names the remedy, and the remedy works.
-    let remedy = "remove the other member here, empty its state directory, and have it join anew";
+    let remedy = "remove the other member here, empty its state directory, and join it again";
     assert!(cluster.members[0].log().contains(remedy));
     cluster.members[0].client().remove_cluster_member(apart.name(), true).await.unwrap();
     apart.kill();

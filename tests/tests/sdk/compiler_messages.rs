@@ -27,15 +27,15 @@ fn the_compiler_says_what_to_do() {
         ),
         (
             "pub async fn f(db: Database) -> Result<u64, Error> { db.execute(\"\", (1, 2, 3, 4, 5, 6, 7, 8, 9)).await }",
-            "a tuple has at most eight values; for more, give a `Vec<db::Value>`",
+            "a tuple holds at most eight values; for more, pass a `Vec<db::Value>`",
         ),
         (
             "pub async fn f(db: Database, zone: Zone) -> Result<u64, Error> { db.execute(\"\", (zone,)).await }",
-            "of an own type give such a part",
+            "or another `rusqlite::ToSql` type",
         ),
         (
             "pub async fn f(db: Database) -> Result<u64, Error> { db.execute(\"\", \"h1\").await }",
-            "give a tuple such as `(name,)`",
+            "pass a tuple such as `(name,)`",
         ),
     ] {
         let said = compile(&sdk, program).expect_err(program);
