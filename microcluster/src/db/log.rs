@@ -2,16 +2,15 @@
 //!
 //! # Guarantees
 //!
-//! The log acknowledges an append, a vote, a truncation or a purge after `fdatasync` has returned. The change then
-//! survives any crash. Of the changes that were not acknowledged, a crash keeps the first ones and loses the others. So
-//! there is never a gap, and never an older vote after a newer one. Damage to acknowledged changes is an error that
-//! names the place.
+//! The log acknowledges an append, a vote, a truncation or a purge only after `fdatasync` has returned, so the change
+//! survives any crash. A crash preserves a prefix of the unacknowledged changes. The log therefore never has a gap, and
+//! the vote never regresses. Corruption of acknowledged changes is reported as an error with the file and offset.
 //!
 //! # Files
 //!
-//! The log is a directory of segments, `{sequence:020}.log`, of about 8 MiB. Each is written from front to back, and
-//! deleted as a whole once all its entries are purged. The log never changes data in place: a truncation is a record
-//! like an entry or a vote, so all changes stay in one order.
+//! The log is a directory of segments, `{sequence:020}.log`, of about 8 MiB each. A segment is written sequentially,
+//! and deleted once all its entries are purged. The log is append-only: a truncation is a record, like an entry or a
+//! vote, so all changes are totally ordered.
 //!
 //! ```text
 //! segment  = prologue group* zeros
@@ -21,34 +20,34 @@
 //! record   = length u32 | crc32c u32 | version u8 | kind u8 | payload
 //! ```
 //!
-//! Integers are little-endian. The checksums of group headers and records include the sequence number of the segment
-//! and their own offset, so old bytes from another place never look valid. The first record of a segment is a summary
-//! of the log before it: vote, last purged log id, last log id. So older segments can be deleted, and the next opening
-//! notices missing or exchanged segments.
+//! Integers are little-endian. The checksums of group headers and records cover the segment's sequence number and their
+//! own offset, so stale or misplaced bytes never look valid. The first record of a segment summarises the log before
+//! it: vote, last purged log id and last log id. This allows older segments to be deleted, and lets recovery detect
+//! missing or swapped segments.
 //!
-//! # Torn or damaged
+//! # Torn writes and corruption
 //!
-//! A group is the result of one write and one sync, which all waiting changes share. Groups are numbered without gaps
-//! through all segments, and group *n + 1* is written only after the sync of group *n* has returned. So, at the first
-//! group that is not intact:
+//! A group is the unit of group commit: one write and one fsync, shared by all pending changes. Groups are numbered
+//! consecutively across segments, and group *n + 1* is written only after the fsync of group *n* has returned. Recovery
+//! therefore classifies the first invalid group as follows:
 //!
-//! - If there is a later segment, or an intact header of a later group in the same segment, the group had been synced
-//!   and perhaps acknowledged. It is **damaged**, and the log does not open.
-//! - Otherwise it is the last group, and the crash came before its sync returned. It is **torn**. None of it was
-//!   acknowledged, and all of it is cut.
+//! - If there is a later segment, or a valid header of a later group in the same segment, the group was synced and may
+//!   have been acknowledged. It is **corrupt**, and the log does not open.
+//! - Otherwise it is the last group, and the crash happened before its fsync returned. It is a **torn write**. None of
+//!   it was acknowledged, and all of it is truncated.
 //!
-//! Damage within the last group looks like a torn write. A segment whose first group is torn was never in use, and is
-//! removed.
+//! Corruption within the last group is indistinguishable from a torn write. A segment whose first group is torn was
+//! never used, and is removed.
 //!
-//! After a failed sync, the page cache has the last group, but the disk may lack it. So opening a log writes and syncs
-//! the last group again, before a vote or an acknowledgement relies on it.
+//! After a failed fsync, the last group may be in the page cache but not on disk. Recovery therefore rewrites and syncs
+//! the last group before any vote or acknowledgement depends on it.
 //!
 //! # Threads
 //!
-//! openraft's task puts a change into the [`state`], where readers see it at once, and queues it for the thread of the
-//! [`writer`]. The writer thread writes and syncs the group, adds it to the [`index`] and answers the waiting callers.
-//! Recent entries are read from memory, older ones from their segment on a thread that may block. After a failed write
-//! or sync, the content of the disk is unknown, so the log refuses every change until it is opened again.
+//! openraft's task adds a change to the [`state`], where readers see it immediately, and queues it for the [`writer`]
+//! thread. That thread writes and syncs the group, adds it to the [`index`] and notifies the waiting callers. Recent
+//! entries are read from memory, older ones from their segment on a blocking thread. After a failed write or fsync, the
+//! contents of the disk are unknown, so the log rejects all changes until it is reopened.
 
 mod error;
 mod files;
@@ -88,21 +87,21 @@ use format::Mark;
 use state::{Shared, State};
 use writer::{Change, Done, Request, WriterThread};
 
-/// Sizes of the log. The defaults are meant for production.
+/// Size limits of the log. The defaults are suitable for production.
 #[derive(Debug, Clone)]
 pub(crate) struct LogOptions {
-    /// A segment with this many bytes is full, and a new one follows. At most 1 GiB.
+    /// The size at which the log rotates to a new segment. At most 1 GiB.
     pub(crate) segment_bytes: u64,
-    /// Segments grow by this many zeros at once. So most syncs write only data, and do not wait for the file system's
-    /// journal to record a new length.
+    /// Segments are preallocated with zeros in steps of this size, so that most fsyncs write only data and do not wait
+    /// for the file system journal to record a new length.
     ///
-    /// `fallocate` would leave extents that each write must convert. On an idle ext4, write and sync of 4 KiB took 205
-    /// µs with zeros, 240–320 µs with `fallocate` and 270–500 µs with neither; of 256 bytes 215, 165–200 and 240–260
-    /// µs.
+    /// `fallocate` would leave unwritten extents that each write must convert. On an idle ext4, writing and syncing 4
+    /// KiB took 205 µs with zeros, 240–320 µs with `fallocate` and 270–500 µs with neither. For 256 bytes, the times
+    /// were 215, 165–200 and 240–260 µs.
     pub(crate) allocate_bytes: u64,
     /// How many bytes of recent entries are kept in memory.
     pub(crate) cache_bytes: u64,
-    /// How many bytes of entries a replication task reads at once. A single entry may be larger.
+    /// How many bytes of entries a replication task reads per batch. A single entry may be larger.
     pub(crate) read_bytes: u64,
 }
 
@@ -115,7 +114,7 @@ impl Default for LogOptions {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct LogStats {
     pub(crate) segments: usize,
-    /// The used bytes of all segments.
+    /// The bytes in use across all segments.
     pub(crate) bytes: u64,
     /// The index of the first entry; `None` for a log without entries.
     pub(crate) first_index: Option<u64>,
@@ -190,13 +189,12 @@ impl LogStore {
         shared.lock().warm(newest);
         let dir = shared.storage().path("");
         let (requests, thread) = writer::spawn(shared, options, recovered.tail, recovered.last_group)
-            .map_err(LogError::io("start the thread that writes", dir))?;
+            .map_err(LogError::io("start the writer thread for", dir))?;
         let owner = Owner { requests, thread: Mutex::new(thread) };
         Ok(Self { applied: Arc::default(), owner: Arc::new(owner), reader })
     }
 
-    /// Writes all queued changes and ends the writer thread. After that, the log refuses changes, but can still be
-    /// read.
+    /// Flushes all queued changes and stops the writer thread. The log then rejects changes, but remains readable.
     pub(crate) async fn close(&self) {
         // Fails only if the writer thread has ended already.
         let _ = self.owner.requests.send(Request::Close).await;
@@ -206,22 +204,21 @@ impl LogStore {
         let _ = join.await;
     }
 
-    /// From now on, a purge waits until `applied`, the last index that the state machine has applied, includes the
-    /// entries.
+    /// Makes every later purge wait until `applied`, the state machine's last applied index, covers the purged entries.
     pub(crate) fn follow(&self, applied: watch::Receiver<u64>) {
         // Only the first call counts: the state machine of a log does not change.
         let _ = self.applied.set(applied);
     }
 
-    /// Waits until the state machine has applied the entries. A large snapshot on a slow disk takes long, and an error
-    /// here would stop the node.
+    /// Waits until the state machine has applied the entries. Installing a large snapshot on a slow disk takes a long
+    /// time, and an error here would stop the node.
     async fn wait_applied(&self, index: u64) -> Result<(), LogError> {
         let Some(applied) = self.applied.get() else { return Ok(()) };
         let mut applied = applied.clone();
         applied.wait_for(|applied| *applied >= index).await.map(drop).map_err(|_| LogError::Closed)
     }
 
-    /// The last vote on stable storage.
+    /// The last durable vote.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.shared().lock().vote()
     }
@@ -241,7 +238,7 @@ impl LogStore {
         self.shared().lock().stats()
     }
 
-    /// How long the syncs took since the log was opened.
+    /// A histogram of fsync latency since the log was opened.
     pub(crate) fn sync_times(&self) -> &RawHistogram {
         &self.shared().sync_times
     }
@@ -254,8 +251,8 @@ impl LogStore {
         self.reader.clone()
     }
 
-    /// Changes the state and queues the change, in the same order as all others. Returns the ticket of the change;
-    /// `None` if `make` finds nothing to change.
+    /// Updates the in-memory state and queues the change, in the same order as all other changes. Returns the change's
+    /// ticket, or `None` if `make` finds nothing to change.
     async fn queue(
         &self,
         make: impl FnOnce(&mut State) -> Result<Option<(Change, u64, Done)>, LogError>,
@@ -271,7 +268,7 @@ impl LogStore {
         Ok(Some(ticket))
     }
 
-    /// As [`queue`](Self::queue). The returned [`Durable`] waits until the change is durable.
+    /// Like [`queue`](Self::queue), but returns a [`Durable`] that waits until the change is durable.
     async fn queue_mark(
         &self,
         make: impl FnOnce(&mut State) -> Result<Option<(Mark, u64)>, LogError>,
@@ -295,7 +292,7 @@ impl LogStore {
         }
     }
 
-    /// Lets an empty log begin after `log_id`, the last log id of an existing state, and saves `vote`.
+    /// Makes an empty log start after `log_id`, the last log id of an existing state file, and saves `vote`.
     pub(crate) async fn begin_behind(&self, vote: Vote, log_id: LogId) -> Result<(), LogError> {
         self.change(|state| Ok(Some((Mark::Vote(vote), state.ticket())))).await?;
         self.change(|state| Ok(state.purge(log_id).map(|ticket| (Mark::Purge(log_id), ticket)))).await
@@ -314,12 +311,12 @@ impl LogStore {
         self.change(|state| Ok(Some((Mark::Truncate { since, last }, state.truncate(since, last))))).await
     }
 
-    /// The entries in `range` that the log has.
+    /// Returns the entries in `range` that are in the log.
     pub(crate) async fn entries(&self, range: Range<u64>) -> Result<Vec<Entry>, LogError> {
         self.reader.entries(range, u64::MAX).await
     }
 
-    /// The same up to `bytes_max` in total, but at least one.
+    /// Returns the entries in `range`, up to `bytes_max` in total, but at least one.
     pub(crate) async fn entries_within(&self, range: Range<u64>, bytes_max: u64) -> Result<Vec<Entry>, LogError> {
         self.reader.entries(range, bytes_max).await
     }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use microcluster::db::{Consistency, Transaction, rusqlite::TransactionBehavior};
+use microcluster::db::{Transaction, rusqlite::TransactionBehavior};
 use microcluster::{Endpoint, Error, Json, Path, Resources, Response, Result, Server, State};
 use microclusterd::daemon::Options;
 use serde::Deserialize;
@@ -111,8 +111,7 @@ async fn lists(state: State, Json(request): Json<ListTransaction>) -> Result<Jso
 /// Counts the rows of `items`, holds the write lock for some time, and inserts the count.
 async fn hold(state: State, Path(ms): Path<u64>) -> Result<Response> {
     let database = state.database()?;
-    database.query_row(Consistency::Linearizable, "SELECT 1 FROM items LIMIT 0", (), |_| Ok(())).await?;
-    let held = database.with_timeout(Duration::from_millis(ms) * 2 + Duration::from_secs(5)).transaction(move |tx| {
+    let held = database.transaction(move |tx| {
         let count: i64 = tx.query_row("SELECT count(*) FROM items", (), |row| row.get(0))?;
         tx.execute("INSERT INTO items (value) VALUES (?1)", [format!("held after {count}")])?;
         std::thread::sleep(Duration::from_millis(ms));

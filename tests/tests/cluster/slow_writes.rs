@@ -36,7 +36,8 @@ async fn a_slow_write_is_listed_reported_and_cancelled() {
             status.contains(&format!("microctl sql --cancel {}", write.id)).then_some(()).ok_or(status)
         })
         .await;
-        eventually("the log reports it", async || leader.log().contains(&write.id).then_some(()).ok_or("not yet")).await;
+        eventually("the log reports it", async || leader.log().contains(&write.id).then_some(()).ok_or("not yet"))
+            .await;
         microctl(follower, &["sql", "--cancel", &write.id]).await.done();
         write.id
     };

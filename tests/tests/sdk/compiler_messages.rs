@@ -23,19 +23,19 @@ fn the_compiler_says_what_to_do() {
         ("async fn h(_: Zone) {} pub fn f() -> Endpoint { Endpoint::new(\"x\").get(h) }", "`Json(host): Json<Host>`"),
         (
             "async fn h() -> Zone { todo!() } pub fn f() -> Endpoint { Endpoint::new(\"x\").get(h) }",
-            "an own type as `Json<Host>`",
+            "a custom type as `Json<Host>`",
         ),
         (
             "pub async fn f(db: Database) -> Result<u64, Error> { db.execute(\"\", (1, 2, 3, 4, 5, 6, 7, 8, 9)).await }",
-            "a tuple has at most eight values; for more, give a `Vec<db::Value>`",
+            "a tuple holds at most eight values; for more, pass a `Vec<db::Value>`",
         ),
         (
             "pub async fn f(db: Database, zone: Zone) -> Result<u64, Error> { db.execute(\"\", (zone,)).await }",
-            "of an own type give such a part",
+            "or another `rusqlite::ToSql` type",
         ),
         (
             "pub async fn f(db: Database) -> Result<u64, Error> { db.execute(\"\", \"h1\").await }",
-            "give a tuple such as `(name,)`",
+            "pass a tuple such as `(name,)`",
         ),
     ] {
         let said = compile(&sdk, program).expect_err(program);

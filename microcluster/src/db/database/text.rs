@@ -1,5 +1,4 @@
-//! SQL as text, from people and from programs in other languages: several statements as one transaction, and dumps of
-//! the database.
+//! Executes SQL scripts from the CLI and REST clients as one transaction, and produces SQL dumps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,12 +22,12 @@ const CHUNK_LIMIT: Duration = Duration::from_secs(60);
 const DUMP_LIMIT: Duration = Duration::from_secs(24 * 3600);
 
 impl Database {
-    /// Runs SQL text as the REST API takes it: any number of statements in one transaction. A text that only reads sees
-    /// a state as new as `consistency` says. Several statements share the values of numbered `parameters` (`?1`); each
-    /// parameter without a number takes the next value.
+    /// Executes an SQL script in one transaction, as the REST API does. `consistency` applies if the script is
+    /// read-only. Numbered `parameters` (`?1`) are shared by all statements; each unnumbered parameter binds the next
+    /// value.
     ///
     /// # Errors
-    /// Any [`Error`]. If the text has several statements or lines, the message begins with the place.
+    /// Any [`Error`]. If the script has several statements or lines, the message starts with the position of the error.
     pub async fn sql(
         &self,
         sql: &str,
@@ -71,8 +70,8 @@ impl Database {
             return Ok(self.submit(Body::Parts { parts, is_piece }).await?.1);
         }
         if is_piece {
-            let message =
-                "the cluster takes texts in pieces once all members are upgraded; give it as one text of up to 16 MiB";
+            let message = "sending a script in chunks requires all members to be upgraded; send it as one request \
+                 of up to 16 MiB";
             return Err(Error::Refused { message: message.to_owned() });
         }
         self.batch(parts).await
@@ -102,10 +101,10 @@ impl Database {
         Ok(self.inner.forwarder.submit_numbered(&self.caller, body, write).await?.1)
     }
 
-    /// The whole database as SQL text that restores it, or only its schema. The read is linearizable.
+    /// Dumps the whole database, or only its schema, as an SQL script that recreates it. The read is linearizable.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] above 256 MiB; and as [`Database::read`].
+    /// [`Error::TooLarge`] if the dump exceeds 256 MiB; otherwise the same as [`Database::read`].
     pub async fn dump(&self, schema_only: bool) -> Result<String, Error> {
         self.linearize().await?;
         let (shared, limit) = (Arc::clone(&self.inner.shared), self.inner.timings.read);
@@ -144,7 +143,7 @@ impl Database {
                 })
             });
             if let Err(error) = dumped {
-                tracing::debug!(error = chain(&error), "a dump was given up");
+                tracing::debug!(error = chain(&error), "a dump was aborted");
                 // The reader may have stopped.
                 let _ = send(Err(error));
             }
@@ -161,8 +160,10 @@ fn without_end(sql: &str) -> Result<&str, Error> {
         None => Ok(sql),
         Some(at) => {
             let line = 1 + sql[..at].matches('\n').count();
-            let message =
-                format!("line {line}: the text contains a NUL, where SQL ends; write char(0) instead, or remove it");
+            let message = format!(
+                "line {line}: the text contains a NUL character, which would truncate the SQL; write char(0) \
+                     instead, or remove it"
+            );
             Err(Error::Sql { message })
         }
     }
@@ -249,7 +250,7 @@ fn parts(sql: &str, values: &[Value]) -> Result<Option<Vec<Statement>>, Error> {
             let given = values.len();
             Err(Error::Sql {
                 message: format!(
-                    "the {count} statements have {highest} parameters together, and {given} values were given"
+                    "the {count} statements have {highest} parameters in total, but {given} values were given"
                 ),
             })
         }

@@ -1,4 +1,4 @@
-//! The binary form of a log entry, shared by the log on disk and the Raft transport.
+//! The binary encoding of a log entry, shared by the on-disk log and the Raft transport.
 //!
 //! ```text
 //! version u8 | kind u8 | term u64 | node id u64 | index u64 | payload, to the end
@@ -39,10 +39,10 @@ pub(crate) enum CodecError {
     #[error("log entry has the unknown kind {found}")]
     UnknownKind { found: u8 },
     /// A blank entry with a payload, or bytes after a membership.
-    #[error("log entry has {count} bytes too many")]
+    #[error("log entry has {count} trailing bytes")]
     Trailing { count: usize },
     /// The payload of a membership entry cannot be decoded.
-    #[error("log entry holds no valid membership")]
+    #[error("log entry contains an invalid membership")]
     Membership(#[source] postcard::Error),
 }
 

@@ -1,4 +1,4 @@
-//! Reads entries: finds them under the lock, and reads their segments without it.
+//! Reads log entries: locates them under the lock, then reads their segments without it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -96,7 +96,7 @@ impl Stretch {
         let damaged = |what| LogError::Damaged { file: self.path.clone(), offset, what };
         match format::decode_entry_record(self.segment, offset, record) {
             Ok(entry) if entry.log_id.index == index => Ok(entry),
-            Ok(entry) => Err(damaged(format!("found entry {} in the place of entry {index}", entry.log_id.index))),
+            Ok(entry) => Err(damaged(format!("found entry {} instead of entry {index}", entry.log_id.index))),
             Err(FormatError::Malformed(what)) => Err(damaged(what)),
             Err(FormatError::UnknownVersion(found)) => {
                 Err(LogError::UnknownVersion { file: self.path.clone(), offset, found })

@@ -1,5 +1,5 @@
-//! How the leader hands the lead to another voter. openraft 0.9 has no transfer, so the leader sends nothing for the
-//! length of its lease, and then has the voter with the newest log start an election.
+//! Leadership transfer. openraft 0.9 does not implement it, so the leader stops sending until its lease expires, and
+//! then asks the voter with the most recent log to start an election.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -47,7 +47,7 @@ impl Consensus {
         }
         let no_successor = |detail: &str| Error::NoQuorum { detail: detail.to_owned() };
         if status.voters.iter().eq([&status.node_id]) {
-            return Err(no_successor("there is no other voter to lead"));
+            return Err(no_successor("there is no other voter to transfer leadership to"));
         }
         let raft = &self.raft;
         // Lets a short transaction commit first, and keeps new ones from starting.
@@ -75,7 +75,7 @@ impl Consensus {
                 if status.is_leader()
                     && let Err(error) = self.peers.call(id, &peer.address, Call::Campaign).await
                 {
-                    tracing::debug!(%error, "the successor could not be asked");
+                    tracing::debug!(%error, "cannot ask the successor to start an election");
                 }
                 let other_leads = |status: &Status| status.leader.is_some_and(|leader| leader != status.node_id);
                 changes.wait_for(other_leads).await.map(|_| ())

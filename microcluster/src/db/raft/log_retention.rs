@@ -1,5 +1,5 @@
-//! Bounds the log. When it is too large, the state is synced and the entries behind it are dropped, except for the
-//! newest ones: with these, a member that was away for a moment can catch up.
+//! Log compaction. When the log grows too large, the state file is synced and the entries that it covers are purged.
+//! The most recent ones are retained, so that a member can catch up after a short outage without a snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -107,20 +107,17 @@ async fn shorten(raft: &Raft, log: &LogStore, transfers: &SnapshotTransfers, hel
         return;
     }
     if let Err(error) = purge(raft, purge_upto).await {
-        tracing::warn!(%error, bytes = stats.bytes, "the log could not be shortened");
+        tracing::warn!(%error, bytes = stats.bytes, "cannot compact the Raft log");
     }
 }
 
 async fn purge(raft: &Raft, upto: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     raft.trigger().snapshot().await?;
     raft.wait(Some(SYNC_TIMEOUT))
-        .metrics(
-            |metrics| metrics.snapshot.is_some_and(|log_id| log_id.index >= upto),
-            "the state is on stable storage",
-        )
+        .metrics(|metrics| metrics.snapshot.is_some_and(|log_id| log_id.index >= upto), "synced the state file")
         .await?;
     raft.trigger().purge_log(upto).await?;
-    tracing::debug!(upto, "shortened the log");
+    tracing::debug!(upto, "compacted the Raft log");
     Ok(())
 }
 

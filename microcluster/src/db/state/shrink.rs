@@ -1,4 +1,4 @@
-//! Makes the state file smaller after large deletions: a compact copy catches up with the log and takes its place.
+//! Shrinks the state file after large deletions: a vacuumed copy catches up with the log and replaces it.
 
 use std::io;
 use std::ops::Range;
@@ -20,9 +20,9 @@ const ENTRIES_MAX: u64 = 64;
 /// Why the copy did not take the place of the state.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CopyLost {
-    #[error("the log does not have all entries since the copy any more")]
+    #[error("the log no longer has all entries since the copy was made")]
     Purged,
-    #[error("the tables were restored meanwhile")]
+    #[error("the tables were restored in the meantime")]
     Restored,
     #[error(transparent)]
     Apply(#[from] ApplyError),

@@ -1,5 +1,5 @@
-//! Sends a snapshot to a member that is behind: a copy of the state in chunks, with a checksum. It has its own
-//! connection, so that a slow transfer delays no heartbeat.
+//! Sends a snapshot to a lagging follower, in chunks and with a checksum. The transfer uses its own connection, so that
+//! it does not delay heartbeats.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -37,9 +37,9 @@ pub(crate) struct SnapshotTransfer(SnapshotTransfers);
 pub(crate) enum SendError {
     #[error("{0}")]
     Unreachable(io::Error),
-    #[error("it did not arrive: {0}")]
+    #[error("the transfer failed: {0}")]
     Broken(io::Error),
-    #[error("the member refused it: {0}")]
+    #[error("the member rejected it: {0}")]
     Refused(String),
 }
 
@@ -98,7 +98,7 @@ pub(crate) async fn send(
         // Dropping the copy removes the rest of it, and so does the next start.
         let _ = removing
             .unwrap_or_else(|lost| Err(io::Error::other(lost)))
-            .inspect_err(|error| tracing::debug!(%error, "the copy of a snapshot was not removed in steps"));
+            .inspect_err(|error| tracing::debug!(%error, "cannot delete the snapshot copy incrementally"));
     }
     match sent.map_err(SendError::Broken)? {
         Reply::Snapshot(vote) => {
