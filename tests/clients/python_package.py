@@ -1,4 +1,4 @@
-"""Flows of the Python package `kubernetes` against a real daemon: list, patch, watch, informer, rights.
+"""Tests the Python `kubernetes` package against a real daemon: list, patch, watch, informer and RBAC.
 
 Usage: python_package.py DIRECTORY_OF_THE_PROGRAMS
 """

@@ -1,4 +1,4 @@
-//! Finds the programs under test.
+//! Locates the binaries under test.
 
 use std::path::{Path, PathBuf};
 

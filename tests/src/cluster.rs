@@ -1,4 +1,4 @@
-//! A cluster of daemons.
+//! A test cluster of daemon processes.
 
 use microcluster_client::{Error, MemberStatus, Role, Timestamp, Verdict};
 

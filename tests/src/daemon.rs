@@ -1,4 +1,4 @@
-//! One daemon: a `microclusterd` process with a state directory and a cluster address of its own.
+//! A test daemon: a `microclusterd` process with its own state directory and cluster address.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

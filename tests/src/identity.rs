@@ -1,4 +1,4 @@
-//! Certificates of strangers and of operators.
+//! Test certificates for unknown clients and for operators.
 
 use microcluster_client::{Identity, KeyPair, Secret};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer};

@@ -1,4 +1,4 @@
-//! What the cluster answered to writers, compared with what it stored.
+//! Records the responses that writers received, and checks them against what the cluster stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
-//! Harness of the cluster tests: starts and kills real daemons, and uses them from outside.
+//! The cluster test harness: starts and kills real daemons, and drives them through their public interfaces.
 //!
-//! A test makes a [`TestCluster`] or single [`Daemon`]s, acts, and waits for conditions with [`eventually`]. Dropping
-//! them kills the processes and removes the directories. When a test fails, it shows the end of each daemon's log.
+//! A test creates a [`TestCluster`] or individual [`Daemon`]s, acts, and waits for conditions with [`eventually`].
+//! Dropping them kills the processes and removes the directories. A failing test prints the tail of each daemon's log.
 
 // The harness panics, because that is how a test fails.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::missing_panics_doc)]

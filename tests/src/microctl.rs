@@ -1,4 +1,4 @@
-//! Runs the command line as an operator does.
+//! Runs `microctl` as an operator would.
 
 use std::process::Stdio;
 

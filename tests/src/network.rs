@@ -1,4 +1,4 @@
-//! Separate hosts on one machine: network namespaces on a bridge, whose cables a test can pull.
+//! Simulates separate hosts on one machine with bridged network namespaces, whose links a test can disconnect.
 
 use std::fs;
 use std::process::{Child, Command, Stdio};

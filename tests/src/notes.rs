@@ -1,4 +1,4 @@
-//! A product for notes in several releases, each of which serves with the tables of the first.
+//! A notes application in several releases, each of which can serve on the schema of the first.
 
 use microcluster::db::Consistency;
 use microcluster::{

@@ -1,4 +1,4 @@
-//! Single HTTP requests to a daemon, from any kind of caller, also malformed ones.
+//! Sends raw HTTP requests, including malformed ones, to a daemon as any kind of caller.
 
 use std::convert::Infallible;
 use std::path::PathBuf;

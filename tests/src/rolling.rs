@@ -1,4 +1,4 @@
-//! A whole upgrade as an operator does it, under clients that retry nothing, while one further member is dead.
+//! Performs a full rolling upgrade as an operator would, with clients that never retry and one additional member down.
 
 use futures_util::StreamExt;
 use microcluster_client::{ClusterSettingsUpdate, Role};

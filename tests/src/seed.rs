@@ -1,4 +1,4 @@
-//! Random choices that a later run can repeat.
+//! Seeded random choices, so that a run can be reproduced.
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;

@@ -1,4 +1,4 @@
-//! Suspends daemons right after a step of a bootstrap, a join or a removal, so that a test can kill them exactly there.
+//! Suspends a daemon right after a step of a bootstrap, join or removal, so that a test can kill it at that point.
 
 use std::fs;
 use std::io;

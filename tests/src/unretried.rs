@@ -1,4 +1,4 @@
-//! Readers and writers that retry nothing, and stay with their member while it restarts.
+//! Readers and writers that never retry, and keep using the same member while it restarts.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,4 @@
-//! Waits for short moments. [`eventually`](crate::eventually), which waits for conditions, is in
-//! the test kit of the SDK.
+//! Short delays. To wait for a condition, use [`eventually`](crate::eventually) from the SDK's test kit.
 
 use std::time::Duration;
 

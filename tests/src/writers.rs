@@ -1,4 +1,4 @@
-//! Clients that write without a pause while a test disturbs the cluster.
+//! Clients that write continuously while a test injects faults into the cluster.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

@@ -1,6 +1,6 @@
-//! Passes connections from the host of a test to a server on a host of its network.
+//! Relays connections from the test's host to a server on a host in the test network.
 //!
-//! Standard input is a socket that listens on the host of the test. The argument is the address of the server.
+//! Standard input is a listening socket on the test's host. The argument is the server's address.
 
 use std::io;
 use std::net::{Shutdown, TcpListener, TcpStream};

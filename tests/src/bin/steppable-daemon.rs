@@ -1,5 +1,5 @@
-//! `microclusterd` with more options for tests. It is built with the feature `test-util`, so tests
-//! can suspend it at a step.
+//! `microclusterd` with extra options for tests. It is built with the `test-util` feature, so that tests can suspend it
+//! at a named step.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

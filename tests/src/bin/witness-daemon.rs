@@ -1,4 +1,4 @@
-//! A product that records in its tables what its job and its handler of absent agents do.
+//! A test application that records in its tables what its job and its handler for absent agents do.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! Access to the API: every route for every kind of caller, over the control socket and over TLS.
+//! API access control: every route for every kind of caller, over the control socket and over TLS.
 
 use std::process::Stdio;
 

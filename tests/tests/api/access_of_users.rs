@@ -1,4 +1,4 @@
-//! The columns of users in the table of access: every route for each group.
+//! The user columns of the access control matrix: every route for each group.
 
 use cluster_tests::{Payload, Target, TestCluster, stranger};
 use microcluster_client::{Client, Invitation, Name, UserRequest};

@@ -1,4 +1,4 @@
-//! The audit log of a member, and the levels of its log.
+//! A member's audit log and log levels.
 
 use cluster_tests::{Caller, Daemon, Payload, Target, eventually, microctl};
 use microcluster_client::UserRequest;

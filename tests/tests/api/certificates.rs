@@ -1,4 +1,4 @@
-//! Certificates from operators: invalid ones are refused and change nothing, valid ones reach every member.
+//! Operator-supplied certificates: invalid ones are rejected without side effects, and valid ones reach every member.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

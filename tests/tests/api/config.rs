@@ -1,4 +1,4 @@
-//! Changes of a daemon's configuration: which are allowed, which are refused, and that they survive a restart.
+//! Daemon configuration changes: which are accepted, which are rejected, and that they persist across a restart.
 
 use cluster_tests::{Caller, Payload, Target, TestCluster, eventually, microctl};
 use microcluster_client::DaemonConfigUpdate;

@@ -1,10 +1,10 @@
-//! The contract with clients of the Go daemon: requests to a Go daemon were recorded with its answers, and
-//! this test sends them to ours. `recorded-exchanges.jsonl` has the requests of programs and members.
-//! `recorded-clients.jsonl` has the new requests of the command line and the client package of version 3.1.
+//! Contract test for clients of the Go daemon: replays requests that were recorded against a Go daemon, and compares
+//! the responses. `recorded-exchanges.jsonl` holds requests from clients and members. `recorded-clients.jsonl` holds
+//! the requests that are new in version 3.1 of the Go CLI and client package.
 //!
-//! A successful answer must have the recorded shape and values, an error the recorded status.
-//! `differences` lists the intended differences with their reasons. The test fails when a
-//! difference is not listed, and when a listed difference no longer exists.
+//! A successful response must have the recorded shape and values, and an error must have the recorded status.
+//! `differences` lists the intended differences and their reasons. The test fails on an unlisted difference, and on a
+//! listed difference that no longer exists.
 
 mod differences;
 mod exchange;

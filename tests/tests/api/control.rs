@@ -1,5 +1,4 @@
-//! Invalid requests for a bootstrap or a join: bad names and addresses, missing and contradicting
-//! fields, repeated requests.
+//! Invalid bootstrap and join requests: bad names and addresses, missing or conflicting fields, and repeated requests.
 
 use cluster_tests::{Caller, Daemon, Payload, Target, TestCluster, address_free, microctl};
 use serde_json::{Value, json};

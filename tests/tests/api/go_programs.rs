@@ -1,5 +1,5 @@
-//! What programs of the Go daemon's users read: the system test of that daemon, and the clients of its products. They
-//! decide by these texts.
+//! Output that clients of the Go daemon depend on. That daemon's system test and the clients of its applications match
+//! on these strings.
 
 use std::fs;
 use std::time::Duration;

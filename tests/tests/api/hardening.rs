@@ -1,4 +1,4 @@
-//! Protection of a daemon: limits for strangers, requests in the log, secrets, and the permissions of files.
+//! Daemon hardening: limits for unauthenticated clients, request logging, secrets and file permissions.
 
 use std::collections::BTreeSet;
 use std::fs;

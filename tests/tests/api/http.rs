@@ -1,4 +1,4 @@
-//! HTTP itself: unknown paths and methods, bodies that are too large, and malformed requests.
+//! HTTP-level errors: unknown paths and methods, oversized bodies and malformed requests.
 
 use cluster_tests::{Caller, Daemon, Payload, Protocol, Target, TestCluster};
 use serde_json::json;

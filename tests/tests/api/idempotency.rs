@@ -1,4 +1,4 @@
-//! SQL with an `Idempotency-Key` runs once, whichever members get the request.
+//! SQL with an `Idempotency-Key` runs only once, regardless of which members receive the request.
 
 use cluster_tests::{Daemon, TestCluster, eventually};
 use microcluster_client::{Error, SqlRequest};

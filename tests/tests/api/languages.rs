@@ -1,4 +1,5 @@
-//! The programs in `doc/other-languages.md`, where their languages are installed. Each loses the answer to its write.
+//! Runs the example clients in `doc/other-languages.md` whose languages are installed. The test drops the response to
+//! each client's write.
 
 use std::process::Stdio;
 use std::time::Duration;

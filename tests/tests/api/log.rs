@@ -1,4 +1,4 @@
-//! The daemon's log file, and its rotation.
+//! The daemon's log file and log rotation.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

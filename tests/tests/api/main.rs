@@ -1,4 +1,4 @@
-//! The API of real daemons: access, invalid input, and compatibility with clients of the Go daemon.
+//! API tests against real daemons: access control, invalid input, and compatibility with clients of the Go daemon.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod access;

@@ -1,4 +1,4 @@
-//! The description of the API that daemons serve, and whether their answers match it.
+//! The OpenAPI document that daemons serve, and whether their responses conform to it.
 
 mod schema;
 

@@ -1,4 +1,4 @@
-//! Readiness of a daemon, and retries after a failed bootstrap or join.
+//! Daemon readiness, and retries after a failed bootstrap or join.
 
 use std::time::{Duration, Instant};
 

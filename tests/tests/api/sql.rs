@@ -1,4 +1,4 @@
-//! SQL over REST: results, errors, and statements that a replicated database refuses.
+//! SQL over REST: results, errors, and statements that a replicated database rejects.
 
 use cluster_tests::{Caller, Payload, Target, TestCluster, microctl};
 use serde_json::{Value, json};

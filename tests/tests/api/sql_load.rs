@@ -1,4 +1,4 @@
-//! SQL files from other programs, loaded with `microctl sql -`.
+//! Loading SQL files from other tools with `microctl sql -`.
 
 use std::fmt::Write;
 use std::process::Stdio;

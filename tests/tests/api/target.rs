@@ -1,4 +1,4 @@
-//! `?target=NAME`: requests that a member forwards to the named member.
+//! `?target=NAME`: a member proxies the request to the named member.
 
 use cluster_tests::{Caller, Payload, Protocol, Target, TestCluster};
 use serde_json::json;

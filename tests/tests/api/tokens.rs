@@ -1,4 +1,4 @@
-//! Join tokens: issued, listed, revoked, and misused.
+//! Issuing, listing and revoking join tokens, and rejecting invalid ones.
 
 use std::time::Duration;
 

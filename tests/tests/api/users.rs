@@ -1,4 +1,4 @@
-//! Users: invitations, tokens, sessions, and the end of what a revoked credential has open.
+//! Users: invitations, tokens, sessions, and closing the open streams of a revoked credential.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Compares how long each operation takes with all members reachable, and with one whose packets are dropped.
+//! Compares the latency of each operation with all members reachable, and with one member whose packets are dropped.
 
 use std::time::{Duration, Instant};
 

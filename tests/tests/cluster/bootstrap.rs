@@ -1,4 +1,4 @@
-//! A bootstrap succeeds completely or leaves nothing behind.
+//! A bootstrap is atomic: it either completes or leaves nothing behind.
 
 use std::net::TcpListener;
 use std::time::{Duration, Instant};

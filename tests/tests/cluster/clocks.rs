@@ -1,4 +1,4 @@
-//! Members with wrong clocks, and joins that fail because of them.
+//! Clock skew between members, and joins that fail because of it.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `microctl console`: the link, the guards, and the data of the page, without a browser.
+//! `microctl console` without a browser: its link, its access checks and the data behind the page.
 
 use std::path::Path;
 use std::process::Stdio;

@@ -1,4 +1,4 @@
-//! `kill -9` of single members and of all members, while clients write.
+//! `kill -9` of individual members and of the whole cluster while clients write.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Damaged and lost files of a member: the daemon detects them and rebuilds the member from the others.
+//! Corrupt and missing files: the daemon detects them and rebuilds the member from the other members.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Members without room on their disks: what clients get, and what `microctl status` says.
+//! Members with full disks: the errors that clients receive, and what `microctl status` reports.
 
 use std::fs;
 use std::time::Duration;

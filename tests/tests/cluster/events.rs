@@ -1,4 +1,4 @@
-//! The events of a cluster: what happened, numbered alike on all members.
+//! Cluster events, which have the same sequence numbers on all members.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! How long a bootstrap, a join, a list and a restart take. The limits are those of an idle machine,
-//! times a factor for an unoptimised build on a busy machine. The test prints the measured times.
+//! Latency of a bootstrap, a join, a member list and a restart. The limits are those for an idle machine, multiplied by
+//! a factor for an unoptimised build on a busy machine. The test prints the measured times.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Machines of one image: they register with a ticket, wait, and join after their approval.
+//! Provisioning from a machine image: machines register with a ticket, wait for approval, and then join.
 
 use std::fs;
 use std::path::{Path, PathBuf};

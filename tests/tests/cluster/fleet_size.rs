@@ -1,7 +1,7 @@
-//! Measures a fleet: thirty machines register at once and join after one approval, then ten die and are removed.
+//! Fleet benchmark: thirty machines register concurrently and join after one approval; then ten are killed and removed.
 //!
-//! `cargo test --workspace --test cluster -- --ignored --nocapture thirty_machines` runs it. `MACHINES` sets the number
-//! of machines, and `PROGRAM` another `microclusterd`, such as one from `target/release`.
+//! Run it with `cargo test --workspace --test cluster -- --ignored --nocapture thirty_machines`. `MACHINES` sets the
+//! number of machines, and `PROGRAM` selects another `microclusterd` binary, such as the one in `target/release`.
 
 use std::fs;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Followers of a feed on all members, while the leader is killed and comes back.
+//! Change feed subscribers on all members while the leader is killed and restarted.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 

@@ -1,6 +1,6 @@
-//! Members that are suspended or cut off from the network. The others go on without delay, the
-//! isolated member knows that it has no quorum, and it catches up when it is back. A suspended
-//! process neither answers nor refuses, like a host whose packets are dropped.
+//! Suspended and partitioned members. The other members continue without delay. The isolated member detects that it has
+//! no quorum, and catches up when it returns. A suspended process neither responds nor refuses connections, like a host
+//! whose packets are dropped.
 
 use std::time::{Duration, Instant};
 

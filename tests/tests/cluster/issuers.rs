@@ -1,4 +1,4 @@
-//! Users whom an issuer of OpenID Connect signs in.
+//! Single sign-on with an OpenID Connect (OIDC) issuer.
 
 mod server;
 

@@ -1,4 +1,4 @@
-//! Joins that succeed, and joins that fail and leave nothing behind.
+//! Successful joins, and failed joins that leave nothing behind.
 
 use std::net::TcpListener;
 

@@ -1,4 +1,4 @@
-//! `kill -9` of joiners, and of the leader during a join, at random moments.
+//! `kill -9` of the joining daemon or the leader at random points during a join.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! Unusual joins: many at once, beside members that are down, with old tokens, and under names and
-//! addresses that are in use.
+//! Join edge cases: concurrent joins, joins while members are down, old tokens, and names and addresses that are
+//! already in use.
 
 use cluster_tests::{Daemon, TestCluster};
 use microcluster_client::{Error, Role, TokenRequest};

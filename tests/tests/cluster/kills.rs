@@ -1,5 +1,5 @@
-//! Hundreds of `kill -9` at random moments while clients write without a pause. Afterwards every
-//! member has each acknowledged write exactly once, and all members have the same content.
+//! Hundreds of `kill -9` at random times while clients write continuously. Afterwards, every member has each
+//! acknowledged write exactly once, and all replicas are identical.
 
 use std::time::Duration;
 

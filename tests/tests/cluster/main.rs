@@ -1,4 +1,4 @@
-//! Clusters of real daemons: writes and reads, crashes and restarts, joins and removals.
+//! Tests on clusters of real daemons: writes and reads, crashes and restarts, joins and removals.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod backup;

@@ -1,4 +1,4 @@
-//! How much memory a member needs for an answer.
+//! A member's memory use while it sends a response.
 
 use std::fs;
 

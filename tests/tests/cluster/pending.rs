@@ -1,4 +1,5 @@
-//! Joiners that are admitted and never finish: after a timeout the leader drops their rows, which frees their names.
+//! Joins that are admitted but never complete: after a timeout, the leader deletes the pending members, which frees
+//! their names.
 
 use cluster_tests::{Daemon, TestCluster, eventually, until_held};
 use microcluster_client::{Role, TokenRequest};

@@ -1,4 +1,4 @@
-//! Libraries that change what the system tells a daemon.
+//! Preloaded libraries that change what the operating system reports to a daemon.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

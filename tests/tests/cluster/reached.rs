@@ -1,5 +1,5 @@
-//! Cluster addresses: joiners that the cluster cannot connect to, and members that listen on
-//! another address than the others use.
+//! Address reachability: joining daemons that the cluster cannot connect to, and members whose listen address differs
+//! from their advertised address.
 
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,5 @@
-//! Recovery from a permanent loss of the quorum: the cluster continues from the disk of one member,
-//! and other members take its archive.
+//! Disaster recovery after permanent quorum loss: the cluster resumes from one member's disk, and the other members
+//! import its recovery archive.
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,6 @@
-//! `kill -9` of each participant at each step of a removal, for each kind of member that is removed
-//! and each member that is asked. Afterwards the member is removed, or it is still a member and can
-//! be removed again. A removed member can join again.
+//! `kill -9` of each participant at each step of a removal, for each kind of removed member and each member that can
+//! receive the request. Afterwards, the member is either removed, or still a member that can be removed again. A
+//! removed member can rejoin.
 
 use std::path::Path;
 

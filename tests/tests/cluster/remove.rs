@@ -1,4 +1,4 @@
-//! Removals of members in any role and state, and their next join.
+//! Removing members in every role and state, and rejoining them.
 
 use cluster_tests::{Daemon, Payload, Target, TestCluster, Writers, eventually, microctl};
 use microcluster_client::Name;

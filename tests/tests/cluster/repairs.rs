@@ -1,4 +1,4 @@
-//! Members that need a repair by an operator: a new address, lost files, a reset, a full disk.
+//! Repairs that need an operator: an address change, lost files, a reset and a full disk.
 
 use std::fs;
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! Members that return with an empty or an outdated state.
+//! Members that return with empty or stale state.
 
 use cluster_tests::{TestCluster, eventually};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Which members vote: by the order of their joins, by failure domain, and after the death of a voter.
+//! Voter assignment: by join order, by failure domain, and after a voter fails.
 
 use cluster_tests::{Daemon, TestCluster, Writers, eventually, microctl};
 use microcluster_client::{DaemonConfigUpdate, Role};

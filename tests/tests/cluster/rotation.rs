@@ -1,4 +1,4 @@
-//! Replacement of the cluster's certificate: under load, while a member is down, and with an authority.
+//! Cluster certificate rotation: under load, while a member is down, and with a CA.
 
 use std::fs;
 

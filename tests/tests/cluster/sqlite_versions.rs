@@ -1,4 +1,4 @@
-//! A rolling upgrade to another version of SQLite, whose statements may store other rows.
+//! A rolling upgrade to another SQLite version, in which the same statements may store different rows.
 
 use cluster_tests::{Daemon, TestCluster, eventually};
 use microcluster_client::Verdict;

@@ -1,4 +1,4 @@
-//! How the member list shows a member that is down or not trusted.
+//! The status that the member list shows for a member that is down or untrusted.
 
 use cluster_tests::{TestCluster, eventually};
 use microcluster_client::MemberStatus;

@@ -1,6 +1,6 @@
-//! `kill -9` of each participant at each step of a bootstrap and of a join. Afterwards the daemon
-//! is a member, or it is not and can try again. The participant that has done the step is suspended
-//! there until the kill, so no participant gets further.
+//! `kill -9` of each participant at each step of a bootstrap and of a join. Afterwards, the daemon is either a member
+//! or able to retry. The participant that completed the step stays suspended until the kill, so that no participant
+//! advances further.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Clean stops, and the lock of the state directory.
+//! Graceful shutdown, and the state directory lock.
 
 use std::io::ErrorKind;
 

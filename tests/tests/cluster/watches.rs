@@ -1,4 +1,4 @@
-//! Watches of the API server, compared with the history of writes while leaders are killed.
+//! Checks API server watches against the write history while leaders are killed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! One replicated database: a write on any member is visible on all others.
+//! Replication: a write on any member is visible on all other members.
 
 use cluster_tests::{TestCluster, microctl};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! `App`: what the command line of a product can ask of a daemon.
+//! `App`: the operations that an application's CLI can request from a daemon.
 
 use std::time::Duration;
 

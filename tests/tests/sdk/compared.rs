@@ -1,4 +1,4 @@
-//! Members compare their content periodically.
+//! Periodic comparison of the members' replicas.
 
 use std::time::Duration;
 

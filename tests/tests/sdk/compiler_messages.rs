@@ -1,4 +1,4 @@
-//! What the compiler says about the usual mistakes in a product: each message names the next step.
+//! Compiler diagnostics for common mistakes in an application. Each message must name the fix.
 
 use std::fs;
 use std::path::{Path, PathBuf};

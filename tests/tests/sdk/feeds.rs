@@ -1,4 +1,4 @@
-//! Feeds of a product: over HTTP, in the process, and across upgrades.
+//! An application's change feeds: over HTTP, in-process and across upgrades.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

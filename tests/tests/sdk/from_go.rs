@@ -1,5 +1,5 @@
-//! What products that were written for the Go daemon need: what hooks know, checks that see the request, servers that
-//! are closed at first, failure domains, certificates of the others, signals, and the data of the Go daemon.
+//! Features that applications ported from the Go daemon need: hook context, access checks that see the request,
+//! initially closed servers, failure domains, other members' certificates, signals, and importing the Go daemon's data.
 
 use std::collections::BTreeSet;
 use std::io::Cursor;

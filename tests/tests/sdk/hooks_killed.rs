@@ -1,4 +1,4 @@
-//! Daemons that are killed during a hook of a join. Afterwards the joiner is a member, or it is not and can join again.
+//! Daemons that are killed during a join hook. Afterwards, the joining daemon is either a member or able to retry.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -1,4 +1,4 @@
-//! Jobs run on one member at a time, while leaders change, stop, and are cut off.
+//! A job runs on one member at a time, even while leaders change, stop or are partitioned.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! Layers of `tower` around the actions of a product.
+//! `tower` middleware around an application's actions.
 
 use cluster_tests::stranger;
 use http::Method;

@@ -1,4 +1,4 @@
-//! Servers, resources, handlers and hooks of a product, in clusters within the test process.
+//! SDK tests on in-process clusters: an application's servers, resources, handlers and hooks.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod answers;

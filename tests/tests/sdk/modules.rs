@@ -1,4 +1,4 @@
-//! Modules of a product: parts from outside the SDK, each with a schema that grows on its own.
+//! Modules: application components from outside the SDK, each with its own schema migrations.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! Metrics and health checks of a product and its modules, beside those of the daemon.
+//! Metrics and health checks of an application and its modules, alongside the daemon's own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Servers without TLS: on loopback, or where the operator allows it.
+//! Servers without TLS: on loopback, or elsewhere if the operator allows it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Presence while the leader changes.
+//! Presence tracking across leader changes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Invalid descriptions of a daemon. The start refuses them before any address is opened.
+//! Invalid daemon definitions, which are rejected at startup before any listener is opened.
 
 use std::time::Duration;
 

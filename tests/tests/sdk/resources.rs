@@ -1,4 +1,4 @@
-//! A product's own endpoints: access, parameters, limits, and the member that handles the request.
+//! Application endpoints: access control, parameters, limits, and which member handles a request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

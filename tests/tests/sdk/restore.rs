@@ -1,4 +1,4 @@
-//! A restore under a product: followers of a feed, versions of objects, and tables from an earlier release.
+//! Restoring under a running application: feed subscribers, object versions, and tables from an earlier release.
 
 use std::io::Cursor;
 

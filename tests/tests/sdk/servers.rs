@@ -1,4 +1,4 @@
-//! Additional servers of a product: their certificates, their addresses, and when they listen.
+//! An application's additional servers: their certificates, their addresses, and when they listen.
 
 use std::net::TcpListener;
 use std::sync::Arc;

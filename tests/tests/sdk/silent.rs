@@ -1,4 +1,4 @@
-//! Members that fall silent without an error. No operation may wait for them, whatever runs at that moment.
+//! Members that become unresponsive without an error. No operation may block on them, whatever is running at the time.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

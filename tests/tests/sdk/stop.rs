@@ -1,5 +1,5 @@
-//! A stopping daemon: which requests it still accepts, how it ends open answers, and how the
-//! product's own tasks learn of it.
+//! Graceful shutdown: which requests the daemon still accepts, how it closes open responses, and how it notifies the
+//! application's tasks.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The test kit for products: members that are killed, paused or cut off, and return.
+//! The test kit for applications: killing, pausing and partitioning members, and bringing them back.
 
 use std::time::Duration;
 

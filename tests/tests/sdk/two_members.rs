@@ -1,4 +1,4 @@
-//! One of two members is gone, and an operator removes it on the other one.
+//! A two-member cluster loses one member, and an operator removes it through the survivor.
 
 use microcluster::db::Consistency;
 use microcluster::testing::{Cluster, Member, eventually};

@@ -1,4 +1,4 @@
-//! What a member has read may be old. So a member that is cut off refuses nothing for good: it answers 503.
+//! A partitioned member may read stale data, so it responds with 503 instead of rejecting a request permanently.
 
 use futures_util::future::join_all;
 use http::Method;

@@ -1,4 +1,4 @@
-//! Users of a product: groups, the caller, and the end of open streams.
+//! Users in an application: groups, the caller's identity, and closing open streams.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Websockets of a product: over the control socket, over TLS, to another member, and when a daemon stops.
+//! An application's WebSockets: over the control socket, over TLS, to another member, and during shutdown.
 
 use std::time::{Duration, Instant};
 

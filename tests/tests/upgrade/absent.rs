@@ -1,4 +1,4 @@
-//! Upgrades that go on without a member.
+//! Upgrades that continue without an absent member.
 
 use cluster_tests::{eventually, microctl};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Upgrades of real daemons that clients do not notice, and renewals of the members' own certificates.
+//! Zero-downtime upgrades of real daemons, and renewal of member certificates.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod absent;

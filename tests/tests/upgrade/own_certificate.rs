@@ -1,4 +1,4 @@
-//! A member renews the certificate by which the other members know it.
+//! A member renews the certificate that identifies it to the other members.
 
 use std::fs;
 

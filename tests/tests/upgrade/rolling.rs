@@ -1,4 +1,4 @@
-//! Whole upgrades of a product from its first release to its second, under clients that retry nothing.
+//! Full rolling upgrades of an application from its first release to its second, with clients that never retry.
 
 use cluster_tests::{Requests, RollingUpgrade, Seed};
 

@@ -1,4 +1,4 @@
-//! Members that serve while the versions in their cluster differ.
+//! Serving requests in a mixed-version cluster.
 
 use cluster_tests::{DEADLINE, Daemon, TestCluster, eventually, microctl};
 use http::Method;

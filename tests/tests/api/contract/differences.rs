@@ -1,4 +1,4 @@
-//! Intended differences from the answers of the Go daemon, with their reasons.
+//! Intended differences from the Go daemon's responses, and their reasons.
 
 use super::exchange::Found;
 

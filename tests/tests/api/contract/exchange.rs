@@ -1,4 +1,4 @@
-//! A recorded exchange: sends the request again, with the names, addresses and certificates of our own cluster.
+//! Replays a recorded request with the names, addresses and certificates of the test cluster.
 
 use std::fmt;
 use std::path::Path;

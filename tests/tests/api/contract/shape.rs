@@ -1,4 +1,4 @@
-//! Compares an answer with a recorded one: its shape, and the values that do not depend on the run.
+//! Compares a response with a recorded one: its shape, and the values that are the same in every run.
 
 use microcluster_client::Timestamp;
 use serde_json::Value;

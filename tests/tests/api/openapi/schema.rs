@@ -1,4 +1,4 @@
-//! Checks JSON values against the schemas of the API description, with the keywords that the description uses.
+//! Validates JSON values against the schemas in the OpenAPI document. Supports only the keywords that it uses.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! An issuer of OpenID Connect at which Alice is always signed in.
+//! A mock OpenID Connect issuer at which Alice is always signed in.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
