@@ -32,7 +32,7 @@ const DESCRIPTION_WITHIN_BYTES: usize = 1 << 20;
 /// A place for backups in S3, or in a server with its API: `s3://BUCKET/PREFIX`.
 ///
 /// The server and the credentials come from the variables that the tools of AWS use: `AWS_ENDPOINT_URL` or
-/// `AWS_REGION`, and `AWS_ACCESS_KEY_ID` with `AWS_SECRET_ACCESS_KEY`. The page *Backups in S3* of the handbook has all
+/// `AWS_REGION`, and `AWS_ACCESS_KEY_ID` with `AWS_SECRET_ACCESS_KEY`. The handbook's `doc/s3.md` lists all
 /// of them.
 ///
 /// ```no_run
