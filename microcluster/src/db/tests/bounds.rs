@@ -7,7 +7,7 @@ use futures_util::{FutureExt, StreamExt};
 
 use super::count;
 use super::kit::{Cluster, address, until};
-use crate::db::entry::{Batch, Body, Request, RequestId, Scope, Submission, SubmitError};
+use crate::db::entry::{Batch, Body, Request, RequestId, Scope, Submission, SubmitError, Terms};
 use crate::db::raft::{BACKLOG_ENTRIES_MAX, Call, CallError, Reply};
 use crate::db::{Consistency, Error, Level, QueryResult, Statement, Value, Verdict};
 
@@ -42,7 +42,9 @@ async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
     let mut theirs = FuturesUnordered::new();
     let refused = loop {
         let request = insertion(theirs.len() as u64 + 1, Value::Integer(2));
-        let mut submitted = Box::pin(sequencer.submit(request, None));
+        let patient =
+            Terms { client: String::new(), execution: Duration::from_secs(60), queue: Duration::from_secs(600) };
+        let mut submitted = Box::pin(sequencer.submit(request, Some(patient)));
         match submitted.as_mut().now_or_never() {
             None => theirs.push(submitted),
             Some(result) => break result.unwrap_err(),
