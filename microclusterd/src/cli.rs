@@ -74,7 +74,7 @@ enum MicroctlCommand {
     Demo(demo::Arguments),
     /// Print a kubeconfig for the Kubernetes API server, with a new token that is valid for 30 days
     Kubeconfig(kubeconfig::Arguments),
-    /// Provide a Kubernetes API for operator tests: print a directory for KUBEBUILDER_ASSETS, or run a command
+    /// Provide an API server for Kubernetes operator tests: print a KUBEBUILDER_ASSETS directory, or run a command
     #[cfg(feature = "apiserver")]
     Envtest(envtest::Arguments),
     #[command(flatten)]
@@ -134,7 +134,7 @@ pub enum OperatorCommand {
     /// Manage tickets, which let machines register themselves with the cluster
     #[command(subcommand)]
     Tickets(tickets::Command),
-    /// Show cluster events: membership, leader and certificate changes, and upgrades
+    /// Show cluster events: membership changes, leader changes, certificate changes and upgrades
     Events(events::Arguments),
     /// Show a live view of the members, with replication lag, throughput and resource usage
     Top(top::Arguments),

@@ -42,7 +42,7 @@ pub struct Options {
     /// For an existing cluster, use `microctl cluster settings`.
     #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_VOTERS", value_parser = voters)]
     voters: Option<usize>,
-    /// Number of stand-bys in a new cluster, which can replace a failed voter [default: 3]
+    /// Number of stand-bys (non-voting members that can replace a failed voter) in a new cluster [default: 3]
     ///
     /// For an existing cluster, use `microctl cluster settings`.
     #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_STAND_BYS")]
@@ -121,7 +121,7 @@ pub struct Options {
     /// Encrypt the backups in S3 with the key in this file; create one with `openssl rand -hex 32`
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BACKUP_KEY", requires = "backup_to")]
     backup_key: Option<PathBuf>,
-    /// Interval between log uploads to S3, and so the RPO if all members are lost [default: 5s]
+    /// Interval between Raft log uploads to S3, which sets the data loss (RPO) if all members are lost [default: 5s]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_LOG_EVERY", requires = "backup_to")]
     #[arg(value_parser = log_interval)]
     backup_log_every: Option<Duration>,

@@ -60,8 +60,8 @@ pub struct Arguments {
     restore: Option<PathBuf>,
     #[command(flatten)]
     moment: Box<Moment>,
-    /// Also restore the backup's `users` (with the cluster certificate that they trust) or `members` (prints a new join
-    /// token for each)
+    /// With --restore: `users` also restores the users and the cluster certificate that they trust; `members` prints a
+    /// new join token for each other member in the backup
     #[arg(long, value_name = "WHAT", value_delimiter = ',', requires = "restore")]
     keep: Vec<Kept>,
     /// Allow --keep while the source cluster is still running; both clusters then have the same users
@@ -70,7 +70,8 @@ pub struct Arguments {
     /// Failure domain of this member; members in the same domain are expected to fail together
     #[arg(long, value_name = "NUMBER")]
     failure_domain: Option<u64>,
-    /// Settings for the application's hooks, as k=v,…; a comma is part of the value unless a key follows it
+    /// Settings for the application's hooks, as comma-separated KEY=VALUE pairs; a comma that is not followed by KEY=
+    /// is part of the value
     #[arg(long, value_name = "K=V", value_parser = settings)]
     config: Vec<Settings>,
 }

@@ -9,9 +9,9 @@ use super::output::{Field, Listing, Look, Output, print, tell};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List the servers whose addresses were set
+    /// List the additional servers that have a configured address
     List(Output),
-    /// Set server addresses; servers that are not named keep their address
+    /// Set server addresses; servers that you omit keep their current address
     Set(Set),
 }
 

@@ -35,7 +35,7 @@ pub struct Arguments {
     #[arg(long)]
     details: bool,
     #[arg(short, long, value_enum, value_name = "FORMAT", hide_possible_values = true)]
-    #[arg(help = "Like --details, in this format: table, compact, csv (no header), json or yaml")]
+    #[arg(help = "Output format: table, compact, csv (no header), json or yaml; implies --details")]
     format: Option<Format>,
 }
 

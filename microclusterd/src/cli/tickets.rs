@@ -37,7 +37,8 @@ pub struct Add {
     label: Vec<(LabelText, LabelText)>,
     /// Address at which machines contact the cluster, as HOST:PORT [default: the current members]
     ///
-    /// If the ticket should outlive the current members, use a DNS name for all members or a TCP load balancer.
+    /// If the ticket should outlive the current members, use a TCP load balancer or a DNS name that resolves to all
+    /// members.
     #[arg(short, long, value_name = "ADDRESS", value_delimiter = ',')]
     address: Vec<HostAddress>,
     /// Approve machines automatically; requires --uses and an expiry

@@ -20,7 +20,7 @@ pub(crate) struct Microclusterd {
     state_dir: PathBuf,
     /// Serve the Kubernetes API on this address, as IP:PORT; enable it on all members
     ///
-    /// As in a rolling upgrade, members with this flag wait until all members have it.
+    /// Enabling it is a rolling upgrade: a member with this flag serves no requests until all members have the flag.
     #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_APISERVER")]
     apiserver: Option<Address>,
     /// Additional resource kinds for the Kubernetes API; use the same value on all members
