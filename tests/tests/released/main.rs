@@ -1,10 +1,11 @@
-//! State that released versions wrote, and members of a released version beside present ones.
+//! Compatibility with released versions: their stored state, and rolling upgrades from them.
 //!
-//! `tests/released/COMMIT` holds state that the daemons of a commit wrote. Each released format
-//! gets a folder there, which never changes.
+//! `tests/released/COMMIT` holds the state that the daemons of a commit wrote, and never changes. 4ca4af6 is version
+//! 0.1.0, 8040838 is 0.1.1, and 38a733a is 0.1.2.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod api_server;
+mod bucket;
 mod manifest;
 mod modules;
 mod rolling_upgrade;

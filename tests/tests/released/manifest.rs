@@ -1,4 +1,4 @@
-//! State with a manifest, which says what the released programs answered.
+//! State with a manifest, which records the responses of the released binaries.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -15,9 +15,13 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::Mutex;
 
 /// Set for a test that runs in a network of its own.
 const IN_NETWORK: &str = "MICROCLUSTER_TEST_IN_NETWORK";
+
+/// The states share their fixed addresses, so the tests take turns where they cannot get a network namespace.
+static ADDRESSES: Mutex<()> = Mutex::const_new(());
 
 #[derive(Deserialize)]
 struct Manifest {
@@ -28,6 +32,14 @@ struct Manifest {
     /// Answers of products over plain HTTP.
     http: Vec<HttpAnswer>,
     user: User,
+    account: Option<ServiceAccount>,
+}
+
+#[derive(Deserialize)]
+struct ServiceAccount {
+    token: String,
+    /// An object that the account may read.
+    path: String,
 }
 
 #[derive(Deserialize)]
@@ -60,14 +72,26 @@ struct User {
     address: Address,
 }
 
-/// The state has three members, and one member of each of the examples `kv`, `inventory`, `minik8s` and `hypercloud`.
-/// All were killed with -9.
 #[tokio::test]
-async fn state_of_8040838_opens_whole() {
-    if ran_in_own_network("manifest::state_of_8040838_opens_whole") {
-        return;
+async fn state_of_0_1_1_opens_completely() {
+    if !ran_in_own_network("manifest::state_of_0_1_1_opens_completely") {
+        open_state("8040838").await;
     }
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released/8040838");
+}
+
+/// This state also has Kubernetes' built-in kinds, and a service account with a token.
+#[tokio::test]
+async fn state_of_0_1_2_opens_completely() {
+    if !ran_in_own_network("manifest::state_of_0_1_2_opens_completely") {
+        open_state("38a733a").await;
+    }
+}
+
+/// The state has three members, and one member of each of the examples `kv`, `inventory`, `minik8s` and `hypercloud`.
+/// All were killed with SIGKILL.
+async fn open_state(commit: &str) {
+    let _addresses = ADDRESSES.lock().await;
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(commit);
     let manifest: Manifest = serde_json::from_slice(&fs::read(released.join("manifest.json")).unwrap()).unwrap();
     let unpacked = tempfile::tempdir().unwrap();
     let archive = File::open(released.join("state.tar.gz")).unwrap();
@@ -103,12 +127,14 @@ async fn state_of_8040838_opens_whole() {
     assert!(manifest.objects.len() > 20);
     for (path, object) in &manifest.objects {
         let client = if path.contains("/hosts/") { &user } else { &admin };
-        let request = Request::builder().method(Method::GET).uri(path).body(Bytes::new()).unwrap();
-        let answer = client.forward(request).await.unwrap();
-        let status = answer.status();
-        let body = answer.into_body().collect().await.unwrap().to_bytes();
-        assert_eq!((status.as_u16(), serde_json::from_slice(&body).ok()), (200, Some(object.clone())), "{path}");
+        assert_eq!(read_object(client, path).await, *object, "{path}");
     }
+    let check_account = async || {
+        if let Some(ServiceAccount { token, path }) = &manifest.account {
+            assert_eq!(read_object(&anyone.bearer(token.as_str()), path).await, manifest.objects[path]);
+        }
+    };
+    check_account().await;
     for answer in &manifest.http {
         assert_eq!(get(&answer.url).await, answer.answer, "{}", answer.url);
     }
@@ -119,6 +145,17 @@ async fn state_of_8040838_opens_whole() {
     run("c3", &["waitready"]);
     let log = run("c3", &["sql", "SELECT what FROM log", "-f", "csv"]);
     assert!(log.contains("4 came") && !log.contains("written since"), "{log}");
+    run("c2", &["waitready"]);
+    check_account().await;
+}
+
+async fn read_object(client: &Client, path: &str) -> Value {
+    let request = Request::builder().method(Method::GET).uri(path).body(Bytes::new()).unwrap();
+    let response = client.forward(request).await.unwrap();
+    let status = response.status();
+    let body = response.into_body().collect().await.unwrap().to_bytes();
+    assert_eq!(status, 200, "{path}: {body:?}");
+    serde_json::from_slice(&body).unwrap()
 }
 
 /// Runs a test of this program again in a network of its own, because its daemons have fixed addresses on loopback.

@@ -5,17 +5,18 @@ use std::process::Command;
 
 use cluster_tests::{Daemon, Requests, RollingUpgrade, TestCluster, Writers, binary};
 
-/// The oldest version whose members today's can replace one by one.
-const RELEASED: &str = "4ca4af6";
-/// The last release, beside whose members today's serve.
-const LAST: &str = "8040838";
+/// The oldest version that supports a rolling upgrade to this one.
+const VERSION_0_1_0: &str = "4ca4af6";
+/// From this version on, old and new members serve side by side.
+const VERSION_0_1_1: &str = "8040838";
+const VERSION_0_1_2: &str = "38a733a";
 /// Rows that each writer writes between two steps.
 const ROWS: u64 = 200;
 
 #[tokio::test]
 #[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
 async fn an_upgrade_under_load_loses_no_write() {
-    let released = build(RELEASED);
+    let released = build(VERSION_0_1_0);
     let members = ["c1", "c2", "c3"].map(|name| {
         let mut daemon = Daemon::new(name);
         daemon.run_program(released.join("microclusterd"));
@@ -46,11 +47,22 @@ async fn an_upgrade_under_load_loses_no_write() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "builds a released commit once, and takes minutes: run it by hand before a release"]
-async fn clients_notice_no_upgrade_from_the_last_release() {
-    let released = build(LAST).join("microclusterd");
+async fn clients_notice_no_upgrade_from_0_1_1() {
+    upgrade_in_many_orders(VERSION_0_1_1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "builds a released commit once, and takes minutes: run it by hand before a release"]
+async fn clients_notice_no_upgrade_from_0_1_2() {
+    upgrade_in_many_orders(VERSION_0_1_2).await;
+}
+
+async fn upgrade_in_many_orders(commit: &str) {
+    let released = build(commit).join("microclusterd");
     let old = |daemon: &mut Daemon| daemon.run_program(&released);
     let new = |daemon: &mut Daemon| daemon.run_program(binary("microclusterd"));
-    RollingUpgrade { old: &old, new: &new, requests: Requests::Sql, is_from_8040838: true }.run_many().await;
+    let is_from_8040838 = commit == VERSION_0_1_1;
+    RollingUpgrade { old: &old, new: &new, requests: Requests::Sql, is_from_8040838 }.run_many().await;
 }
 
 /// Builds the programs of a commit unless they exist, and returns their folder.

@@ -1,0 +1,50 @@
+//! An encrypted S3 bucket that a released version wrote restores to each recorded point in time.
+
+// This test only reads from the server.
+#[allow(dead_code)]
+#[path = "../cluster/bucket/server.rs"]
+mod server;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use cluster_tests::{TestCluster, finished, microctl, microctl_command};
+use serde::Deserialize;
+
+use server::S3Server;
+
+#[derive(Deserialize)]
+struct Manifest {
+    moments: Vec<PointInTime>,
+}
+
+#[derive(Deserialize)]
+struct PointInTime {
+    at: String,
+    /// The table `moments` as CSV.
+    rows: String,
+}
+
+#[tokio::test]
+async fn bucket_of_0_1_2_restores_to_each_point_in_time() {
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released/38a733a");
+    let read = |file: &str| fs::read(released.join(file)).unwrap();
+    let Manifest { moments } = serde_json::from_slice(&read("manifest.json")).unwrap();
+    let objects: BTreeMap<String, String> = serde_json::from_slice(&read("bucket.json")).unwrap();
+    let s3 = S3Server::start().await;
+    for (key, content) in objects {
+        s3.store().objects.insert(key, BASE64_STANDARD.decode(content).unwrap().into());
+    }
+    let cluster = TestCluster::start(1).await;
+    assert_eq!(moments.len(), 3);
+    for PointInTime { at, rows } in moments {
+        let mut restore = microctl_command();
+        restore.envs(s3.environment()).arg("--state-dir").arg(cluster.any().dir());
+        restore.args(["restore", "s3://backups/released", "--at", &at, "--yes"]);
+        finished(restore.arg("--backup-key").arg(released.join("test-bucket.key"))).await.done();
+        let restored = microctl(cluster.any(), &["sql", "SELECT * FROM moments", "-f", "csv"]).await.done();
+        assert_eq!(restored, rows, "{at}");
+    }
+}
