@@ -121,7 +121,7 @@ async fn restore_file(
     let path = file.path();
     let prepare = move || -> Result<_, RestoreError> {
         let description = fill(&path)?;
-        let contents = keep_product_tables(&path, if with_users { USERS } else { &[] })?;
+        let contents = keep_product_tables(&path, if with_users { USERS } else { &[] }, schema::INTERNAL)?;
         Ok((description, contents))
     };
     // The file moves along, so that it is removed only after the work if the caller is dropped.

@@ -10,24 +10,24 @@ use crate::db::entry::{Body, Error, NodeId, Peer};
 use crate::db::raft::{Call, Reply, SilenceTimeout};
 use crate::db::state::Digest;
 
-/// How long the members may take for their digests.
+/// How long the members may take to compute their digests.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// How long to wait for a member that does not answer.
+/// How long to wait for an unresponsive member.
 const PATIENCE: SilenceTimeout =
     SilenceTimeout { silence: Duration::from_millis(800), least: Duration::from_millis(400) };
-/// The pause before the next question for a digest.
+/// The interval at which a pending digest is polled.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The result for one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// Its state is that of most members.
+    /// Its state equals that of the majority, or of every member whose state could be read.
     Same,
-    /// Its state differs from that of most members.
+    /// Its state differs from that of the majority, or the states differ and there is no majority.
     Different,
-    /// Its state cannot be read.
+    /// Its state is corrupt.
     Damaged(String),
-    /// It gave no answer, or not in time.
+    /// It was not compared, for the given reason.
     Unknown(String),
 }
 
@@ -36,7 +36,7 @@ pub enum Verdict {
 pub struct Verification {
     /// The log index that was compared.
     pub index: u64,
-    /// The digest that most members have.
+    /// The digest that more than half of the members have.
     pub digest: Option<String>,
     /// All members, each with its result.
     pub members: Vec<(NodeId, Peer, Verdict)>,
@@ -57,7 +57,7 @@ impl Verification {
         self.members.iter().find(|(member, ..)| *member == id).map(|(_, _, verdict)| verdict)
     }
 
-    /// The members to rebuild: those that differ from more than half of all members, and those with a damaged state, if
+    /// The members to rebuild: those that differ from more than half of all members, and those with a corrupt state, if
     /// they are at most half of all members and at least one other state could be read.
     pub(crate) fn wrong(&self) -> impl Iterator<Item = &(NodeId, Peer, Verdict)> {
         let count = |is: fn(&Verdict) -> bool| self.members.iter().filter(|(_, _, verdict)| is(verdict)).count();
@@ -73,15 +73,15 @@ impl Verification {
 }
 
 impl Database {
-    /// Compares the state of all members at one log index. The database works meanwhile.
+    /// Compares the state of all members at one log index. Reads and writes continue meanwhile.
     ///
     /// # Errors
-    /// [`Error::NoQuorum`] and [`Error::OutcomeUnknown`] if the log does not take the mark.
+    /// [`Error::NoQuorum`] and [`Error::OutcomeUnknown`] if the mark for the comparison cannot be committed.
     pub async fn verify(&self) -> Result<Verification, Error> {
         self.compare(None).await
     }
 
-    /// The same, with one member whose state counts as right.
+    /// As [`Database::verify`], but the state of one member counts as correct.
     pub(crate) async fn verify_against(&self, right: NodeId) -> Result<Verification, Error> {
         self.compare(Some(right)).await
     }
@@ -121,9 +121,9 @@ impl Database {
                     Ok(Digest::Done(_)) => Verdict::Different,
                     Ok(Digest::Damaged(reason)) => Verdict::Damaged(reason.clone()),
                     Ok(Digest::Pending) => Verdict::Unknown(format!("it has no digest after {TIMEOUT:?}")),
-                    Ok(Digest::Unknown) => {
-                        Verdict::Unknown("it was not up at the mark, or has got a snapshot since".to_owned())
-                    }
+                    Ok(Digest::Unknown) => Verdict::Unknown(
+                        "it was down, has installed a snapshot since, or cannot read a table".to_owned(),
+                    ),
                     Err(reason) => Verdict::Unknown(reason.clone()),
                 };
                 (*id, peer.clone(), verdict)
@@ -132,24 +132,24 @@ impl Database {
         Ok(Verification { index, digest, members })
     }
 
-    /// Has the members rebuilt whose state is wrong by this comparison.
+    /// Tells the members that this comparison shows to be wrong to rebuild themselves.
     pub(crate) async fn condemn(&self, verification: &Verification) {
         let index = verification.index;
         let wrong = verification.wrong().map(|(id, peer, verdict)| {
             let reason = match verdict {
                 Verdict::Damaged(reason) => format!("the state cannot be read: {reason}"),
-                _ => format!("at log entry {index} its content was not that of the other members"),
+                _ => format!("its content differed from that of the other members at log entry {index}"),
             };
             (*id, peer, reason)
         });
         let calls = wrong.map(|(id, peer, reason)| async move {
-            tracing::error!(member = %peer, reason, "a member's database is wrong; it is rebuilt from the others");
+            tracing::error!(member = %peer, reason, "a member's database is wrong; rebuilding it from the others");
             if id == self.inner.node_id() {
                 return self.inner.condemn(&reason);
             }
             if let Err(error) = self.inner.consensus.peers.ask(id, &peer.address, Call::Condemn(reason), PATIENCE).await
             {
-                tracing::warn!(member = %peer, %error, "this member does not know yet that its database is wrong");
+                tracing::warn!(member = %peer, %error, "cannot tell the member that its database is wrong");
             }
         });
         futures_util::future::join_all(calls).await;
@@ -159,7 +159,7 @@ impl Database {
         Ok(self.submit(Body::Mark).await?.0)
     }
 
-    /// Asks a member until it has the digest, does not answer, or the time is over.
+    /// Asks a member until it has the digest, stops responding, or the deadline passes.
     async fn digest_of(&self, id: NodeId, peer: &Peer, index: u64, deadline: Instant) -> Result<Digest, String> {
         loop {
             let digest = if id == self.inner.node_id() {
@@ -167,7 +167,7 @@ impl Database {
             } else {
                 match self.inner.consensus.peers.ask(id, &peer.address, Call::Digest(index), PATIENCE).await {
                     Ok(Reply::Digest(digest)) => digest,
-                    Ok(_) => return Err("it gave an answer of the wrong kind".to_owned()),
+                    Ok(_) => return Err("it sent an unexpected response".to_owned()),
                     Err(error) => return Err(error.to_string()),
                 }
             };

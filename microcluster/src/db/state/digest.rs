@@ -1,5 +1,5 @@
-//! Digests of the state, to compare members. At a mark in the log, each member pins its state and computes a digest of
-//! it, while writes go on.
+//! Digests of the state, for comparing members. At a mark in the log, each member pins its state and hashes it while
+//! writes continue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +12,18 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::damage::is_damage;
+use super::dump::{columns, identifier};
+use super::executor::is_of_machine;
 use super::readers::Readers;
 use super::state_machine::PinnedSnapshot;
 use crate::error::chain;
 
 /// How many digests are kept.
 const KEPT_MAX: usize = 4;
-/// How many digests are computed at once.
+/// How many digests are computed concurrently.
 const RUNNING_MAX: usize = 2;
+/// SQLite compiles nested generated columns recursively. Only the pages in use take memory.
+const STACK_BYTES: usize = 256 << 20;
 
 /// The digest of a member's state at a log index.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +34,7 @@ pub enum Digest {
     Done(String),
     /// The state could not be read.
     Damaged(String),
-    /// This member has no digest for the index, because it was down, or has dropped the digest since.
+    /// This member has no digest for the index: it was down, has dropped the digest since, or could not compute it.
     Unknown,
 }
 
@@ -64,8 +68,9 @@ impl Digests {
             };
             digests.set(index, digest);
         };
-        // Not joined: the thread has its own connection, and ends with its work.
-        if let Err(error) = std::thread::Builder::new().name("checksum".to_owned()).spawn(work) {
+        // Not joined: the thread has its own connection, and exits when it is done.
+        if let Err(error) = std::thread::Builder::new().name("checksum".to_owned()).stack_size(STACK_BYTES).spawn(work)
+        {
             self.set(index, unreadable(&error));
         }
     }
@@ -84,7 +89,7 @@ impl Digests {
     }
 }
 
-/// Whether an error shows a damaged state, or only leaves the digest unknown.
+/// Whether an error shows a corrupt state, or only leaves the digest unknown.
 fn unreadable(error: &(dyn std::error::Error + 'static)) -> Digest {
     if is_damage(error) {
         return Digest::Damaged(chain(error));
@@ -121,29 +126,33 @@ fn digest(connection: &Connection) -> rusqlite::Result<String> {
     }
     for table in tables {
         feed(&mut hash, ValueRef::Text(table.as_bytes()));
-        feed_rows(connection, &table, &mut hash)?;
+        feed_table(connection, &table, &mut hash)?;
     }
     Ok(hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-fn feed_rows(connection: &Connection, table: &str, hash: &mut Sha256) -> rusqlite::Result<()> {
+/// Hashes all columns, as released versions do. If SQLite cannot compute a generated column (it depends on itself,
+/// calls an unknown function, or fails for a row), only the columns that are stored in the file are hashed.
+fn feed_table(connection: &Connection, table: &str, hash: &mut Sha256) -> rusqlite::Result<()> {
+    let before = hash.clone();
+    match feed_rows(connection, table, "*", hash) {
+        Err(error) if !is_of_machine(&error) && !is_damage(&error) => {
+            *hash = before;
+            let stored = columns(connection, table)?.into_iter().filter(|column| !column.is_virtual);
+            let names: Vec<String> = stored.map(|column| identifier(&column.name)).collect();
+            feed_rows(connection, table, &names.join(","), hash)
+        }
+        result => result,
+    }
+}
+
+fn feed_rows(connection: &Connection, table: &str, columns: &str, hash: &mut Sha256) -> rusqlite::Result<()> {
     let without_rowid: bool = connection.query_row(
         "SELECT wr FROM pragma_table_list WHERE schema = 'main' AND name = ?1",
         [table],
         |row| row.get(0),
     )?;
-    let name = format!("\"{}\"", table.replace('"', "\"\""));
-    // SQLite accepts a generated column that depends on itself, but then `*` fails.
-    let columns = match connection.prepare(&format!("SELECT * FROM {name}")) {
-        Ok(_) => "*".to_owned(),
-        Err(error) if !error.to_string().contains("generated column loop") => return Err(error),
-        Err(_) => connection.query_row(
-            "SELECT group_concat('\"' || replace(name, '\"', '\"\"') || '\"')
-             FROM pragma_table_xinfo(?1) WHERE hidden <> 2",
-            [table],
-            |row| row.get(0),
-        )?,
-    };
+    let name = identifier(table);
     // NOT INDEXED reads the table itself instead of an index. Tables without a rowid are in the order of their key.
     let sql = if without_rowid {
         format!("SELECT {columns} FROM {name}")
@@ -212,6 +221,15 @@ mod tests {
         };
         assert_eq!(analyzed("t", "w"), analyzed("w", "t"));
         assert_ne!(analyzed("t", "w"), analyzed("w", "w"));
+    }
+
+    #[test]
+    fn rows_are_compared_although_a_generated_column_fails() {
+        let with_row = |text: &str| {
+            database(&format!("INSERT INTO t VALUES (1, '{text}'); ALTER TABLE t ADD COLUMN g AS (json(b))"))
+        };
+        assert_eq!(with_row("no JSON"), with_row("no JSON"));
+        assert_ne!(with_row("no JSON"), with_row("neither"));
     }
 
     #[test]

@@ -1,18 +1,18 @@
-//! Dumps the database as SQL text that restores it exactly, through `sqlite3` or in another cluster. Without the
-//! replication's own tables.
+//! Dumps the database, except the replication's own tables, as an SQL script for `sqlite3` or another cluster.
 //!
-//! The text has the form of `.dump` in `sqlite3`: the content of a full-text table is dumped as ordinary tables, and
-//! its definition is a row of the schema.
+//! The script has the format of `.dump` in `sqlite3`: the content of a full-text table is dumped as ordinary tables,
+//! and its definition is inserted into `sqlite_schema`.
 
 use std::fmt::Write;
 
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Statement};
 
-use super::authorizer::{BOOKKEEPING_PREFIX, SEQUENCES, is_cluster_table};
+use super::authorizer::{BOOKKEEPING_PREFIX, is_cluster_table};
 use crate::db::entry::Error;
+use crate::db::sql::tokens;
 
-/// The size limit of a dump in one text. [`write_dump`] has no limit.
+/// The size limit of a dump in one string. [`write_dump`] has no limit.
 pub(crate) const DUMP_BYTES_MAX: usize = 256 << 20;
 /// The approximate size of the chunks of a dump.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -26,7 +26,7 @@ pub(crate) struct Contents {
     pub product_only: bool,
 }
 
-/// Takes the next part of the text out of the string.
+/// Takes the next chunk of the script out of the string.
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(&mut String) -> Result<(), Error>;
 
 /// A table of the schema.
@@ -37,14 +37,24 @@ struct Table {
 }
 
 impl Table {
-    /// Whether FTS5 has created the table. SQLite also reports a table of the product as a shadow if its name looks
-    /// like one.
+    /// Whether FTS5 has created the table. SQLite also reports an application's table as a shadow table if its name
+    /// looks like one.
     fn is_made_by_fts5(&self) -> bool {
         self.kind == "shadow" && self.sql.starts_with("CREATE TABLE '")
     }
 }
 
-/// The dump of what `connection` sees, in one text.
+/// A column of a table that stores rows.
+pub(super) struct Column {
+    pub name: String,
+    pub is_generated: bool,
+    /// Whether it is generated on each read, and not stored.
+    pub is_virtual: bool,
+    /// Whether it is part of the primary key.
+    pub is_key: bool,
+}
+
+/// The dump of what `connection` sees, in one string.
 pub(crate) fn dump(connection: &Connection, contents: Contents) -> Result<String, Error> {
     let mut whole = String::new();
     write_dump(connection, contents, &mut |text| {
@@ -64,7 +74,7 @@ pub(crate) fn write_dump(connection: &Connection, contents: Contents, sink: Sink
     let tables = tables(connection, contents)?;
     if contents.schema_only {
         for table in tables.iter().filter(|table| !table.is_made_by_fts5()) {
-            let _ = writeln!(text, "{};", table.sql);
+            write_definition(&table.sql, &mut text);
         }
         write_others(connection, contents, &mut text)?;
         return sink(&mut text);
@@ -90,12 +100,17 @@ pub(crate) fn write_dump(connection: &Connection, contents: Contents, sink: Sink
             continue;
         }
         match table.sql.strip_prefix("CREATE TABLE ") {
-            Some(rest) if table.kind == "shadow" => drop(writeln!(text, "CREATE TABLE IF NOT EXISTS {rest};")),
-            _ => drop(writeln!(text, "{};", table.sql)),
+            Some(rest) if table.kind == "shadow" => {
+                write_definition(&format!("CREATE TABLE IF NOT EXISTS {rest}"), &mut text);
+            }
+            _ => write_definition(&table.sql, &mut text),
         }
         write_rows(connection, &table.name, &mut text, sink)?;
     }
-    write_sequences(connection, contents, &mut text)?;
+    // Without such a table, the database that loads the dump has no `sqlite_sequence`.
+    if has_autoincrement(connection, &tables)? {
+        write_sequences(connection, contents, &mut text)?;
+    }
     write_others(connection, contents, &mut text)?;
     if has_virtual_ones {
         // `RESET` also makes the loading connection read these tables at once.
@@ -131,27 +146,39 @@ fn write_others(connection: &Connection, contents: Contents, text: &mut String) 
     let mut rows = others.query([])?;
     while let Some(row) = rows.next()? {
         if is_in(row.get_ref(0)?.as_str().unwrap_or_default(), contents) {
-            let _ = writeln!(text, "{};", row.get_ref(1)?.as_str().unwrap_or_default());
+            write_definition(row.get_ref(1)?.as_str().unwrap_or_default(), text);
         }
     }
     Ok(())
 }
 
-/// The last numbers that AUTOINCREMENT gave.
-fn write_sequences(connection: &Connection, contents: Contents, text: &mut String) -> Result<(), Error> {
-    let exists = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?1)";
-    if !connection.query_row(exists, [SEQUENCES], |row| row.get::<_, bool>(0))? {
-        return Ok(());
+/// Writes a statement with its semicolon. SQLite stores trailing comments, which must be closed first.
+fn write_definition(sql: &str, text: &mut String) {
+    let terminated = [";", "\n;", "*/;"].into_iter().map(|ending| format!("{sql}{ending}"));
+    let mut complete = terminated.filter(|sql| tokens(sql).last() == Some((sql.len() - 1, ";")));
+    let _ = writeln!(text, "{}", complete.next().unwrap_or_else(|| format!("{sql};")));
+}
+
+fn has_autoincrement(connection: &Connection, tables: &[Table]) -> rusqlite::Result<bool> {
+    for table in tables.iter().filter(|table| table.kind != "virtual") {
+        if let Some(key) = columns(connection, &table.name)?.iter().find(|column| column.is_key) {
+            let (.., is_autoincrement) = connection.column_metadata(Some("main"), &table.name, &key.name)?;
+            if is_autoincrement {
+                return Ok(true);
+            }
+        }
     }
+    Ok(false)
+}
+
+/// The AUTOINCREMENT counters.
+fn write_sequences(connection: &Connection, contents: Contents, text: &mut String) -> Result<(), Error> {
     let mut statement = connection.prepare("SELECT name, seq FROM sqlite_sequence ORDER BY rowid")?;
     let mut rows = statement.query([])?;
-    let mut is_first = true;
+    text.push_str("DELETE FROM sqlite_sequence;\n");
     while let Some(row) = rows.next()? {
         if !is_in(row.get_ref(0)?.as_str().unwrap_or_default(), contents) {
             continue;
-        }
-        if std::mem::take(&mut is_first) {
-            text.push_str("DELETE FROM sqlite_sequence;\n");
         }
         text.push_str("INSERT INTO sqlite_sequence VALUES(");
         literal(row.get_ref(0)?, text);
@@ -163,11 +190,9 @@ fn write_sequences(connection: &Connection, contents: Contents, text: &mut Strin
 }
 
 fn write_rows(connection: &Connection, table: &str, text: &mut String, sink: Sink<'_>) -> Result<(), Error> {
-    let mut xinfo = connection.prepare("SELECT name, hidden FROM pragma_table_xinfo(?1) ORDER BY cid")?;
-    let columns = xinfo.query_map([table], |row| Ok((row.get::<_, String>(0)?, row.get::<_, i64>(1)?)))?;
-    let columns = columns.collect::<rusqlite::Result<Vec<_>>>()?;
+    let columns = columns(connection, table)?;
     let names: Vec<String> =
-        columns.iter().filter(|(_, hidden)| *hidden == 0).map(|(name, _)| identifier(name)).collect();
+        columns.iter().filter(|column| !column.is_generated).map(|column| identifier(&column.name)).collect();
     let (name, names_joined) = (identifier(table), names.join(","));
     // Generated columns have no values to insert.
     let chosen = if names.len() == columns.len() { String::new() } else { format!("({names_joined})") };
@@ -218,11 +243,21 @@ fn write_each(
     Ok(())
 }
 
+/// The columns of a table in the main database, in their order.
+pub(super) fn columns(connection: &Connection, table: &str) -> rusqlite::Result<Vec<Column>> {
+    let sql = "SELECT name, hidden <> 0, hidden = 2, pk > 0 FROM pragma_table_xinfo(?1, 'main') ORDER BY cid";
+    let column = |row: &rusqlite::Row<'_>| {
+        let (name, is_generated, is_virtual, is_key) = row.try_into()?;
+        Ok(Column { name, is_generated, is_virtual, is_key })
+    };
+    connection.prepare(sql)?.query_map([table], column)?.collect()
+}
+
 /// The name of the rowid in a query; `None` if the table has no rowid, or if one of its columns is the rowid.
 pub(super) fn rowid_name(
     connection: &Connection,
     table: &str,
-    columns: &[(String, i64)],
+    columns: &[Column],
 ) -> rusqlite::Result<Option<&'static str>> {
     // The primary key is the rowid if it has no index.
     let has_none = "SELECT (SELECT wr FROM pragma_table_list WHERE schema = 'main' AND name = ?1) OR (
@@ -231,7 +266,7 @@ pub(super) fn rowid_name(
     if connection.query_row(has_none, [table], |row| row.get(0))? {
         return Ok(None);
     }
-    let is_free = |name: &&str| !columns.iter().any(|(column, _)| column.eq_ignore_ascii_case(name));
+    let is_free = |name: &&str| !columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
     Ok(["rowid", "_rowid_", "oid"].into_iter().find(is_free))
 }
 
@@ -262,7 +297,7 @@ fn literal(value: ValueRef<'_>, text: &mut String) {
     };
 }
 
-/// `sqlite3` drops a carriage return at the end of a line, so another text takes its place.
+/// `sqlite3` drops a carriage return at the end of a line, so a placeholder stands in for it.
 fn with_carriage_returns(value: &str, text: &mut String) -> std::fmt::Result {
     let mut mark = "\\r".to_owned();
     while value.contains(&mark) {
@@ -271,7 +306,7 @@ fn with_carriage_returns(value: &str, text: &mut String) -> std::fmt::Result {
     write!(text, "replace('{}','{mark}',char(13))", Escaped(&value.replace('\r', &mark)))
 }
 
-/// A text within quotes.
+/// The content of a string literal.
 struct Escaped<'a>(&'a str);
 
 impl std::fmt::Display for Escaped<'_> {

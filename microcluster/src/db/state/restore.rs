@@ -1,17 +1,20 @@
-//! Applies a restore: the product's tables of another file take the place of those in the state.
+//! Applies a restore, which replaces the application's tables with those of another file.
 //!
-//! Each member has the same file before the entry comes. The file gets the tables of the cluster and of the replication
-//! from the present state, which are small, and then becomes the state file by a rename, as a snapshot does. So the
-//! size of the product's tables does not matter.
+//! Every member receives the same file before the log entry is committed. The member copies the small cluster and
+//! replication tables from its current state into the file, and then renames the file into place, as it does with a
+//! snapshot. So the time to apply the entry does not depend on the size of the application's tables.
 //!
-//! A crash can interrupt each step, and the entry is applied again. The file itself says which steps are done, because
-//! each is one transaction that also writes the position in the log.
+//! After a crash, the entry is applied again. Each step is one transaction that also writes the log position, so the
+//! file itself records which steps are complete.
 
+mod connection;
 mod go_daemon;
+mod integrity;
 mod product_file;
 mod sql_file;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,7 +26,7 @@ use rusqlite::{Connection, OptionalExtension, Row};
 use super::apply::{Applier, ApplyError, is_sound, read_position};
 use super::authorizer::{BOOKKEEPING_PREFIX, SEQUENCES, is_cluster_table};
 use super::determinism::math;
-use super::dump::{identifier, rowid_name};
+use super::dump::{columns, identifier, rowid_name};
 use super::executor::{cut, is_of_machine};
 use super::readers::open_read_only;
 use super::sessions::Sessions;
@@ -36,27 +39,27 @@ use crate::db::entry::{
 pub(crate) use product_file::{ProductFileError, keep_product_tables};
 pub(crate) use sql_file::{SqlFileError, load_sql};
 
-/// The beginning of the names of the files, in the folder of the state.
+/// The prefix of restore files in the state directory.
 const PREFIX: &str = "restore-";
 /// A file that no entry has named after this time is removed.
 const FILE_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// The file of a restore in the folder of the state.
+/// The path of a restore file in the state directory.
 pub(crate) fn file_path(dir: &Path, file: u64) -> PathBuf {
     dir.join(format!("{PREFIX}{file:016x}.db"))
 }
 
-/// Removes the files of restores that were given up. The caller has applied all entries of the log, so no entry needs
+/// Removes the files of abandoned restores. The caller has applied all entries of the log, so no entry needs
 /// a file of that age.
 pub(crate) fn remove_old_files(dir: &Path) -> io::Result<()> {
     for path in old_files(dir)? {
-        tracing::info!(path = %path.display(), "removing the file of a restore that was given up");
+        tracing::info!(path = %path.display(), "removing the file of an abandoned restore");
         state_file::remove(&path)?;
     }
     Ok(())
 }
 
-/// The files of restores that were given up.
+/// The files of abandoned restores.
 pub(crate) fn old_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut old = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -115,7 +118,7 @@ pub(crate) fn apply(
     }
 }
 
-/// Makes the whole new state of the file, unless that is done.
+/// Turns the file into the complete new state, unless an earlier attempt has done so.
 fn make_state(
     applier: &Applier,
     present: &Path,
@@ -196,17 +199,15 @@ fn is_reserved(table: &str) -> bool {
 
 /// Copies all rows of a table with their rowids.
 fn copy_rows(new: &Connection, table: &str) -> rusqlite::Result<()> {
-    let mut xinfo = new.prepare("SELECT name, hidden FROM pragma_table_xinfo(?1, 'main') ORDER BY cid")?;
-    let columns = xinfo.query_map([table], |row| Ok((row.get::<_, String>(0)?, row.get::<_, i64>(1)?)))?;
-    let columns = columns.collect::<rusqlite::Result<Vec<_>>>()?;
+    let columns = columns(new, table)?;
     let rowid = rowid_name(new, table, &columns)?.map(str::to_owned);
-    let stored = columns.iter().filter(|(_, hidden)| *hidden == 0).map(|(name, _)| identifier(name));
+    let stored = columns.iter().filter(|column| !column.is_generated).map(|column| identifier(&column.name));
     let names: Vec<String> = rowid.into_iter().chain(stored).collect();
     let (table, names) = (identifier(table), names.join(", "));
     new.execute_batch(&format!("INSERT INTO main.{table} ({names}) SELECT {names} FROM present.{table}"))
 }
 
-/// AUTOINCREMENT gives no number twice, so the higher counter of each table counts.
+/// AUTOINCREMENT must never reuse a number, so each table keeps the higher of its two counters.
 fn copy_sequences(new: &Connection) -> rusqlite::Result<()> {
     let exists = |schema: &str| {
         let sql = format!("SELECT EXISTS (SELECT 1 FROM {schema}.sqlite_schema WHERE name = '{SEQUENCES}')");
@@ -224,7 +225,8 @@ fn copy_sequences(new: &Connection) -> rusqlite::Result<()> {
     )
 }
 
-/// What runs with the new tables: their versions, the jumps of the counters, and the statements of the entry.
+/// The statements to run on the new tables: they record the schema versions, advance the counters, and finish with
+/// those of the entry.
 fn statements(present: &Path, file: &Path, restoration: Restoration) -> Result<Vec<Statement>, ApplyError> {
     let Restoration { schema, counters, then, .. } = restoration;
     let (present, new) = (open_read_only(present)?, open_read_only(file)?);

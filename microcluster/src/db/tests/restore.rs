@@ -1,4 +1,6 @@
-//! Restores of the product's tables: one change for all members, also for one that was away.
+//! A restore replaces the application's tables atomically on all members, including one that was down.
+
+mod round_trip;
 
 use super::kit::{Cluster, until};
 use crate::db::database::RestoreFile;
@@ -9,7 +11,7 @@ async fn taken(db: &Database) -> RestoreFile {
     let (copy, ()) = db.copy(|_| Ok(())).await.unwrap();
     let file = db.restore_file();
     std::fs::copy(copy.path(), file.path()).unwrap();
-    keep_product_tables(&file.path(), &[]).unwrap();
+    keep_product_tables(&file.path(), &[], &[]).unwrap();
     file
 }
 

@@ -1,14 +1,14 @@
-//! The tables that the Go daemon keeps beside those of its product. A file from such a daemon has them too.
+//! Removes the Go daemon's own tables from a file that such a daemon wrote.
 
 use rusqlite::Connection;
 
-/// Tables of the Go daemon with names that are free here. The other ones have reserved names.
+/// The Go daemon's tables whose names are not reserved here.
 const OTHER_TABLES: [&str; 2] = ["schemas", "internal_token_records"];
 
-/// Removes the tables of the Go daemon whose names are free here, if the file is from such a daemon.
+/// Drops [`OTHER_TABLES`] if the file comes from a Go daemon.
 ///
-/// Earlier versions have the members in `internal_cluster_members`. It gets its later name, also in foreign keys of the
-/// product, so that the same rules hold for all versions.
+/// Its early versions store the members in `internal_cluster_members`. That table gets its later name, also in the
+/// application's foreign keys, so that the same rules apply to all versions.
 pub(super) fn drop_tables(connection: &Connection) -> rusqlite::Result<()> {
     let sql = "SELECT m.name FROM pragma_table_list m
         WHERE m.schema = 'main' AND m.name IN ('core_cluster_members', 'internal_cluster_members')

@@ -1,4 +1,4 @@
-//! Turns SQL text, such as that of `sqlite3 FILE .dump`, into an SQLite file. The text is streamed.
+//! Streams an SQL script, such as the output of `sqlite3 FILE .dump`, into a new SQLite file.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -7,23 +7,25 @@ use microcluster_client::sql::{Span, Splitter};
 use rusqlite::Connection;
 use rusqlite::limits::Limit;
 
-use crate::db::state::determinism::math;
+use super::connection;
+use crate::db::sql::begins_with;
+use crate::db::state::determinism::with_clock_in_checks;
 use crate::db::state::{SnapshotError, check_room};
 
 /// The longest statement: two digits for each byte of the largest value.
 const STATEMENT_BYTES_MAX: usize = 80 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// Why a text is not a database.
+/// Why a script cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SqlFileError {
     #[error("line {line}: {message}")]
     Statement { line: usize, message: String },
-    #[error("the text ends within a transaction, so it is not complete")]
+    #[error("the script stops inside a transaction, so it is truncated")]
     Incomplete,
     #[error(transparent)]
     Room(#[from] SnapshotError),
-    #[error("cannot read the text")]
+    #[error("cannot read the script")]
     Read(#[from] io::Error),
     #[error("cannot write the database")]
     Sqlite(#[from] rusqlite::Error),
@@ -31,11 +33,14 @@ pub(crate) enum SqlFileError {
 
 /// Runs all statements of `text` on a new SQLite file.
 pub(crate) fn load_sql(mut text: impl Read, file: &Path) -> Result<(), SqlFileError> {
-    let connection = Connection::open(file)?;
-    math::install(&connection)?;
-    // The text may not reach other files.
+    let connection = connection::open(file)?;
+    // The script must not access other files.
     connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
-    connection.execute_batch("PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF")?;
+    // A dump can write to `sqlite_sequence` without creating a table with AUTOINCREMENT, so create that table first.
+    connection.execute_batch(
+        "PRAGMA journal_mode = MEMORY;
+         CREATE TABLE microcluster_sequence (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE microcluster_sequence",
+    )?;
     let mut splitter = Splitter::new();
     // The bytes from `begin` on that are still needed.
     let (mut rest, mut begin) = (Vec::new(), 0);
@@ -56,7 +61,7 @@ pub(crate) fn load_sql(mut text: impl Read, file: &Path) -> Result<(), SqlFileEr
         begin = needed;
         if rest.len() > STATEMENT_BYTES_MAX {
             let line = splitter.open_statement().map_or(1, |(_, line)| line);
-            let message = format!("the statement has more than {STATEMENT_BYTES_MAX} bytes");
+            let message = format!("the statement exceeds {STATEMENT_BYTES_MAX} bytes");
             return Err(SqlFileError::Statement { line, message });
         }
     }
@@ -70,7 +75,26 @@ fn run(connection: &Connection, statement: &[u8], Span { line, .. }: Span) -> Re
     let failed = |message: String| SqlFileError::Statement { line, message };
     let statement = std::str::from_utf8(statement).map_err(|error| failed(error.to_string()))?;
     if statement.contains('\0') {
-        return Err(failed("the text contains a NUL, where SQL ends".to_owned()));
+        return Err(failed("the statement contains a NUL character".to_owned()));
     }
-    connection.execute_batch(statement).map_err(|error| failed(error.to_string()))
+    let statement = with_clock_in_checks(statement);
+    let result = match connection.execute_batch(&statement) {
+        Err(error) if is_check_violation(&error) && begins_with(&statement, &["INSERT", "INTO"]) => {
+            insert_unchecked(connection, &statement)
+        }
+        result => result,
+    };
+    result.map_err(|error| failed(error.to_string()))
+}
+
+fn is_check_violation(error: &rusqlite::Error) -> bool {
+    error.sqlite_error().is_some_and(|error| error.extended_code == rusqlite::ffi::SQLITE_CONSTRAINT_CHECK)
+}
+
+/// A row that was valid when it was written can violate its CHECK constraint today, for example `expires >
+/// date('now')`. It is loaded anyway, and the restore warns about it.
+fn insert_unchecked(connection: &Connection, statement: &str) -> rusqlite::Result<()> {
+    connection.pragma_update(None, "ignore_check_constraints", true)?;
+    connection.execute_batch(statement)?;
+    connection.pragma_update(None, "ignore_check_constraints", false)
 }

@@ -1,5 +1,7 @@
-//! A restore that is interrupted after any step ends in the same state.
+//! Applying a restore, also after an interruption, and loading the files that it accepts.
 #![allow(clippy::unwrap_used)]
+
+mod validation;
 
 use openraft::CommittedLeaderId;
 use proptest::prelude::*;
@@ -116,7 +118,7 @@ fn a_text_is_loaded_or_its_line_named() {
         load_sql(text.as_bytes(), &path).map(|()| content(&path)).map_err(|error| error.to_string())
     };
     assert!(loaded("whole", TEXT).unwrap().contains("it''s"));
-    assert!(loaded("cut", &TEXT[..TEXT.len() - 8]).unwrap_err().contains("not complete"));
+    assert!(loaded("cut", &TEXT[..TEXT.len() - 8]).unwrap_err().contains("truncated"));
     assert!(
         loaded("wrong", "CREATE TABLE t(a);\nINSERT INTO u VALUES (1)").unwrap_err().starts_with("line 2: no such")
     );
@@ -146,7 +148,7 @@ fn tables_of_a_go_daemon_stay_out() {
         let load = |name: &str, text: &str| {
             let path = dir.path().join(format!("{prefix}-{name}"));
             load_sql(text.as_bytes(), &path).unwrap();
-            keep_product_tables(&path, &[]).map(|_| content(&path)).map_err(|error| error.to_string())
+            keep_product_tables(&path, &[], &[]).map(|_| content(&path)).map_err(|error| error.to_string())
         };
         let kept = load("plain", &of_go_daemon(prefix, "")).unwrap();
         assert!(kept.contains("/dev/sdb") && kept.contains("VALUES('disks',7)"), "{kept}");
@@ -157,7 +159,7 @@ fn tables_of_a_go_daemon_stay_out() {
     }
     let path = dir.path().join("other");
     load_sql("CREATE TABLE schemas(updated_at); CREATE TABLE internal_token_records(a)".as_bytes(), &path).unwrap();
-    keep_product_tables(&path, &[]).unwrap();
+    keep_product_tables(&path, &[], &[]).unwrap();
     assert!(content(&path).contains("schemas"), "a product here may have these names");
 }
 
@@ -179,7 +181,7 @@ proptest! {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         std::fs::write(&path, bytes).unwrap();
-        let _ = keep_product_tables(&path, &["core_cluster_users"]);
+        let _ = keep_product_tables(&path, &["core_cluster_users"], &[]);
     }
 }
 
@@ -191,7 +193,7 @@ fn texts_in_double_quotes_get_single_ones() {
     let old = "CREATE TABLE job(state TEXT CHECK (state IN (\"open\", \"closed\")), at CHECK (at <= date('now')));
         CREATE VIEW broken AS SELECT * FROM nowhere; CREATE INDEX i ON job(state) WHERE state <> \"open\"";
     Connection::open(&path).unwrap().execute_batch(old).unwrap();
-    keep_product_tables(&path, &[]).unwrap();
+    keep_product_tables(&path, &[], &[]).unwrap();
     let applier = Applier::open(&path).unwrap();
     let definitions = "SELECT group_concat(sql) FROM sqlite_schema WHERE tbl_name = 'job'";
     let definitions: String = applier.connection().query_row(definitions, (), |row| row.get(0)).unwrap();
