@@ -74,10 +74,10 @@ pub use types::{
     Consistency, ControlRequest, DaemonConfig, DaemonConfigUpdate, DaemonReport, DaemonStatus, DatabaseStatus, Empty,
     Envelope, EnvelopeType, EventKind, HeartbeatInfo, Hook, InitConfig, InitConfigError, Issuer, JobStatus,
     JoinRequest, JoinResponse, KeyPair, Leader, LogLevels, Member, MemberLocal, MemberReport, MemberStatus,
-    MemberVerdict, NewMemberHook, RemovalHook, RenewedCertificate, ResetRequest, RestoreReport, Role, ServerConfig,
-    ServerStatus, SqlBatch, SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement, Timestamp,
-    TimestampError, TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, Verdict,
-    Verification, WhoAmI,
+    MemberVerdict, NewMemberHook, RemovalHook, RenewedCertificate, RepairProgress, ResetRequest, RestoreReport, Role,
+    ServerConfig, ServerStatus, SqlBatch, SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement,
+    Timestamp, TimestampError, TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus,
+    Verdict, Verification, WhoAmI,
 };
 pub use types::{
     Approval, Labels, MemberUpdate, RegistrationRecord, RegistrationState, RoleWish, TicketRecord, TicketRequest,

@@ -35,7 +35,7 @@ pub use cluster::{HeartbeatInfo, Member, MemberLocal, MemberReport, MemberStatus
 pub use control::{ControlRequest, TokenRecord, TokenRequest};
 pub use daemon::{
     CertificateExpiry, DaemonConfig, DaemonConfigUpdate, DaemonStatus, DatabaseStatus, KeyPair, Leader, MemberVerdict,
-    ServerConfig, ServerStatus, Verdict, Verification,
+    RepairProgress, ServerConfig, ServerStatus, Verdict, Verification,
 };
 pub use envelope::{Empty, Envelope, EnvelopeType};
 pub use event::{ClusterEvent, EventKind};

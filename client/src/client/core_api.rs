@@ -8,8 +8,8 @@ use http::Method;
 use super::{Client, TIMEOUT_DEFAULT, TIMEOUT_INIT};
 use crate::{
     ClusterSettings, ClusterSettingsUpdate, ControlRequest, DaemonConfig, DaemonConfigUpdate, DaemonReport,
-    DaemonStatus, Empty, Error, Hook, KeyPair, Member, MemberReport, Name, Secret, Server, ServerConfig, ServerStatus,
-    SqlDump, SqlRequest, SqlResults, TokenRecord, TokenRequest, Verification,
+    DaemonStatus, Empty, Error, Hook, KeyPair, Member, MemberReport, Name, RepairProgress, Secret, Server,
+    ServerConfig, ServerStatus, SqlDump, SqlRequest, SqlResults, TokenRecord, TokenRequest, Verification,
 };
 
 /// The size limit of a dump, which holds the whole database in one response.
@@ -232,6 +232,16 @@ impl Client {
     /// See [`Error`].
     pub async fn verify_database(&self) -> Result<Verification, Error> {
         self.query(Method::POST, "/core/1.0/database/verify", ()).await
+    }
+
+    /// Takes one step to give all members the data of `source`, when [`Client::verify_database`] finds no majority.
+    /// Call it until the repair is complete. Each rebuilt member keeps its old database in `database.damaged`.
+    ///
+    /// # Errors
+    /// See [`Error`]; 409 if `source` is corrupt, is not a voter or differs from a majority, and 503 while a member
+    /// cannot be compared.
+    pub async fn repair_database(&self, source: &Name) -> Result<RepairProgress, Error> {
+        self.query(Method::POST, &format!("/core/1.0/database/repair/{source}"), ()).await
     }
 
     /// Lists the unused join tokens.

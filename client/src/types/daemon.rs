@@ -162,6 +162,32 @@ pub struct Verification {
     pub members: Vec<MemberVerdict>,
 }
 
+/// The state of a repair after one step: see [`Client::repair_database`](crate::Client::repair_database).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RepairProgress {
+    /// Whether all members have the data of the named member.
+    pub is_complete: bool,
+    /// A description of the step in progress; empty when the repair is complete.
+    pub step: String,
+}
+
+impl RepairProgress {
+    /// A repair that has finished.
+    #[must_use]
+    pub fn complete() -> Self {
+        RepairProgress { is_complete: true, step: String::new() }
+    }
+
+    /// A repair with this step in progress.
+    #[must_use]
+    pub fn pending(step: impl Into<String>) -> Self {
+        RepairProgress { is_complete: false, step: step.into() }
+    }
+}
+
 /// The result of a comparison for one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -30,6 +30,7 @@
 
 mod admission;
 pub mod rebuild;
+mod repair;
 pub mod tokens;
 mod versions;
 mod way_back;

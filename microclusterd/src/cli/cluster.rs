@@ -5,13 +5,11 @@ mod labels;
 mod machines;
 mod settings;
 mod upgrade;
+mod verify;
 
-use anyhow::bail;
 use clap::{Args, Subcommand};
 use microcluster::{RaftMember, Readdressed};
-use microcluster_client::{
-    Address, Fingerprint, Member, MemberReport, MemberStatus, MemberVerdict, Name, TIMEOUT_INIT, Verdict, Verification,
-};
+use microcluster_client::{Address, Fingerprint, Member, MemberReport, MemberStatus, Name};
 
 use super::Context;
 use super::init::cluster_address;
@@ -26,8 +24,10 @@ pub enum Command {
     List(List),
     /// Show one member
     Show(Show),
-    /// Compare all members' databases at the same log index; fails if any differs
+    /// Compare all members' databases at one log index; fails unless all were compared and match
     Verify(Output),
+    /// Give all members the data of one member, when `cluster verify` finds no majority
+    Repair(verify::Repair),
     /// Show or change cluster settings: name, number of voters and stand-bys, and upgrade timeout
     Settings(settings::Arguments),
     /// Show the progress of a rolling upgrade, the next member to upgrade, and any blockers
@@ -148,21 +148,8 @@ impl Command {
                 let member = client.cluster_member_report(&name).await?;
                 print(&output.format.render(Look::of_stdout(), &member, details)?)
             }
-            Command::Verify(output) => {
-                let verification = client.timeout(TIMEOUT_INIT).verify_database().await?;
-                print(&output.format.render(Look::of_stdout(), &verification, verdicts)?)?;
-                let bad = |member: &&MemberVerdict| matches!(member.verdict, Verdict::Different | Verdict::Damaged);
-                let bad: Vec<_> = verification.members.iter().filter(bad).map(|member| &*member.name).collect();
-                if !bad.is_empty() {
-                    bail!(
-                        "divergent or corrupt databases: {}. If DETAIL says that a member is being rebuilt, wait for \
-                         it. Otherwise decide which members have the correct data, remove the others with `microctl \
-                         cluster remove NAME --force`, empty their state directories and join them again",
-                        bad.join(", ")
-                    );
-                }
-                Ok(())
-            }
+            Command::Verify(output) => verify::verify(client, output).await,
+            Command::Repair(repair) => repair.run(client).await,
             Command::Remove(Remove { name, force, delete_data }) => {
                 match delete_data {
                     true => client.remove_cluster_member_and_data(&name, force).await?,
@@ -227,20 +214,6 @@ fn listing(members: &[MemberReport], shows_labels: bool) -> Listing {
         row.extend(shows_votes.then(|| Field::new(if report.never_votes { "never" } else { "" })));
         row.extend(shows_labels.then(|| Field::new(labels::text(&report.labels))));
         listing.row(row);
-    }
-    listing
-}
-
-fn verdicts(verification: &Verification) -> Listing {
-    let mut listing = Listing::new(["NAME", "ADDRESS", "DATABASE", "DETAIL"]).wrapping(&[3]);
-    for member in &verification.members {
-        let verdict = match member.verdict {
-            Verdict::Same => Field::good("same"),
-            Verdict::Different => Field::bad("different"),
-            Verdict::Damaged => Field::bad("damaged"),
-            Verdict::Unknown => Field::bad("unknown"),
-        };
-        listing.row([Field::new(&member.name), Field::new(&member.address), verdict, Field::new(&member.detail)]);
     }
     listing
 }

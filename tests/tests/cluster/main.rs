@@ -38,5 +38,6 @@ mod statuses;
 mod step_crash;
 mod stop;
 mod tools;
+mod verify;
 mod watches;
 mod writes;

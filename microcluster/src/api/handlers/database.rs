@@ -6,10 +6,11 @@ use http::header::{CONNECTION, UPGRADE};
 use http::{HeaderValue, StatusCode, Version};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use microcluster_client::{MemberVerdict, Verdict, Verification};
+use microcluster_client::{MemberVerdict, RepairProgress, Verdict, Verification};
 
 use crate::api::context::RequestContext;
 use crate::api::envelope::Answer;
+use crate::api::extract::PathName;
 use crate::cluster::Node;
 use crate::db::{self, PROTOCOL};
 use crate::error::Error;
@@ -92,4 +93,12 @@ pub(in crate::api) async fn database_verify(state: State) -> Result<Answer<Verif
         digest: verification.digest.unwrap_or_default(),
         members: members.collect(),
     }))
+}
+
+/// POST `/core/1.0/database/repair/{name}`: takes the next step of a repair from the named member.
+pub(in crate::api) async fn database_repair(
+    state: State,
+    PathName(name): PathName,
+) -> Result<Answer<RepairProgress>, Error> {
+    Ok(Answer(state.node()?.repair(name).await?))
 }

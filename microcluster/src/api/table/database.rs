@@ -82,6 +82,15 @@ pub(super) fn routes() -> Vec<Route> {
             .untraced()
             .details("Reads and increments a row of the table `microctl_bench` in a closure transaction.")
             .query("row", "The row's id."),
+        post("/core/1.0/database/repair/{name}", "Repair the replicas from one member", database::database_repair)
+            .leader()
+            .details(
+                "For replicas that differ without a majority. Each request takes one step: it makes the named member \
+                 the leader, or has one other member rebuilt. Repeat it until `is_complete` is `true`.",
+            )
+            .fails(404, "There is no member of that name.")
+            .fails(409, "The member is corrupt, is not a voter, or differs from a majority.")
+            .fails(503, "A member cannot be compared."),
         get("/core/control/sql", "Dump the database as SQL over the control socket", control_sql::control_sql_dump)
             .on_socket()
             .bounded()

@@ -72,31 +72,18 @@ impl Verification {
     }
 }
 
-impl Database {
-    /// Compares the state of all members at one log index. Reads and writes continue meanwhile.
-    ///
-    /// # Errors
-    /// [`Error::NoQuorum`] and [`Error::OutcomeUnknown`] if the mark for the comparison cannot be committed.
-    pub async fn verify(&self) -> Result<Verification, Error> {
-        self.compare(None).await
-    }
+/// What the members have reported for one log index.
+struct Digests {
+    index: u64,
+    digests: Vec<(NodeId, Peer, Result<Digest, String>)>,
+}
 
-    /// As [`Database::verify`], but the state of one member counts as correct.
-    pub(crate) async fn verify_against(&self, right: NodeId) -> Result<Verification, Error> {
-        self.compare(Some(right)).await
-    }
-
-    async fn compare(&self, right: Option<NodeId>) -> Result<Verification, Error> {
-        let index = self.mark().await?;
-        let deadline = Instant::now() + TIMEOUT;
-        let nodes = self.status().nodes;
-        let questions = nodes.into_iter().map(|(id, peer)| async move {
-            let digest = self.digest_of(id, &peer, index, deadline).await;
-            (id, peer, digest)
-        });
-        let digests = futures_util::future::join_all(questions).await;
+impl Digests {
+    /// Compares each member with the `right` one, or else with the majority.
+    fn judge(&self, right: Option<NodeId>) -> Verification {
+        let digests = &self.digests;
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-        for (_, _, digest) in &digests {
+        for (_, _, digest) in digests {
             if let Ok(Digest::Done(digest)) = digest {
                 *counts.entry(digest).or_default() += 1;
             }
@@ -129,7 +116,44 @@ impl Database {
                 (*id, peer.clone(), verdict)
             })
             .collect();
-        Ok(Verification { index, digest, members })
+        Verification { index: self.index, digest, members }
+    }
+}
+
+impl Database {
+    /// Compares the state of all members at one log index. Reads and writes continue meanwhile.
+    ///
+    /// # Errors
+    /// [`Error::NoQuorum`] and [`Error::OutcomeUnknown`] if the mark for the comparison cannot be committed.
+    pub async fn verify(&self) -> Result<Verification, Error> {
+        Ok(self.digests().await?.judge(None))
+    }
+
+    /// As [`Database::verify`], but the state of one member counts as correct.
+    pub(crate) async fn verify_against(&self, right: NodeId) -> Result<Verification, Error> {
+        Ok(self.digests().await?.judge(Some(right)))
+    }
+
+    /// The results of [`Database::verify`] and [`Database::verify_against`] for the same log index.
+    pub(crate) async fn verify_both_ways(&self, right: NodeId) -> Result<(Verification, Verification), Error> {
+        let digests = self.digests().await?;
+        Ok((digests.judge(None), digests.judge(Some(right))))
+    }
+
+    /// Makes this leader send its state to every member that joins from now on, instead of its whole log.
+    pub(crate) async fn require_snapshot_for_joiners(&self) -> Result<(), Error> {
+        self.inner.consensus.purge_start_of_log().await
+    }
+
+    async fn digests(&self) -> Result<Digests, Error> {
+        let index = self.mark().await?;
+        let deadline = Instant::now() + TIMEOUT;
+        let nodes = self.status().nodes;
+        let questions = nodes.into_iter().map(|(id, peer)| async move {
+            let digest = self.digest_of(id, &peer, index, deadline).await;
+            (id, peer, digest)
+        });
+        Ok(Digests { index, digests: futures_util::future::join_all(questions).await })
     }
 
     /// Tells the members that this comparison shows to be wrong to rebuild themselves.
@@ -142,17 +166,18 @@ impl Database {
             };
             (*id, peer, reason)
         });
-        let calls = wrong.map(|(id, peer, reason)| async move {
-            tracing::error!(member = %peer, reason, "a member's database is wrong; rebuilding it from the others");
-            if id == self.inner.node_id() {
-                return self.inner.condemn(&reason);
-            }
-            if let Err(error) = self.inner.consensus.peers.ask(id, &peer.address, Call::Condemn(reason), PATIENCE).await
-            {
-                tracing::warn!(member = %peer, %error, "cannot tell the member that its database is wrong");
-            }
-        });
-        futures_util::future::join_all(calls).await;
+        futures_util::future::join_all(wrong.map(|(id, peer, reason)| self.condemn_member(id, peer, reason))).await;
+    }
+
+    /// Tells one member to move its database aside and rebuild it from the others.
+    pub(crate) async fn condemn_member(&self, id: NodeId, peer: &Peer, reason: String) {
+        tracing::error!(member = %peer, reason, "a member's database is wrong; rebuilding it from the others");
+        if id == self.inner.node_id() {
+            return self.inner.condemn(&reason);
+        }
+        if let Err(error) = self.inner.consensus.peers.ask(id, &peer.address, Call::Condemn(reason), PATIENCE).await {
+            tracing::warn!(member = %peer, %error, "cannot tell the member that its database is wrong");
+        }
     }
 
     async fn mark(&self) -> Result<u64, Error> {

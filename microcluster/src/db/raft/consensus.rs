@@ -212,6 +212,21 @@ impl Consensus {
         self.elections.stand_back(stands_back);
     }
 
+    /// Purges the first log entries, so that a node with an empty log gets a snapshot instead of replaying the log.
+    pub async fn purge_start_of_log(&self) -> Result<(), Error> {
+        if self.raft.metrics().borrow().purged.is_some() {
+            return Ok(());
+        }
+        let failed = |error: &dyn std::fmt::Display| {
+            tracing::warn!(%error, "cannot purge the start of the log");
+            Error::Busy { detail: "the start of the log cannot be purged yet" }
+        };
+        log_retention::purge(&self.raft, 1).await.map_err(|error| failed(&error))?;
+        let wait = self.raft.wait(Some(self.timings.request));
+        let purged = wait.metrics(|metrics| metrics.purged.is_some(), "the start of the log is purged").await;
+        purged.map(drop).map_err(|error| failed(&error))
+    }
+
     /// For tests that force openraft to do something that it would otherwise do later, or never.
     #[cfg(test)]
     pub fn openraft(&self) -> &Raft {

@@ -111,7 +111,7 @@ async fn shorten(raft: &Raft, log: &LogStore, transfers: &SnapshotTransfers, hel
     }
 }
 
-async fn purge(raft: &Raft, upto: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+pub(super) async fn purge(raft: &Raft, upto: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     raft.trigger().snapshot().await?;
     raft.wait(Some(SYNC_TIMEOUT))
         .metrics(|metrics| metrics.snapshot.is_some_and(|log_id| log_id.index >= upto), "synced the state file")
