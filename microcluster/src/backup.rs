@@ -19,9 +19,9 @@ mod take;
 mod turns;
 
 pub use bucket::{BackupBucket, Restorable};
-pub use check::{BackupError, check_backup, describe_backup};
+pub use check::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};
 pub use new_file::NewFile;
-pub(crate) use restore::{Restores, restore, restore_replaced};
+pub(crate) use restore::{Credentials, Restores, restore, restore_replaced};
 pub(crate) use schedule::{Backups, keep_backups};
 pub(crate) use shipping::Shipping;
 pub(crate) use take::take;

@@ -121,7 +121,9 @@ pub use app::{App, AppError};
 pub use axum;
 #[doc(hidden)]
 pub use backup::NewFile;
-pub use backup::{BackupBucket, BackupError, Restorable, check_backup, describe_backup};
+pub use backup::{
+    BackupBucket, BackupError, Restorable, ValidatedBackup, check_backup, describe_backup, validate_backup,
+};
 pub use builder::{Builder, Daemon};
 pub use changes::Feed;
 pub use cluster::{MembersError, RaftMember, User};

@@ -5,6 +5,7 @@ mod jobs;
 use std::future::Future;
 use std::sync::Arc;
 
+use crate::backup::Credentials;
 use crate::changes::{Feed, Histories, History};
 use crate::db::{Counter, SchemaUpdate};
 use crate::error::Result;
@@ -55,6 +56,7 @@ pub struct Module {
     pub(crate) schemas: usize,
     pub(crate) serves_since: Option<u64>,
     pub(crate) counters: Vec<Counter>,
+    pub(crate) credentials: Credentials,
     pub(crate) servers: Vec<(String, Server)>,
     pub(crate) feeds: Vec<(String, Feed)>,
     pub(crate) histories: Histories,
@@ -75,6 +77,7 @@ impl Module {
             schemas: 0,
             serves_since: None,
             counters: Vec::new(),
+            credentials: Credentials::default(),
             servers: Vec::new(),
             feeds: Vec::new(),
             histories: Histories::default(),
@@ -110,6 +113,41 @@ impl Module {
     /// Registers a sequence whose numbers must never be reused, like [`Builder::counter`](crate::Builder::counter).
     pub fn counter(mut self, counter: Counter) -> Module {
         self.counters.push(counter);
+        self
+    }
+
+    /// Declares that a table of this module holds keys or credentials, which stay with their cluster as its users and
+    /// certificates do:
+    ///
+    /// - A restore keeps the current rows, so it does not undo a revocation, and a copy of the cluster does not get
+    ///   the rows. Only a restore that takes over the users takes them from the backup.
+    /// - `microctl sql .dump` omits the rows. Backups contain them.
+    ///
+    /// The table must have no triggers, foreign keys or generated columns.
+    ///
+    /// ```
+    /// let module = microcluster::Module::new("shop")
+    ///     .schema(["CREATE TABLE shop_keys (id INTEGER PRIMARY KEY, key BLOB NOT NULL) STRICT"])
+    ///     .credential_table("shop_keys");
+    /// # let _ = module;
+    /// ```
+    pub fn credential_table(mut self, table: impl Into<String>) -> Module {
+        self.credentials.tables.push(table.into());
+        self
+    }
+
+    /// Adds a query for the access that this module's tables grant, so that a restore can list the access that it
+    /// brings back. The query returns two columns: a description for the operator, and a value that changes when the
+    /// grant does. A restore reports the rows that its file has and the cluster did not have.
+    ///
+    /// ```
+    /// let module = microcluster::Module::new("shop")
+    ///     .schema(["CREATE TABLE shop_roles (user TEXT PRIMARY KEY, role TEXT NOT NULL) STRICT"])
+    ///     .access_query("SELECT 'the role of ' || user, role FROM shop_roles");
+    /// # let _ = module;
+    /// ```
+    pub fn access_query(mut self, sql: impl Into<String>) -> Module {
+        self.credentials.access_queries.push(sql.into());
         self
     }
 

@@ -75,6 +75,13 @@ pub struct RestoreReport {
     pub is_upgrading: bool,
     /// Whether this member kept the replaced tables, which `microctl restore --undo` brings back.
     pub is_kept: bool,
+    /// Problems that did not prevent the restore but can cause trouble later, such as orphan rows.
+    #[serde(deserialize_with = "lenient::null_default")]
+    pub warnings: Vec<String>,
+    /// The access that the restored tables grant and the replaced ones did not, such as deleted service accounts and
+    /// role bindings.
+    #[serde(deserialize_with = "lenient::null_default")]
+    pub restored_access: Vec<String>,
 }
 
 /// The status of the cluster's S3 backups, as seen by the leader.

@@ -1,6 +1,6 @@
-//! The format of a backup, `tar.gz`: the description, the database as an SQLite file, and the SHA-256 of both.
+//! The backup format: a `tar.gz` archive with the description, the SQLite file, and the SHA-256 checksums of both.
 //!
-//! `tar xzf` and `sha256sum -c SHA256SUMS` read it too. Everything is streamed, so its size does not matter.
+//! `tar xzf` and `sha256sum -c SHA256SUMS` can read it. Everything is streamed, so memory use is constant.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
@@ -13,7 +13,7 @@ use microcluster_client::BackupDescription;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-/// The version of the format. Others are refused.
+/// The version of the format. Other versions are rejected.
 pub(super) const FORMAT: u32 = 1;
 const DESCRIPTION: &str = "backup.json";
 const STATE: &str = "state.db";
@@ -22,16 +22,16 @@ const SUMS: &str = "SHA256SUMS";
 const DESCRIPTION_BYTES_MAX: u64 = 4 << 20;
 /// The largest list of checksums that is read.
 const SUMS_BYTES_MAX: u64 = 4 << 10;
-/// The most bytes after the last file: tar pads its archives.
+/// The size limit of what follows the last file: tar pads its archives.
 const PADDING_BYTES_MAX: u64 = 1 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Why a backup cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ArchiveError {
-    #[error("it is damaged or not complete: {reason}")]
+    #[error("it is corrupt or truncated: {reason}")]
     Damaged { reason: String },
-    #[error("it has the format {found}, this version knows {FORMAT}; use the version that has made it, or a later one")]
+    #[error("it has format {found}, but this version reads {FORMAT}; use the version that wrote it, or a later one")]
     Format { found: u64 },
     #[error("cannot write its database")]
     Write(#[source] io::Error),
@@ -72,7 +72,7 @@ pub(super) fn read<E: From<ArchiveError>>(
     let mut tar = tar::Archive::new(unzipped);
     let mut entries = tar.entries().map_err(damaged)?;
     let mut next = |name: &str| -> Result<tar::Entry<'_, _>, ArchiveError> {
-        let missing = || ArchiveError::Damaged { reason: format!("{name} is not where it should be") };
+        let missing = || ArchiveError::Damaged { reason: format!("{name} is missing or out of order") };
         let entry = entries.next().ok_or_else(missing)?.map_err(damaged)?;
         let is_file = entry.header().entry_type().is_file();
         let is_expected = is_file && entry.path().is_ok_and(|path| path == Path::new(name));
@@ -84,9 +84,10 @@ pub(super) fn read<E: From<ArchiveError>>(
     may_write(&description)?;
     let mut entry = next(STATE)?;
     if entry.size() != description.database_bytes {
-        return Err(
-            ArchiveError::Damaged { reason: format!("{STATE} has another size than {DESCRIPTION} says") }.into()
-        );
+        return Err(ArchiveError::Damaged {
+            reason: format!("the size of {STATE} differs from that in {DESCRIPTION}"),
+        }
+        .into());
     }
     let copied = copy(&mut entry, state)?;
     drop(entry);
@@ -97,13 +98,13 @@ pub(super) fn read<E: From<ArchiveError>>(
         return Err(ArchiveError::Damaged { reason: format!("a file does not match its checksum in {SUMS}") }.into());
     }
     if entries.next().is_some() {
-        return Err(ArchiveError::Damaged { reason: format!("there is something after {SUMS}") }.into());
+        return Err(ArchiveError::Damaged { reason: format!("an unexpected file follows {SUMS}") }.into());
     }
-    // Read on to the checksum of gzip, which is at the very end.
+    // Read up to the gzip checksum, which is at the very end.
     let mut rest = tar.into_inner().take(PADDING_BYTES_MAX);
     io::copy(&mut rest, &mut io::sink()).map_err(damaged)?;
     if rest.limit() == 0 {
-        return Err(ArchiveError::Damaged { reason: "it does not end where it should".to_owned() }.into());
+        return Err(ArchiveError::Damaged { reason: "unexpected data follows the archive".to_owned() }.into());
     }
     Ok(description)
 }
@@ -122,7 +123,7 @@ fn parse(text: &[u8]) -> Result<BackupDescription, ArchiveError> {
     serde_json::from_slice(text).map_err(malformed)
 }
 
-/// Copies the database and returns its checksum. A read error means that the backup is damaged, a write error comes
+/// Copies the database and returns its checksum. A read error means that the backup is corrupt; a write error comes
 /// from the disk.
 fn copy(from: &mut dyn Read, to: &mut dyn Write) -> Result<String, ArchiveError> {
     let mut hash = Sha256::new();
@@ -208,14 +209,14 @@ mod tests {
     fn other_files_formats_and_checksums_are_refused() {
         let text = serde_json::to_vec(&description(1)).unwrap();
         let state: (&str, &[u8]) = (STATE, b"x");
-        assert!(refused(&[("other", b"x")]).contains("backup.json is not where it should be"));
-        assert!(refused(&[(DESCRIPTION, &text), (STATE, b"xy")]).contains("another size"));
-        assert!(refused(&[(DESCRIPTION, &text), state]).contains("SHA256SUMS is not where"));
+        assert!(refused(&[("other", b"x")]).contains("backup.json is missing"));
+        assert!(refused(&[(DESCRIPTION, &text), (STATE, b"xy")]).contains("size of state.db differs"));
+        assert!(refused(&[(DESCRIPTION, &text), state]).contains("SHA256SUMS is missing"));
         assert!(refused(&[(DESCRIPTION, &text), state, (SUMS, b"0  state.db\n")]).contains("does not match"));
         let mut newer = description(1);
         newer.format = 2;
         let newer = refused(&[(DESCRIPTION, &serde_json::to_vec(&newer).unwrap())]);
-        assert!(newer.contains("format 2, this version knows 1"), "{newer}");
+        assert!(newer.contains("format 2, but this version reads 1"), "{newer}");
     }
 
     proptest! {

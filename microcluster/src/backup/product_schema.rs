@@ -1,4 +1,4 @@
-//! Compares a file that does not come from a cluster with the schema of the product.
+//! Compares a file that does not come from a cluster with the application's schema.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,7 +13,7 @@ pub(super) enum Has {
     /// All columns, or the schema cannot be known without a cluster.
     All,
     None,
-    /// All but this column, and perhaps others.
+    /// Some columns, but not this one.
     Lacks(String),
 }
 

@@ -1,62 +1,80 @@
-//! Restores the product's tables in a running cluster.
+//! Restores the application's tables in a running cluster.
+
+mod credentials;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::StatusCode;
 use microcluster_client::{BackupDescription, EventKind, RestoreReport};
+use rusqlite::Connection;
 use tokio::sync::Mutex;
 
+use super::archive::ArchiveError;
 use super::product_schema::{Has, look_for};
 use super::source::{SourceError, unpack};
 use crate::cluster::{Node, schema};
 use crate::db::{
-    self, Consistency, Counter, Level, ModuleVersions, ProductFileError, Restoration, SchemaUpdate, SnapshotError,
-    SqlFileError, Statement, Value, keep_product_tables, level,
+    self, Consistency, Counter, Level, ModuleVersions, PreparedFile, ProductFileError, Restoration, SchemaUpdate,
+    SnapshotError, SqlFileError, Statement, Value, keep_product_tables, level, without_depth_limit,
 };
 use crate::error::{Chain, Error};
 use crate::state::State;
 use crate::tasks::{TaskLost, blocking};
+use credentials::{Access, Replaced, Rows, replace_rows};
 
-/// The tables with the users, and with the certificate by which they know the cluster.
+pub(crate) use credentials::Credentials;
+
+/// The tables with the users, and with the certificate by which they recognise the cluster.
 const USERS: &[&str] = &["core_cluster_users", "core_cluster_credentials", "core_certificates"];
+/// The access that [`USERS`] grant.
+const USER_ACCESS: &[&str] = &[
+    "SELECT 'user ' || name || iif(member_of = '', '', ' in ' || member_of), name FROM core_cluster_users ORDER BY name",
+    "SELECT kind || ' of user ' || user, fingerprint FROM core_cluster_credentials ORDER BY user",
+];
+/// A file next to the replaced state, with the credential tables that the last restore has dropped, one per line.
+const DROPPED_CREDENTIALS: &str = "replaced.credentials";
+/// The most entries in each list of a report.
+const REPORTED_MAX: usize = 10_000;
 
 /// What restores on this member need.
 #[derive(Debug)]
 pub(crate) struct Restores {
-    /// The counters of the product.
+    /// The application's counters.
     counters: Vec<Counter>,
-    /// Held during a restore, because each needs room for a whole database.
+    credentials: Arc<Credentials>,
+    /// Held during a restore, because each needs disk space for a whole database.
     running: Mutex<()>,
 }
 
 /// Why the tables were not restored.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestoreError {
-    #[error("another restore runs on this member; wait for its end")]
+    #[error("another restore is running on this member; wait for it to finish")]
     Running,
-    #[error("the cluster cannot restore tables while a member has an earlier version")]
+    #[error("the cluster cannot restore tables while a member runs an earlier version")]
     Upgrading,
     #[error("the file cannot be restored: {}", Chain(.0))]
     Source(#[from] SourceError),
     #[error("the file cannot be restored: {}", Chain(.0))]
     Product(#[from] ProductFileError),
-    #[error("the file has none of the tables that the product needs")]
+    #[error("the file has none of the tables that the application needs")]
     OtherTables,
-    #[error("the file has no column {column}, which the product needs")]
+    #[error("the file has no column {column}, which the application needs")]
     Lacks { column: String },
     #[error(
-        "the file has tables of the module {modules}, and the daemons of this cluster have no such module; start all of \
-         them with it (microclusterd: --apiserver), and try again"
+        "the file has tables of the module {modules}, which the daemons of this cluster lack; start all of them with \
+         it (microclusterd: --apiserver), and try again"
     )]
     Module { modules: String },
     #[error("the file has {found}, and the cluster has {cluster}: upgrade the cluster first")]
     TooNew { found: Level, cluster: Level },
     #[error("this member keeps no tables that a restore has replaced{}", asked(.member.as_deref()))]
     NothingReplaced { member: Option<String> },
-    #[error("cannot read the tables that the last restore has replaced")]
+    #[error("cannot read the tables that the last restore replaced")]
     Replaced(#[from] SnapshotError),
     #[error(transparent)]
     Cluster(#[from] db::RestoreError),
@@ -66,31 +84,46 @@ pub(crate) enum RestoreError {
     Lost(#[from] TaskLost),
 }
 
+/// Which credentials a restore takes from its file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Takeover {
+    Nothing,
+    /// The users, the cluster's certificate and all credential tables, if the file comes from a cluster.
+    Users,
+    /// The credential tables that the last restore has dropped.
+    Dropped,
+}
+
 impl Restores {
-    pub fn new(counters: Vec<Counter>) -> Restores {
-        Restores { counters, running: Mutex::default() }
+    pub fn new(counters: Vec<Counter>, credentials: Credentials) -> Restores {
+        Restores { counters, credentials: Arc::new(credentials), running: Mutex::default() }
     }
 
     pub fn counters(&self) -> Vec<Counter> {
         self.counters.clone()
     }
+
+    pub fn credential_tables(&self) -> Vec<String> {
+        self.credentials.tables.clone()
+    }
 }
 
-/// Replaces the product's tables on all members by those in `source`: a backup, an SQLite file, or SQL text. With
-/// `with_users`, a backup also brings its users, and the certificate by which they know the cluster.
+/// Replaces the application's tables on all members with those in `source`: a backup, an SQLite file, or an SQL
+/// script. With `with_users`, a backup also brings its users, its cluster certificate and the modules' credentials.
 pub(crate) async fn restore(
     state: &State,
     node: &Node,
     source: impl Read + Send + 'static,
     with_users: bool,
 ) -> Result<RestoreReport, RestoreError> {
-    restore_file(state, node, with_users, move |path| Ok(unpack(source, path)?)).await
+    let takeover = if with_users { Takeover::Users } else { Takeover::Nothing };
+    restore_file(state, node, takeover, move |path| Ok(unpack(source, path)?)).await
 }
 
-/// Brings back the tables that the last restore on this member has replaced.
+/// Brings back the tables that the last restore on this member replaced.
 pub(crate) async fn restore_replaced(state: &State, node: &Node) -> Result<RestoreReport, RestoreError> {
     let db = node.db.clone();
-    let restored = restore_file(state, node, false, move |path| match db.copy_replaced(path)? {
+    let restored = restore_file(state, node, Takeover::Dropped, move |path| match db.copy_replaced(path)? {
         true => Ok(None),
         false => Err(RestoreError::NothingReplaced { member: None }),
     });
@@ -104,14 +137,23 @@ pub(crate) async fn restore_replaced(state: &State, node: &Node) -> Result<Resto
     }
 }
 
-/// Replaces the product's tables by those of the SQLite file that `fill` writes.
+/// Runs every check of an SQLite file that needs no cluster, and reduces the file to the application's tables. With
+/// `with_users`, also returns the access of the users in it.
+pub(super) fn prepare(file: &Path, with_users: bool) -> Result<(PreparedFile, Access), ProductFileError> {
+    let (kept, queries) = if with_users { (USERS, USER_ACCESS) } else { (&[][..], &[][..]) };
+    // The preparation drops these tables, and has the better error message for a corrupt file.
+    let users = Access::read(&Connection::open(file)?, queries);
+    Ok((keep_product_tables(file, kept, schema::INTERNAL)?, users?))
+}
+
+/// Replaces the application's tables with those of the SQLite file that `fill` writes.
 async fn restore_file(
     state: &State,
     node: &Node,
-    with_users: bool,
+    takeover: Takeover,
     fill: impl FnOnce(&Path) -> Result<Option<BackupDescription>, RestoreError> + Send + 'static,
 ) -> Result<RestoreReport, RestoreError> {
-    // The start of the daemon has added it.
+    // The daemon adds this value when it starts.
     let restores = state.shared::<Restores>().ok_or(RestoreError::Upgrading)?;
     let _running = restores.running.try_lock().map_err(|_| RestoreError::Running)?;
     if !node.db.has_version(schema::restores_version()) {
@@ -119,19 +161,67 @@ async fn restore_file(
     }
     let file = node.db.restore_file();
     let path = file.path();
-    let prepare = move || -> Result<_, RestoreError> {
-        let description = fill(&path)?;
-        let contents = keep_product_tables(&path, if with_users { USERS } else { &[] }, schema::INTERNAL)?;
-        Ok((description, contents))
+    let fill_and_prepare =
+        move || -> Result<_, RestoreError> { Ok((fill(&path)?, prepare(&path, takeover == Takeover::Users)?)) };
+    // The task owns the file, so that it is removed only after the work if the caller is cancelled.
+    let (file, prepared) = blocking("restore file", move || (file, without_depth_limit(fill_and_prepare))).await?;
+    let (backup, (prepared, mut access)) = prepared?;
+    let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
+    // A dump has no credentials to take over.
+    let takes_credentials = if file_level.is_some() { takeover } else { Takeover::Nothing };
+    let (schema, is_upgrading) = schema_versions(node, &file.path(), file_level).await?;
+
+    let (replaced, granted, current) = keep_credentials(node, &restores, file.path(), takes_credentials).await?;
+    access.append(granted);
+    warnings.extend(replaced.warnings);
+    then.push(record(backup.as_ref()));
+    let mut counters: Vec<Counter> = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();
+    if takeover == Takeover::Users {
+        then.extend(jump_far(file.path(), counters.clone()).await?);
+    }
+    counters.extend(replaced.guards);
+
+    let dropped = file.path().with_file_name(DROPPED_CREDENTIALS);
+    let is_held = AtomicBool::new(false);
+    let reached = |step: &str| {
+        if step == "restore sent" {
+            // As late as possible, because the current state file can be replaced at any time.
+            let hold = node.db.hold_state().and_then(|()| std::fs::write(&dropped, replaced.dropped.join("\n")));
+            let hold = hold.inspect_err(|e| tracing::warn!(error = %e, "cannot keep the current tables"));
+            is_held.store(hold.is_ok(), Ordering::Relaxed);
+        }
+        node.reached(step);
     };
-    // The file moves along, so that it is removed only after the work if the caller is dropped.
-    let (file, prepared) = blocking("file of a restore", move || (file, prepare())).await?;
-    let (backup, contents) = prepared?;
+    let restoration = Restoration { file: 0, schema, counters, then };
+    let db::Restored { index, without_file } = node.db.restore(file, restoration, reached).await.inspect_err(|_| {
+        // Otherwise the next start removes it.
+        let _ = node.db.forget_unreplaced();
+    })?;
+    let mut report = RestoreReport::default();
+    (report.log_index, report.late_members) = (index, without_file);
+    (report.backup, report.is_upgrading) = (backup, is_upgrading);
+    (report.warnings, report.restored_access) = (bounded(warnings), bounded(access.beyond(&current)));
+    if is_held.into_inner() {
+        let db = node.db.clone();
+        report.is_kept = blocking("replaced tables", move || db.has_replaced(index)).await?.unwrap_or_else(|e| {
+            tracing::warn!(error = %Chain(&e), "cannot keep the replaced tables");
+            false
+        });
+    }
+    Ok(report)
+}
+
+/// The rows of `core_schema` for the tables in the file, and whether the cluster has to migrate these tables.
+async fn schema_versions(
+    node: &Node,
+    file: &Path,
+    file_level: Option<Level>,
+) -> Result<(Vec<(String, u64)>, bool), RestoreError> {
     let cluster = node.db.read(Consistency::Local, level).await?;
-    let level = match contents.level {
-        // What is not the product's is the same for all tables.
+    let level = match file_level {
+        // The cluster's own tables stay, and so do their versions.
         Some(Level { external, modules, .. }) => Level { external, modules, ..cluster.clone() },
-        None => level_of_tables(node, &file.path(), &cluster)?,
+        None => level_of_tables(node, file, &cluster)?,
     };
     let mut lacking = cluster.modules.lacks(&level.modules);
     lacking.retain(|module| cluster.modules.version(module) == 0);
@@ -141,61 +231,68 @@ async fn restore_file(
     if cluster.is_behind(&level) {
         return Err(RestoreError::TooNew { found: level, cluster });
     }
-    let is_upgrading = !cluster.is_same(&level);
     let is_of_product = |kind: &str| kind == "external" || ModuleVersions::is_kind(kind);
-    let schema = level.all_kinds().filter(|(kind, _)| is_of_product(kind)).collect();
-    let mut then = contents.rows;
-    then.push(record(backup.as_ref()));
-    let counters: Vec<Counter> = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();
-    if with_users {
-        // Clients of the lost cluster go on here, and may know numbers that are later than the backup.
-        let (path, counters) = (file.path(), counters.clone());
-        let jumps = move || -> rusqlite::Result<Vec<Statement>> {
-            let tables = rusqlite::Connection::open(path)?;
-            counters
-                .iter()
-                .map(|counter| counter.jump_far(&tables))
-                .collect::<Result<Vec<_>, _>>()
-                .map(|all| all.concat())
-        };
-        then.extend(blocking("counters", jumps).await?.map_err(ProductFileError::from)?);
-    }
-    let restoration = Restoration { file: 0, schema, counters, then };
-    let held = AtomicBool::new(false);
-    let reached = |step: &str| {
-        if step == "restore sent" {
-            // As late as possible, because the present state file can be replaced at any time.
-            let hold =
-                node.db.hold_state().inspect_err(|e| tracing::warn!(error = %e, "cannot keep the present tables"));
-            held.store(hold.is_ok(), Ordering::Relaxed);
-        }
-        node.reached(step);
-    };
-    let restored = node.db.restore(file, restoration, reached).await.inspect_err(|_| {
-        // Otherwise the next start removes it.
-        let _ = node.db.forget_unreplaced();
-    })?;
-    let mut report = report(restored, backup, is_upgrading);
-    if held.into_inner() {
-        let (db, index) = (node.db.clone(), report.log_index);
-        report.is_kept = match blocking("replaced tables", move || db.has_replaced(index)).await? {
-            Ok(is_kept) => is_kept,
-            Err(e) => {
-                tracing::warn!(error = %Chain(&e), "cannot keep the replaced tables");
-                false
-            }
-        };
-    }
-    Ok(report)
+    Ok((level.all_kinds().filter(|(kind, _)| is_of_product(kind)).collect(), !cluster.is_same(&level)))
 }
 
-/// Says which member has the replaced tables.
+/// Writes the cluster's current credentials into the file. Also returns the access that the file then grants, and the
+/// access that the cluster grants now.
+async fn keep_credentials(
+    node: &Node,
+    restores: &Restores,
+    file: PathBuf,
+    takeover: Takeover,
+) -> Result<(Replaced, Access, Access), RestoreError> {
+    let credentials = Arc::clone(&restores.credentials);
+    let mut tables = credentials.tables.clone();
+    match takeover {
+        Takeover::Nothing => {}
+        Takeover::Users => tables.clear(),
+        Takeover::Dropped => {
+            let dropped = tokio::fs::read_to_string(file.with_file_name(DROPPED_CREDENTIALS)).await.unwrap_or_default();
+            tables.retain(|table| !dropped.lines().any(|dropped| dropped == table));
+        }
+    }
+    let queries = credentials.access_queries.clone();
+    let read = node.db.read(Consistency::Linearizable, move |db| {
+        let mut access = Access::read(db, USER_ACCESS)?;
+        access.append(Access::read(db, &queries)?);
+        Ok((tables.iter().map(|table| Rows::read(db, table)).collect::<Result<Vec<_>, _>>()?, access))
+    });
+    let (rows, current) = read.await?;
+    let replace = move || -> Result<_, ProductFileError> {
+        Ok((replace_rows(&file, &rows)?, Access::read(&Connection::open(&file)?, &credentials.access_queries)?))
+    };
+    let (replaced, granted) = blocking("credentials", replace).await??;
+    Ok((replaced, granted, current))
+}
+
+/// Statements that advance the counters far beyond the backup, because the clients of a lost cluster continue here and
+/// may know later numbers.
+async fn jump_far(file: PathBuf, counters: Vec<Counter>) -> Result<Vec<Statement>, RestoreError> {
+    let jumps = move || -> Result<_, ProductFileError> {
+        let tables = Connection::open(file)?;
+        Ok(counters.iter().map(|counter| counter.jump_far(&tables)).collect::<Result<Vec<_>, _>>()?.concat())
+    };
+    Ok(blocking("counters", jumps).await??)
+}
+
+fn bounded(mut list: Vec<String>) -> Vec<String> {
+    if list.len() > REPORTED_MAX {
+        let omitted = list.len() - REPORTED_MAX;
+        list.truncate(REPORTED_MAX);
+        list.push(format!("and {omitted} more"));
+    }
+    list
+}
+
+/// Names the member that has the replaced tables.
 fn asked(member: Option<&str>) -> String {
     member.map_or_else(String::new, |member| format!("; the last restore was done by {member}: ask that member"))
 }
 
 /// The level of tables that do not come from a cluster: that of this one, without the modules whose tables are missing.
-/// Their schema updates follow.
+/// The cluster then applies the migrations of those modules.
 fn level_of_tables(node: &Node, file: &Path, cluster: &Level) -> Result<Level, RestoreError> {
     let look_for = |updates: &[SchemaUpdate]| look_for(updates, file).map_err(ProductFileError::from);
     match look_for(&node.upgrades.external_schema)? {
@@ -227,20 +324,15 @@ fn record(backup: Option<&BackupDescription>) -> Statement {
     Statement::new(sql).bind(source).bind(made_at)
 }
 
-fn report(restored: db::Restored, backup: Option<BackupDescription>, is_upgrading: bool) -> RestoreReport {
-    let mut report = RestoreReport::default();
-    (report.log_index, report.late_members) = (restored.index, restored.without_file);
-    (report.backup, report.is_upgrading) = (backup, is_upgrading);
-    report
-}
-
 impl From<RestoreError> for Error {
     fn from(error: RestoreError) -> Error {
         let message = error.to_string();
         match error {
             RestoreError::Running => Error::conflict(message),
             RestoreError::Upgrading => Error::unavailable(message).retry_after(10),
-            RestoreError::Source(error) if is_no_room(&error) => Error::new(StatusCode::INSUFFICIENT_STORAGE, message),
+            RestoreError::Source(error) if is_disk_full(&error) => {
+                Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
+            }
             RestoreError::Source(_)
             | RestoreError::Product(_)
             | RestoreError::OtherTables
@@ -252,15 +344,17 @@ impl From<RestoreError> for Error {
             }
             RestoreError::Cluster(db::RestoreError::Members { .. }) => Error::unavailable(message),
             RestoreError::Cluster(db::RestoreError::Database(error)) | RestoreError::Database(error) => error.into(),
-            other => Error::internal("the restore failed; the daemon's log says why").caused_by(other),
+            other => Error::internal("the restore failed; see the daemon's log").caused_by(other),
         }
     }
 }
 
-fn is_no_room(error: &SourceError) -> bool {
+pub(super) fn is_disk_full(error: &SourceError) -> bool {
     match error {
         SourceError::Room(SnapshotError::NoRoom { .. }) | SourceError::Sql(SqlFileError::Room(_)) => true,
-        SourceError::Copy(error) => error.kind() == io::ErrorKind::StorageFull,
+        SourceError::Copy(error) | SourceError::Archive(ArchiveError::Write(error)) => {
+            error.kind() == io::ErrorKind::StorageFull
+        }
         _ => false,
     }
 }

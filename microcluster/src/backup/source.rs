@@ -1,4 +1,5 @@
-//! What a restore can take: a backup, an SQLite file, or SQL text, each also compressed. The first bytes tell which.
+//! The inputs of a restore: a backup, an SQLite file or an SQL script, each optionally compressed. The first bytes
+//! identify the format.
 
 use std::fs::File;
 use std::io::{self, Cursor, Read};
@@ -12,11 +13,11 @@ use crate::db::{SnapshotError, SqlFileError, check_room, load_sql};
 
 const GZIP: &[u8] = &[0x1f, 0x8b];
 const SQLITE: &[u8] = b"SQLite format 3\0";
-/// Where an archive of tar says that it is one. Its first header has 512 bytes.
+/// The offset and the value of tar's magic number, in its first header of 512 bytes.
 const TAR: (usize, &[u8]) = (257, b"ustar");
 const BEGIN_BYTES: u64 = 512;
 
-/// Why the content of a file is not a database.
+/// Why a file cannot be unpacked.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SourceError {
     #[error(transparent)]
@@ -31,10 +32,9 @@ pub(crate) enum SourceError {
     Copy(#[from] io::Error),
 }
 
-/// What a file is by its first bytes, with its content.
+/// The format of a file, with its decompressed content.
 pub(super) enum Kind<'a> {
     Empty,
-    /// Not compressed any more.
     Backup(Box<dyn Read + 'a>),
     Sqlite(Box<dyn Read + 'a>),
     SqlText(Box<dyn Read + 'a>),
@@ -63,9 +63,14 @@ impl<'a> Kind<'a> {
 
 /// Writes the database in `source` as an SQLite file. Returns the description of a backup.
 pub(super) fn unpack(source: impl Read, to: &Path) -> Result<Option<BackupDescription>, SourceError> {
+    unpack_kind(Kind::of(source)?, to)
+}
+
+/// As [`unpack`], for a source whose format is known.
+pub(super) fn unpack_kind(source: Kind<'_>, to: &Path) -> Result<Option<BackupDescription>, SourceError> {
     let dir = to.parent().unwrap_or(Path::new(".")).to_owned();
     let file = || Ok::<_, io::Error>(Bounded::new(File::create(to)?, Some(dir.clone())));
-    match Kind::of(source)? {
+    match source {
         Kind::Empty => Err(SourceError::Empty),
         Kind::Backup(unzipped) => {
             let may_write = |description: &BackupDescription| Ok(check_room(&dir, description.database_bytes)?);

@@ -74,6 +74,7 @@ impl Product {
             schemas,
             serves_since,
             counters,
+            credentials,
             servers,
             feeds,
             histories,
@@ -95,6 +96,8 @@ impl Product {
         }
         self.values.append(values).map_err(|value| ModuleError::ValueTwice { name: name.clone(), value })?;
         self.counters.extend(counters);
+        self.credentials.tables.extend(credentials.tables);
+        self.credentials.access_queries.extend(credentials.access_queries);
         self.servers.extend(servers);
         self.feeds.extend(feeds);
         self.histories.append(histories);

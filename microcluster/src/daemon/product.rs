@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use tokio::signal::unix::SignalKind;
 
 use super::{StartError, signals};
+use crate::backup::Credentials;
 use crate::changes::{Feed, Histories};
 use crate::config::Settings;
 use crate::db::{Counter, ModuleSchemas, SchemaUpdate};
@@ -51,6 +52,8 @@ pub(crate) struct Product {
     pub feeds: Vec<(String, Feed)>,
     /// The numbers that a restore must not give again.
     pub counters: Vec<Counter>,
+    /// The credentials of the modules.
+    pub credentials: Credentials,
     /// The histories of tables that the product and its modules write themselves.
     pub histories: Histories,
     /// The modules, until the start adds them to the fields above.
@@ -84,6 +87,7 @@ impl Product {
             schema: Vec::new(),
             feeds: Vec::new(),
             counters: Vec::new(),
+            credentials: Credentials::default(),
             histories: Histories::default(),
             modules: Vec::new(),
             given_up: Vec::new(),

@@ -77,12 +77,13 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
         schema,
         feeds,
         counters,
+        credentials,
         histories,
         module_schemas,
         write_timeouts,
         ..
     } = product;
-    values.insert(Arc::new(Restores::new(counters)));
+    values.insert(Arc::new(Restores::new(counters, credentials)));
     values.insert(Arc::new(Backups::default()));
     values.insert(Arc::new(Progress::default()));
     let presence_groups = jobs.iter().filter_map(Job::presence_group).map(str::to_owned);

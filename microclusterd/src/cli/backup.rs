@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
-use microcluster::{BackupBucket, NewFile, check_backup};
+use microcluster::{BackupBucket, NewFile, check_backup, validate_backup};
 use microcluster_client::{BackupDescription, Client};
 
 use super::failure::Usage;
 use super::output::{Field, Listing, Look, Output, note, print, print_bytes, tell, whole_seconds};
-use super::restore::{confirm, is_asking};
+use super::restore::{confirm, is_asking, show_warnings};
 
 pub(super) use bucket::{LocalFile, Moment};
 
@@ -56,7 +56,9 @@ pub struct Backup {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Verify a backup's checksums and show its metadata; needs no daemon
+    /// Check that a backup can be restored, and show its metadata; needs no daemon
+    ///
+    /// Runs the checks of a restore on a copy of the database in TMPDIR, which needs space for it.
     Check(Check),
     /// List the time ranges available in S3 for point-in-time recovery; needs no daemon
     List(List),
@@ -129,7 +131,7 @@ impl Command {
     async fn run(self) -> anyhow::Result<()> {
         match self {
             Command::Check(Check { file, moment, output }) => {
-                let description = checked(&moment.local_file(&file).await?.path).await?;
+                let description = validated(&moment.local_file(&file).await?.path).await?;
                 print(&output.format.render(Look::of_stdout(), &description, listing)?)
             }
             Command::List(List { address, output }) => {
@@ -191,6 +193,19 @@ pub(super) async fn checked(file: &Path) -> anyhow::Result<BackupDescription> {
         check_backup(&path, |bytes| progress.show(bytes))
     };
     Ok(tokio::task::spawn_blocking(check).await??)
+}
+
+/// Runs the checks of a restore on a temporary copy of the backup's database, and prints their warnings.
+pub(super) async fn validated(file: &Path) -> anyhow::Result<BackupDescription> {
+    let (path, scratch) = (file.to_owned(), bucket::private_folder()?);
+    let size = fs::metadata(file).map_or(0, |file| file.len());
+    let validate = move || {
+        let mut progress = Progress::new("checked", Some(size));
+        validate_backup(&path, scratch.path(), |bytes| progress.show(bytes))
+    };
+    let backup = tokio::task::spawn_blocking(validate).await??;
+    show_warnings(&backup.warnings);
+    Ok(backup.description)
 }
 
 /// Writes a backup to a file that gets its name only once it is complete and on stable storage.

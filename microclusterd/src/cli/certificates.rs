@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
+use microcluster::axum::http::Method;
 use microcluster_client::{
     CertificateName, CertificateRenewal, Client, KeyPair, Name, RenewedCertificate, Secret, TokenRecord,
 };
@@ -19,17 +20,19 @@ const FILE_BYTES_MAX: u64 = 128 << 10;
 pub enum Command {
     /// Install your own certificate, without a restart
     Set(Set),
-    /// Generate a new certificate for the cluster or for this member
+    /// Generate a new certificate for the cluster or for this member, or a new key for service account tokens
     ///
     /// A new cluster certificate covers the members' current addresses. Clients that pin the old certificate cannot
     /// connect until they get the new one. Join tokens that were already issued also stop working; `microctl tokens
     /// list` shows their replacements.
+    ///
+    /// A new key for the API server's service accounts revokes all of their tokens.
     Renew(Renew),
 }
 
 #[derive(Debug, Args)]
 pub struct Renew {
-    /// Certificate to renew: `cluster`, or `server` for this member's certificate
+    /// What to renew: `cluster`, `server` for this member's certificate, or `service-accounts` for the signing key
     name: Name,
     /// DNS names and IP addresses to include in addition to the member addresses; replaces the current list
     #[arg(long, value_name = "NAME,IP…", value_delimiter = ',')]
@@ -65,6 +68,10 @@ impl Renew {
         let Renew { name, cert_names } = self;
         match name.as_str() {
             "cluster" => {}
+            "service-accounts" => {
+                anyhow::ensure!(cert_names.is_none(), "a signing key has no names; omit --cert-names");
+                return rotate_signing_key(client).await;
+            }
             "server" => {
                 anyhow::ensure!(
                     cert_names.is_none(),
@@ -89,6 +96,16 @@ impl Renew {
         // Ignores an error, because the certificate is already replaced.
         let tokens = client.tokens().await.unwrap_or_default();
         advise(&consequences(&renewed, &tokens))
+    }
+}
+
+async fn rotate_signing_key(client: &Client) -> anyhow::Result<()> {
+    match client.query::<()>(Method::POST, "/apiserver/1.0/signing-key", ()).await {
+        Ok(()) => print("The API server has a new signing key. All service account tokens are revoked.\n"),
+        Err(error) if error.code() == Some(404) => {
+            anyhow::bail!("this member has no API server, or runs a version before 0.1.3; try another member")
+        }
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use microcluster_client::{Address, BackupDescription, Client, Name, RestoreReport};
 
-use super::backup::{Moment, checked};
+use super::backup::{Moment, validated};
 use super::failure::Usage;
 use super::output::{note, whole_seconds};
 
@@ -40,7 +40,7 @@ pub struct Restore {
     /// space.
     #[arg(long, conflicts_with_all = ["file", "check", "at", "backup_key"])]
     undo: bool,
-    /// Only verify the backup's checksums and show when it was created
+    /// Only check that the backup can be restored, and show when it was created
     #[arg(long)]
     check: bool,
     /// Replace the current tables without confirmation
@@ -66,10 +66,11 @@ impl Restore {
             let report = client.restore_replaced().await?;
             note("reverted the tables to their state before the last restore");
             tell_rest(&report);
+            show_restored_access(&report);
             return Ok(());
         };
         if check {
-            let description = checked(&moment.local_file(&file).await?.path).await?;
+            let description = validated(&moment.local_file(&file).await?.path).await?;
             note(&format!(
                 "{} is a complete backup, made by {} at {}",
                 file.display(),
@@ -121,10 +122,29 @@ fn tell_of(report: &RestoreReport, members: &[(Name, Address)]) {
         None => note("restored the tables from the file"),
     }
     tell_rest(report);
+    show_restored_access(report);
+}
+
+/// `microctl init` does not show this list, because all access is new in a new cluster.
+fn show_restored_access(report: &RestoreReport) {
+    if !report.restored_access.is_empty() {
+        note("the restore brought back this access; remove what should stay revoked:");
+        report.restored_access.iter().for_each(|access| note(&format!("  {}", printable(access))));
+    }
+}
+
+pub(super) fn show_warnings(warnings: &[String]) {
+    warnings.iter().for_each(|warning| note(&format!("Warning: {}", printable(warning))));
+}
+
+/// Names come from the file, and must not control the terminal.
+fn printable(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
 /// Says what is kept, and what happens next.
 pub(super) fn tell_rest(report: &RestoreReport) {
+    show_warnings(&report.warnings);
     if report.is_kept {
         note("this member keeps the replaced tables: `microctl restore --undo` reverts the restore");
     }

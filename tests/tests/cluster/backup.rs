@@ -1,4 +1,4 @@
-//! Backups of a cluster that is written to, and restores into it and into a new one.
+//! Backups of a cluster under load, and restores into the same cluster and into a new one.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -65,7 +65,7 @@ async fn a_backup_is_restored_here_and_in_a_new_cluster() {
     fs::write(&damaged, bytes).unwrap();
     for command in [&["backup", "check"][..], &["restore"][..]] {
         let failed = microctl(first, &[command, &[text(&damaged)]].concat()).await.failed();
-        assert!(failed.contains("damaged"), "{failed}");
+        assert!(failed.contains("corrupt"), "{failed}");
     }
     assert_eq!(notes(first).await, ["one", "two"]);
 
@@ -98,7 +98,7 @@ async fn an_sqlite_file_and_its_dump_are_restored() {
     microctl_with(daemon, &["restore", "-"], &format!("{dump}COMMIT;\n")).await.done();
     assert_eq!(notes(daemon).await, ["a"]);
     let failed = microctl_with(daemon, &["restore", "-"], dump).await.failed();
-    assert!(failed.contains("not complete"), "{failed}");
+    assert!(failed.contains("truncated"), "{failed}");
     let path = folder.path().join("old.db");
     // An application that runs has its newest rows in the log beside the file.
     let old = Connection::open(&path).unwrap();
@@ -110,6 +110,58 @@ async fn an_sqlite_file_and_its_dump_are_restored() {
     assert!(failed.contains("is a directory"), "{failed}");
     let failed = microctl_with(daemon, &["restore", "-"], "").await.failed();
     assert!(failed.contains("empty"), "{failed}");
+}
+
+#[tokio::test]
+async fn unusual_schemas_survive_a_backup_and_a_dump() {
+    let cluster = TestCluster::start(1).await;
+    let (daemon, folder) = (cluster.any(), tempfile::tempdir().unwrap());
+    // The counter of this table outlives its AUTOINCREMENT.
+    daemon.sql("CREATE TABLE notes (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO notes VALUES (1)").await;
+    let plain = "CREATE TABLE notes (id INTEGER PRIMARY KEY, text CHECK (text <= date('now')));";
+    microctl_with(daemon, &["restore", "-"], plain).await.done();
+    let schema = "CREATE VIRTUAL TABLE docs\nUSING fts5(body); INSERT INTO docs VALUES ('a');
+        CREATE VIEW v AS SELECT * FROM notes -- all rows\n; INSERT INTO notes VALUES (1, '2000-01-01')";
+    daemon.sql(schema).await;
+    let (path, dump) = (folder.path().join("backup"), microctl(daemon, &["sql", ".dump"]).await.done());
+    microctl(daemon, &["backup", text(&path)]).await.done();
+    microctl(daemon, &["backup", "check", text(&path)]).await.done();
+    for (source, input) in [(text(&path), ""), ("-", &dump)] {
+        daemon.sql("DELETE FROM notes; DROP TABLE docs").await;
+        let restored = microctl_with(daemon, &["restore", source], input).await;
+        assert!(restored.code == Some(0) && !restored.stderr.contains("Warning"), "{restored:?}");
+        assert_eq!(microctl(daemon, &["sql", ".dump"]).await.done(), dump);
+    }
+}
+
+#[tokio::test]
+async fn check_and_restore_agree_on_warnings_and_errors() {
+    let mut cluster = TestCluster::start(1).await;
+    let (daemon, folder) = (&mut cluster.members[0], tempfile::tempdir().unwrap());
+    let largest = "CREATE TABLE t (id INTEGER PRIMARY KEY); INSERT INTO t VALUES (9223372036854775807);";
+    let rejected = microctl_with(daemon, &["restore", "-"], largest).await.failed();
+    assert!(rejected.contains("rowid 9223372036854775807"), "{rejected}");
+    let orphan = "CREATE TABLE p (id INTEGER PRIMARY KEY); CREATE TABLE c (p REFERENCES p); INSERT INTO c VALUES (7);";
+    microctl_with(daemon, &["restore", "-"], orphan).await.done();
+    let path = folder.path().join("backup");
+    let commands = [&["backup", "check", text(&path)][..], &["restore", text(&path)]];
+    microctl(daemon, &["backup", text(&path)]).await.done();
+    for command in commands {
+        let result = microctl(daemon, command).await;
+        assert!(result.code == Some(0) && result.stderr.contains("table c has 1 orphan row "), "{result:?}");
+    }
+
+    // A backup with valid checksums, of a state that was edited by hand.
+    assert!(daemon.stop().await.success());
+    let state = Connection::open(crate::damage::file(&daemon.dir().join("database/state"), ".db")).unwrap();
+    state.execute_batch("CREATE VIRTUAL TABLE boxes USING rtree(id, low, high)").unwrap();
+    drop(state);
+    daemon.start_again().await;
+    microctl(daemon, &["backup", text(&path)]).await.done();
+    for command in commands {
+        let rejected = microctl(daemon, command).await.failed();
+        assert!(rejected.contains("boxes uses the module rtree"), "{rejected}");
+    }
 }
 
 #[tokio::test]

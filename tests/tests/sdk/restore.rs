@@ -1,4 +1,4 @@
-//! Restoring under a running application: feed subscribers, object versions, and tables from an earlier release.
+//! How a restore affects an application: feed subscribers, object versions, and tables from an earlier release.
 
 use std::io::Cursor;
 

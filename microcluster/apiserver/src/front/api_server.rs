@@ -11,8 +11,8 @@ use microcluster::axum::response::IntoResponse;
 use microcluster::axum::routing::Route;
 use microcluster::client::Address;
 use microcluster::{
-    AdditionalServer, Caller, ClientAddress, Endpoint, Error, Json, Metrics, Module, Resources, Result, Server, Shared,
-    State, action,
+    Access, AdditionalServer, Caller, ClientAddress, Endpoint, Error, Json, Metrics, Module, Resources, Result, Server,
+    Shared, State, action,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -286,7 +286,8 @@ impl From<ApiServer> for Module {
     fn from(api: ApiServer) -> Module {
         let status_routes = Resources::at("apiserver/1.0")
             .endpoint(Endpoint::new("address").get(action(address_show).proxy_target()))
-            .endpoint(Endpoint::new("kinds").get(kinds_list));
+            .endpoint(Endpoint::new("kinds").get(kinds_list))
+            .endpoint(Endpoint::new("signing-key").post(action(signing_key_rotate).access(Access::group("admins"))));
         let mut paths: Vec<String> = api.resources.iter().flat_map(Resources::paths).collect();
         paths.retain(|path| !path.ends_with('/'));
         let service = Service::new(api.limits, api.builtin, paths.clone(), api.is_bare);
@@ -295,6 +296,10 @@ impl From<ApiServer> for Module {
             .schema(objects::SCHEMA)
             // The tables of the last release: the later updates add rows and triggers, and the tables of admission.
             .serves_schema_since(4)
+            .credential_table("apiserver_keys")
+            .credential_table("apiserver_certificates")
+            .access_query(objects::ACCESS)
+            .access_query(objects::CERTIFICATE_ACCESS)
             .history(service.history())
             .shared(Arc::new(Gate::new(service, api.audit, api.authenticate, api.authorize)))
             .part(Arc::new(api.kinds))
@@ -402,6 +407,13 @@ async fn release(state: State) -> Result<()> {
 async fn address_show(state: State) -> Result<Json<Address>> {
     let address = state.servers().into_iter().find(|(name, _)| *name == SERVER).map(|(_, address)| address);
     Ok(Json(address.ok_or_else(|| Error::not_found("this member has no API server"))?))
+}
+
+/// POST /apiserver/1.0/signing-key: replaces the key for service account tokens, which revokes all of them.
+async fn signing_key_rotate(state: State) -> Result<Json<()>> {
+    objects::Store::new(state.database()?).replace_key(rand::random()).await?;
+    tracing::info!("rotated the signing key for service account tokens");
+    Ok(Json(()))
 }
 
 /// GET /apiserver/1.0/kinds: the definitions that this daemon brings along, each with its digest.

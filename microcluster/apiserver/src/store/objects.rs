@@ -49,6 +49,11 @@ pub(crate) const SCHEMA: [&str; 6] = [
 /// The schema version from which on webhooks, policies and quotas are in force. All members enforce them then.
 pub(crate) const ADMISSION_SINCE: u64 = 6;
 
+/// The queries by which a restore lists the access that it brings back.
+pub(crate) const ACCESS: &str = include_str!("objects/access.sql");
+pub(crate) const CERTIFICATE_ACCESS: &str =
+    "SELECT 'client certificate of ' || name, fingerprint FROM apiserver_certificates ORDER BY name";
+
 /// How long a read waits until this member has the version that the client knows.
 const VERSION_WAIT: Duration = Duration::from_secs(3);
 

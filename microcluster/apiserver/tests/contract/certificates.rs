@@ -37,6 +37,14 @@ async fn outcome(api: &Api, name: &str, pointer: &str) -> String {
     .await
 }
 
+/// A signed certificate for the user `ann` in a group.
+pub async fn signed(api: &Api, key: &KeyPair, group: &str) -> Identity {
+    request(api, key, group).await;
+    assert_eq!(approve(api, group).await, 200);
+    let certificate = STANDARD.decode(outcome(api, group, "/status/certificate").await).expect("Base64");
+    Identity::new(String::from_utf8(certificate).expect("PEM"), key.serialize_pem())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_approved_certificate_signs_in_until_it_is_revoked() {
     let address = address_free();
@@ -44,13 +52,12 @@ async fn an_approved_certificate_signs_in_until_it_is_revoked() {
     let cluster = Cluster::start(1, move |builder| builder.module(module.clone())).await;
     let (member, key) = (cluster.member(0), KeyPair::generate().expect("a key"));
     let api = Api::new(member, address);
-    for group in ["unapproved", "staff", "admins"] {
+    for group in ["unapproved", "admins"] {
         request(&api, &key, group).await;
     }
-    assert_eq!([approve(&api, "admins").await, approve(&api, "staff").await], [200, 200]);
+    assert_eq!(approve(&api, "admins").await, 200);
     assert!(outcome(&api, "admins", "/status/conditions/1/message").await.contains("cannot create admins"));
-    let certificate = STANDARD.decode(outcome(&api, "staff", "/status/certificate").await).expect("Base64");
-    let identity = Identity::new(String::from_utf8(certificate).expect("PEM"), key.serialize_pem());
+    let identity = signed(&api, &key, "staff").await;
     let ann = Api::with_identity(member, address, &identity);
     ann.expect_failure("GET", REQUESTS, Value::Null, (403, "User \"ann\" cannot list")).await;
 

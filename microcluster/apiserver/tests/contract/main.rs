@@ -21,6 +21,7 @@ mod policies;
 mod programs;
 mod published;
 mod quotas;
+mod restore;
 mod send;
 mod sign_in;
 mod watches;

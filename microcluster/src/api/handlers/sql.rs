@@ -17,6 +17,7 @@ use serde_json::Value as Json;
 use crate::api::envelope::{Answer, json_response};
 use crate::api::errors::of_given_sql;
 use crate::api::extract::{Body, Flags};
+use crate::backup::Restores;
 use crate::db::{self, Contents, Database, Statement, Value, written_rows};
 use crate::error::Error;
 use crate::state::State;
@@ -115,7 +116,10 @@ fn values(parameters: Vec<Json>) -> Result<Vec<Value>, Error> {
 /// GET `/core/internal/sql`: the database as SQL, or with `schema=1` only its schema. With `stream=1` the answer is the
 /// text itself, of any length, and `product=1` leaves out the cluster's own tables.
 pub(in crate::api) async fn database_dump(state: State, flags: Flags) -> Result<Response, Error> {
-    let contents = Contents { schema_only: flags.has("schema"), product_only: flags.has("product") };
+    let product_only = flags.has("product");
+    let restores = state.shared::<Restores>().filter(|_| product_only);
+    let without_rows = restores.map(|restores| restores.credential_tables()).unwrap_or_default();
+    let contents = Contents { schema_only: flags.has("schema"), product_only, without_rows };
     if !flags.has("stream") {
         return Ok(dump(&state, contents.schema_only).await?.into_response());
     }

@@ -108,7 +108,7 @@ impl Database {
     pub async fn dump(&self, schema_only: bool) -> Result<String, Error> {
         self.linearize().await?;
         let (shared, limit) = (Arc::clone(&self.inner.shared), self.inner.timings.read);
-        let contents = Contents { schema_only, product_only: false };
+        let contents = Contents { schema_only, ..Contents::default() };
         blocking(move || {
             shared.readers.with(limit, |reader| reader.in_transaction(|connection| dump::dump(connection, contents)))
         })

@@ -14,6 +14,7 @@ use sha2::{Digest as _, Sha256};
 use super::damage::is_damage;
 use super::dump::{columns, identifier};
 use super::executor::is_of_machine;
+use super::operation::without_depth_limit;
 use super::readers::Readers;
 use super::state_machine::PinnedSnapshot;
 use crate::error::chain;
@@ -22,8 +23,6 @@ use crate::error::chain;
 const KEPT_MAX: usize = 4;
 /// How many digests are computed concurrently.
 const RUNNING_MAX: usize = 2;
-/// SQLite compiles nested generated columns recursively. Only the pages in use take memory.
-const STACK_BYTES: usize = 256 << 20;
 
 /// The digest of a member's state at a log index.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,15 +61,14 @@ impl Digests {
         let digests = self.clone();
         let work = move || {
             let _running = running;
-            let digest = match pinned.read(digest) {
+            let digest = match pinned.read(|connection| without_depth_limit(|| digest(connection))) {
                 Ok(digest) => Digest::Done(digest),
                 Err(error) => unreadable(&error),
             };
             digests.set(index, digest);
         };
         // Not joined: the thread has its own connection, and exits when it is done.
-        if let Err(error) = std::thread::Builder::new().name("checksum".to_owned()).stack_size(STACK_BYTES).spawn(work)
-        {
+        if let Err(error) = std::thread::Builder::new().name("checksum".to_owned()).spawn(work) {
             self.set(index, unreadable(&error));
         }
     }

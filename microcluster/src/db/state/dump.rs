@@ -18,12 +18,14 @@ pub(crate) const DUMP_BYTES_MAX: usize = 256 << 20;
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// What a dump contains.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Contents {
     /// The schema alone, without rows.
     pub schema_only: bool,
     /// Without the cluster's own tables.
     pub product_only: bool,
+    /// Tables whose rows are omitted.
+    pub without_rows: Vec<String>,
 }
 
 /// Takes the next chunk of the script out of the string.
@@ -70,7 +72,7 @@ pub(crate) fn dump(connection: &Connection, contents: Contents) -> Result<String
 
 /// Passes the dump of what `connection` sees to `sink`, in chunks.
 pub(crate) fn write_dump(connection: &Connection, contents: Contents, sink: Sink<'_>) -> Result<(), Error> {
-    let mut text = String::new();
+    let (contents, mut text) = (&contents, String::new());
     let tables = tables(connection, contents)?;
     if contents.schema_only {
         for table in tables.iter().filter(|table| !table.is_made_by_fts5()) {
@@ -105,7 +107,9 @@ pub(crate) fn write_dump(connection: &Connection, contents: Contents, sink: Sink
             }
             _ => write_definition(&table.sql, &mut text),
         }
-        write_rows(connection, &table.name, &mut text, sink)?;
+        if !contents.without_rows.iter().any(|name| name.eq_ignore_ascii_case(&table.name)) {
+            write_rows(connection, &table.name, &mut text, sink)?;
+        }
     }
     // Without such a table, the database that loads the dump has no `sqlite_sequence`.
     if has_autoincrement(connection, &tables)? {
@@ -120,7 +124,7 @@ pub(crate) fn write_dump(connection: &Connection, contents: Contents, sink: Sink
     sink(&mut text)
 }
 
-fn tables(connection: &Connection, contents: Contents) -> rusqlite::Result<Vec<Table>> {
+fn tables(connection: &Connection, contents: &Contents) -> rusqlite::Result<Vec<Table>> {
     let sql = "SELECT s.name, l.type, s.sql FROM sqlite_schema s
         JOIN pragma_table_list l ON l.schema = 'main' AND l.name = s.name
         WHERE s.type = 'table' AND s.name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY s.rowid";
@@ -133,12 +137,12 @@ fn tables(connection: &Connection, contents: Contents) -> rusqlite::Result<Vec<T
 }
 
 /// Whether the dump contains the table of that name, and its indexes and triggers.
-fn is_in(table: &str, contents: Contents) -> bool {
+fn is_in(table: &str, contents: &Contents) -> bool {
     !(table.to_ascii_lowercase().starts_with(BOOKKEEPING_PREFIX) || contents.product_only && is_cluster_table(table))
 }
 
 /// Indexes, views and triggers.
-fn write_others(connection: &Connection, contents: Contents, text: &mut String) -> Result<(), Error> {
+fn write_others(connection: &Connection, contents: &Contents, text: &mut String) -> Result<(), Error> {
     let mut others = connection.prepare(
         "SELECT tbl_name, sql FROM sqlite_schema WHERE type IN ('index', 'trigger', 'view') AND sql NOT NULL
          ORDER BY CASE type WHEN 'index' THEN 1 WHEN 'view' THEN 2 ELSE 3 END, rowid",
@@ -172,7 +176,7 @@ fn has_autoincrement(connection: &Connection, tables: &[Table]) -> rusqlite::Res
 }
 
 /// The AUTOINCREMENT counters.
-fn write_sequences(connection: &Connection, contents: Contents, text: &mut String) -> Result<(), Error> {
+fn write_sequences(connection: &Connection, contents: &Contents, text: &mut String) -> Result<(), Error> {
     let mut statement = connection.prepare("SELECT name, seq FROM sqlite_sequence ORDER BY rowid")?;
     let mut rows = statement.query([])?;
     text.push_str("DELETE FROM sqlite_sequence;\n");
@@ -338,7 +342,7 @@ mod tests {
 
     use super::*;
 
-    const EVERYTHING: Contents = Contents { schema_only: false, product_only: false };
+    const EVERYTHING: Contents = Contents { schema_only: false, product_only: false, without_rows: Vec::new() };
 
     /// A database that has loaded the text.
     fn restored(text: &str) -> Connection {

@@ -36,7 +36,7 @@ use crate::db::entry::{
     Statement, is_corruption,
 };
 
-pub(crate) use product_file::{ProductFileError, keep_product_tables};
+pub(crate) use product_file::{PreparedFile, ProductFileError, keep_product_tables};
 pub(crate) use sql_file::{SqlFileError, load_sql};
 
 /// The prefix of restore files in the state directory.

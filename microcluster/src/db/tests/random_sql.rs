@@ -1,7 +1,7 @@
 //! A property: all members have the same contents after any SQL and any transactions at once, with crashes, restarts
 //! and snapshots, and these are the contents that the writers were told.
 
-mod generator;
+pub(super) mod generator;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

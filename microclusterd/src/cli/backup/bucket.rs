@@ -88,7 +88,7 @@ pub(super) fn listing(times: &[Restorable]) -> Listing {
 }
 
 /// A folder that only this user can read. A signal removes it too, because a backup has the keys of the cluster.
-fn private_folder() -> anyhow::Result<TempDir> {
+pub(super) fn private_folder() -> anyhow::Result<TempDir> {
     let mut builder = tempfile::Builder::new();
     builder.prefix("microctl-").permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
     let folder =

@@ -27,7 +27,8 @@ pub(in crate::cli) async fn send(client: &Client, file: &Path, users: bool) -> a
     if file == Path::new("-") {
         let stdin = io::stdin().as_fd().try_clone_to_owned().context("cannot read standard input")?;
         let stdin = File::from_std(stdin.into());
-        return Ok(client.restore(Upload::new(stdin, None), users).await?);
+        let size = known_size(&stdin).await;
+        return Ok(client.restore(Upload::new(stdin, size), users).await?);
     }
     if file.is_dir() {
         bail!("{} is a directory: specify a file in it", file.display());
@@ -38,8 +39,13 @@ pub(in crate::cli) async fn send(client: &Client, file: &Path, users: bool) -> a
     let file = whole.as_ref().map_or(file, NamedTempFile::path);
     let cannot = || format!("cannot read {}", file.display());
     let opened = File::open(file).await.with_context(cannot)?;
-    let size = opened.metadata().await.with_context(cannot)?.len();
-    Ok(client.restore(Upload::new(opened, Some(size)), users).await?)
+    let size = known_size(&opened).await;
+    Ok(client.restore(Upload::new(opened, size), users).await?)
+}
+
+/// `None` for a pipe.
+async fn known_size(file: &File) -> Option<u64> {
+    file.metadata().await.ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len())
 }
 
 /// What a backup says of itself. `None` for another file, and for a pipe, which can be read only once.

@@ -1,7 +1,7 @@
 //! Queries for service account tokens: the signing key, and whether a token's bound objects still exist.
 
 use microcluster::db::rusqlite::Row;
-use microcluster::db::{Consistency, Watch};
+use microcluster::db::{Consistency, Statement, Watch};
 
 use super::{Freshness, NAMESPACES, Store};
 use crate::wire::failure::Result;
@@ -44,6 +44,13 @@ impl Store {
     pub async fn add_key(&self, key: [u8; 32]) -> Result<()> {
         let sql = "INSERT INTO apiserver_keys (key) SELECT ?1 WHERE NOT EXISTS (SELECT 1 FROM apiserver_keys)";
         self.database.execute(sql, (key.to_vec(),)).await?;
+        Ok(())
+    }
+
+    /// Replaces the signing key. Client certificates stay valid, because the server knows them by their fingerprints.
+    pub async fn replace_key(&self, key: [u8; 32]) -> microcluster::Result<()> {
+        let insert = Statement::new("INSERT INTO apiserver_keys (key) VALUES (?1)").bind(key.to_vec());
+        self.database.batch(vec![Statement::new("DELETE FROM apiserver_keys"), insert]).await?;
         Ok(())
     }
 

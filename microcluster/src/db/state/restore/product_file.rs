@@ -47,7 +47,7 @@ pub(crate) enum ProductFileError {
 
 /// What the preparation has learned about a file.
 #[derive(Debug, Default)]
-pub(crate) struct Prepared {
+pub(crate) struct PreparedFile {
     /// The versions of the cluster; `None` if the file does not come from a cluster.
     pub level: Option<Level>,
     /// Statements that write the rows of the requested cluster tables.
@@ -63,7 +63,7 @@ pub(crate) fn keep_product_tables(
     path: &Path,
     kept: &[&str],
     cluster_schema: &[&str],
-) -> Result<Prepared, ProductFileError> {
+) -> Result<PreparedFile, ProductFileError> {
     prepare(path, kept, cluster_schema).map_err(|error| match error {
         ProductFileError::Sqlite(error) if is_corruption(&error) => {
             ProductFileError::Corrupt { reason: error.to_string() }
@@ -72,7 +72,7 @@ pub(crate) fn keep_product_tables(
     })
 }
 
-fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<Prepared, ProductFileError> {
+fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<PreparedFile, ProductFileError> {
     let connection = connection::open(path)?;
     // The dropped tables contain the private keys of the cluster that wrote the file.
     connection.execute_batch("PRAGMA journal_mode = DELETE; PRAGMA secure_delete = ON")?;
@@ -90,7 +90,7 @@ fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<Prepar
     // Whatever a cluster has held must remain restorable, so some errors are only warnings for its files.
     let is_from_cluster = has_table("core_schema");
     let mut prepared =
-        Prepared { warnings: integrity::check(&connection, &tables, is_from_cluster)?, ..Prepared::default() };
+        PreparedFile { warnings: integrity::check(&connection, &tables, is_from_cluster)?, ..PreparedFile::default() };
     for table in tables.iter().filter(|table| table.stores_rows()) {
         if outcome(has_largest_rowid(&connection, &table.name))? == Ok(true) {
             if !is_from_cluster {

@@ -3,9 +3,6 @@
 //!
 //! `TEST_SCHEMAS=10000` runs more histories than the default.
 
-#[allow(clippy::duplicate_mod, dead_code)]
-#[path = "../random_sql/generator.rs"]
-mod generator;
 mod schemas;
 
 use std::path::Path;
@@ -19,6 +16,7 @@ use rusqlite::types::ValueRef;
 use crate::db::entry::{Batch, Body, Entry, LogId, Outcome, Request, RequestId, Scope};
 use crate::db::state::dump::dump;
 use crate::db::state::{Applier, open_read_only, restore};
+use crate::db::tests::random_sql::generator;
 use crate::db::tests::seeds::seeds;
 use crate::db::{Contents, Level, Restoration, keep_product_tables, load_sql, tokens};
 

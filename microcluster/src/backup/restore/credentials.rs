@@ -1,0 +1,171 @@
+//! Keeps a module's credentials with their cluster during a restore, and reports the access that a restore brings back.
+//!
+//! The member that runs the restore writes the cluster's current rows into the file before it distributes the file. A
+//! row can be revoked after that, so each one gets a guard that deletes it again when the log entry is applied. The
+//! guards are [`Counter`]s, which members of every released version evaluate against the state that they replace.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use rusqlite::Connection;
+
+use crate::db::Counter;
+
+/// The size limit of the guards, because they go through the log.
+const GUARD_BYTES_MAX: usize = 4 << 20;
+
+/// What the modules of a daemon have declared about their credentials.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Credentials {
+    /// See [`Module::credential_table`](crate::Module::credential_table).
+    pub tables: Vec<String>,
+    /// See [`Module::access_query`](crate::Module::access_query).
+    pub access_queries: Vec<String>,
+}
+
+/// Rows of access queries: a description, and a value that changes with the access.
+#[derive(Debug, Default)]
+pub(in crate::backup) struct Access(Vec<(String, String)>);
+
+/// The rows of a credential table.
+#[derive(Debug)]
+pub(super) struct Rows {
+    table: String,
+    /// Quoted names; empty if the table does not exist.
+    columns: Vec<String>,
+    /// SQL literals.
+    values: Vec<Vec<String>>,
+}
+
+/// The result of [`replace_rows`].
+#[derive(Debug, Default)]
+pub(super) struct Replaced {
+    pub guards: Vec<Counter>,
+    /// Tables whose current rows are lost, because the file predates the table.
+    pub dropped: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+impl Access {
+    /// Runs the queries. A query whose tables do not exist in this database has no rows.
+    pub fn read(db: &Connection, queries: &[impl AsRef<str>]) -> rusqlite::Result<Access> {
+        let mut access = Vec::new();
+        for query in queries {
+            let mut query = match db.prepare(query.as_ref()) {
+                Ok(query) => query,
+                Err(rusqlite::Error::SqlInputError { .. }) => continue,
+                Err(error) if error.sqlite_error_code() == Some(rusqlite::ErrorCode::Unknown) => continue,
+                Err(error) => return Err(error),
+            };
+            let row = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, format!("{:?}", row.get_ref(1)?)));
+            access.extend(query.query_map([], row)?.collect::<rusqlite::Result<Vec<_>>>()?);
+        }
+        Ok(Access(access))
+    }
+
+    pub fn append(&mut self, other: Access) {
+        self.0.extend(other.0);
+    }
+
+    /// The descriptions of the rows that `current` does not have.
+    pub fn beyond(self, current: &Access) -> Vec<String> {
+        let current: BTreeSet<_> = current.0.iter().collect();
+        self.0.into_iter().filter(|row| !current.contains(row)).map(|(description, _)| description).collect()
+    }
+}
+
+impl Rows {
+    pub fn read(db: &Connection, table: &str) -> rusqlite::Result<Rows> {
+        let mut names = db.prepare("SELECT name FROM pragma_table_info(?1)")?;
+        let columns: Vec<String> =
+            names.query_map([table], |row| Ok(quoted(&row.get::<_, String>(0)?)))?.collect::<Result<_, _>>()?;
+        let mut values = Vec::new();
+        if !columns.is_empty() {
+            let literals: Vec<String> = columns.iter().map(|column| format!("quote({column})")).collect();
+            let mut select = db.prepare(&format!("SELECT {} FROM {}", literals.join(", "), quoted(table)))?;
+            let row = |row: &rusqlite::Row<'_>| (0..columns.len()).map(|index| row.get(index)).collect();
+            values = select.query_map([], row)?.collect::<Result<_, _>>()?;
+        }
+        Ok(Rows { table: table.to_owned(), columns, values })
+    }
+}
+
+/// Replaces the rows of the credential tables in the file with the cluster's current ones.
+pub(super) fn replace_rows(file: &Path, current: &[Rows]) -> rusqlite::Result<Replaced> {
+    let db = Connection::open(file)?;
+    db.execute_batch("PRAGMA foreign_keys = OFF; PRAGMA secure_delete = ON; PRAGMA synchronous = OFF; BEGIN")?;
+    let (mut replaced, mut guard_bytes) = (Replaced::default(), 0);
+    for rows in current {
+        let (name, table, old) = (&rows.table, quoted(&rows.table), Rows::read(&db, &rows.table)?);
+        if old.columns.is_empty() {
+            if !rows.values.is_empty() {
+                replaced.dropped.push(name.clone());
+                replaced.warnings.push(format!("the file has no table {name}, so the credentials in it are revoked"));
+            }
+            continue;
+        }
+        let kept: BTreeSet<&Vec<String>> = rows.values.iter().collect();
+        let skipped = old.values.iter().filter(|row| !kept.contains(row)).count();
+        if skipped > 0 {
+            replaced.warnings.push(format!(
+                "{skipped} of the credentials in table {name} were not restored, because they have been revoked or \
+                 belong to another cluster; `microctl init --restore FILE --keep users` takes them over"
+            ));
+        }
+        db.execute_batch(&format!("DELETE FROM {table}"))?;
+        for row in &rows.values {
+            // The file can have an older schema.
+            let shared = rows.columns.iter().zip(row).filter(|(column, _)| old.columns.contains(column));
+            let (columns, values): (Vec<&str>, Vec<&str>) = shared.map(|(c, v)| (c.as_str(), v.as_str())).unzip();
+            let (columns, values) = (columns.join(", "), values.join(", "));
+            db.execute_batch(&format!("INSERT INTO {table} ({columns}) VALUES ({values})"))?;
+            let matching = format!("FROM {table} WHERE ({columns}) IS ({values})");
+            let is_revoked = format!("SELECT 1 WHERE NOT EXISTS (SELECT 1 {matching})");
+            let delete = format!("DELETE {matching} AND ?1");
+            guard_bytes += is_revoked.len() + delete.len();
+            if guard_bytes <= GUARD_BYTES_MAX {
+                replaced.guards.push(Counter::new(is_revoked, [delete]));
+            }
+        }
+    }
+    if guard_bytes > GUARD_BYTES_MAX {
+        let warning = "the cluster has too many credentials to track; repeat any revocation made during the restore";
+        replaced.warnings.push(warning.to_owned());
+    }
+    db.execute_batch("COMMIT")?;
+    Ok(replaced)
+}
+
+fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::db::tests::kit::Cluster;
+    use crate::db::{Consistency, Restoration};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_credential_that_is_revoked_during_a_restore_stays_revoked() {
+        let cluster = Cluster::new(1).await;
+        let db = cluster.db(1);
+        let current = "CREATE TABLE keys(name TEXT PRIMARY KEY, key BLOB, added_later);
+            INSERT INTO keys VALUES ('kept', x'01', 1), ('revoked during', NULL, 2)";
+        db.sql(current, vec![], Consistency::Linearizable).await.unwrap();
+        let file = db.restore_file();
+        let old =
+            "CREATE TABLE keys(name TEXT PRIMARY KEY, key BLOB); INSERT INTO keys VALUES ('revoked before', x'03')";
+        Connection::open(file.path()).unwrap().execute_batch(old).unwrap();
+        let rows = db.read(Consistency::Linearizable, |db| Rows::read(db, "keys")).await.unwrap();
+        let Replaced { guards, .. } = replace_rows(&file.path(), &[rows]).unwrap();
+
+        db.execute("DELETE FROM keys WHERE name = 'revoked during'", ()).await.unwrap();
+        let restoration = Restoration { file: 0, schema: Vec::new(), counters: guards, then: Vec::new() };
+        db.restore(file, restoration, |_| ()).await.unwrap();
+        let names = db.query(Consistency::Linearizable, "SELECT name || hex(key) FROM keys", (), |row| row.get(0));
+        let names: Vec<String> = names.await.unwrap();
+        assert_eq!(names, ["kept01"]);
+    }
+}
