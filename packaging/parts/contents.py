@@ -3,6 +3,7 @@
 import json
 import re
 import tomllib
+import uuid
 from pathlib import Path
 
 from .files import ROOT, commit_time, digest, output
@@ -39,9 +40,9 @@ def sbom(workspace, target, crates, binaries):
     # The standard library brings the C library of the target.
     rust = output("rustc", "--version").split()[1]
     others = [
-        {"name": "sqlite", "version": sqlite_version(crates), "licenses": [{"expression": "blessing"}]},
-        {"name": "rust-std", "version": rust, "licenses": [{"expression": "MIT OR Apache-2.0"}]},
-        {"name": "musl", "description": f"as in Rust {rust} for {target.triple}", "licenses": [{"expression": "MIT"}]},
+        non_crate("sqlite", sqlite_version(crates), "blessing", "sqlite:sqlite"),
+        non_crate("rust-std", rust, "MIT OR Apache-2.0", "rust-lang:rust"),
+        non_crate("musl", musl_version(target.triple), "MIT", "musl-libc:musl"),
     ]
     files = [{"type": "file", "name": name, "hashes": hashes(digest(data))} for name, data in binaries.items()]
     application = {"type": "application", "name": "microclusterd", "version": workspace.version}
@@ -52,7 +53,26 @@ def sbom(workspace, target, crates, binaries):
         "metadata": {"timestamp": commit_time(), "component": application},
         "components": files + [library(crate) for crate in crates] + [{"type": "library"} | other for other in others],
     }
+    # Derived from the content, so that the build stays reproducible.
+    document["serialNumber"] = uuid.uuid5(uuid.NAMESPACE_OID, json.dumps(document)).urn
     return json.dumps(document, indent=2).encode() + b"\n"
+
+
+def non_crate(name: str, version: str, licence: str, product: str) -> dict[str, object]:
+    """A library that is no crate, with the identifiers by which vulnerability scanners match it."""
+    identifiers = {"purl": f"pkg:generic/{name}@{version}", "cpe": f"cpe:2.3:a:{product}:{version}:*:*:*:*:*:*:*"}
+    return {"name": name, "version": version, "licenses": [{"expression": licence}]} | identifiers
+
+
+def musl_version(triple: str) -> str:
+    """The version of the C library that Rust ships for a target, from its object `version.lo`."""
+    libraries = Path(output("rustc", "--print", "target-libdir", "--target", triple).strip())
+    archive = (libraries / "self-contained/libc.a").read_bytes()
+    header = re.search(rb"version\.l?o/ [ -~]{30,40}?(\d+) *`\n", archive)
+    member = archive[header.end() : header.end() + int(header[1])] if header else b""
+    if not (version := re.search(rb"(?<![ .\d])(1\.\d+\.\d+)\0", member)):
+        raise SystemExit(f"cannot find the version of musl in {libraries}")
+    return version[1].decode()
 
 
 def licences(crates):

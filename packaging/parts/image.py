@@ -1,6 +1,7 @@
-"""An OCI image for all architectures, as an archive of its layout. It has the programs and no other file."""
+"""An OCI image for all architectures, as an archive of its layout. It has the programs and CA certificates."""
 
 import json
+from pathlib import Path
 
 from .files import Entry, commit_time, digest, gzipped, tar
 
@@ -8,6 +9,20 @@ from .files import Entry, commit_time, digest, gzipped, tar
 USER = 65532
 STATE_DIR = "/state"
 MEDIA_TYPE = "application/vnd.oci.image"
+# Mozilla's list, and not the bundle in /etc, which also has the private CAs of the build machine.
+CA_DIRECTORY = Path("/usr/share/ca-certificates/mozilla")
+CA_NOTICE = b"The CA certificates come from Mozilla NSS, under the licence at https://mozilla.org/MPL/2.0/.\n"
+
+
+def missing_tools() -> list[str]:
+    return [] if any(CA_DIRECTORY.glob("*.crt")) else ["apt install ca-certificates"]
+
+
+def ca_certificates() -> list[Entry]:
+    """Without these, TLS connections to S3 and to OIDC issuers fail."""
+    bundle = b"".join(path.read_bytes().rstrip() + b"\n" for path in sorted(CA_DIRECTORY.glob("*.crt")))
+    notice = Entry("usr/share/doc/ca-certificates/copyright", CA_NOTICE)
+    return [Entry("etc/ssl/certs/ca-certificates.crt", bundle), notice]
 
 
 def layout(version, binaries_by_arch):
@@ -41,7 +56,8 @@ def layout(version, binaries_by_arch):
 def file_system(binaries):
     programs = [Entry(f"usr/bin/{name}", data, 0o755) for name, data in binaries.items()]
     # SQLite sorts large results in /tmp.
-    return tar([*programs, Entry(STATE_DIR.lstrip("/"), None, 0o700, USER), Entry("tmp", None, 0o1777)])
+    directories = [Entry(STATE_DIR.lstrip("/"), None, 0o700, USER), Entry("tmp", None, 0o1777)]
+    return tar([*programs, *ca_certificates(), *directories])
 
 
 def process(version):
