@@ -1,4 +1,4 @@
-//! Applies pieces of a log to the database of a backup, without Raft.
+//! Replays log segments on the database of a backup, without Raft.
 
 use std::path::{Path, PathBuf};
 
@@ -8,19 +8,19 @@ use rusqlite::Connection;
 use super::entry::{CodecError, is_restore, piece};
 use super::state::{Applier, ApplyError, Level, level};
 
-/// The write-ahead log is emptied after so many bytes of entries.
+/// The write-ahead log is checkpointed after this many bytes of entries.
 const CHECKPOINT_BYTES: usize = 1 << 20;
 
 /// A database that follows a log.
 pub(crate) struct Replay {
     path: PathBuf,
     applier: Applier,
-    /// The highest version of the cluster's own tables that this program knows.
+    /// The highest version of the cluster's own tables that this binary knows.
     internal_max: u64,
     bytes_since_checkpoint: usize,
 }
 
-/// Why a piece was not applied.
+/// Why a segment was not applied.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReplayError {
     #[error(transparent)]
@@ -28,8 +28,8 @@ pub(crate) enum ReplayError {
     #[error("it lacks the log entry {index}")]
     Lacks { index: u64 },
     #[error(
-        "the cluster had {level} then, and statements can have other results in this program; use the microctl of the \
-         release that the cluster ran then"
+        "at that time the cluster had {level}, which is newer than this binary; use the microctl of that release or a \
+         later one"
     )]
     Level { level: Level },
     #[error(transparent)]
@@ -43,7 +43,7 @@ impl Replay {
         Ok(Replay { path: path.to_owned(), applier: Applier::open(path)?, internal_max, bytes_since_checkpoint: 0 })
     }
 
-    /// Applies the entries of a piece that the database lacks, up to the first one that is later than `until_ms`.
+    /// Applies the entries of a segment that the database lacks, up to the first one that is later than `until_ms`.
     /// Returns whether there is such an entry.
     pub fn apply(&mut self, piece: Bytes, until_ms: Option<i64>) -> Result<bool, ReplayError> {
         self.bytes_since_checkpoint += piece.len();
@@ -59,7 +59,7 @@ impl Replay {
         if !entries.is_empty() {
             self.check_level()?;
             self.applier.apply(&entries)?;
-            // An entry of this piece may have changed the level.
+            // An entry of this segment may have changed the level.
             self.check_level()?;
         }
         if self.bytes_since_checkpoint >= CHECKPOINT_BYTES {
@@ -82,9 +82,40 @@ impl Replay {
         Ok(read(&connection)?)
     }
 
+    /// Accepts the log of an older SQLite: otherwise an upgrade would make all earlier points in time unrecoverable.
     fn check_level(&self) -> Result<(), ReplayError> {
         let level = level(self.applier.connection())?;
-        let is_known = level.sqlite == u64::from(rusqlite::version_number().unsigned_abs());
+        let is_known = level.sqlite <= u64::from(rusqlite::version_number().unsigned_abs());
         if is_known && level.internal <= self.internal_max { Ok(()) } else { Err(ReplayError::Level { level }) }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use openraft::{CommittedLeaderId, EntryPayload, LogId};
+
+    use super::*;
+    use crate::db::entry::Entry;
+
+    /// Replays one entry on a database whose cluster had an SQLite that is this much newer than the linked one.
+    fn replay_with_sqlite(newer_by: i32) -> Result<bool, ReplayError> {
+        let directory = tempfile::tempdir().unwrap();
+        let mut replay = Replay::open(&directory.path().join("state.db"), u64::MAX).unwrap();
+        let version = rusqlite::version_number() + newer_by;
+        let level = format!(
+            "CREATE TABLE IF NOT EXISTS core_schema (kind TEXT PRIMARY KEY, version INTEGER);
+             INSERT OR REPLACE INTO core_schema VALUES ('sqlite', {version})"
+        );
+        Connection::open(&replay.path).unwrap().execute_batch(&level).unwrap();
+        let entry = Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), 1), payload: EntryPayload::Blank };
+        replay.apply(piece::encode(&[entry]).into(), None)
+    }
+
+    #[test]
+    fn the_log_of_an_older_sqlite_is_replayed_and_that_of_a_newer_one_is_not() {
+        replay_with_sqlite(-1000).unwrap();
+        replay_with_sqlite(0).unwrap();
+        assert!(matches!(replay_with_sqlite(1000), Err(ReplayError::Level { .. })));
     }
 }

@@ -1,4 +1,4 @@
-//! Reads committed log entries for a copy outside of the cluster. `db::replay` applies them to a backup.
+//! Reads committed log entries for shipping to S3. `db::replay` applies them to a backup.
 
 use sha2::{Digest, Sha256};
 
@@ -10,13 +10,13 @@ use crate::db::raft::LogHold;
 #[derive(Debug)]
 pub(crate) struct LogPiece {
     pub bytes: Vec<u8>,
-    /// The index of the last entry; that of the entry before the piece if the piece is empty.
+    /// The index of the last entry; if there is none, that of the preceding entry.
     pub last: u64,
     /// The SHA-256 of that entry.
     pub last_digest: [u8; 32],
     /// The time of the last entry that has one, in milliseconds since 1970.
     pub last_time_ms: Option<i64>,
-    /// The time of the restore that follows the piece. Its entry cannot be applied without its file.
+    /// The time of the restore that follows these entries. Its entry cannot be applied without its file.
     pub restore_time_ms: Option<i64>,
 }
 
@@ -44,12 +44,12 @@ impl Database {
         .await
     }
 
-    /// Keeps log entries that are not copied yet, within the bounds of the log, until the result is dropped.
+    /// Protects unshipped entries from compaction, within the size limit of the log, until the result is dropped.
     pub(crate) fn hold_log(&self) -> LogHold {
         self.inner.consensus.held.hold()
     }
 
-    /// How many bytes the log has.
+    /// The size of the log in bytes.
     pub(crate) fn log_bytes(&self) -> u64 {
         self.inner.log.stats().bytes
     }
