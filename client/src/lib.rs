@@ -69,15 +69,15 @@ pub use tls::{
     Identity, PinnedVerifier, ServerTrust, TlsError, client_config, client_config_with_verifier, crypto_provider,
 };
 pub use types::{
-    AddressRequest, BackupDescription, BackupGap, BackupStatus, BootstrapOptions, BucketStatus, CertificateExpiry,
-    CertificateRenewal, Change, ChangeKind, ClosedServer, ClusterEvent, ClusterSettings, ClusterSettingsUpdate,
-    Consistency, ControlRequest, DaemonConfig, DaemonConfigUpdate, DaemonReport, DaemonStatus, DatabaseStatus, Empty,
-    Envelope, EnvelopeType, EventKind, HeartbeatInfo, Hook, InitConfig, InitConfigError, Issuer, JobStatus,
-    JoinRequest, JoinResponse, KeyPair, Leader, LogLevels, Member, MemberLocal, MemberReport, MemberStatus,
-    MemberVerdict, NewMemberHook, RemovalHook, RenewedCertificate, ResetRequest, RestoreReport, Role, ServerConfig,
-    ServerStatus, SqlBatch, SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement, Timestamp,
-    TimestampError, TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, Verdict,
-    Verification, WhoAmI,
+    AddressRequest, BackupDescription, BackupGap, BackupIncident, BackupRange, BackupStatus, BootstrapOptions,
+    BucketSettings, BucketStatus, CertificateExpiry, CertificateRenewal, Change, ChangeKind, ClosedServer,
+    ClusterEvent, ClusterSettings, ClusterSettingsUpdate, Consistency, ControlRequest, DaemonConfig,
+    DaemonConfigUpdate, DaemonReport, DaemonStatus, DatabaseStatus, Empty, Envelope, EnvelopeType, EventKind,
+    HeartbeatInfo, Hook, InitConfig, InitConfigError, Issuer, JobStatus, JoinRequest, JoinResponse, KeyPair, Leader,
+    LogLevels, Member, MemberLocal, MemberReport, MemberStatus, MemberVerdict, NewMemberHook, RemovalHook,
+    RenewedCertificate, ResetRequest, RestoreReport, Role, ServerConfig, ServerStatus, SqlBatch, SqlDump, SqlRequest,
+    SqlResult, SqlResultType, SqlResults, SqlStatement, Timestamp, TimestampError, TokenRecord, TokenRequest,
+    UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, Verdict, Verification, WhoAmI,
 };
 pub use types::{
     Approval, Labels, MemberUpdate, RegistrationRecord, RegistrationState, RoleWish, TicketRecord, TicketRequest,

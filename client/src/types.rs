@@ -28,7 +28,9 @@ mod upgrade;
 mod users;
 
 pub use activity::{RunningStatement, StatementKind};
-pub use backup::{BackupDescription, BackupGap, BucketStatus, RestoreReport};
+pub use backup::{
+    BackupDescription, BackupGap, BackupIncident, BackupRange, BucketSettings, BucketStatus, RestoreReport,
+};
 pub use certificates::{BootstrapOptions, CertificateRenewal, RenewedCertificate};
 pub use change::{Change, ChangeKind};
 pub use cluster::{HeartbeatInfo, Member, MemberLocal, MemberReport, MemberStatus, Role};

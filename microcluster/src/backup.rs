@@ -1,12 +1,13 @@
-//! Backups of the whole cluster, and restores from them.
+//! Backup and restore of the whole cluster.
 //!
-//! A backup is one file with the database as it was at one log entry. A restore replaces the product's tables on all
-//! members with one log entry; the members, their certificates and Raft's membership stay. A bucket in S3 also
-//! gets the log, so that a backup of any moment can be made from it.
+//! A backup is one file with the database as of one log entry. A restore replaces the application's tables on all
+//! members with one log entry; the members, their certificates and the Raft membership stay. An S3 bucket also
+//! receives the log, which allows point-in-time recovery.
 
 mod archive;
 mod bucket;
 mod check;
+mod identity;
 mod kept_files;
 mod new_file;
 mod product_schema;

@@ -33,6 +33,7 @@ use self::member::Running;
 use self::product_parts::ProductParts;
 use self::servers::Servers;
 use self::signals::{SecondSignal, Signal, Signals};
+use crate::backup::Shipping;
 use crate::cluster::{HookError, Node, TooOld};
 use crate::error::{Chain, Fatal};
 use crate::hooks::Event;
@@ -258,7 +259,12 @@ impl Core {
         shared.changes.shutdown(INIT_STOP_TIMEOUT).await;
         // The next member begins the jobs when these have ended.
         tokio::join!(shared.on_stop(drain), shared.has_ended_jobs(drain));
+        let (shipping, mut has_led) = (shared.state.shared::<Shipping>(), false);
         if let Ok(node) = shared.state.node() {
+            has_led = node.db.status().is_leader();
+            if let Some(shipping) = &shipping {
+                shipping.flush_before_stop(&node).await;
+            }
             hand_over(&node).await;
         }
         // The drain time counts once for all listeners, not once for each.
@@ -269,7 +275,16 @@ impl Core {
             shared.close_pre_init(),
             shared.servers.stop()
         );
-        shared.stop_member(deadline.saturating_duration_since(Instant::now())).await;
+        let running = shared.running.lock().await.take();
+        if let Some(running) = running {
+            let node = running.node.clone();
+            let flush = async {
+                if let Some(shipping) = &shipping {
+                    shipping.flush_after_stop(&node, has_led).await;
+                }
+            };
+            running.stop(deadline.saturating_duration_since(Instant::now()), flush).await;
+        }
         // Only now, because the cluster address answers its last requests while the member stops.
         shared.state.set_lifecycle(Lifecycle::ShuttingDown);
         // Last, because until now it tells load balancers that the daemon stops.

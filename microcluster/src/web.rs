@@ -1,5 +1,6 @@
 //! An HTTP client for external servers: S3, OpenID Connect issuers and webhooks.
 
+mod proxy;
 mod trust;
 
 use std::error::Error;
@@ -8,17 +9,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::USER_AGENT;
+use http::header::{PROXY_AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::{BodyExt, Full};
 use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{self, Client, ResponseFuture};
+use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use tokio::time::timeout;
+
+use proxy::Connector;
 
 /// How long a server may be silent, before its answer and within it.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -31,7 +34,10 @@ const AGENT: &str = concat!("microcluster/", env!("CARGO_PKG_VERSION"));
 
 /// An HTTP client for servers outside the cluster. Clones share their connections.
 #[derive(Clone, Debug)]
-pub struct Web(Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
+pub struct Web {
+    client: Client<HttpsConnector<Connector>, Full<Bytes>>,
+    connector: Connector,
+}
 
 /// Why a request failed. Messages omit the path and query, because these can contain secrets.
 #[derive(Debug, thiserror::Error)]
@@ -61,9 +67,18 @@ impl Web {
     /// # Errors
     /// Fails if the file is unreadable or contains no certificate.
     pub fn new(authorities: Option<&Path>) -> Result<Web, WebError> {
+        Web::open(authorities, None)
+    }
+
+    /// Like [`Web::new`], and uses the proxies in `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
+    pub(crate) fn with_proxies(authorities: Option<&Path>) -> Result<Web, WebError> {
+        Web::open(authorities, Some(Matcher::from_env()))
+    }
+
+    fn open(authorities: Option<&Path>, proxies: Option<Matcher>) -> Result<Web, WebError> {
         let failed = |reason| WebError::Authorities { path: authorities.unwrap_or(Path::new("")).to_owned(), reason };
-        Web::trusting(authorities.map(read_certificates).transpose().map_err(failed)?.unwrap_or_default())
-            .map_err(failed)
+        let certificates = authorities.map(read_certificates).transpose().map_err(failed)?.unwrap_or_default();
+        Web::build(certificates, Connector::new(proxies)).map_err(failed)
     }
 
     /// Creates a client that trusts these CA certificates, or the system's CAs if there are none. This
@@ -72,19 +87,23 @@ impl Web {
     /// # Errors
     /// Fails if the TLS library supports no usable protocol version.
     pub fn trusting(certificates: Vec<CertificateDer<'static>>) -> Result<Web, String> {
+        Web::build(certificates, Connector::new(None))
+    }
+
+    fn build(certificates: Vec<CertificateDer<'static>>, connector: Connector) -> Result<Web, String> {
         let config = trust::client_config(certificates).map_err(|error| error.to_string())?;
         let mut builder = Client::builder(TokioExecutor::new());
         builder.pool_idle_timeout(IDLE_MAX).pool_timer(TokioTimer::new()).pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        Ok(Web(builder.build(HttpsConnector::from((tcp, config)))))
+        Ok(Web { client: builder.build(HttpsConnector::from((connector.clone(), config))), connector })
     }
 
     /// Sends a request without a timeout or size limit, for callers that enforce their own.
     pub fn start(&self, mut request: Request<Bytes>) -> ResponseFuture {
         request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
-        self.0.request(request.map(Full::new))
+        if let Some(authorization) = self.connector.authorization(request.uri()) {
+            request.headers_mut().insert(PROXY_AUTHORIZATION, authorization);
+        }
+        self.client.request(request.map(Full::new))
     }
 
     /// Sends a request and reads the response regardless of its status. Redirects are not followed.

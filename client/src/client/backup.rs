@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 
 use super::sql::next_chunk;
 use super::{Client, ORDINARY_USER_AGENT, refusal};
-use crate::{Error, RestoreReport};
+use crate::{BucketStatus, Error, RestoreReport};
 
 /// The default timeout of a restore. Distributing a large file to all members is slow.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -60,6 +60,24 @@ impl Client {
     /// See [`Error`]; 404 if this member has no replaced tables.
     pub async fn restore_replaced(&self) -> Result<RestoreReport, Error> {
         self.restore_at("/core/1.0/restore?replaced=1", tokio::io::empty()).await
+    }
+
+    /// Uploads the remaining log to S3, and returns once the bucket can restore all writes that were acknowledged
+    /// before this call. The default timeout is [`TIMEOUT_INIT`](crate::TIMEOUT_INIT).
+    ///
+    /// # Errors
+    /// See [`Error`]; 409 if the leader has no bucket, 502 if S3 fails or the prefix belongs to another cluster.
+    pub async fn flush_backups(&self) -> Result<BucketStatus, Error> {
+        self.with_hook_timeout().query(Method::POST, "/core/1.0/backup/flush", ()).await
+    }
+
+    /// Makes this cluster the owner of its S3 prefix, and then flushes like [`Client::flush_backups`]. The previous
+    /// owner stops writing there, and this cluster's retention applies to the existing backups.
+    ///
+    /// # Errors
+    /// See [`Error`]; 409 if the leader has no bucket, 502 if S3 fails or the prefix needs an encryption key.
+    pub async fn take_over_backups(&self) -> Result<BucketStatus, Error> {
+        self.with_hook_timeout().query(Method::POST, "/core/1.0/backup/take-over", ()).await
     }
 
     async fn restore_at(

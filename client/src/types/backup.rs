@@ -35,6 +35,10 @@ pub struct BackupDescription {
     pub schema: BTreeMap<String, u64>,
     /// The size of the database in bytes.
     pub database_bytes: u64,
+    /// Identifies the cluster and its incarnation, which changes with each recovery from a lost quorum. Absent in the
+    /// backups of versions before 0.1.3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
 }
 
 impl BackupDescription {
@@ -52,6 +56,7 @@ impl BackupDescription {
             log_index: 0,
             schema: BTreeMap::new(),
             database_bytes: 0,
+            owner: None,
         }
     }
 }
@@ -97,6 +102,84 @@ pub struct BucketStatus {
     /// Why uploads to the bucket are failing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The settings of the responding member. Absent before version 0.1.3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub settings: Option<BucketSettings>,
+    /// The recoverable time ranges within the retention period, oldest first.
+    #[serde(deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
+    pub ranges: Vec<BackupRange>,
+    /// For each member with other settings than the leader, or without access to the bucket: what is wrong.
+    #[serde(deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
+    pub mismatches: Vec<String>,
+    /// Why the responding member could not use the bucket if it became the leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access_error: Option<String>,
+    /// Why old backups are not deleted. This is expected with Object Lock, and is not a failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deletion_error: Option<String>,
+    /// The last time that objects had disappeared before retention would delete them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loss: Option<BackupIncident>,
+    /// The last time that another cluster, or a copy of this one, had written to the prefix.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub foreign_writer: Option<BackupIncident>,
+}
+
+/// A member's settings for backups to S3.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BucketSettings {
+    /// Identifies the encryption key without revealing it. Absent if backups are not encrypted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_id: Option<String>,
+    /// The interval between full backups.
+    pub full_interval_seconds: u64,
+    /// How many full backups retention keeps.
+    pub fulls_kept: u64,
+    /// The interval between log uploads.
+    pub log_interval_ms: u64,
+}
+
+/// A time range in which every point in time can be restored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct BackupRange {
+    /// The start of the range.
+    pub from: Timestamp,
+    /// The end of the range.
+    pub until: Timestamp,
+    /// The number of full backups in the range.
+    pub full_backups: u64,
+}
+
+impl BackupRange {
+    /// Creates a range.
+    #[must_use]
+    pub fn new(from: Timestamp, until: Timestamp, full_backups: u64) -> Self {
+        BackupRange { from, until, full_backups }
+    }
+}
+
+/// An unexpected change that the leader found in the bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct BackupIncident {
+    /// When the leader found it.
+    pub at: Timestamp,
+    /// What happened, and what to do.
+    pub message: String,
+}
+
+impl BackupIncident {
+    /// Creates an incident.
+    #[must_use]
+    pub fn new(at: Timestamp, message: String) -> Self {
+        BackupIncident { at, message }
+    }
 }
 
 /// A period for which point-in-time recovery is impossible, because its log is missing from the bucket.

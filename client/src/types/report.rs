@@ -72,13 +72,15 @@ pub struct BackupStatus {
     /// Why new backups are failing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// How many files in the directory have the name of this member's backups, but belong to another cluster.
+    pub foreign_files: u64,
 }
 
 impl BackupStatus {
     /// Creates a backup status.
     #[must_use]
     pub fn new(newest: Option<Timestamp>, error: Option<String>) -> Self {
-        BackupStatus { newest, error }
+        BackupStatus { newest, error, foreign_files: 0 }
     }
 }
 

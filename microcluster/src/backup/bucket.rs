@@ -4,6 +4,8 @@ mod encryption;
 mod fetch;
 mod moments;
 mod names;
+mod owner;
+mod store;
 mod transfer;
 
 use std::fmt;
@@ -11,29 +13,27 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures_util::{StreamExt, stream};
-use microcluster_client::{BackupStream, Timestamp};
+use microcluster_client::Timestamp;
 
 use super::archive::ArchiveError;
-use super::check::{BackupError, describe};
+use super::check::BackupError;
 use super::source::SourceError;
 use crate::db::ReplayError;
-use crate::s3::{AccessError, AddressError, S3, S3Address, S3Error};
+use crate::s3::{AddressError, S3, S3Address, S3Error, SettingsError};
 use crate::tasks::TaskLost;
-use encryption::{DecryptError, Decrypter, HEADER_BYTES, Key, KeyError};
+use encryption::{DecryptError, Key, KeyError};
 
+pub(super) use encryption::{Encryption, Format};
+pub(super) use moments::Coverage;
 pub use moments::Restorable;
 pub(super) use names::{Full, Part, Run, timestamp};
+pub(super) use owner::Owner;
 
-/// The description of a backup is within so many bytes at its beginning.
-const DESCRIPTION_WITHIN_BYTES: usize = 1 << 20;
-
-/// A place for backups in S3, or in a server with its API: `s3://BUCKET/PREFIX`.
+/// A location for backups in S3 or an S3-compatible server: `s3://BUCKET/PREFIX`.
 ///
-/// The server and the credentials come from the variables that the tools of AWS use: `AWS_ENDPOINT_URL` or
-/// `AWS_REGION`, and `AWS_ACCESS_KEY_ID` with `AWS_SECRET_ACCESS_KEY`. The handbook's `doc/s3.md` lists all
-/// of them.
+/// The server and the credentials come from the environment variables that the AWS tools use, such as
+/// `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. The handbook's `doc/s3.md` lists
+/// all of them. Transient errors are retried for two minutes.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -49,34 +49,49 @@ const DESCRIPTION_WITHIN_BYTES: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub struct BackupBucket {
     pub(super) s3: Arc<S3>,
-    /// The name of the one backup that the address names.
+    /// The name of the single backup that the address refers to.
     file: Option<String>,
     key: Option<Key>,
+    /// Whether a manual backup may be stored among those of another cluster.
+    is_forced: bool,
 }
 
-/// Why a backup was not written to a bucket, or not read from it.
+/// Why a backup cannot be written to a bucket or read from it.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BucketError {
     #[error(transparent)]
     Address(#[from] AddressError),
     #[error(transparent)]
-    Access(#[from] AccessError),
+    Settings(#[from] SettingsError),
     #[error(transparent)]
     Key(#[from] KeyError),
     #[error(transparent)]
     S3(#[from] S3Error),
-    #[error("the backup is not complete")]
+    #[error("the backup is incomplete")]
     Incomplete(#[source] io::Error),
-    #[error("the backups at {address} are encrypted; name the file with their key in --backup-key")]
+    #[error("the backups at {address} are encrypted; pass their key file in --backup-key, or use another prefix")]
     NeedsKey { address: String },
+    #[error("the backups at {address} are encrypted with another key; pass that key, or --force to use this one")]
+    OtherKey { address: String },
+    #[error(
+        "{address} belongs to another cluster, or to this one before it was copied or recovered; use another address, \
+         or pass --force to make this backup the one that a restore finds there"
+    )]
+    OtherOwner { address: String },
+    #[error("{address} has the form of a name that the cluster generates; choose another name")]
+    Reserved { address: String },
     #[error("{address} has no backup; check the address")]
     Empty { address: String },
-    #[error("{address} names one backup, which has no other moments; give the prefix of a cluster")]
+    #[error("{address} is a single backup, not a range of time; pass the prefix of a cluster")]
     OneFile { address: String },
-    #[error("{address} does not have the state of {at}: {nearest}; `microctl backup list {address}` shows all moments")]
+    #[error("{address} does not cover {at}: {nearest}; `microctl backup list {address}` shows the recoverable ranges")]
     NoMoment { address: String, at: Timestamp, nearest: String },
-    #[error("{address} lacks the part of the log with entry {index}; the last moment before it is --at {reached}")]
+    #[error(
+        "{address} lacks the log segment with entry {index}; the last recoverable time before it is --at {reached}"
+    )]
     LacksPart { address: String, index: u64, reached: Timestamp },
+    #[error("{url} contains a backup from {made_at}, which does not match its name: the object was replaced")]
+    Misnamed { url: String, made_at: Timestamp },
     #[error("cannot read {url}")]
     Decrypt { url: String, source: DecryptError },
     #[error("cannot read {url}")]
@@ -90,78 +105,53 @@ pub(super) enum BucketError {
 }
 
 impl BackupBucket {
-    /// The place at an address. An address that ends with `.tar.gz` names a single backup. Sends nothing yet.
+    /// Opens the location at an address, without sending a request. An address that ends with `.tar.gz` refers to a
+    /// single backup.
     ///
     /// # Errors
-    /// When the address is malformed, or the environment names no server or no credentials.
+    /// If the address is malformed, or the environment configures no server or no credentials.
     pub fn open(address: &str) -> Result<BackupBucket, BackupError> {
         let mut address = address.parse::<S3Address>().map_err(BucketError::from)?;
         let file = address.split_off_file(names::ARCHIVE);
         let s3 = S3::from_environment(address).map_err(BucketError::from)?;
-        Ok(BackupBucket { s3: Arc::new(s3), file, key: None })
+        Ok(BackupBucket { s3: Arc::new(s3), file, key: None, is_forced: false })
     }
 
-    /// The same place, where everything is encrypted with the key in a file: at least 32 random characters, such as
-    /// those of `openssl rand -hex 32`. Without this key the backups cannot be restored.
+    /// Encrypts and decrypts all objects with the key in a file: at least 32 random characters, for example from
+    /// `openssl rand -hex 32`. The backups cannot be restored without this key.
     ///
     /// # Errors
-    /// When the file cannot be read, or the key is too short.
+    /// If the file cannot be read, or the key is too short.
     pub fn encrypted(self, key_file: impl AsRef<Path>) -> Result<BackupBucket, BackupError> {
         Ok(BackupBucket { key: Some(Key::read(key_file.as_ref()).map_err(BucketError::from)?), ..self })
     }
 
-    /// Whether the address names a single backup instead of the place of a cluster.
+    /// Lets [`BackupBucket::store`] write where the backups belong to another cluster or have another key. It still
+    /// stores no plaintext among encrypted backups.
+    #[must_use]
+    pub fn forced(self) -> BackupBucket {
+        BackupBucket { is_forced: true, ..self }
+    }
+
+    /// Whether the address refers to a single backup instead of the prefix of a cluster.
     #[must_use]
     pub fn is_file(&self) -> bool {
         self.file.is_some()
     }
 
-    /// Whether [`BackupBucket::store`] would replace a backup.
-    ///
-    /// # Errors
-    /// When S3 does not answer, or refuses.
-    pub async fn is_taken(&self) -> Result<bool, BackupError> {
-        // Also without a file, so that wrong settings fail before a member copies its database.
-        let object = self.s3.find(self.file.as_deref().unwrap_or(names::MANUAL)).await.map_err(BucketError::from)?;
-        Ok(self.is_file() && object.is_some())
+    /// The same location with few retries, for the leader, which reports each failure and then retries by itself.
+    pub(super) fn failing_fast(self) -> BackupBucket {
+        BackupBucket { s3: Arc::new(self.s3.failing_fast()), ..self }
     }
 
-    /// Stores a backup from [`Client::backup`](crate::client::Client::backup), and returns its address. The cluster
-    /// never deletes it.
-    ///
-    /// # Errors
-    /// When the backup ends early, or S3 fails. Then the bucket is as it was before.
-    pub async fn store(&self, backup: BackupStream) -> Result<String, BackupError> {
-        self.check_is_plain().await?;
-        let next = |mut backup: BackupStream| async { Some((backup.next().await?.map_err(io::Error::other), backup)) };
-        let mut pieces = Box::pin(stream::unfold(backup, next).fuse());
-        let mut begin = Vec::new();
-        while begin.len() < DESCRIPTION_WITHIN_BYTES
-            && let Some(piece) = pieces.next().await
-        {
-            begin.extend_from_slice(&piece.map_err(BucketError::Incomplete)?);
-        }
-        let unreadable = |source| BucketError::Unpack { url: "the backup".to_owned(), source };
-        let description = describe(begin.as_slice()).map_err(unreadable)?;
-        let description = description.ok_or_else(|| unreadable(no_backup()))?;
-        let name = self.file.clone().unwrap_or_else(|| names::manual(&description));
-        self.upload(&name, stream::iter([Ok(Bytes::from(begin))]).chain(pieces)).await?;
-        Ok(self.s3.address.url(&name))
-    }
-
-    /// Refuses to put a backup without a key beside the encrypted ones of a cluster.
-    async fn check_is_plain(&self) -> Result<(), BucketError> {
-        let newest = if self.key.is_none() { self.fulls().await?.pop() } else { None };
-        let Some(Full { object, .. }) = newest else { return Ok(()) };
-        match Decrypter::begin(None, &self.s3.read(&object.name, 0..object.bytes.min(HEADER_BYTES as u64)).await?) {
-            Ok(_) => Ok(()),
-            Err(_) => Err(BucketError::NeedsKey { address: self.s3.address.to_string() }),
-        }
-    }
-
-    /// Differs between keys, and tells nothing about them.
+    /// Identifies the key without revealing it. Empty without a key.
     pub(super) fn key_id(&self) -> &[u8] {
         self.key.as_ref().map_or(&[], Key::id)
+    }
+
+    /// The key ID in hexadecimal.
+    pub(super) fn key_label(&self) -> Option<String> {
+        self.key.as_ref().map(|key| key.id().iter().map(|byte| format!("{byte:02x}")).collect())
     }
 }
 
@@ -181,5 +171,5 @@ impl From<BucketError> for BackupError {
 }
 
 fn no_backup() -> SourceError {
-    ArchiveError::Damaged { reason: "it is no backup of a cluster".to_owned() }.into()
+    ArchiveError::Damaged { reason: "it is not a backup of a cluster".to_owned() }.into()
 }

@@ -1,4 +1,4 @@
-//! Writes a file that has its name only once it is complete. Devices, pipes and links are written through.
+//! Writes a file atomically, through a temporary file. Devices, pipes and links are written through.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
@@ -9,18 +9,18 @@ use std::path::{Path, PathBuf};
 
 use crate::state_dir::MODE_SECRET;
 
-/// How many links may follow each other.
+/// The longest chain of symbolic links.
 const LINKS_MAX: usize = 40;
-/// The ending of a file that is being written.
+/// The suffix of a temporary file.
 const ENDING: &str = ".new";
 
-/// A file that is being written, with a name of its own until [`NewFile::finish`]. Dropping it removes the file.
+/// A file that has a temporary name until [`NewFile::finish`]. Dropping it removes the file.
 ///
-/// What is no regular file, such as `/dev/null` or a named pipe, gets the content directly.
+/// Anything other than a regular file, such as `/dev/null` or a named pipe, receives the content directly.
 #[derive(Debug)]
 pub struct NewFile {
     file: File,
-    /// `None` for what is written through.
+    /// `None` if the content is written directly.
     names: Option<Names>,
 }
 
@@ -31,10 +31,10 @@ struct Names {
 }
 
 impl NewFile {
-    /// Begins to write a file, which only this user can read. Removes what killed processes have left of it.
+    /// Creates a file that only this user can read. Removes temporary files that killed processes left for it.
     ///
     /// # Errors
-    /// When the path is a folder, or nothing can be written there.
+    /// If the path is a directory, or is not writable.
     pub fn create(path: &Path) -> io::Result<NewFile> {
         match fs::metadata(path) {
             Ok(found) if found.is_dir() => return Err(io::ErrorKind::IsADirectory.into()),
@@ -49,7 +49,7 @@ impl NewFile {
         }
         let path = followed(path)?;
         let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_string_lossy().into_owned();
-        // They only take room.
+        // They only waste space.
         let _ = remove_left(folder(&path), |file| part_of(file) == Some(name.as_str()));
         loop {
             let temporary = path.with_file_name(format!(".{name}.{:08x}{ENDING}", rand::random::<u32>()));
@@ -67,10 +67,16 @@ impl NewFile {
         }
     }
 
-    /// Gives the file its name once its content is on stable storage.
+    /// Where the content is until [`NewFile::finish`]; `None` if it is written directly.
+    #[must_use]
+    pub fn temporary_path(&self) -> Option<&Path> {
+        self.names.as_ref().map(|names| names.temporary.as_path())
+    }
+
+    /// Syncs the file, and gives it its final name.
     ///
     /// # Errors
-    /// When the disk fails. Then the file is as it was before.
+    /// If the disk fails. An existing file is then unchanged.
     pub fn finish(mut self) -> io::Result<()> {
         let Some(Names { temporary, path }) = &self.names else { return self.file.flush() };
         self.file.sync_all()?;
@@ -100,7 +106,7 @@ impl Drop for NewFile {
     }
 }
 
-/// The name of the file that a file with this name is written for. Earlier versions used one name for all writers.
+/// The final name for a temporary file. Earlier versions used one name for all writers.
 pub(super) fn part_of(file: &str) -> Option<&str> {
     let name = file.strip_prefix('.')?.strip_suffix(ENDING)?;
     match name.rsplit_once('.') {
@@ -109,7 +115,7 @@ pub(super) fn part_of(file: &str) -> Option<&str> {
     }
 }
 
-/// Removes the files of killed processes: those with such a name that no process writes.
+/// Removes the temporary files of killed processes: those with a matching name that no process has locked.
 pub(super) fn remove_left(dir: &Path, is_left: impl Fn(&str) -> bool) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
@@ -138,11 +144,11 @@ fn followed(path: &Path) -> io::Result<PathBuf> {
     for _ in 0..LINKS_MAX {
         match fs::read_link(&path) {
             Ok(target) => path = folder(&path).join(target),
-            // It is no link.
+            // It is not a link.
             Err(_) => return Ok(path),
         }
     }
-    Err(io::Error::other("too many links follow each other"))
+    Err(io::Error::other("too many levels of symbolic links"))
 }
 
 fn folder(path: &Path) -> &Path {
@@ -173,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn two_writers_of_a_file_do_not_meet() {
+    fn two_writers_of_a_file_do_not_interfere() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("daily.tar.gz");
         write(&path, "old").unwrap();
@@ -191,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_regular_file_is_written_through() {
+    fn pipes_and_links_are_written_through() {
         let dir = tempfile::tempdir().unwrap();
         let (pipe, folder) = (dir.path().join("pipe"), dir.path().join("disk"));
         mknodat(CWD, &pipe, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();

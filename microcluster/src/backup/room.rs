@@ -1,16 +1,16 @@
-//! Leaves room on a disk while a large file is written.
+//! Keeps disk space free for the database while a large file is written.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
 
 use crate::db::check_room;
 
-/// Free space is looked for each time that so many bytes were written.
+/// Free space is checked after every this many bytes.
 const CHECKED_BYTES: u64 = 8 << 20;
-/// So much stays free above the reserve of the database, because other files grow meanwhile.
+/// This much stays free above the reserve of the database, because other files grow meanwhile.
 const SPARE_BYTES: u64 = 32 << 20;
 
-/// A file that leaves the last room of its disk to the database.
+/// A writer that fails before it uses the last free space of the database's disk.
 #[derive(Debug)]
 pub(super) struct Bounded<W> {
     file: W,
@@ -20,7 +20,7 @@ pub(super) struct Bounded<W> {
 }
 
 impl<W> Bounded<W> {
-    /// `dir` is the folder of the database, if that is on the same disk as the file.
+    /// `dir` is the directory of the database, if that is on the same disk as the file.
     pub fn new(file: W, dir: Option<PathBuf>) -> Bounded<W> {
         Bounded { file, dir, unchecked: CHECKED_BYTES }
     }

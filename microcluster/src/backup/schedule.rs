@@ -1,4 +1,4 @@
-//! The backups that a member makes by itself.
+//! Scheduled backups to a local directory.
 
 use std::io::{self, BufWriter};
 use std::os::unix::fs::MetadataExt;
@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use microcluster_client::{BackupStatus, EventKind, Timestamp};
 use parking_lot::Mutex;
 
-use super::kept_files::{FolderError, KeptFiles};
+use super::identity::{Identity, first_term};
+use super::kept_files::{FolderError, KeptFiles, Lineage};
 use super::new_file::NewFile;
 use super::room::Bounded;
 use super::shipping::ship;
@@ -23,14 +24,14 @@ use crate::metrics::{Metrics, number};
 use crate::state::State;
 use crate::tasks::{TaskLost, Tasks, blocking};
 
-/// The longest time between two looks at the files.
+/// The longest time between two scans of the directory.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
-/// The longest pause after a backup that has failed.
+/// The delay after a failed backup, at most.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
-/// Says where the last backup is, in the state directory.
+/// Records where the last backup is, in the state directory.
 const RECORD: &str = "last_backup.json";
 
-/// What is known of the backups that this member makes by itself.
+/// The state of this member's scheduled backups.
 #[derive(Debug)]
 pub(crate) struct Backups {
     turn: Turn,
@@ -41,18 +42,20 @@ pub(crate) struct Backups {
 #[derive(Clone, Debug, Default)]
 struct LastTry {
     newest: Option<Timestamp>,
-    /// Why the last try has failed.
+    /// Why the last attempt failed.
     error: Option<String>,
+    /// How many backups of other clusters the directory has under this member's name.
+    foreign_files: usize,
 }
 
-/// Why there is no new backup.
+/// Why a scheduled backup failed.
 #[derive(Debug, thiserror::Error)]
 enum MakeError {
     #[error(transparent)]
     Folder(#[from] FolderError),
     #[error(transparent)]
     Room(#[from] SnapshotError),
-    #[error("the newest writes cannot be read")]
+    #[error("cannot read the newest writes")]
     NoQuorum(#[source] db::Error),
     #[error(transparent)]
     Take(TakeError),
@@ -71,23 +74,25 @@ impl Default for Backups {
 }
 
 impl Backups {
-    /// `None` for a member that makes no backups by itself.
+    /// `None` for a member without scheduled backups.
     pub fn status(&self, state: &State) -> Option<BackupStatus> {
         let schedule = state.settings().backups.as_ref()?;
         let now = state.joined_node().ok()?.now();
-        let LastTry { newest, error } = self.last.lock().clone();
+        let LastTry { newest, error, foreign_files } = self.last.lock().clone();
         let error = error.or_else(|| late(schedule.interval, newest, self.begun.elapsed(), now));
-        Some(BackupStatus::new(newest, error))
+        let mut status = BackupStatus::new(newest, error);
+        status.foreign_files = foreign_files as u64;
+        Some(status)
     }
 
     pub fn phase(&self) -> Phase {
         self.turn.phase()
     }
 
-    /// Adds whether there are backups, and from when the newest one is.
+    /// Adds the metrics of the scheduled backups.
     pub fn measure(&self, state: &State, into: &Metrics) {
         let Some(status) = self.status(state) else { return };
-        let help = "1 if the backups that this member makes by itself fail, or the newest one is too old";
+        let help = "1 if the scheduled backups of this member fail, or the newest one is too old";
         into.gauge("microcluster_backup_failed", help).set(number(status.error.is_some().into()));
         let help = "When the newest of these backups was made, in seconds since 1970; 0 if there is none";
         let newest = status.newest.map_or(0, Timestamp::unix_seconds);
@@ -95,7 +100,7 @@ impl Backups {
     }
 }
 
-/// Says so if the newest backup is older than it can be. The first one has time since the start of the daemon.
+/// Reports an overdue backup. The first one is measured from the start of the daemon.
 fn late(interval: Duration, newest: Option<Timestamp>, up: Duration, now: Timestamp) -> Option<String> {
     let age_max = interval.saturating_mul(2).saturating_add(PAUSE_MAX);
     match newest {
@@ -107,7 +112,7 @@ fn late(interval: Duration, newest: Option<Timestamp>, up: Duration, now: Timest
     }
 }
 
-/// Makes a backup each time that one is due, until the member stops.
+/// Makes a backup whenever one is due, until the member stops.
 pub(crate) async fn keep_backups(state: State, node: Arc<Node>, tasks: Tasks) {
     tokio::select! {
         () = tasks.stopping() => return,
@@ -125,11 +130,11 @@ async fn make_all(state: &State, node: &Node) {
     // The start of the daemon has added it.
     let backups = state.shared::<Backups>().unwrap_or_default();
     if let Err(e) = node.db.forget_unreplaced() {
-        tracing::debug!(error = %e, "cannot remove what an interrupted restore has left");
+        tracing::debug!(error = %e, "cannot remove the files of an interrupted restore");
     }
     loop {
         if let Err(e) = node.db.remove_old_restore_files().await {
-            tracing::debug!(error = %Chain(&e), "cannot look for the files of old restores");
+            tracing::debug!(error = %Chain(&e), "cannot scan for the files of old restores");
         }
         let pause = match &state.settings().backups {
             Some(schedule) => make_due(state, node, schedule, &backups).await,
@@ -139,7 +144,7 @@ async fn make_all(state: &State, node: &Node) {
     }
 }
 
-/// Removes the tables that a restore has replaced as soon as writes need their room.
+/// Removes the tables that a restore has replaced as soon as writes need their disk space.
 async fn give_room(node: &Node) {
     let mut room = node.db.room();
     loop {
@@ -156,14 +161,12 @@ async fn give_room(node: &Node) {
 fn forget_replaced(node: &Node) -> bool {
     match node.db.forget_replaced() {
         Ok(true) => {
-            tracing::warn!(
-                "the disk needs the room of the tables that the last restore has replaced: they are deleted"
-            );
+            tracing::warn!("disk space is low: deleted the tables that the last restore replaced");
             true
         }
         Ok(false) => false,
         Err(e) => {
-            tracing::warn!(error = %e, "cannot delete the tables that the last restore has replaced");
+            tracing::warn!(error = %e, "cannot delete the tables that the last restore replaced");
             false
         }
     }
@@ -172,10 +175,21 @@ fn forget_replaced(node: &Node) -> bool {
 /// Makes a backup if one is due, and returns how long to wait.
 async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups: &Backups) -> Duration {
     let dir = schedule.dir.clone().unwrap_or_else(|| state.state_dir().join("backups"));
-    let files = KeptFiles::new(dir, node.name.as_str(), state.state_dir().join(RECORD));
-    // A folder that cannot be read fails below, with the reason.
-    let newest = files.all(node.now()).ok().and_then(|all| Some(all.last()?.0));
+    let lineage = Lineage {
+        owner: Identity::local(node).await.map(|identity| identity.to_string()),
+        certificate: node.certificates.cluster.current().fingerprint(),
+        first_term: first_term(node),
+    };
+    let files = KeptFiles::new(dir, node.name.as_str(), state.state_dir().join(RECORD), lineage);
+    let (scanned, now) = (files.clone(), node.now());
+    // An unreadable directory fails below, with the reason.
+    let scan = move || Some((scanned.all(now).ok()?.last().map(|newest| newest.0), scanned.count_foreign().ok()?));
+    let (newest, foreign_files) = blocking("scan of the backups", scan).await.ok().flatten().unwrap_or_default();
     backups.last.lock().newest = newest;
+    if std::mem::replace(&mut backups.last.lock().foreign_files, foreign_files) < foreign_files {
+        let dir = files.dir.display();
+        tracing::warn!(%dir, foreign_files, "retention ignores the backups of another cluster in this directory");
+    }
     let age = newest.map(|newest| node.now().since(newest).unwrap_or_default());
     if let Some(left) = age.and_then(|age| schedule.interval.checked_sub(age)).filter(|left| !left.is_zero()) {
         return left.min(PAUSE_MAX);
@@ -187,20 +201,25 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
     match made {
         Ok((path, made_at)) => {
             tracing::info!(path = %path.display(), "made a backup");
-            *backups.last.lock() = LastTry { newest: Some(made_at), error: None };
+            *backups.last.lock() = LastTry { newest: Some(made_at), error: None, foreign_files };
             node.tell_of(EventKind::Backup, &made_at.to_string()).await;
             schedule.interval.min(PAUSE_MAX)
         }
         Err(e) => {
             let reason = Chain(&e).to_string();
-            tracing::error!(error = reason, "the backup that is due could not be made");
+            tracing::error!(error = reason, "the scheduled backup failed");
             backups.last.lock().error = Some(reason);
             schedule.interval.min(RETRY_PAUSE_MAX)
         }
     }
 }
 
-async fn make(state: &State, node: &Node, files: KeptFiles, kept: usize) -> Result<(PathBuf, Timestamp), MakeError> {
+async fn make(
+    state: &State,
+    node: &Node,
+    mut files: KeptFiles,
+    kept: usize,
+) -> Result<(PathBuf, Timestamp), MakeError> {
     let (database, now) = (state.dir().database().join("state"), node.now());
     let bytes = node.db.state_size().await?.bytes;
     let folder = files.clone();
@@ -208,8 +227,8 @@ async fn make(state: &State, node: &Node, files: KeptFiles, kept: usize) -> Resu
         folder.prepare()?;
         make_room(&folder, &database, bytes, kept, now)
     };
-    let beside = match blocking("room for a backup", has_room.clone()).await? {
-        Err(MakeError::Room(_)) if forget_replaced(node) => blocking("room for a backup", has_room).await??,
+    let beside = match blocking("space for a backup", has_room.clone()).await? {
+        Err(MakeError::Room(_)) if forget_replaced(node) => blocking("space for a backup", has_room).await??,
         beside => beside?,
     };
     let taken = take(state, node, false).await.map_err(|error| match error {
@@ -217,6 +236,8 @@ async fn make(state: &State, node: &Node, files: KeptFiles, kept: usize) -> Resu
         error => MakeError::Take(error),
     })?;
     let made_at = taken.description.made_at;
+    // The first backup of a cluster creates its ID.
+    files.lineage.owner.clone_from(&taken.description.owner);
     let write = move || -> Result<PathBuf, MakeError> {
         let path = files.path(made_at);
         let write = || -> io::Result<()> {
@@ -231,8 +252,8 @@ async fn make(state: &State, node: &Node, files: KeptFiles, kept: usize) -> Resu
     Ok((blocking("backup", write).await??, made_at))
 }
 
-/// Checks that there is room for a copy of the database and for the compressed file beside it. If not, the oldest
-/// backup goes now instead of afterwards. Returns the folder of the database if the backups are on the same disk.
+/// Checks the free space for a copy of the database and for the compressed file. If it is short, deletes the oldest
+/// backup now instead of afterwards. Returns the directory of the database if the backups are on the same disk.
 fn make_room(
     files: &KeptFiles,
     database: &Path,
@@ -263,6 +284,7 @@ mod tests {
     use std::fs;
 
     use super::*;
+    use crate::backup::kept_files::tests::{own, write};
 
     #[test]
     fn old_backups_and_missing_ones_are_late() {
@@ -278,13 +300,13 @@ mod tests {
 
     /// Free space is simulated: see `db/state/state_machine/disk_space.rs`.
     #[test]
-    fn the_copy_and_the_file_beside_it_need_room() {
+    fn both_the_copy_and_the_file_need_space() {
         const RESERVE: u64 = 64 << 20;
         let dir = tempfile::tempdir().unwrap();
         let database = dir.path().join("database/state");
         fs::create_dir_all(&database).unwrap();
         let now = "2026-01-04T00:00:00Z".parse().unwrap();
-        let files = KeptFiles::new(dir.path().join("backups"), "c1", dir.path().join("record"));
+        let files = own(dir.path(), "c1");
         files.prepare().unwrap();
         let count = || files.all(now).unwrap().len();
         let check = |free: u64, kept| {
@@ -293,16 +315,15 @@ mod tests {
         };
         assert!(check(2000, 7).unwrap());
         assert!(matches!(check(1999, 7), Err(MakeError::Room(_))), "the size of the first one is not known");
-        for day in 1..=3 {
-            fs::write(files.path(format!("2026-01-0{day}T00:00:00Z").parse().unwrap()), [0; 100]).unwrap();
-        }
-        assert!(check(1100, 3).unwrap());
+        let [.., newest] = [1, 2, 3].map(|day| write(&files, &format!("2026-01-0{day}T00:00:00Z")));
+        let needed = 1000 + newest.metadata().unwrap().len();
+        assert!(check(needed, 3).unwrap());
         assert_eq!(count(), 3);
-        check(1099, 4).unwrap_err();
-        assert_eq!(count(), 3, "no backup goes that would stay");
-        check(1099, 3).unwrap_err();
-        assert_eq!(count(), 2, "the third one goes anyway");
-        check(1099, 1).unwrap_err();
+        check(needed - 1, 4).unwrap_err();
+        assert_eq!(count(), 3, "retention would keep all of them");
+        check(needed - 1, 3).unwrap_err();
+        assert_eq!(count(), 2, "retention would delete the oldest anyway");
+        check(needed - 1, 1).unwrap_err();
         assert_eq!(count(), 2, "the only one that is kept stays until there is another one");
     }
 }

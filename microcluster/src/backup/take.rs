@@ -1,4 +1,4 @@
-//! Makes a backup on one member, while the cluster goes on.
+//! Makes a backup on one member, while the cluster keeps serving.
 
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
@@ -10,6 +10,7 @@ use microcluster_client::BackupDescription;
 use tokio::sync::mpsc;
 
 use super::archive::{self, FORMAT};
+use super::identity::Identity;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
 use crate::db::{self, CopyError, DatabaseCopy, Level, SnapshotError, level};
@@ -17,21 +18,21 @@ use crate::error::{Chain, Error};
 use crate::state::State;
 use crate::tasks::blocking;
 
-/// How many pieces of a backup may wait for their reader, and about how many bytes each has.
+/// How many chunks of a backup may wait for their reader, and the approximate size of each.
 const PIECES_MAX: usize = 4;
 const PIECE_BYTES: usize = 64 << 10;
 
-/// A copy of the database and what to say of it.
+/// A copy of the database with its description.
 #[derive(Debug)]
 pub(crate) struct Taken {
     pub description: BackupDescription,
     copy: DatabaseCopy,
 }
 
-/// Why there is no backup.
+/// Why a backup failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TakeError {
-    #[error("{0}; without a quorum, this member may lack the newest writes: `--local` makes a backup of what it has")]
+    #[error("{0}; without a quorum, this member may lack the newest writes: `--local` backs up its own replica")]
     NoQuorum(#[source] db::Error),
     #[error("cannot copy the database")]
     Copy(#[from] CopyError),
@@ -39,15 +40,21 @@ pub(crate) enum TakeError {
     Read(#[from] io::Error),
 }
 
-/// Copies the database with all writes that the cluster has acknowledged, or what this member has if `is_local`.
+/// Copies the database with all writes that the cluster has acknowledged, or this member's replica if `is_local`.
 pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<Taken, TakeError> {
     if !is_local {
         node.db.linearize().await.map_err(TakeError::NoQuorum)?;
     }
+    // A cluster that cannot write, for example with a full disk, still needs its backup.
+    let identity = match Identity::local(node).await {
+        None if !is_local => Identity::establish(node).await.ok(),
+        identity => identity,
+    };
     let (copy, (rows, level)) = node.db.copy(|db| Ok((members::all(db)?, level(db)?))).await?;
     let cluster = node.certificates.cluster.current().fingerprint();
     let mut description = BackupDescription::new(FORMAT, node.now(), node.name.clone(), cluster);
     description.version = state.version().to_owned();
+    description.owner = identity.map(|identity| identity.to_string());
     (description.log_term, description.log_index) = copy.log;
     describe_state(&mut description, rows, &level, copy.path())?;
     Ok(Taken { description, copy })
@@ -73,7 +80,7 @@ impl Taken {
         archive::write(to, &self.description, self.copy.path())
     }
 
-    /// The backup in pieces, and the work that makes them. The pieces of an incomplete backup end with an error.
+    /// Returns the backup as a stream, and the task that feeds it. An incomplete stream ends with an error.
     pub fn pieces(self) -> (impl Stream<Item = io::Result<Bytes>>, impl Future<Output = io::Result<()>>) {
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
         let pipe = BufWriter::with_capacity(PIECE_BYTES, Pipe(sender.clone()));
@@ -84,7 +91,7 @@ impl Taken {
             drop(sender.send(None).await);
             Ok(())
         };
-        // A channel that closes without the mark of the end has lost its writer.
+        // A channel that closes without the end marker has lost its writer.
         let next = |pieces: Option<mpsc::Receiver<Option<Bytes>>>| async {
             let mut pieces = pieces?;
             match pieces.recv().await {
@@ -96,13 +103,13 @@ impl Taken {
     }
 }
 
-/// Passes each write on as a piece. Blocks while the reader is slower.
+/// Sends each write as a chunk. Blocks while the reader is slower.
 struct Pipe(mpsc::Sender<Option<Bytes>>);
 
 impl Write for Pipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sent = self.0.blocking_send(Some(Bytes::copy_from_slice(bytes)));
-        sent.map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the reader of the backup has gone"))?;
+        sent.map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the reader of the backup has disconnected"))?;
         Ok(bytes.len())
     }
 

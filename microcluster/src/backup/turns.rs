@@ -1,4 +1,4 @@
-//! Has the members make their backups one after the other, because each copies a whole database.
+//! Serialises the scheduled backups of the members, because each one copies the whole database.
 
 use std::time::{Duration, Instant};
 
@@ -11,18 +11,18 @@ use crate::cluster::members::{self, MemberRow};
 use crate::cluster::{Node, ask};
 use crate::db::Consistency;
 
-/// How long another member may take to answer.
+/// How long another member may take to respond.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to wait for another member that asks at the same moment, and for one that makes a backup.
+/// How long to wait for another member that asks concurrently, and for one that is making a backup.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
-/// After this time, a member makes its backup beside another one, which may hang.
+/// After this time, a member makes its backup alongside another one, which may hang.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// Whether this member makes a backup.
 #[derive(Debug, Default)]
 pub(super) struct Turn(Mutex<Phase>);
 
-/// Where a member stands with its own backup.
+/// The state of a member's own backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Phase {
@@ -33,7 +33,7 @@ pub(crate) enum Phase {
     Makes,
 }
 
-/// What follows from the answers of the other members.
+/// The decision that follows from the other members' responses.
 #[derive(Debug, PartialEq, Eq)]
 enum Next {
     Make,
@@ -80,7 +80,7 @@ impl Drop for Held<'_> {
     }
 }
 
-/// The phases of the other members that answer.
+/// The phases of the other members that respond.
 async fn phases(node: &Node) -> Vec<(Name, Phase)> {
     let rows = node.db.read(Consistency::Local, members::all).await.unwrap_or_default();
     let others = rows.iter().filter(|row| row.id != node.id && row.role.is_full());
@@ -92,7 +92,7 @@ async fn phases(node: &Node) -> Vec<(Name, Phase)> {
     ask::each(others, phase_of).await.into_values().collect()
 }
 
-/// Of two members that ask at the same moment, at least one sees the other. The first by name goes first.
+/// Of two members that ask concurrently, at least one sees the other. The first by name goes first.
 fn next(member: &Name, others: &[(Name, Phase)]) -> Next {
     let is_first = |(name, phase): &(Name, Phase)| *phase == Phase::Makes || (*phase == Phase::Asks && name < member);
     if others.iter().any(is_first) {

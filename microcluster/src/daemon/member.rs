@@ -49,11 +49,13 @@ pub(super) struct Identity {
 
 impl Running {
     /// Stops the requests, then the background tasks, then the database and Raft's connections.
-    pub async fn stop(self, drain: Duration) {
+    /// `last_work` runs just before the database closes.
+    pub async fn stop(self, drain: Duration, last_work: impl Future<Output = ()>) {
         self.listener.close(drain).await;
         self.node.config.end().await;
         // Without a drain time: the next leader or the next start finishes what the tasks leave half done.
         self.tasks.shutdown(Duration::ZERO).await;
+        last_work.await;
         self.node.db.shutdown().await;
         self.node.transports().shutdown(TRANSPORTS_STOP_TIMEOUT).await;
     }
@@ -185,7 +187,7 @@ impl CoreShared {
     pub(super) async fn stop_member(&self, drain: Duration) {
         let running = self.running.lock().await.take();
         if let Some(running) = running {
-            running.stop(drain).await;
+            running.stop(drain, async {}).await;
         }
     }
 }

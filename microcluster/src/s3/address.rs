@@ -1,4 +1,4 @@
-//! An address in S3: `s3://BUCKET/PREFIX`.
+//! An S3 address: `s3://BUCKET/PREFIX`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,35 +13,35 @@ pub(crate) struct S3Address {
     prefix: String,
 }
 
-/// Why a text is no address. The errors do not quote the text, because people put credentials into addresses.
+/// Why a string is not an address. The errors do not quote it, because people put credentials into addresses.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(crate) enum AddressError {
-    #[error("an address in S3 has the form s3://BUCKET/PREFIX")]
+    #[error("an S3 address has the form s3://BUCKET/PREFIX")]
     Form,
     #[error(
-        "the name of a bucket has 3 to 63 letters, digits, dots, hyphens and underscores; the server belongs into \
-         AWS_ENDPOINT_URL, and the credentials into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+        "a bucket name has 3 to 63 letters, digits, dots, hyphens and underscores; the server belongs in \
+         AWS_ENDPOINT_URL, and the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
     )]
     Bucket,
     #[error(
         "a prefix has at most {PREFIX_BYTES_MAX} letters, digits, dots, hyphens and underscores, with single slashes \
-         between its parts"
+         between its segments"
     )]
     Prefix,
 }
 
 impl S3Address {
-    /// The key of an object below this address.
+    /// The key of an object under this address.
     pub fn key(&self, name: &str) -> String {
         if self.prefix.is_empty() { name.to_owned() } else { format!("{}/{name}", self.prefix) }
     }
 
-    /// The address of an object below this address.
+    /// The address of an object under this address.
     pub fn url(&self, name: &str) -> String {
         format!("s3://{}/{}", self.bucket, self.key(name))
     }
 
-    /// Takes the last part off the prefix if it has this ending, and returns that part.
+    /// Removes the last segment of the prefix if it has this suffix, and returns it.
     pub fn split_off_file(&mut self, ending: &str) -> Option<String> {
         let (folder, file) = self.prefix.rsplit_once('/').unwrap_or(("", &self.prefix));
         let (folder, file) = file.ends_with(ending).then(|| (folder.to_owned(), file.to_owned()))?;
@@ -72,7 +72,7 @@ impl fmt::Display for S3Address {
     }
 }
 
-/// Whether a part of an address means the same to all servers and in all URLs.
+/// Whether a segment of an address means the same to all servers and in all URLs.
 fn is_plain(part: &str) -> bool {
     !matches!(part, "" | "." | "..") && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
 }
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_or_refused() {
+    fn addresses_are_parsed_or_rejected() {
         let key = |text: &str| text.parse::<S3Address>().map(|address| address.key("x"));
         assert_eq!(key("s3://backups").unwrap(), "x");
         assert_eq!(key("s3://backups/a/b/\r\n").unwrap(), "a/b/x");

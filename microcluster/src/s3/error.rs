@@ -1,66 +1,111 @@
-//! The errors of S3, each with the next step.
+//! Errors of S3 requests, each with the next step. No error contains a credential.
+
+use std::error::Error;
 
 use bytes::Bytes;
-use http::{Method, Response, StatusCode};
-use rusty_s3::Credentials;
-
-use super::access::AccessError;
-use crate::web::WebError;
+use http::{Response, StatusCode};
 
 /// The most characters that an error quotes from a server.
 const QUOTE_MAX: usize = 200;
 
-/// Why a request to S3 has failed.
-#[derive(Debug, thiserror::Error)]
+/// Why a request to S3 failed.
+#[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum S3Error {
-    #[error(transparent)]
-    Access(#[from] AccessError),
-    #[error(transparent)]
-    NoAnswer(WebError),
-    #[error("{server} does not answer as S3 does; check AWS_ENDPOINT_URL")]
-    NoS3 { server: String },
-    #[error("S3 refuses to {action} {url} ({reason}): {advice}")]
-    Refused { action: &'static str, url: String, reason: String, advice: &'static str },
+    #[error("cannot get credentials for S3: {reason}")]
+    Credentials { reason: String, is_transient: bool },
+    #[error("{reason}")]
+    NoResponse { reason: String },
+    #[error("{server} does not respond like an S3 server; check AWS_ENDPOINT_URL")]
+    NotS3 { server: String },
+    #[error("S3 did not store {url}, although it accepted all parts; try again")]
+    NotStored { url: String },
+    #[error("S3 rejected the request to {action} {url} ({reason}): {advice}")]
+    Rejected { action: &'static str, url: String, reason: String, advice: &'static str, kind: Rejection },
+}
+
+/// The kinds of error responses that callers distinguish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rejection {
+    /// A retry can succeed.
+    Transient,
+    /// The credentials or a retention policy forbid the request.
+    Forbidden,
+    NoSuchKey,
+    NoSuchUpload,
+    /// The range starts after the end of the object.
+    OutOfRange,
+    /// A conditional write found an existing object.
+    Exists,
+    Unsupported,
+    Other,
 }
 
 impl S3Error {
-    pub(super) fn refused(method: &Method, url: String, answer: &Response<Bytes>, secrets: &Credentials) -> S3Error {
-        let action = match *method {
-            Method::GET => "read",
-            Method::DELETE => "delete",
-            _ => "write",
-        };
-        // Some servers repeat parts of the request.
-        let secrets = [Some(secrets.key()), Some(secrets.secret()), secrets.token(), Some("X-Amz-Signature=")];
-        let is_harmless = |text: &String| secrets.iter().flatten().all(|secret| !text.contains(secret));
-        let code = element(answer.body(), "Code");
-        let quoted = [code.clone(), element(answer.body(), "Message")].into_iter().flatten().filter(is_harmless);
-        let reason = quoted.fold(answer.status().as_u16().to_string(), |reason, text| {
-            let text: String = text.chars().filter(|character| !character.is_control()).take(QUOTE_MAX).collect();
-            format!("{reason}, {}", text.trim_end_matches('.'))
-        });
-        S3Error::Refused { action, url, reason, advice: advice(code.as_deref(), answer.status(), action == "write") }
+    /// Describes an error response. Some servers echo parts of the request, so nothing with a secret is quoted.
+    pub(super) fn rejected(action: &'static str, url: String, response: &Response<Bytes>, secrets: &[&str]) -> S3Error {
+        let (status, code) = (response.status(), element(response.body(), "Code"));
+        let kind = Rejection::of(code.as_deref(), status);
+        let advice = advice(code.as_deref(), status, kind, action);
+        S3Error::Rejected { action, url, reason: reason(response, secrets), advice, kind }
+    }
+
+    /// Finds the error of the transport among the causes of a library error.
+    pub(super) fn within(error: &(dyn Error + 'static)) -> Option<S3Error> {
+        std::iter::successors(Some(error), |error| (*error).source()).find_map(|error| error.downcast_ref()).cloned()
+    }
+
+    pub fn is(&self, rejection: Rejection) -> bool {
+        matches!(self, S3Error::Rejected { kind, .. } if *kind == rejection)
     }
 }
 
-fn advice(code: Option<&str>, status: StatusCode, is_write: bool) -> &'static str {
+impl Rejection {
+    pub(super) fn of(code: Option<&str>, status: StatusCode) -> Rejection {
+        match (code, status.as_u16()) {
+            (Some("NoSuchKey"), _) | (None, 404) => Rejection::NoSuchKey,
+            (Some("NoSuchUpload"), _) => Rejection::NoSuchUpload,
+            (Some("NotImplemented"), _) | (_, 501) => Rejection::Unsupported,
+            (Some("RequestTimeout" | "BadDigest" | "IncompleteBody" | "ConditionalRequestConflict"), _)
+            | (Some("InternalError" | "SlowDown"), _)
+            | (_, 408 | 429 | 500 | 502..=504) => Rejection::Transient,
+            (_, 403) => Rejection::Forbidden,
+            (_, 412) => Rejection::Exists,
+            (_, 416) => Rejection::OutOfRange,
+            _ => Rejection::Other,
+        }
+    }
+}
+
+/// The status of a response, followed by its error code and message unless they contain a secret.
+fn reason(response: &Response<Bytes>, secrets: &[&str]) -> String {
+    let is_harmless = |text: &String| !text.contains("Signature=") && !secrets.iter().any(|s| text.contains(s));
+    let quoted = ["Code", "Message"].into_iter().filter_map(|name| element(response.body(), name)).filter(is_harmless);
+    quoted.fold(response.status().as_u16().to_string(), |reason, text| {
+        let text: String = text.chars().filter(|character| !character.is_control()).take(QUOTE_MAX).collect();
+        format!("{reason}, {}", text.trim_end_matches('.'))
+    })
+}
+
+fn advice(code: Option<&str>, status: StatusCode, kind: Rejection, action: &str) -> &'static str {
     match code {
         Some("InvalidAccessKeyId") => "check AWS_ACCESS_KEY_ID",
         Some("SignatureDoesNotMatch") => "check AWS_SECRET_ACCESS_KEY",
-        Some("ExpiredToken" | "InvalidToken") => "renew the credentials with their AWS_SESSION_TOKEN",
+        Some("ExpiredToken" | "InvalidToken") => "renew the credentials and their AWS_SESSION_TOKEN",
         Some("NoSuchBucket") => "create the bucket, or correct its name",
-        Some("NoSuchKey") => "the object was deleted meanwhile; try again",
-        Some("RequestTimeTooSkewed") => "set the clock of this machine, or that of the server",
-        Some("PermanentRedirect" | "AuthorizationQueryParametersError") => "set AWS_REGION to the region of the bucket",
-        Some("InvalidObjectState") => "bring the object back from the archive of the server",
-        _ if is_write => "check that the bucket has room, and that the credentials may write to it",
-        _ if status == StatusCode::FORBIDDEN => "check the credentials, and their rights on the bucket",
-        _ if status.is_server_error() => "the server has a fault; try again later",
+        Some("NoSuchKey") => "the object was deleted in the meantime; try again",
+        Some("RequestTimeTooSkewed") => "correct the clock of this machine or of the server",
+        Some("AuthorizationHeaderMalformed") => "set AWS_REGION to the region of the bucket",
+        Some("InvalidObjectState") => "restore the object from its archive storage class first",
+        Some("BadDigest") => "the data was corrupted in transit; check the network and any proxy",
+        _ if status.is_redirection() => "set AWS_REGION to the region of the bucket",
+        _ if kind == Rejection::Transient => "the server is failing or overloaded; try again later",
+        _ if action == "write" => "check the quota of the bucket, and that the credentials may write to it",
+        _ if kind == Rejection::Forbidden => "check the credentials and their permissions on the bucket",
         _ => "check AWS_ENDPOINT_URL, AWS_REGION and the name of the bucket",
     }
 }
 
-/// The text of the first element with this name in the XML of an error.
+/// The text of the first element with this name in an XML error response.
 pub(super) fn element(body: &[u8], name: &str) -> Option<String> {
     let body = String::from_utf8_lossy(body);
     let (_, rest) = body.split_once(&format!("<{name}>"))?;

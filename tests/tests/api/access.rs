@@ -46,6 +46,8 @@ pub(super) const ROUTES: &[Row] = &[
     ("PUT /core/1.0/cluster/certificates/cluster", "{}", [400, 400, 403, 403, 403, 400]),
     ("POST /core/1.0/cluster/certificates/nobody", "{}", [400, 400, 403, 403, 403, 503]),
     ("GET /core/1.0/backup", "", [200, 200, 403, 403, 403, 503]),
+    ("POST /core/1.0/backup/flush", "", [409, 409, 403, 403, 403, 503]),
+    ("POST /core/1.0/backup/take-over", "", [409, 409, 403, 403, 403, 503]),
     ("POST /core/1.0/restore", "", [400, 400, 403, 403, 403, 503]),
     ("POST /core/1.0/database/verify", "", [200, 200, 403, 403, 403, 503]),
     ("GET /core/1.0/database/activity", "", [200, 200, 403, 403, 403, 503]),

@@ -35,6 +35,8 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("PUT /core/1.0/cluster/certificates/cluster", [400, 403, 403, 403, 401]),
     ("POST /core/1.0/cluster/certificates/nobody", [400, 403, 403, 403, 401]),
     ("GET /core/1.0/backup", [200, 403, 403, 403, 401]),
+    ("POST /core/1.0/backup/flush", [409, 403, 403, 403, 401]),
+    ("POST /core/1.0/backup/take-over", [409, 403, 403, 403, 401]),
     ("POST /core/1.0/restore", [400, 403, 403, 403, 401]),
     ("POST /core/1.0/database/verify", [200, 403, 403, 403, 401]),
     ("GET /core/1.0/database/activity", [200, 403, 403, 403, 401]),

@@ -1,6 +1,7 @@
 //! Handlers for cluster backups.
 
 use std::io::{self, Read};
+use std::sync::Arc;
 
 use axum::Extension;
 use axum::body::Body;
@@ -8,15 +9,15 @@ use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use http::HeaderValue;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
-use microcluster_client::{EventKind, RestoreReport};
+use http::{HeaderValue, StatusCode};
+use microcluster_client::{BucketStatus, EventKind, RestoreReport};
 use tokio::sync::mpsc;
 
 use crate::api::context::RequestContext;
 use crate::api::envelope::Answer;
 use crate::api::extract::Flags;
-use crate::backup;
+use crate::backup::{self, Shipping};
 use crate::error::{Chain, Error};
 use crate::state::State;
 
@@ -51,6 +52,24 @@ pub(in crate::api) async fn backup_take(
         response.headers_mut().insert(CONTENT_DISPOSITION, name);
     }
     Ok(response)
+}
+
+/// POST `/core/1.0/backup/flush`
+pub(in crate::api) async fn backup_flush(state: State) -> Result<Answer<BucketStatus>, Error> {
+    let node = state.node()?;
+    shipping(&state)?.flush(&node).await.map(Answer)
+}
+
+/// POST `/core/1.0/backup/take-over`
+pub(in crate::api) async fn backup_take_over(state: State) -> Result<Answer<BucketStatus>, Error> {
+    let node = state.node()?;
+    shipping(&state)?.take_over(&node).await.map(Answer)
+}
+
+fn shipping(state: &State) -> Result<Arc<Shipping>, Error> {
+    let missing =
+        || Error::new(StatusCode::CONFLICT, "the leader has no S3 bucket; start all members with --backup-to");
+    state.shared::<Shipping>().ok_or_else(missing)
 }
 
 /// POST `/core/1.0/restore`: the body is a backup, an SQLite file, or SQL text. With `users=1` a backup also brings its

@@ -37,6 +37,19 @@ pub(super) fn routes() -> Vec<Route> {
             ))
             .fails(503, "There is no quorum.")
             .fails(507, "The member has too little free disk space for a copy."),
+        post("/core/1.0/backup/flush", "Upload the remaining log to S3", backup::backup_flush)
+            .leader()
+            .details("Returns once the bucket can restore all writes that were acknowledged before the request.")
+            .fails(409, "The leader has no bucket.")
+            .fails(502, "S3 fails, or the prefix belongs to another cluster."),
+        post("/core/1.0/backup/take-over", "Make this cluster the owner of its S3 prefix", backup::backup_take_over)
+            .leader()
+            .details(
+                "The previous owner stops writing to the prefix, and this cluster's retention applies to the existing \
+                 backups. Returns once the bucket has a full backup of this cluster.",
+            )
+            .fails(409, "The leader has no bucket.")
+            .fails(502, "S3 fails, or the prefix is encrypted and the leader has no key."),
         // Phase::Member, because a restore can mend a product that waits for an upgrade.
         post("/core/1.0/restore", "Restore the application's tables", backup::backup_restore)
             .body_max(usize::MAX)

@@ -45,6 +45,8 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/1.0/cluster/certificates/{name}", "PUT", "ut", Access::Member, Phase::Always, Done::Here),
     ("/core/1.0/cluster/certificates/{name}", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/backup", "GET", "ut", Access::Member, Phase::Member, Done::Here),
+    ("/core/1.0/backup/flush", "POST", "ut", Access::Member, Phase::Member, Done::Leader),
+    ("/core/1.0/backup/take-over", "POST", "ut", Access::Member, Phase::Member, Done::Leader),
     ("/core/1.0/restore", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/database/verify", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/database/activity", "GET", "ut", Access::Member, Phase::Member, Done::Here),

@@ -1,12 +1,16 @@
 //! Encrypts an object in chunks, so that its size does not matter.
 //!
 //! ```text
-//! MAGIC | id of the key, 8 bytes | salt, 32 bytes | chunks, each with up to 64 KiB and a tag of 16 bytes
+//! MAGIC | key ID, 8 bytes | salt, 32 bytes | name length, 2 bytes | name | chunks of up to 64 KiB with a 16-byte tag
 //! ```
 //!
-//! HKDF-SHA256 makes the key of an object from the operator's key and the salt. The cipher is AES-256-GCM. The nonce
-//! has the number of the chunk and a mark for the last one, so chunks cannot be moved or cut off: this is STREAM, from
-//! Hoang, Reyhanitabar, Rogaway and Vizár, *Online Authenticated-Encryption and its Nonce-Reuse Misuse-Resistance*.
+//! HKDF-SHA256 derives the key of an object from the operator's key, the salt and the name, so an object cannot pass
+//! for another one. The cipher is AES-256-GCM. The nonce holds the number of the chunk and a flag for the last one, so
+//! chunks cannot be reordered or cut off: this is STREAM, from Hoang, Reyhanitabar, Rogaway and Vizár, *Online
+//! Authenticated-Encryption and its Nonce-Reuse Misuse-Resistance*.
+//!
+//! Version 0.1.2 writes no name. The two formats differ in their key IDs and not in `MAGIC`, so that 0.1.2 still
+//! recognises a prefix as encrypted.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -18,54 +22,80 @@ use ring::hkdf::{HKDF_SHA256, Prk, Salt};
 use ring::hmac;
 use zeroize::Zeroizing;
 
+use crate::s3::printable_path;
+
 const MAGIC: &[u8] = b"microcluster encrypted 1\n";
 const ID_BYTES: usize = 8;
+/// This many bytes at the start of an object tell its [`Encryption`].
+pub(super) const ID_END: usize = MAGIC.len() + ID_BYTES;
 const SALT_BYTES: usize = 32;
-pub(super) const HEADER_BYTES: usize = MAGIC.len() + ID_BYTES + SALT_BYTES;
 const CHUNK_BYTES: usize = 64 << 10;
 const TAG_BYTES: usize = 16;
 const KEY_BYTES_MIN: usize = 32;
 const FILE_BYTES_MAX: usize = 16 << 10;
 
-/// The key of the operator.
+/// The operator's key.
 #[derive(Clone)]
 pub(super) struct Key {
     secret: Prk,
+    /// Identifies the key, and marks objects in [`Format::Unnamed`].
     id: [u8; ID_BYTES],
+    /// Marks objects in [`Format::Named`].
+    named_id: [u8; ID_BYTES],
 }
 
-/// Why a file is no key.
+/// The format of an encrypted object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::backup) enum Format {
+    /// The format of version 0.1.2, written as long as a member has that version.
+    Unnamed,
+    /// Authenticates the name of the object.
+    Named,
+}
+
+/// How an object is encrypted, relative to a given key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::backup) enum Encryption {
+    Plain,
+    ThisKey,
+    /// Also if no key is given.
+    OtherKey,
+}
+
+/// Why a key file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::backup) enum KeyError {
-    #[error("cannot read the key for backups in {}", .path.display())]
-    File { path: PathBuf, source: io::Error },
+    #[error("cannot read the backup key from {path}")]
+    File { path: String, source: io::Error },
     #[error(
-        "{} is no key for backups, which has {KEY_BYTES_MIN} to {FILE_BYTES_MAX} random characters; \
-         `openssl rand -hex 32` makes one",
+        "{} is not a backup key, which has {KEY_BYTES_MIN} to {FILE_BYTES_MAX} random characters; \
+         `openssl rand -hex 32` generates one",
         .path.display()
     )]
     Length { path: PathBuf },
 }
 
-/// Why an object cannot be read with the key that was given, or without a key.
+/// Why an object cannot be read with the given key, or without a key.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(in crate::backup) enum DecryptError {
-    #[error("it is encrypted; name the file with its key in --backup-key")]
+    #[error("it is encrypted; pass its key file in --backup-key")]
     NeedsKey,
-    #[error("it is encrypted with another key; name the file that the cluster had then in --backup-key")]
+    #[error("it is encrypted with another key; pass the key file that the cluster had at that time in --backup-key")]
     OtherKey,
-    #[error("it is not encrypted; if the cluster had no key then, leave out --backup-key")]
+    #[error("it is not encrypted; if the cluster had no key at that time, omit --backup-key")]
     Plain,
-    #[error("it is damaged or not complete")]
+    #[error("it was stored as {name:?}, and has been renamed or replaced; only that name is valid for it")]
+    Renamed { name: String },
+    #[error("it is corrupt or truncated")]
     Damaged,
 }
 
 impl Key {
-    /// Reads a key. White space in a text does not count, so that editors and other systems do not change the key.
+    /// Reads a key. Whitespace in a text file is ignored, so that an editor cannot change the key.
     pub fn read(path: &Path) -> Result<Key, KeyError> {
         let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX + 1));
         let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
-        let length = read.map_err(|source| KeyError::File { path: path.to_owned(), source })?;
+        let length = read.map_err(|source| KeyError::File { path: printable_path(path), source })?;
         if let Ok(text) = std::str::from_utf8(&bytes) {
             let text = text.trim_start_matches('\u{feff}');
             bytes = Zeroizing::new(text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect());
@@ -73,21 +103,45 @@ impl Key {
         if bytes.len() < KEY_BYTES_MIN || length > FILE_BYTES_MAX {
             return Err(KeyError::Length { path: path.to_owned() });
         }
-        let mut id = [0; ID_BYTES];
-        id.copy_from_slice(&hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &bytes), b"id").as_ref()[..ID_BYTES]);
-        Ok(Key { secret: Salt::new(HKDF_SHA256, MAGIC).extract(&bytes), id })
+        let id = |label: &[u8]| {
+            let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &bytes), label);
+            std::array::from_fn(|index| tag.as_ref()[index])
+        };
+        Ok(Key { secret: Salt::new(HKDF_SHA256, MAGIC).extract(&bytes), id: id(b"id"), named_id: id(b"named id") })
     }
 
     pub fn id(&self) -> &[u8] {
         &self.id
     }
 
-    fn cipher(&self, salt: &[u8]) -> Cipher {
-        // HKDF fails only for more than 8,160 bytes, and the key of the cipher has 32.
+    /// The format of an object with this key ID; `None` for another key.
+    fn format(&self, id: &[u8]) -> Option<Format> {
+        [(self.id, Format::Unnamed), (self.named_id, Format::Named)].iter().find(|(own, _)| own == id).map(|own| own.1)
+    }
+
+    /// `context` is the header after the key ID.
+    fn cipher(&self, context: &[u8]) -> Cipher {
+        // HKDF fails only for more than 8,160 bytes of output, and the key of the cipher has 32.
         #[allow(clippy::expect_used)]
-        let key = self.secret.expand(&[salt], &AES_256_GCM).expect("HKDF gives 32 bytes").into();
+        let key = self.secret.expand(&[context], &AES_256_GCM).expect("HKDF gives 32 bytes").into();
         Cipher { key: LessSafeKey::new(key), chunks: 0 }
     }
+}
+
+impl Encryption {
+    pub(super) fn of(start: &[u8], key: Option<&Key>) -> Encryption {
+        if !start.starts_with(MAGIC) {
+            return Encryption::Plain;
+        }
+        let format = key.zip(start.get(MAGIC.len()..ID_END)).and_then(|(key, id)| key.format(id));
+        if format.is_some() { Encryption::ThisKey } else { Encryption::OtherKey }
+    }
+}
+
+/// The authenticated part of a name. It omits the prefix, so that backups can be copied to another one, and the
+/// directory of a full backup, which an address can include.
+fn authenticated(name: &str) -> &str {
+    if name.ends_with(super::names::ARCHIVE) { name.rsplit('/').next().unwrap_or(name) } else { name }
 }
 
 impl fmt::Debug for Key {
@@ -96,7 +150,7 @@ impl fmt::Debug for Key {
     }
 }
 
-/// The key of one object, and how many chunks it has had.
+/// The key of one object, and the number of its next chunk.
 struct Cipher {
     key: LessSafeKey,
     chunks: u64,
@@ -126,18 +180,24 @@ impl Cipher {
     }
 }
 
-/// Encrypts one object. Without a key it passes the bytes on.
+/// Encrypts one object. Without a key it passes the bytes through.
 pub(super) struct Encrypter {
     cipher: Option<Cipher>,
     pending: Vec<u8>,
 }
 
 impl Encrypter {
-    pub fn begin(key: Option<&Key>, to: &mut Vec<u8>) -> Encrypter {
+    pub fn start(key: Option<&Key>, name: &str, format: Format, to: &mut Vec<u8>) -> Encrypter {
         let cipher = key.map(|key| {
-            let salt: [u8; SALT_BYTES] = rand::random();
-            to.extend_from_slice(&[MAGIC, key.id(), &salt].concat());
-            key.cipher(&salt)
+            let (mut context, name) = (rand::random::<[u8; SALT_BYTES]>().to_vec(), authenticated(name));
+            if format == Format::Named {
+                // S3 limits a name to 1,024 bytes.
+                context.extend(u16::try_from(name.len()).unwrap_or(u16::MAX).to_be_bytes());
+                context.extend(name.as_bytes());
+            }
+            let id = if format == Format::Named { &key.named_id } else { &key.id };
+            to.extend_from_slice(&[MAGIC, id, &context].concat());
+            key.cipher(&context)
         });
         Encrypter { cipher, pending: Vec::new() }
     }
@@ -157,30 +217,40 @@ impl Encrypter {
     }
 }
 
-/// Decrypts one object. Without a key it passes the bytes of a plain object on.
+/// Decrypts one object. Without a key it passes a plaintext object through.
 pub(super) struct Decrypter {
     cipher: Option<Cipher>,
     pending: Vec<u8>,
 }
 
 impl Decrypter {
-    /// Reads the header at the start of an object, and returns the bytes after it.
-    pub fn begin<'a>(key: Option<&Key>, start: &'a [u8]) -> Result<(Decrypter, &'a [u8]), DecryptError> {
-        let (cipher, rest) = match (key, start.starts_with(MAGIC)) {
-            (None, false) => (None, start),
-            (None, true) => return Err(DecryptError::NeedsKey),
-            // Otherwise any writer of the bucket could have a database restored.
-            (Some(_), false) => return Err(DecryptError::Plain),
-            (Some(key), true) => {
-                let (header, rest) = start.split_at_checked(HEADER_BYTES).ok_or(DecryptError::Damaged)?;
-                let salt = header[MAGIC.len()..].strip_prefix(key.id()).ok_or(DecryptError::OtherKey)?;
-                (Some(key.cipher(salt)), rest)
-            }
+    /// Reads the header at the start of the object `name`, and returns the bytes after it.
+    pub fn start<'a>(key: Option<&Key>, name: &str, start: &'a [u8]) -> Result<(Decrypter, &'a [u8]), DecryptError> {
+        let (key, header) = match (key, start.strip_prefix(MAGIC)) {
+            (None, None) => return Ok((Decrypter { cipher: None, pending: Vec::new() }, start)),
+            (None, Some(_)) => return Err(DecryptError::NeedsKey),
+            // Otherwise anyone who can write to the bucket could have a database restored.
+            (Some(_), None) => return Err(DecryptError::Plain),
+            (Some(key), Some(header)) => (key, header),
         };
-        Ok((Decrypter { cipher, pending: Vec::new() }, rest))
+        let split = |bytes: &'a [u8], at| bytes.split_at_checked(at).ok_or(DecryptError::Damaged);
+        let (id, header) = split(header, ID_BYTES)?;
+        let mut context_bytes = SALT_BYTES;
+        if key.format(id).ok_or(DecryptError::OtherKey)? == Format::Named {
+            let (length, rest) = split(split(header, SALT_BYTES)?.1, 2)?;
+            let (stored, _) = split(rest, usize::from(u16::from_be_bytes([length[0], length[1]])))?;
+            if stored != authenticated(name).as_bytes() {
+                return Err(DecryptError::Renamed {
+                    name: String::from_utf8_lossy(stored).chars().take(200).collect(),
+                });
+            }
+            context_bytes += length.len() + stored.len();
+        }
+        let (context, rest) = split(header, context_bytes)?;
+        Ok((Decrypter { cipher: Some(key.cipher(context)), pending: Vec::new() }, rest))
     }
 
-    /// The plain bytes that are certain after these bytes. `is_end`: the object ends with them.
+    /// Returns the plaintext that these bytes complete. `is_end` says that they are the last of the object.
     pub fn push(&mut self, bytes: &[u8], is_end: bool) -> Result<Vec<u8>, DecryptError> {
         self.pending.extend_from_slice(bytes);
         let Some(cipher) = &mut self.cipher else { return Ok(mem::take(&mut self.pending)) };
@@ -208,6 +278,8 @@ mod tests {
     use super::*;
 
     const TEXT: &str = "0123456789abcdef0123456789abcdef";
+    const NAME: &str = "log/run/1.gz";
+    const HEADER_BYTES: usize = ID_END + SALT_BYTES + 2 + NAME.len();
 
     fn key(content: &str) -> Result<Key, KeyError> {
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -217,20 +289,20 @@ mod tests {
 
     fn encrypted(key: Option<&Key>, plain: &[u8]) -> Vec<u8> {
         let mut object = Vec::new();
-        let mut encrypter = Encrypter::begin(key, &mut object);
+        let mut encrypter = Encrypter::start(key, NAME, Format::Named, &mut object);
         plain.chunks(50_000).for_each(|piece| encrypter.push(piece, &mut object));
         encrypter.finish(&mut object);
         object
     }
 
     fn decrypted(key: Option<&Key>, object: &[u8]) -> Result<Vec<u8>, DecryptError> {
-        let (mut decrypter, rest) = Decrypter::begin(key, object)?;
+        let (mut decrypter, rest) = Decrypter::start(key, NAME, object)?;
         let (first, second) = rest.split_at(rest.len() / 3);
         Ok([decrypter.push(first, false)?, decrypter.push(second, true)?].concat())
     }
 
     #[test]
-    fn an_object_is_read_whole_or_refused() {
+    fn an_object_is_read_completely_or_rejected() {
         let key = key(TEXT).unwrap();
         for length in [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES] {
             let plain = vec![7; length];
@@ -247,7 +319,22 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_the_same_in_each_editor() {
+    fn an_object_is_valid_only_under_its_own_name() {
+        let (key, other) = (key(TEXT).unwrap(), "log/run/2.gz");
+        let mut object = encrypted(Some(&key), b"rows");
+        let renamed = Decrypter::start(Some(&key), other, &object).map(drop);
+        assert_eq!(renamed, Err(DecryptError::Renamed { name: NAME.to_owned() }));
+        object[HEADER_BYTES - NAME.len()..HEADER_BYTES].copy_from_slice(other.as_bytes());
+        let (mut decrypter, rest) = Decrypter::start(Some(&key), other, &object).unwrap();
+        assert_eq!(decrypter.push(rest, true), Err(DecryptError::Damaged), "the header is authenticated");
+
+        let mut unnamed = Vec::new();
+        Encrypter::start(Some(&key), other, Format::Unnamed, &mut unnamed).finish(&mut unnamed);
+        assert_eq!(decrypted(Some(&key), &unnamed).unwrap(), b"");
+    }
+
+    #[test]
+    fn whitespace_does_not_change_a_key() {
         let object = encrypted(Some(&key(TEXT).unwrap()), b"rows");
         assert_eq!(decrypted(Some(&key(&format!("\u{feff}{TEXT}\r\n")).unwrap()), &object).unwrap(), b"rows");
         assert_eq!(decrypted(Some(&key(&format!("{TEXT}0")).unwrap()), &object), Err(DecryptError::OtherKey));

@@ -1,4 +1,4 @@
-//! Makes a backup file with the state of one moment: reads a full backup from the bucket, and applies the log to it.
+//! Point-in-time recovery: downloads a full backup, replays the log on it, and writes the result as a backup file.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, stream};
 use microcluster_client::{BackupDescription, Timestamp};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
 use super::moments::Route;
-use super::names::{Part, milliseconds, timestamp};
+use super::names::{Full, Part, milliseconds, timestamp};
 use super::{BackupBucket, BucketError, no_backup};
 use crate::backup::archive;
 use crate::backup::check::BackupError;
@@ -21,15 +21,16 @@ use crate::db::{Replay, ReplayError, level};
 use crate::s3::Object;
 use crate::tasks::blocking;
 
-/// How many parts of the log are read at the same time.
+/// How many log segments are downloaded concurrently, and how many KiB they may have together.
 const READS_MAX: usize = 16;
-/// The most bytes of entries in a part. The leader writes a few MiB, or one large entry.
+const READ_AHEAD_KIB: u32 = 16 << 10;
+/// The most bytes of entries in a segment. The leader writes a few MiB, or one large entry.
 const PART_BYTES_MAX: u64 = 1 << 30;
-/// The entries of a part are at most so much later than its name says. A later time comes from a wrong clock, and must
-/// not end the replay.
+/// The entries of a segment are at most this much later than its name says. A later time comes from a wrong clock, and
+/// must not stop the replay.
 const PART_LATE_MAX_MS: i64 = 60_000;
 
-/// A part of the log as it was read.
+/// A downloaded log segment.
 struct Downloaded {
     url: String,
     part: Part,
@@ -37,25 +38,38 @@ struct Downloaded {
 }
 
 impl BackupBucket {
-    /// Writes a backup with the state of a moment, or with the newest state, into an empty folder. Returns the path of
-    /// the file, which is not encrypted. The folder needs room for the database and two compressed copies. `progress`
-    /// gets the number of bytes that were read so far.
+    /// Writes a backup with the state at a point in time, or with the newest state, into an empty directory. Returns
+    /// the path of the file, which is not encrypted. The directory needs space for the database and two compressed
+    /// copies. `progress` receives the number of bytes downloaded so far.
     ///
-    /// The state has all writes that were acknowledged before the moment by the clock of the cluster, and none that
-    /// began after it.
+    /// The state has all writes that were acknowledged before that time by the cluster's clock, and none that started
+    /// after it.
     ///
     /// # Errors
-    /// When the bucket lacks the moment or an object for it, the key does not fit, or S3 fails.
+    /// If the bucket does not cover the time or lacks an object, the key does not match, or S3 fails.
     pub async fn fetch(
         &self,
         at: Option<Timestamp>,
         folder: &Path,
         mut progress: impl FnMut(u64),
     ) -> Result<PathBuf, BackupError> {
+        self.fetch_with_total(at, folder, |bytes, _| progress(bytes)).await
+    }
+
+    /// Like [`BackupBucket::fetch`], and `progress` also receives the total size of the download.
+    ///
+    /// # Errors
+    /// As for [`BackupBucket::fetch`].
+    pub async fn fetch_with_total(
+        &self,
+        at: Option<Timestamp>,
+        folder: &Path,
+        mut progress: impl FnMut(u64, u64),
+    ) -> Result<PathBuf, BackupError> {
         let mut bytes = 0;
-        let mut count = |more: usize| {
+        let mut count = |more: usize, total: u64| {
             bytes += more as u64;
-            progress(bytes);
+            progress(bytes, total);
         };
         let full = folder.join("full.tar.gz");
         if let Some(name) = &self.file {
@@ -64,15 +78,18 @@ impl BackupBucket {
             }
             let object = self.s3.find(name).await.map_err(BucketError::from)?;
             let object = object.ok_or_else(|| BucketError::Empty { address: self.to_string() })?;
-            self.download_to(&object, folder, &full, &mut count).await?;
+            self.download_to(&object, folder, &full, &mut |more| count(more, object.bytes)).await?;
             return Ok(full);
         }
         let at_ms = at.map(milliseconds);
         let Route { full: source, parts, reached_ms, .. } = self.route(at_ms).await?;
+        let total = parts.iter().fold(source.object.bytes, |total, part| total.saturating_add(part.object.bytes));
+        let mut count = |more| count(more, total);
         self.download_to(&source.object, folder, &full, &mut count).await?;
         let (sender, downloads) = mpsc::channel(1);
         let moment = Moment {
             url: self.s3.address.url(&source.object.name),
+            source,
             folder: folder.to_owned(),
             until_ms: at_ms,
             made_at: timestamp(at_ms.unwrap_or(reached_ms)),
@@ -99,24 +116,28 @@ impl BackupBucket {
         self.download(object, write).await
     }
 
-    /// Passes the parts on in their order, until the replay needs no more.
+    /// Sends the segments to the replay in order, until it needs no more.
     async fn download_parts(
         &self,
         parts: Vec<Part>,
         to: mpsc::Sender<Downloaded>,
         count: &mut impl FnMut(usize),
     ) -> Result<(), BucketError> {
+        // The semaphore is fair, so the segment that the replay needs next never waits for a later one.
+        let read_ahead = &Semaphore::new(READ_AHEAD_KIB as usize);
         let download = |part: Part| async move {
+            let kib = u32::try_from(part.object.bytes >> 10).unwrap_or(u32::MAX).min(READ_AHEAD_KIB);
+            let permit = read_ahead.acquire_many(kib).await;
             let mut zipped = Vec::new();
             let append = |piece: Vec<u8>| {
                 zipped.extend(piece);
                 Ok(())
             };
             self.download(&part.object, append).await?;
-            Ok::<_, BucketError>(Downloaded { url: self.s3.address.url(&part.object.name), part, zipped })
+            Ok::<_, BucketError>((Downloaded { url: self.s3.address.url(&part.object.name), part, zipped }, permit))
         };
         let mut downloads = stream::iter(parts).map(download).buffered(READS_MAX);
-        while let Some(downloaded) = downloads.next().await.transpose()? {
+        while let Some((downloaded, _permit)) = downloads.next().await.transpose()? {
             count(downloaded.zipped.len());
             if to.send(downloaded).await.is_err() {
                 break;
@@ -126,17 +147,18 @@ impl BackupBucket {
     }
 }
 
-/// The state that is to be made.
+/// The state to reconstruct.
 struct Moment {
     /// The address of the full backup.
     url: String,
+    source: Full,
     folder: PathBuf,
     until_ms: Option<i64>,
     made_at: Timestamp,
 }
 
 impl Moment {
-    /// Applies the parts to the full backup, and writes the result as a backup. Blocks.
+    /// Applies the segments to the full backup, and writes the result as a backup. Blocks.
     fn make(&self, full: &Path, mut downloads: mpsc::Receiver<Downloaded>) -> Result<PathBuf, BucketError> {
         let (state, backup) = (self.folder.join("state.db"), self.folder.join("backup.tar.gz"));
         let unreadable = |source| BucketError::Unpack { url: self.url.clone(), source };
@@ -144,6 +166,10 @@ impl Moment {
         let failed = |source| BucketError::Folder { folder: self.folder.clone(), source };
         let description = unpack(File::open(full).map_err(failed)?, &state).map_err(unreadable)?;
         let mut description = description.ok_or_else(|| unreadable(no_backup()))?;
+        // Only encrypted objects since version 0.1.3 authenticate their names.
+        if !self.source.is_named_for(&description) {
+            return Err(BucketError::Misnamed { url: self.url.clone(), made_at: description.made_at });
+        }
         fs::remove_file(full).map_err(failed)?;
         let mut replay = Replay::open(&state, schema::INTERNAL.len() as u64).map_err(not_applied)?;
         while let Some(downloaded) = downloads.blocking_recv() {
@@ -160,7 +186,7 @@ impl Moment {
         Ok(backup)
     }
 
-    /// Applies a part, and returns whether the moment is reached.
+    /// Applies a segment, and returns whether the target time is reached.
     fn apply(&self, replay: &mut Replay, Downloaded { url, part, zipped }: Downloaded) -> Result<bool, BucketError> {
         let mut entries = Vec::new();
         if let Err(error) = archive::unzipped(zipped.as_slice()).take(PART_BYTES_MAX).read_to_end(&mut entries) {

@@ -1,15 +1,16 @@
-//! The names of the objects in a bucket. They say enough to choose the objects for a moment from a listing.
+//! The names of the objects in a bucket. A listing is enough to choose the objects for a point in time.
 //!
 //! ```text
-//! full/RUN.INDEX.LEVEL.TIME.tar.gz       a full backup of the leader
-//! log/RUN/LAST.FIRST.UNTIL.DIGEST.gz     a part of the log
-//! manual/TIME.MEMBER.tar.gz              a backup of `microctl backup`
+//! full/RUN.INDEX.LEVEL.TIME.tar.gz       a full backup by the leader
+//! log/RUN/LAST.FIRST.UNTIL.DIGEST.gz     a log segment
+//! manual/TIME.MEMBER.owner-HASH.tar.gz   a backup by `microctl backup`; version 0.1.2 names no owner
 //! ```
 //!
-//! Numbers have a fixed width, so that the order of the names is that of the log.
+//! Numbers have a fixed width, so that the names sort in log order.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use microcluster_client::{BackupDescription, Timestamp};
@@ -21,12 +22,13 @@ use crate::s3::{Object, S3Error};
 pub(super) const ARCHIVE: &str = ".tar.gz";
 pub(super) const MANUAL: &str = "manual/";
 const FULL: &str = "full/";
+const OWNER_MARK: &str = ".owner-";
 
-/// Names a log without a break. A restore, a recovery, lost entries and another key each begin a new run.
+/// Names an unbroken log. A restore, a recovery, lost entries and a new key each start a new run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::backup) struct Run {
-    number: u32,
-    /// Random, because two leaders can begin a run with the same number.
+    pub number: u32,
+    /// Random, because two leaders can start a run with the same number.
     nonce: u32,
 }
 
@@ -44,7 +46,7 @@ pub(in crate::backup) struct Full {
     pub made_at_ms: i64,
 }
 
-/// A part of the log. One without entries says that nothing was written.
+/// A log segment. One without entries records that nothing was written.
 #[derive(Clone, Debug)]
 pub(in crate::backup) struct Part {
     pub object: Object,
@@ -52,16 +54,16 @@ pub(in crate::backup) struct Part {
     pub last: u64,
     /// All writes that were acknowledged before this time are in the entries up to `last`.
     pub until_ms: i64,
-    /// Of the entry at `last` and the key. The next leader compares it with its own.
+    /// A hash of the entry at `last` and the key ID. The next leader compares it with its own.
     pub digest: u64,
 }
 
 impl Run {
-    pub fn after(previous: Option<Run>) -> Run {
-        Run { number: previous.map_or(1, |run| run.number.saturating_add(1)), nonce: rand::random() }
+    pub fn new(number: u32) -> Run {
+        Run { number, nonce: rand::random() }
     }
 
-    /// The parts with this and later entries have names that follow this text.
+    /// The segments with this and later entries have names that sort after this string.
     pub fn parts_from(self, index: u64) -> String {
         format!("log/{self}/{index:020}")
     }
@@ -89,7 +91,21 @@ impl Full {
         short_digest(rows.join("\n").as_bytes())
     }
 
-    fn parse(object: Object) -> Option<Full> {
+    /// Whether the name is the one that a backup with this description gets.
+    pub fn is_named_for(&self, backup: &BackupDescription) -> bool {
+        let has_index = self.run.is_none() || self.index == backup.log_index;
+        has_index && parse_time(&next_second(backup.made_at)) == Some(self.made_at_ms)
+    }
+
+    /// Whether the name of a manual backup marks no other owner.
+    pub fn may_belong_to(&self, owner: Option<&str>) -> bool {
+        let stem = self.object.name.strip_suffix(ARCHIVE).unwrap_or_default();
+        let mark = stem.rsplit_once(OWNER_MARK).map(|(_, hash)| hash);
+        let mark = mark.filter(|hash| hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()));
+        mark.is_none_or(|mark| owner.is_some_and(|owner| owner_hash(owner) == mark))
+    }
+
+    pub fn parse(object: Object) -> Option<Full> {
         let name = object.name.strip_suffix(ARCHIVE)?;
         if let Some(name) = name.strip_prefix(MANUAL) {
             let made_at_ms = parse_time(name.split_once('.')?.0)?;
@@ -120,45 +136,102 @@ impl Part {
 }
 
 impl BackupBucket {
-    /// The full backups of the leaders, in the order of their runs and indexes.
+    /// The full backups by leaders, ordered by run and index.
     pub(in crate::backup) async fn fulls(&self) -> Result<Vec<Full>, S3Error> {
         self.fulls_in(FULL).await
     }
 
-    /// Those and the manual backups, oldest first.
+    /// The manual backups, oldest first.
+    pub(in crate::backup) async fn manuals(&self) -> Result<Vec<Full>, S3Error> {
+        self.fulls_in(MANUAL).await
+    }
+
+    /// Both kinds, oldest first.
     pub(super) async fn all_fulls(&self) -> Result<Vec<Full>, S3Error> {
-        let mut fulls = self.fulls_in(MANUAL).await?;
+        let mut fulls = self.manuals().await?;
         fulls.extend(self.fulls().await?);
         fulls.sort_by_key(|full| full.made_at_ms);
         Ok(fulls)
     }
 
-    /// The parts of a run that end with this entry or later, at least up to the first one that reaches `until_ms`.
-    pub(in crate::backup) async fn parts(&self, run: Run, index: u64, until_ms: i64) -> Result<Vec<Part>, S3Error> {
-        let is_last = |name: &str| {
-            Part::parse(Object { name: name.to_owned(), bytes: 0 }).is_some_and(|part| part.until_ms >= until_ms)
+    /// The segments of a run that end at this entry or later.
+    pub(super) async fn visit_parts(
+        &self,
+        run: Run,
+        index: u64,
+        mut visit: impl FnMut(Part) -> ControlFlow<()>,
+    ) -> Result<(), S3Error> {
+        let visit = |object| Part::parse(object).map_or(ControlFlow::Continue(()), &mut visit);
+        self.s3.visit(&format!("log/{run}/"), Some(&run.parts_from(index)), visit).await
+    }
+
+    /// The same segments with adjacent ones merged, so that the result is small for a log of any length.
+    pub(in crate::backup) async fn spans(&self, run: Run, index: u64) -> Result<Vec<Part>, S3Error> {
+        let mut spans = Vec::new();
+        let merge = |part| {
+            merge(&mut spans, part);
+            ControlFlow::Continue(())
         };
-        let objects = self.s3.list(&format!("log/{run}/"), Some(&run.parts_from(index)), is_last).await?;
-        Ok(objects.into_iter().filter_map(Part::parse).collect())
+        self.visit_parts(run, index, merge).await?;
+        Ok(spans)
     }
 
-    /// The parts of all runs that come before this entry of a run.
-    pub(in crate::backup) async fn parts_before(&self, run: Run, index: u64) -> Result<Vec<Part>, S3Error> {
-        let end = run.parts_from(index);
-        let objects = self.s3.list("log/", None, |name| *name >= *end).await?;
-        Ok(objects.into_iter().filter(|object| object.name < end).filter_map(Part::parse).collect())
+    /// Up to `count_max` of the oldest segments that precede this entry of a run, including those of earlier runs.
+    pub(in crate::backup) async fn parts_before(
+        &self,
+        run: Run,
+        index: u64,
+        count_max: usize,
+    ) -> Result<Vec<Part>, S3Error> {
+        let (end, mut parts) = (run.parts_from(index), Vec::new());
+        let collect = |object: Object| {
+            if object.name >= end || parts.len() == count_max {
+                return ControlFlow::Break(());
+            }
+            parts.extend(Part::parse(object));
+            ControlFlow::Continue(())
+        };
+        self.s3.visit("log/", None, collect).await?;
+        Ok(parts)
     }
 
-    async fn fulls_in(&self, folder: &str) -> Result<Vec<Full>, S3Error> {
-        Ok(self.s3.list(folder, None, |_| false).await?.into_iter().filter_map(Full::parse).collect())
+    async fn fulls_in(&self, directory: &str) -> Result<Vec<Full>, S3Error> {
+        let mut fulls = Vec::new();
+        let collect = |object| {
+            fulls.extend(Full::parse(object));
+            ControlFlow::Continue(())
+        };
+        self.s3.visit(directory, None, collect).await?;
+        Ok(fulls)
+    }
+}
+
+/// Appends the next segment of a listing, or extends the last span by it.
+pub(super) fn merge(spans: &mut Vec<Part>, part: Part) {
+    match spans.last_mut().filter(|span| part.first <= span.last + 1) {
+        Some(span) => {
+            *span = Part { first: span.first.min(part.first), until_ms: span.until_ms.max(part.until_ms), ..part };
+        }
+        None => spans.push(part),
     }
 }
 
 pub(super) fn manual(backup: &BackupDescription) -> String {
-    format!("{MANUAL}{}.{}{ARCHIVE}", next_second(backup.made_at), backup.made_by)
+    let owner = backup.owner.as_ref().map(|owner| format!("{OWNER_MARK}{}", owner_hash(owner))).unwrap_or_default();
+    format!("{MANUAL}{}.{}{owner}{ARCHIVE}", next_second(backup.made_at), backup.made_by)
 }
 
-/// The time that many milliseconds after 1970.
+/// Whether a restore from an enclosing prefix would take the object at this address for one of its backups.
+pub(super) fn is_generated(address: &str) -> bool {
+    let start = address.rmatch_indices('/').nth(1).map_or(0, |(slash, _)| slash + 1);
+    Full::parse(Object { name: address[start..].to_owned(), bytes: 0 }).is_some()
+}
+
+fn owner_hash(owner: &str) -> String {
+    format!("{:016x}", short_digest(owner.as_bytes()))
+}
+
+/// Converts milliseconds since 1970.
 pub(in crate::backup) fn timestamp(milliseconds: i64) -> Timestamp {
     let second = Timestamp::from_unix_seconds(milliseconds.div_euclid(1000));
     let rest = Duration::from_millis(milliseconds.rem_euclid(1000).unsigned_abs());
@@ -180,7 +253,7 @@ fn parse_time(text: &str) -> Option<i64> {
     crate::backup::kept_files::time_in_name(text).map(milliseconds)
 }
 
-/// The index of an entry, to which one can be added.
+/// Parses an index that has a successor.
 fn parse_index(text: &str) -> Option<u64> {
     text.parse().ok().filter(|index| *index < u64::MAX)
 }

@@ -1,118 +1,192 @@
-//! Finds where a leader goes on in the bucket: in the run of the last leader, or in a new one.
+//! Decides whether a leader may write to the prefix, and whether it continues the newest run or starts a new one.
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
+use super::audit::Books;
+use super::ledger::Ledger;
 use super::{ShipError, Shipper, Shipping};
-use crate::backup::bucket::{Full, Part, Run, timestamp};
+use crate::backup::bucket::{Encryption, Full, Owner, Part, Run, timestamp};
+use crate::backup::identity::{Identity, first_term, random_id};
 use crate::cluster::Node;
-use crate::db::Consistency;
 use crate::state::State;
 
-/// The object that says to which cluster the prefix belongs.
-const OWNER: &str = "cluster.json";
-const OWNER_BYTES_MAX: u64 = 4 << 10;
-/// Each restore leaves a gap until its full backup. A longer one is reported: S3 was away, or the copy is slow.
+/// Each restore leaves a gap until its full backup. A longer one is reported: S3 was unavailable, or the copy is slow.
 const RESTORE_GAP_MAX: Duration = Duration::from_secs(60);
 
-#[derive(Serialize, Deserialize)]
-struct Owner {
-    cluster: String,
+/// What a prefix contains.
+pub(super) struct Survey {
+    owner: Option<Owner>,
+    /// The newest full backup by a leader, and the newest manual one if there is none.
+    newest: Option<Full>,
+    pub fit: Fit,
+    /// The end of the newest run.
+    until_ms: Option<i64>,
 }
 
 /// How the log of this member relates to the newest run.
-enum Fit {
-    /// The run goes on after this entry.
-    Follows(u64),
-    /// A restore has ended the run at this time.
-    Restored { until_ms: i64 },
-    /// The log lacks the next entry of the run, or has another history or key. The run has the state up to this time.
-    Broken { until_ms: i64 },
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fit {
+    /// The log continues the run after this entry.
+    Follows(Run, u64),
+    /// A restore has ended the run.
+    Restored,
+    /// The run cannot be continued: there is none, the log is compacted, or the key has changed.
+    Unknown,
+    /// The run has entries that this log never had.
+    Diverged,
 }
 
 impl Shipping {
-    /// The work on the run that this leader writes to, and the index of the last entry that needs no shipping.
-    pub(super) async fn take_over<'a>(
+    /// Becomes the writer of the prefix. Also returns the index of the last entry that needs no shipping.
+    pub(super) async fn start_run<'a>(
         &'a self,
         state: &'a State,
         node: &'a Node,
-    ) -> Result<(Shipper<'a>, u64), ShipError> {
-        self.claim(node).await?;
-        let newest = self.bucket.fulls().await?.pop();
-        let last_run = newest.as_ref().and_then(|full| full.run);
-        let (has_full, ended) = (CancellationToken::new(), CancellationToken::new());
-        let mut shipper =
-            Shipper { shipping: self, state, node, run: Run::after(last_run), gap: None, has_full, ended };
-        if let Some((full, run)) = newest.zip(last_run) {
-            match self.fit(node, &full, run).await? {
-                Fit::Follows(shipped) => {
-                    shipper.has_full.cancel();
-                    return Ok((Shipper { run, ..shipper }, shipped));
-                }
-                Fit::Restored { until_ms } => shipper.gap = Some((timestamp(until_ms / 1000 * 1000), RESTORE_GAP_MAX)),
-                Fit::Broken { until_ms } => {
-                    let since = timestamp(until_ms / 1000 * 1000);
-                    tracing::warn!(%since, "the log in the bucket has a gap; the next full backup ends it");
-                    shipper.gap = Some((since, Duration::ZERO));
-                }
-            }
-        }
-        let applied = *node.db.changes().borrow();
-        Ok((shipper, applied))
-    }
-
-    /// Makes the prefix that of this cluster, unless another cluster has it. Otherwise a new and empty cluster with the
-    /// settings of a lost one would hide the backups of that one, and delete them after some days.
-    async fn claim(&self, node: &Node) -> Result<(), ShipError> {
-        let (s3, address) = (&self.bucket.s3, self.bucket.to_string());
+    ) -> Result<(Shipper<'a>, Books, u64), ShipError> {
         if self.bucket.is_file() {
-            return Err(ShipError::OneFile { address });
+            return Err(ShipError::OneFile { address: self.bucket.to_string() });
         }
-        let cluster = cluster_id(node).await?;
-        let Some(object) = s3.find(OWNER).await? else {
-            let owner = serde_json::to_vec(&Owner { cluster }).map_err(std::io::Error::from)?;
-            return Ok(s3.write(OWNER, owner.into()).await?);
+        let identity = Identity::establish(node).await?;
+        let mut ledger = Ledger::load(node, &self.bucket, &identity).await?;
+        self.show_incidents(&ledger);
+        let is_forced = self.known.borrow().wants_takeover;
+        let mut survey = self.survey(node).await?;
+        let is_taken = match self.check_ownership(node, &identity, &ledger, &survey) {
+            Err(_) if is_forced => true,
+            checked => checked.map(|()| false)?,
         };
-        match serde_json::from_slice::<Owner>(&s3.read(OWNER, 0..object.bytes.min(OWNER_BYTES_MAX)).await?) {
-            Ok(owner) if owner.cluster == cluster => Ok(()),
-            _ => Err(ShipError::OtherCluster { address }),
+        if self.check_key(&survey).await? == Encryption::OtherKey
+            && !is_forced
+            && !self.compare_members(node).await.has_one_key
+        {
+            return Err(ShipError::OtherKey { address: self.bucket.to_string() });
         }
+
+        let stored = survey.owner.clone().unwrap_or_default();
+        let next = survey.newest.as_ref().and_then(|full| full.run).map_or(1, |run| run.number.saturating_add(1));
+        let mut owner = Owner {
+            cluster: identity.cluster.clone(),
+            incarnation: Some(identity.incarnation.clone()),
+            key: self.bucket.key_label(),
+            ..stored
+        };
+        if is_taken {
+            owner = Owner { claim: Some(random_id()), writer: None, first_run: next, ..owner };
+            (survey.fit, ledger.fulls, ledger.foreign_writer) = (Fit::Unknown, Vec::new(), None);
+        }
+        let (run, shipped) = match survey.fit {
+            Fit::Follows(run, shipped) => (run, shipped),
+            _ => (Run::new(next.max(owner.first_run)), *node.db.changes().borrow()),
+        };
+        let writer = ledger.add_writer(run, owner.writer.as_ref());
+        if ledger.save(node, &self.bucket).await {
+            owner.writer = Some(writer);
+        }
+        match survey.owner {
+            None if self.bucket.create_owner(&owner).await? => {}
+            None => return Err(ShipError::OtherCluster { address: self.bucket.to_string() }),
+            Some(_) if is_taken => self.bucket.replace_owner(&owner).await?,
+            Some(_) => self.bucket.renew_owner(&owner).await?,
+        }
+        if is_taken {
+            tracing::warn!(bucket = %self.bucket, "this cluster has taken over the prefix");
+        }
+        self.show_incidents(&ledger);
+        Ok((self.shipper(state, node, run, &survey), Books::new(identity, owner, ledger), shipped))
     }
 
-    async fn fit(&self, node: &Node, full: &Full, run: Run) -> Result<Fit, ShipError> {
-        let mut parts = self.bucket.parts(run, full.index, i64::MAX).await?;
-        if parts.is_empty() {
-            // The full backup is ahead of the log.
-            parts = self.bucket.parts(run, 0, i64::MAX).await?;
-        }
-        let last = parts.into_iter().max_by_key(|part| (part.last, part.until_ms));
-        let until_ms = last.as_ref().map_or(0, |part| part.until_ms).max(full.made_at_ms);
-        self.note_restorable(until_ms);
-        let applied = *node.db.changes().borrow();
-        let Some(last) = last.filter(|last| last.last.max(full.index) <= applied) else {
-            return Ok(Fit::Broken { until_ms });
+    fn shipper<'a>(&'a self, state: &'a State, node: &'a Node, run: Run, survey: &Survey) -> Shipper<'a> {
+        let (has_full, ended) = (CancellationToken::new(), CancellationToken::new());
+        let since = survey.until_ms.map(|until_ms| timestamp(until_ms / 1000 * 1000));
+        self.known.send_modify(|known| {
+            known.shared.restorable_until = since;
+            known.has_full = matches!(survey.fit, Fit::Follows(..));
+        });
+        let gap = match (survey.fit, since) {
+            (Fit::Follows(..), _) => {
+                has_full.cancel();
+                None
+            }
+            (Fit::Restored, Some(since)) => Some((since, RESTORE_GAP_MAX)),
+            (_, Some(since)) => {
+                tracing::warn!(%since, "the log in the bucket has a gap; the next full backup ends it");
+                Some((since, Duration::ZERO))
+            }
+            (_, None) => None,
         };
-        let entry = node.db.log_piece(last.last, last.last, 0).await?;
-        let digest = entry.map(|entry| Part::digest_of(&entry.last_digest, self.bucket.key_id()));
-        Ok(match node.db.log_piece(last.last, applied, 0).await?.filter(|_| digest == Some(last.digest)) {
-            None => Fit::Broken { until_ms },
-            Some(next) if next.restore_time_ms.is_some() && next.last == last.last => Fit::Restored { until_ms },
-            Some(_) => Fit::Follows(last.last),
+        Shipper { shipping: self, state, node, run, gap, has_full, ended }
+    }
+
+    /// Reads the prefix, and changes nothing.
+    pub(super) async fn survey(&self, node: &Node) -> Result<Survey, ShipError> {
+        let owner = self.bucket.owner().await?;
+        let Some((run, full)) = self.bucket.fulls().await?.pop().and_then(|full| Some((full.run?, full))) else {
+            return Ok(Survey { owner, newest: self.bucket.manuals().await?.pop(), fit: Fit::Unknown, until_ms: None });
+        };
+        let mut last = self.bucket.spans(run, full.index).await?.pop();
+        if last.is_none() {
+            // The full backup is ahead of the log.
+            last = self.bucket.spans(run, 0).await?.pop();
+        }
+        let until_ms = last.as_ref().map_or(0, |part| part.until_ms).max(full.made_at_ms);
+        let is_closed = owner.as_ref().is_some_and(|owner| run.number < owner.first_run);
+        let fit = if is_closed { Fit::Unknown } else { self.fit(node, run, &full, last).await? };
+        Ok(Survey { owner, newest: Some(full), fit, until_ms: Some(until_ms) })
+    }
+
+    async fn fit(&self, node: &Node, run: Run, full: &Full, last: Option<Part>) -> Result<Fit, ShipError> {
+        let applied = *node.db.changes().borrow();
+        if last.as_ref().map_or(0, |part| part.last).max(full.index) > applied {
+            return Ok(Fit::Diverged);
+        }
+        // The digest of a segment depends on the key.
+        let has_same_key = self.bucket.has_same_key(&full.object).await?;
+        let Some(last) = last.filter(|_| has_same_key) else { return Ok(Fit::Unknown) };
+        let Some(entry) = node.db.log_piece(last.last, last.last, 0).await? else { return Ok(Fit::Unknown) };
+        if Part::digest_of(&entry.last_digest, self.bucket.key_id()) != last.digest {
+            return Ok(Fit::Diverged);
+        }
+        Ok(match node.db.log_piece(last.last, applied, 0).await? {
+            None => Fit::Unknown,
+            Some(next) if next.restore_time_ms.is_some() && next.last == last.last => Fit::Restored,
+            Some(_) => Fit::Follows(run, last.last),
         })
     }
-}
 
-/// A random text that names this cluster. It is a row among the settings, which earlier versions ignore, and which a
-/// restore does not copy. Afterwards the local replica has all acknowledged writes.
-async fn cluster_id(node: &Node) -> Result<String, ShipError> {
-    let select = "SELECT value FROM core_cluster_settings WHERE name = 'backup_id'";
-    loop {
-        if let Some(id) = node.db.query_row_as(Consistency::Linearizable, select, ()).await? {
-            return Ok(id);
+    /// Fails unless the prefix is unused, or belongs to this incarnation of this cluster.
+    pub(super) fn check_ownership(
+        &self,
+        node: &Node,
+        identity: &Identity,
+        ledger: &Ledger,
+        survey: &Survey,
+    ) -> Result<(), ShipError> {
+        let address = self.bucket.to_string();
+        // Without a complete owner record, the backups themselves must show where they came from.
+        let is_proven = survey.newest.as_ref().is_none_or(|newest| match newest.run {
+            Some(_) => {
+                matches!(survey.fit, Fit::Follows(..) | Fit::Restored) || ledger.fulls.contains(&newest.object.name)
+            }
+            None => newest.may_belong_to(Some(&identity.to_string())),
+        });
+        let is_own_history = match &survey.owner {
+            Some(owner) if owner.cluster != identity.cluster => return Err(ShipError::OtherCluster { address }),
+            None if !is_proven => return Err(ShipError::OtherCluster { address }),
+            None => true,
+            Some(Owner { incarnation: None, .. }) => first_term(node) == 0 || is_proven,
+            Some(owner) => owner.is(identity) && ledger.knows_writer(owner.writer.as_ref()),
+        };
+        match is_own_history && survey.fit != Fit::Diverged {
+            true => Ok(()),
+            false => Err(ShipError::OtherIncarnation { address }),
         }
-        let insert = "INSERT OR IGNORE INTO core_cluster_settings (name, value) VALUES ('backup_id', ?1)";
-        node.db.execute(insert, (format!("{:032x}", rand::random::<u128>()),)).await?;
+    }
+
+    /// Compares this member's key with that of the prefix. Fails if this member would write plaintext among encrypted
+    /// backups.
+    pub(super) async fn check_key(&self, survey: &Survey) -> Result<Encryption, ShipError> {
+        Ok(self.bucket.check_encryption(survey.owner.as_ref(), survey.newest.as_ref()).await?)
     }
 }

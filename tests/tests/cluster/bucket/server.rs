@@ -1,10 +1,15 @@
-//! The part of S3 that backups use, in memory and with faults. It checks the time of a signature, and not its value.
+//! The subset of S3 that backups use, in memory and with injectable faults.
+//!
+//! It checks the time and the access key of a signature, but not its value. Like a bucket with Object Lock it requires
+//! a checksum, and like R2 it requires equal parts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
+use md5::{Digest, Md5};
 use microcluster::axum::extract::{DefaultBodyLimit, Query, State};
 use microcluster::axum::http::{HeaderMap, Method, StatusCode, Uri};
 use microcluster::axum::response::{IntoResponse, Response};
@@ -17,37 +22,50 @@ use tokio::task::JoinSet;
 
 pub const ACCESS_KEY: &str = "an-access-key";
 pub const SECRET_KEY: &str = "a-secret-key";
-const NAMESPACE: &str = r#"xmlns="http://s3.amazonaws.com/doc/2006-03-01/""#;
+/// Google Cloud Storage uses this namespace instead of Amazon's.
+const NAMESPACE: &str = r#"xmlns="http://doc.s3.amazonaws.com/2006-03-01""#;
 /// Few, so that listings have several pages.
 const PAGE_OBJECTS: usize = 7;
 
 type Parameters = BTreeMap<String, String>;
 
 pub struct S3Server {
-    url: String,
+    pub url: String,
     store: Arc<Mutex<Store>>,
     _serving: JoinSet<()>,
 }
 
 #[derive(Default)]
 pub struct Store {
-    /// Those of the bucket `backups`, by key.
+    /// The objects of the bucket `backups`, by key.
     pub objects: BTreeMap<String, Bytes>,
-    /// The uploads in parts that are not complete.
-    pub uploads: BTreeMap<String, Vec<u8>>,
-    /// The bucket is full after so many more writes.
+    /// The parts of incomplete multipart uploads.
+    pub uploads: BTreeMap<String, Vec<Bytes>>,
+    /// The bucket is full after this many more writes.
     pub writes_left: Option<usize>,
     pub hangs: bool,
     /// How many requests have met `hangs`.
     pub held: usize,
     pub clock_ahead: Duration,
+    /// The statuses and codes with which the next reads of objects fail.
+    pub read_errors: VecDeque<(u16, &'static str)>,
+    /// A bit of the next upload flips in transit.
+    pub corrupts_next_upload: bool,
+    /// The response to CompleteMultipartUpload ends after its status, and no object is created.
+    pub aborts_completions: bool,
+    /// Objects can be neither deleted nor overwritten.
+    pub is_append_only: bool,
+    /// Omits `LastModified` and `Content-Range`.
+    pub is_minimal: bool,
+    /// The session token of the last request.
+    pub session_token: Option<String>,
 }
 
 impl S3Server {
     pub async fn start() -> S3Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (url, store) = (format!("http://{}", listener.local_addr().unwrap()), Arc::default());
-        let app = Router::new().fallback(answer).layer(DefaultBodyLimit::disable()).with_state(Arc::clone(&store));
+        let app = Router::new().fallback(respond).layer(DefaultBodyLimit::disable()).with_state(Arc::clone(&store));
         let mut serving = JoinSet::new();
         serving.spawn(async { serve(listener, app).await.unwrap() });
         S3Server { url, store, _serving: serving }
@@ -57,7 +75,7 @@ impl S3Server {
         self.store.lock().unwrap()
     }
 
-    /// The keys that contain a text.
+    /// The keys that contain a string.
     pub fn keys(&self, part: &str) -> Vec<String> {
         self.store().objects.keys().filter(|key| key.contains(part)).cloned().collect()
     }
@@ -67,7 +85,7 @@ impl S3Server {
     }
 }
 
-async fn answer(
+async fn respond(
     State(store): State<Arc<Mutex<Store>>>,
     (method, uri, headers): (Method, Uri, HeaderMap),
     Query(query): Query<Parameters>,
@@ -80,18 +98,21 @@ async fn answer(
         }
     }
     let mut store = store.lock().unwrap();
+    let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap());
+    store.session_token = header("x-amz-security-token").map(str::to_owned);
     let now = OffsetDateTime::now_utc() + store.clock_ahead;
     let earliest = now - Duration::from_secs(900);
     let earliest = earliest.format(format_description!("[year][month][day]T[hour][minute][second]Z")).unwrap();
-    let answer = match uri.path().strip_prefix("/backups/") {
-        _ if !query["X-Amz-Credential"].starts_with(ACCESS_KEY) => refusal(403, "InvalidAccessKeyId"),
-        _ if query["X-Amz-Date"] < earliest => refusal(403, "AccessDenied"),
-        None => refusal(404, "NoSuchBucket"),
+    let response = match uri.path().strip_prefix("/backups/") {
+        _ if !header("authorization").unwrap().contains(ACCESS_KEY) => error(403, "InvalidAccessKeyId"),
+        _ if header("x-amz-date").unwrap() < earliest.as_str() => error(403, "RequestTimeTooSkewed"),
+        None => error(404, "NoSuchBucket"),
         Some("") => store.list(&query).into_response(),
-        Some(key) if method == Method::GET => store.read(key, &headers),
-        Some(key) => store.change(&method, key.to_owned(), &query, body),
+        Some(key) if method == Method::GET => store.read(key, header("range").unwrap()),
+        Some(key) if method == Method::PUT => store.put(key, &query, &headers, body),
+        Some(key) => store.change(&method, key, &query),
     };
-    ([("date", now.format(&Rfc2822).unwrap())], answer).into_response()
+    ([("date", now.format(&Rfc2822).unwrap())], response).into_response()
 }
 
 impl Store {
@@ -99,48 +120,75 @@ impl Store {
         let after = query.get("continuation-token").or(query.get("start-after"));
         let objects = self.objects.iter().filter(|(key, _)| key.starts_with(&query["prefix"]) && Some(*key) > after);
         let page: Vec<_> = objects.take(PAGE_OBJECTS).collect();
+        let time = if self.is_minimal { "" } else { "<LastModified>2026-01-01T00:00:00.000Z</LastModified>" };
         let entry = |(key, bytes): &(&String, &Bytes)| {
-            format!("<Contents><Key>{key}</Key><Size>{}</Size></Contents>", bytes.len())
+            format!("<Contents><Key>{key}</Key>{time}<Size>{}</Size></Contents>", bytes.len())
         };
         let last = page.get(PAGE_OBJECTS - 1);
         let next = last.map(|(key, _)| format!("<NextContinuationToken>{key}</NextContinuationToken>"));
-        format!(
-            "<ListBucketResult {NAMESPACE}>{}</ListBucketResult>",
-            page.iter().map(entry).chain(next).collect::<String>()
-        )
+        let entries: String = page.iter().map(entry).chain(next).collect();
+        format!("<ListBucketResult {NAMESPACE}>{entries}</ListBucketResult>")
     }
 
-    fn read(&self, key: &str, headers: &HeaderMap) -> Response {
-        let Some(object) = self.objects.get(key) else { return refusal(404, "NoSuchKey") };
-        let (first, last) = headers["range"].to_str().unwrap()["bytes=".len()..].split_once('-').unwrap();
-        let range = first.parse::<usize>().unwrap()..=last.parse().unwrap();
-        (StatusCode::PARTIAL_CONTENT, object.slice(range)).into_response()
-    }
-
-    fn change(&mut self, method: &Method, key: String, query: &Parameters, body: Bytes) -> Response {
-        if *method == Method::PUT {
-            if self.writes_left == Some(0) {
-                return refusal(403, "QuotaExceeded");
-            }
-            self.writes_left = self.writes_left.map(|left| left - 1);
+    fn read(&mut self, key: &str, range: &str) -> Response {
+        if let Some((status, code)) = self.read_errors.pop_front() {
+            return error(status, code);
         }
-        match (method.as_str(), query.contains_key("uploadId")) {
-            ("POST", false) => {
-                self.uploads.insert(key, Vec::new());
-                let result = "InitiateMultipartUploadResult";
-                return format!("<{result} {NAMESPACE}><UploadId>1</UploadId></{result}>").into_response();
+        let Some(object) = self.objects.get(key) else { return error(404, "NoSuchKey") };
+        let (first, last) = range["bytes=".len()..].split_once('-').unwrap();
+        let (first, last) = (first.parse::<usize>().unwrap(), last.parse::<usize>().unwrap().min(object.len() - 1));
+        let range = (!self.is_minimal).then(|| [("content-range", format!("bytes {first}-{last}/{}", object.len()))]);
+        (StatusCode::PARTIAL_CONTENT, range, object.slice(first..=last)).into_response()
+    }
+
+    fn put(&mut self, key: &str, query: &Parameters, headers: &HeaderMap, mut body: Bytes) -> Response {
+        if std::mem::take(&mut self.corrupts_next_upload) {
+            body = [&[body[0] ^ 1], &body[1..]].concat().into();
+        }
+        let exists = self.objects.contains_key(key);
+        match headers.get("content-md5") {
+            None => return error(400, "InvalidRequest"),
+            Some(checksum) if *checksum != BASE64_STANDARD.encode(Md5::digest(&body)) => {
+                return error(400, "BadDigest");
             }
-            ("PUT", true) => self.uploads.get_mut(&key).unwrap().extend(body),
-            ("POST", true) => drop(self.objects.insert(key.clone(), self.uploads.remove(&key).unwrap().into())),
-            ("DELETE", true) => drop(self.uploads.remove(&key)),
-            ("PUT", false) => drop(self.objects.insert(key, body)),
-            _ => drop(self.objects.remove(&key)),
+            _ if self.writes_left == Some(0) => return error(403, "QuotaExceeded"),
+            _ if exists && headers.contains_key("if-none-match") => return error(412, "PreconditionFailed"),
+            _ if exists && self.is_append_only => return error(403, "AccessDenied"),
+            _ => self.writes_left = self.writes_left.map(|left| left - 1),
+        }
+        match query.contains_key("uploadId") {
+            true => self.uploads.get_mut(key).unwrap().push(body),
+            false => drop(self.objects.insert(key.to_owned(), body)),
         }
         [("etag", "\"1\"")].into_response()
     }
+
+    fn change(&mut self, method: &Method, key: &str, query: &Parameters) -> Response {
+        let result = |name: &str, content: &str| format!("<{name} {NAMESPACE}>{content}</{name}>").into_response();
+        match (method.as_str(), query.contains_key("uploadId")) {
+            ("POST", false) => {
+                self.uploads.insert(key.to_owned(), Vec::new());
+                return result("InitiateMultipartUploadResult", "<UploadId>1</UploadId>");
+            }
+            ("POST", true) if self.aborts_completions => return r#"<?xml version="1.0"?>"#.into_response(),
+            ("POST", true) => {
+                let parts = self.uploads.remove(key).unwrap();
+                let (last, others) = parts.split_last().unwrap();
+                if others.iter().any(|part| part.len() != parts[0].len() || part.len() < last.len()) {
+                    return error(400, "InvalidPart");
+                }
+                self.objects.insert(key.to_owned(), parts.concat().into());
+                return result("CompleteMultipartUploadResult", "<ETag>1</ETag>");
+            }
+            (_, true) => drop(self.uploads.remove(key)),
+            _ if self.is_append_only => return error(403, "AccessDenied"),
+            _ => drop(self.objects.remove(key)),
+        }
+        StatusCode::NO_CONTENT.into_response()
+    }
 }
 
-fn refusal(status: u16, code: &str) -> Response {
-    let body = format!("<Error><Code>{code}</Code><Message>refused for {ACCESS_KEY}</Message></Error>");
+fn error(status: u16, code: &str) -> Response {
+    let body = format!("<Error><Code>{code}</Code><Message>rejected for {ACCESS_KEY}</Message></Error>");
     (StatusCode::from_u16(status).unwrap(), body).into_response()
 }

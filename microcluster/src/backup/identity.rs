@@ -1,0 +1,64 @@
+//! Identifies the owner of a backup: a cluster, and one incarnation of it.
+//!
+//! A new cluster gets a new ID, also if it is restored from a backup. A copy of a state directory keeps the ID, but
+//! the recovery that makes the copy usable starts a new incarnation.
+
+use std::fmt;
+
+use crate::cluster::Node;
+use crate::db::{self, Consistency};
+
+/// A row in the settings of the cluster, which a restore does not copy.
+const SELECT_ID: &str = "SELECT value FROM core_cluster_settings WHERE name = 'backup_id'";
+const INSERT_ID: &str = "INSERT OR IGNORE INTO core_cluster_settings (name, value) VALUES ('backup_id', ?1)";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Identity {
+    pub cluster: String,
+    /// Names the last recovery from a lost quorum.
+    pub incarnation: String,
+}
+
+impl Identity {
+    /// Reads the identity, and creates the ID if the cluster has none yet. Afterwards the local replica has all
+    /// acknowledged writes.
+    pub async fn establish(node: &Node) -> Result<Identity, db::Error> {
+        loop {
+            if let Some(cluster) = node.db.query_row_as(Consistency::Linearizable, SELECT_ID, ()).await? {
+                return Ok(Identity::new(node, cluster));
+            }
+            node.db.execute(INSERT_ID, (random_id(),)).await?;
+        }
+    }
+
+    /// Reads the identity from the local replica. `None` before the cluster's first backup.
+    pub async fn local(node: &Node) -> Option<Identity> {
+        let cluster = node.db.query_row_as(Consistency::Local, SELECT_ID, ()).await.ok()??;
+        Some(Identity::new(node, cluster))
+    }
+
+    /// Parses the `owner` field of a backup description.
+    pub fn parse(text: &str) -> Option<Identity> {
+        let (cluster, incarnation) = text.split_once('/')?;
+        Some(Identity { cluster: cluster.to_owned(), incarnation: incarnation.to_owned() })
+    }
+
+    fn new(node: &Node, cluster: String) -> Identity {
+        Identity { cluster, incarnation: node.db.era().own().unwrap_or_default().to_string() }
+    }
+}
+
+impl fmt::Display for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.cluster, self.incarnation)
+    }
+}
+
+/// The first Raft term of this incarnation; 0 for a cluster that was never recovered.
+pub(super) fn first_term(node: &Node) -> u64 {
+    node.db.era().own().unwrap_or_default().term
+}
+
+pub(super) fn random_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}

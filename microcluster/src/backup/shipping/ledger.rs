@@ -1,0 +1,74 @@
+//! The cluster's own record of what it has written to a prefix.
+//!
+//! The bucket cannot tell that objects are missing, or that a clone of the cluster wrote them. So the leader keeps this
+//! record in the replicated database, in a settings row that older versions ignore and that a restore does not copy.
+
+use microcluster_client::BackupIncident;
+use serde::{Deserialize, Serialize};
+
+use crate::backup::bucket::{BackupBucket, Run};
+use crate::backup::identity::{Identity, random_id};
+use crate::cluster::Node;
+use crate::db::{self, Consistency};
+
+const SELECT: &str = "SELECT value FROM core_cluster_settings WHERE name = ?1";
+/// The term keeps a deposed leader from overwriting the record of its successor.
+const UPSERT: &str = "INSERT INTO core_cluster_settings (name, value) VALUES (?1, ?2) \
+                      ON CONFLICT (name) DO UPDATE SET value = excluded.value \
+                      WHERE NOT json_valid(value) OR coalesce(value ->> 'term', 0) <= excluded.value ->> 'term'";
+/// A delayed request of one of this many earlier leaders is not mistaken for a foreign writer.
+const WRITERS_MAX: usize = 16;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Ledger {
+    incarnation: String,
+    /// The term of the leader that holds this record.
+    term: u64,
+    /// The latest values of `writer` in the owner record, oldest first. Each starts with the run of that leader.
+    writers: Vec<String>,
+    /// The names of the full backups that retention keeps.
+    pub fulls: Vec<String>,
+    /// The first entries of the missing log segments that were already reported.
+    pub holes: Vec<u64>,
+    pub loss: Option<BackupIncident>,
+    pub foreign_writer: Option<BackupIncident>,
+}
+
+impl Ledger {
+    /// Reads the record from the local replica. That of an earlier incarnation counts as empty.
+    pub async fn load(node: &Node, bucket: &BackupBucket, identity: &Identity) -> Result<Ledger, db::Error> {
+        let text: Option<String> = node.db.query_row_as(Consistency::Local, SELECT, (row_name(bucket),)).await?;
+        let stored = text.and_then(|text| serde_json::from_str::<Ledger>(&text).ok());
+        let stored = stored.filter(|ledger| ledger.incarnation == identity.incarnation).unwrap_or_default();
+        Ok(Ledger { incarnation: identity.incarnation.clone(), term: node.db.status().term, ..stored })
+    }
+
+    /// Returns whether the record was committed. Backups continue without it, for example while the disk is full.
+    pub async fn save(&self, node: &Node, bucket: &BackupBucket) -> bool {
+        let text = serde_json::to_string(self).unwrap_or_default();
+        let saved = node.db.execute(UPSERT, (row_name(bucket), text)).await;
+        saved.inspect_err(|error| tracing::debug!(%error, "cannot record the state of the bucket")).is_ok_and(|n| n > 0)
+    }
+
+    /// Adds a new value for `writer`, and keeps the one that the bucket has now.
+    pub fn add_writer(&mut self, run: Run, current: Option<&String>) -> String {
+        let (writer, recent) = (format!("{run}.{}", random_id()), self.writers.len().saturating_sub(WRITERS_MAX));
+        let is_kept = |(position, writer): &(usize, String)| *position >= recent || Some(writer) == current;
+        let kept = std::mem::take(&mut self.writers).into_iter().enumerate().filter(is_kept);
+        self.writers = kept.map(|(_, writer)| writer).chain([writer.clone()]).collect();
+        writer
+    }
+
+    pub fn knows_writer(&self, writer: Option<&String>) -> bool {
+        writer.is_none_or(|writer| self.writers.contains(writer))
+    }
+
+    pub fn knows_run(&self, run: Run) -> bool {
+        self.writers.iter().any(|writer| writer.starts_with(&run.to_string()))
+    }
+}
+
+fn row_name(bucket: &BackupBucket) -> String {
+    format!("backup_ledger {bucket}")
+}

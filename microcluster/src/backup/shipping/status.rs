@@ -1,0 +1,124 @@
+//! What a member knows about the bucket, as a status and as metrics.
+
+use std::time::Duration;
+
+use microcluster_client::{BucketSettings, BucketStatus, Timestamp};
+
+use super::{IDLE_INTERVAL, ShipError, Shipping};
+use crate::backup::bucket::timestamp;
+use crate::error::Chain;
+use crate::metrics::{Metrics, number};
+
+/// The log is late once its next segment is overdue by this time.
+const LATE_AFTER: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub(super) struct Known {
+    /// The fields that are the same on all members.
+    pub shared: BucketStatus,
+    /// Why the last attempt of each [`Work`] failed.
+    pub errors: [Option<String>; 2],
+    /// Why this member could not use the bucket if it became the leader.
+    pub access_error: Option<String>,
+    /// Whether new log segments extend the last of the ranges.
+    pub is_last_range_growing: bool,
+    /// Whether a member has another `--backup-every` or `--backup-keep`.
+    pub is_retention_disputed: bool,
+    /// Whether the operator is waiting for this cluster to take the prefix over.
+    pub wants_takeover: bool,
+    /// Whether the current run has a full backup.
+    pub has_full: bool,
+    /// The index of the last shipped entry, and the last request that a segment has served.
+    pub shipped: (u64, u64),
+    /// The last request whose attempt failed.
+    pub failed_request: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Work {
+    Log,
+    Full,
+}
+
+impl Known {
+    pub fn start_run(&mut self) {
+        if let Some(range) = self.shared.ranges.last_mut().filter(|_| self.is_last_range_growing) {
+            range.until = range.until.max(self.shared.restorable_until.unwrap_or(range.until));
+        }
+        (self.has_full, self.is_last_range_growing, self.shipped) = (false, false, (0, 0));
+    }
+
+    pub fn error(&self) -> Option<String> {
+        self.errors.iter().flatten().next().cloned()
+    }
+}
+
+impl Shipping {
+    pub fn status(&self, now: Timestamp) -> BucketStatus {
+        let known = self.known.borrow();
+        let mut status = known.shared.clone();
+        let age_max = IDLE_INTERVAL.max(self.schedule.log_interval) + LATE_AFTER;
+        let late = status.restorable_until.filter(|until| now.since(*until).is_some_and(|age| age > age_max));
+        status.error = known.error().or_else(|| late.map(|until| format!("the bucket has nothing after {until}")));
+        (status.address, status.settings) = (self.bucket.to_string(), Some(self.settings()));
+        status.access_error.clone_from(&known.access_error);
+        if let Some(range) = status.ranges.last_mut().filter(|_| known.is_last_range_growing) {
+            range.until = range.until.max(status.restorable_until.unwrap_or(range.until));
+        }
+        status
+    }
+
+    pub fn measure(&self, now: Timestamp, into: &Metrics) {
+        let status = self.status(now);
+        let flags = [
+            ("failed", "backups to the bucket fail, or the log in the bucket is late", status.error.is_some()),
+            ("encrypted", "this member encrypts backups to the bucket", self.bucket.key_label().is_some()),
+            ("settings_differ", "a member has other backup settings, or no access", !status.mismatches.is_empty()),
+        ];
+        for (name, help, is_set) in flags {
+            into.gauge(&format!("microcluster_bucket_{name}"), &format!("1 if {help}")).set(number(is_set.into()));
+        }
+        let times = [
+            ("restorable", "The latest point in time that can be restored from the bucket", status.restorable_until),
+            ("full", "When the newest full backup in the bucket was made", status.newest_full),
+            ("gap", "When the last gap in the log of the bucket ended", status.gap.map(|gap| gap.until)),
+            ("loss", "When objects were last found missing from the bucket", status.loss.map(|loss| loss.at)),
+            ("foreign_writer", "When another writer was last found", status.foreign_writer.map(|found| found.at)),
+        ];
+        for (name, help, time) in times {
+            let help = format!("{help}, in seconds since 1970; 0 if there is none");
+            let seconds = time.map_or(0, Timestamp::unix_seconds).unsigned_abs();
+            into.gauge(&format!("microcluster_bucket_{name}_timestamp_seconds"), &help).set(number(seconds));
+        }
+    }
+
+    pub(super) fn settings(&self) -> BucketSettings {
+        let mut settings = BucketSettings::default();
+        settings.key_id = self.bucket.key_label();
+        settings.full_interval_seconds = self.schedule.interval.as_secs();
+        settings.fulls_kept = self.schedule.kept as u64;
+        settings.log_interval_ms = self.schedule.log_interval.as_millis().try_into().unwrap_or(u64::MAX);
+        settings
+    }
+
+    /// Records the outcome of an attempt that has seen `request`. Logs the start and the end of a series of failures.
+    pub(super) fn note(&self, work: Work, request: u64, error: Option<&ShipError>) {
+        let (reason, mut before) = (error.map(|error| Chain(error).to_string()), None);
+        self.known.send_modify(|known| {
+            before = std::mem::replace(&mut known.errors[work as usize], reason.clone());
+            if reason.is_some() && (work == Work::Log || !known.has_full) {
+                known.failed_request = known.failed_request.max(request);
+            }
+        });
+        match (before, reason) {
+            (None, Some(error)) => tracing::error!(bucket = %self.bucket, ?work, error, "backups to S3 are failing"),
+            (Some(_), Some(error)) => tracing::debug!(?work, error, "backups to S3 are still failing"),
+            (Some(_), None) => tracing::info!(bucket = %self.bucket, ?work, "backups to S3 have resumed"),
+            (None, None) => {}
+        }
+    }
+
+    pub(super) fn note_restorable(&self, until_ms: i64) {
+        self.known.send_modify(|known| known.shared.restorable_until = Some(timestamp(until_ms / 1000 * 1000)));
+    }
+}

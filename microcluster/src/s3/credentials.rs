@@ -1,0 +1,243 @@
+//! Chooses the source of the S3 credentials.
+//!
+//! The order is: keys in the environment, a named credentials file, web identity, `~/.aws/credentials`, a container
+//! role, the instance role. `object_store` falls back to the instance metadata service whenever no other source is
+//! complete, so this module gives it only the settings of one complete source.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use http::Request;
+use http_body_util::BodyExt;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential, AwsCredentialProvider};
+use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
+use object_store::{ClientOptions, CredentialProvider, StaticCredentialProvider};
+
+use super::FAIL_FAST;
+use super::error::{Rejection, S3Error, element};
+use super::settings::{SettingsError, Variable, amazon_domain, endpoint, is_set_to, printable_path};
+use super::transport::http_error;
+use crate::error::Chain;
+use crate::web::Web;
+
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+/// A source of credentials.
+#[derive(Debug, PartialEq)]
+enum Source {
+    Keys(AwsCredential),
+    File(CredentialsFile),
+    /// The library gets temporary credentials from STS with these settings.
+    WebIdentity(Vec<(Key, String)>),
+    /// The same from a service on this machine or its link, which no proxy can reach.
+    LocalService(Vec<(Key, String)>),
+}
+
+/// Returns the provider for the source that the environment names. Sends nothing. Blocks.
+pub(super) fn provider(
+    variable: Variable<'_>,
+    region: &str,
+    web: &Web,
+) -> Result<AwsCredentialProvider, SettingsError> {
+    let (settings, web) = match source(variable, region)? {
+        Source::Keys(keys) => return Ok(Arc::new(StaticCredentialProvider::new(keys))),
+        Source::File(file) => return Ok(Arc::new(file)),
+        Source::WebIdentity(settings) => (settings, web.clone()),
+        Source::LocalService(settings) => (settings, Web::new(None)?),
+    };
+    // The library exposes its providers only through a client, whose bucket does not matter here.
+    let builder = AmazonS3Builder::new().with_bucket_name("unused").with_retry(FAIL_FAST);
+    let builder = settings.into_iter().fold(builder, |builder, (key, value)| builder.with_config(key, value));
+    Ok(builder.with_http_connector(TokenTransport(web)).build()?.credentials().clone())
+}
+
+/// Returns the current credentials, renewing temporary ones if necessary.
+pub(super) async fn current(provider: &AwsCredentialProvider) -> Result<Arc<AwsCredential>, S3Error> {
+    let failed = |reason: &str| S3Error::Credentials { reason: reason.to_owned(), is_transient: false };
+    // The library's own messages can quote a response that contains credentials.
+    let unreadable = || failed("the token file cannot be read, or the response of the service cannot be parsed");
+    let credential = provider.get_credential().await.map_err(|e| S3Error::within(&e).unwrap_or_else(unreadable))?;
+    // The library panics on a value that does not fit into a header.
+    let mut in_headers = credential.key_id.bytes().chain(credential.token.iter().flat_map(|token| token.bytes()));
+    match in_headers.all(|byte| byte.is_ascii_graphic()) {
+        true => Ok(credential),
+        false => Err(failed("the access key ID or the session token contains a space or a control character")),
+    }
+}
+
+fn source(variable: Variable<'_>, region: &str) -> Result<Source, SettingsError> {
+    if let Some((key_id, secret_key)) = pair(variable, "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")? {
+        return Ok(Source::Keys(AwsCredential { key_id, secret_key, token: variable("AWS_SESSION_TOKEN") }));
+    }
+    let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
+    if let Some(path) = variable("AWS_SHARED_CREDENTIALS_FILE") {
+        return CredentialsFile::open(path.into(), profile).map(Source::File);
+    }
+    if let Some(token_file) = variable("AWS_WEB_IDENTITY_TOKEN_FILE") {
+        let incomplete = SettingsError::Incomplete { set: "AWS_WEB_IDENTITY_TOKEN_FILE", missing: "AWS_ROLE_ARN" };
+        let sts = endpoint(variable, &["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"])?;
+        return Ok(Source::WebIdentity(vec![
+            (Key::RoleArn, variable("AWS_ROLE_ARN").ok_or(incomplete)?),
+            (Key::WebIdentityTokenFile, readable(token_file)?),
+            (Key::RoleSessionName, variable("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "microcluster".to_owned())),
+            (Key::StsEndpoint, sts.unwrap_or_else(|| format!("https://sts.{region}.{}", amazon_domain(region)))),
+        ]));
+    }
+    let in_home = variable("HOME").map(|home| Path::new(&home).join(".aws/credentials"));
+    if let Some(path) = in_home.filter(|path| path.exists()) {
+        return CredentialsFile::open(path, profile).map(Source::File);
+    }
+    local_service(variable).map(Source::LocalService)
+}
+
+fn local_service(variable: Variable<'_>) -> Result<Vec<(Key, String)>, SettingsError> {
+    if let Some(path) = variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI").filter(|path| path.starts_with('/')) {
+        return Ok(vec![(Key::ContainerCredentialsRelativeUri, path)]);
+    }
+    let names = ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
+    if let Some((uri, token_file)) = pair(variable, names.0, names.1)? {
+        let token_file = (Key::ContainerAuthorizationTokenFile, readable(token_file)?);
+        return Ok(vec![(Key::ContainerCredentialsFullUri, uri), token_file]);
+    }
+    if !is_set_to(variable, "AWS_EC2_METADATA_DISABLED", "false") {
+        return Err(SettingsError::NoCredentials);
+    }
+    let service = endpoint(variable, &["AWS_EC2_METADATA_SERVICE_ENDPOINT"])?;
+    Ok(service.map(|service| (Key::MetadataEndpoint, service)).into_iter().collect())
+}
+
+/// The values of two variables that are only valid together.
+fn pair(
+    variable: Variable<'_>,
+    first: &'static str,
+    second: &'static str,
+) -> Result<Option<(String, String)>, SettingsError> {
+    match (variable(first), variable(second)) {
+        (Some(_), None) => Err(SettingsError::Incomplete { set: first, missing: second }),
+        (None, Some(_)) => Err(SettingsError::Incomplete { set: second, missing: first }),
+        (first, second) => Ok(first.zip(second)),
+    }
+}
+
+fn readable(path: String) -> Result<String, SettingsError> {
+    match std::fs::File::open(&path) {
+        Ok(_) => Ok(path),
+        Err(source) => Err(SettingsError::File { path: printable_path(Path::new(&path)), source }),
+    }
+}
+
+/// A profile in a credentials file. It is read for each request, because other tools renew temporary credentials there.
+#[derive(Debug, PartialEq)]
+struct CredentialsFile {
+    path: PathBuf,
+    profile: String,
+}
+
+impl CredentialsFile {
+    fn open(path: PathBuf, profile: String) -> Result<CredentialsFile, SettingsError> {
+        let file = CredentialsFile { path, profile };
+        file.parse(std::fs::read_to_string(&file.path))?;
+        Ok(file)
+    }
+
+    fn parse(&self, text: io::Result<String>) -> Result<AwsCredential, SettingsError> {
+        let text = text.map_err(|source| SettingsError::File { path: printable_path(&self.path), source })?;
+        let heading = format!("[{}]", self.profile);
+        let value = |name: &str| {
+            let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+            let section = lines.skip_while(|line| *line != heading).skip(1).take_while(|line| !line.starts_with('['));
+            let mut pairs = section.filter_map(|line| line.split_once('='));
+            pairs.find(|(key, _)| key.trim().eq_ignore_ascii_case(name)).map(|(_, value)| value.trim().to_owned())
+        };
+        match value("aws_access_key_id").zip(value("aws_secret_access_key")) {
+            Some((key_id, secret_key)) => Ok(AwsCredential { key_id, secret_key, token: value("aws_session_token") }),
+            None => Err(SettingsError::Profile { path: self.path.clone(), profile: self.profile.clone() }),
+        }
+    }
+}
+
+#[async_trait]
+impl CredentialProvider for CredentialsFile {
+    type Credential = AwsCredential;
+
+    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
+        self.parse(tokio::fs::read_to_string(&self.path).await).map(Arc::new).map_err(|error| {
+            // Another tool may be in the middle of rewriting the file.
+            let error = S3Error::Credentials { reason: Chain(&error).to_string(), is_transient: true };
+            object_store::Error::Generic { store: "S3", source: Box::new(error) }
+        })
+    }
+}
+
+/// Sends the library's requests for temporary credentials. Its errors quote neither the request nor a message.
+#[derive(Clone, Debug)]
+struct TokenTransport(Web);
+
+impl HttpConnector for TokenTransport {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait]
+impl HttpService for TokenTransport {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (mut head, body) = request.into_parts();
+        let (host, body) = (head.uri.host().unwrap_or_default().to_owned(), body.collect().await?.to_bytes());
+        if !head.method.is_safe() {
+            head.headers.insert(http::header::CONTENT_LENGTH, body.len().into());
+        }
+        let (reason, is_transient) = match self.0.send(Request::from_parts(head, body), RESPONSE_BYTES_MAX).await {
+            Ok(response) if response.status().is_success() => return Ok(response.map(Into::into)),
+            Ok(response) => {
+                let code =
+                    element(response.body(), "Code").filter(|code| code.bytes().all(|b| b.is_ascii_alphabetic()));
+                let is_transient = Rejection::of(code.as_deref(), response.status()) == Rejection::Transient;
+                let code = code.map(|code| format!(" ({code})")).unwrap_or_default();
+                (format!("{host} responded with {}{code}; check the role", response.status()), is_transient)
+            }
+            Err(error) => (Chain(&error).to_string(), true),
+        };
+        Err(http_error(is_transient, S3Error::Credentials { reason, is_transient }))
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn source_of(variables: &[(&str, &str)]) -> Result<Source, SettingsError> {
+        let variable = |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| value.to_string());
+        source(&variable, "eu-west-1")
+    }
+
+    /// Only chooses a source, and sends nothing.
+    #[test]
+    fn the_metadata_service_is_no_fallback() {
+        let mock = ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://127.0.0.1:1");
+        assert!(matches!(source_of(&[mock]), Err(SettingsError::NoCredentials)));
+        assert!(matches!(source_of(&[mock, ("AWS_ROLE_ARN", "role")]), Err(SettingsError::NoCredentials)));
+        let enabled = ("AWS_EC2_METADATA_DISABLED", "false");
+        for half in ["AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI"] {
+            assert!(
+                matches!(source_of(&[mock, enabled, (half, "x")]), Err(SettingsError::Incomplete { .. })),
+                "{half}"
+            );
+        }
+        let expected = Source::LocalService(vec![(Key::MetadataEndpoint, mock.1.to_owned())]);
+        assert_eq!(source_of(&[mock, enabled]).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_file_has_several_profiles() {
+        let text = "\u{feff}[default]\r\naws_access_key_id=a\r\n[other]\r\naws_access_key_id = b\r\n\
+                    aws_secret_access_key = c=\r\n";
+        let read =
+            |profile: &str| CredentialsFile { path: "file".into(), profile: profile.into() }.parse(Ok(text.into()));
+        assert_eq!(read("other").unwrap(), AwsCredential { key_id: "b".into(), secret_key: "c=".into(), token: None });
+        assert!(matches!(read("default"), Err(SettingsError::Profile { .. })));
+    }
+}

@@ -1,0 +1,194 @@
+//! Signs and sends the S3 requests of `object_store`, and decides which failures it retries.
+//!
+//! The library's own transport would add a second HTTP and TLS stack. It also sends no `Content-MD5`, the checksum that
+//! Object Lock accepts and that Google Cloud Storage and R2 verify too.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use async_trait::async_trait;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
+use http::request::Parts;
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http_body_util::BodyExt;
+use md5::{Digest, Md5};
+use object_store::ClientOptions;
+use object_store::aws::{AwsAuthorizer, AwsCredential};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
+};
+
+use super::address::S3Address;
+use super::clock_skew::ClockSkew;
+use super::credentials;
+use super::error::{Rejection, S3Error, element};
+use super::settings::Settings;
+use crate::error::Chain;
+use crate::tasks::blocking;
+
+/// The largest response: a page of a listing, or a range of an object.
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
+/// The checksum of a larger body is computed on a blocking thread.
+const INLINE_HASH_BYTES_MAX: usize = 256 << 10;
+/// Until the server has responded once, its address may be wrong, so only this many failures are retried.
+const FIRST_CONTACT_RETRIES: u32 = 1;
+
+#[derive(Clone, Debug)]
+pub(super) struct Transport(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    settings: Settings,
+    address: S3Address,
+    skew: ClockSkew,
+    has_responded: AtomicBool,
+    first_contact_failures: AtomicU32,
+}
+
+impl Transport {
+    pub fn new(address: &S3Address, settings: Settings) -> Transport {
+        Transport(Arc::new(Shared {
+            settings,
+            address: address.clone(),
+            skew: ClockSkew::default(),
+            has_responded: AtomicBool::new(false),
+            first_contact_failures: AtomicU32::new(0),
+        }))
+    }
+}
+
+impl HttpConnector for Transport {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait]
+impl HttpService for Transport {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (head, body) = request.into_parts();
+        let body = body.collect().await?.to_bytes();
+        match self.0.exchange(head, body).await {
+            Ok(response) => Ok(response.map(Into::into)),
+            Err(error) => Err(http_error(self.0.is_retried(&error), error)),
+        }
+    }
+}
+
+/// The library retries every error of the kind `Request`. All requests of this client are safe to repeat.
+pub(super) fn http_error(is_retried: bool, error: S3Error) -> HttpError {
+    HttpError::new(if is_retried { HttpErrorKind::Request } else { HttpErrorKind::Unknown }, error)
+}
+
+impl Shared {
+    async fn exchange(&self, mut head: Parts, body: Bytes) -> Result<Response<Bytes>, S3Error> {
+        let credential = credentials::current(&self.settings.credentials).await?;
+        if is_listing(&head) && !head.uri.path().ends_with('/') {
+            let uri = format!("{}/?{}", self.settings.bucket_url, head.uri.query().unwrap_or_default());
+            head.uri = uri.parse().map_err(|_| self.not_s3())?;
+        }
+        if head.method == Method::PUT {
+            head.headers.insert("content-md5", content_md5(body.clone()).await?);
+        }
+        if head.method == Method::PUT || head.method == Method::POST {
+            head.headers.insert(CONTENT_LENGTH, body.len().into());
+        }
+        let mut response = self.send(&head, &body, &credential).await?;
+        if response.status().is_client_error() && self.skew.learn(&response) {
+            response = self.send(&head, &body, &credential).await?;
+        }
+        // A multipart upload can fail after the status 200.
+        let has_error = head.method == Method::POST && element(response.body(), "Code").is_some();
+        if !response.status().is_success() || has_error {
+            return Err(self.rejected(&head, &response, &credential));
+        }
+        self.normalise(&head, response)
+    }
+
+    async fn send(&self, head: &Parts, body: &Bytes, credential: &AwsCredential) -> Result<Response<Bytes>, S3Error> {
+        let (region, mut request) =
+            (&self.settings.region, Request::from_parts(head.clone(), HttpRequestBody::empty()));
+        // The signature covers Content-MD5, so a second hash of the payload would add nothing.
+        let authorizer = AwsAuthorizer::new(credential, "s3", region).with_sign_payload(false);
+        authorizer.try_authorize(&mut request, None).map_err(|_| self.not_s3())?;
+        let mut request = request.map(|_| body.clone());
+        self.skew.adjust(&mut request, credential, region);
+        let response = self.settings.web.send(request, RESPONSE_BYTES_MAX).await;
+        let response = response.map_err(|error| S3Error::NoResponse { reason: Chain(&error).to_string() })?;
+        self.has_responded.store(true, Ordering::Relaxed);
+        Ok(response)
+    }
+
+    fn is_retried(&self, error: &S3Error) -> bool {
+        match error {
+            S3Error::NoResponse { .. } | S3Error::Credentials { is_transient: true, .. } => {
+                self.has_responded.load(Ordering::Relaxed)
+                    || self.first_contact_failures.fetch_add(1, Ordering::Relaxed) < FIRST_CONTACT_RETRIES
+            }
+            error => error.is(Rejection::Transient),
+        }
+    }
+
+    /// Rejects a listing that is none, which the library would read as an empty bucket. Also adds two fields that the
+    /// library requires and backups do not use, so that servers without them keep working as they do with 0.1.2.
+    fn normalise(&self, request: &Parts, mut response: Response<Bytes>) -> Result<Response<Bytes>, S3Error> {
+        if is_listing(request) {
+            let listing = String::from_utf8_lossy(response.body());
+            if !listing.contains("ListBucketResult") {
+                return Err(self.not_s3());
+            }
+            if !listing.contains("<LastModified>") {
+                let dated =
+                    listing.replace("<Contents>", "<Contents><LastModified>1970-01-01T00:00:00Z</LastModified>");
+                *response.body_mut() = dated.into();
+            }
+        } else if response.status() == StatusCode::PARTIAL_CONTENT && !response.headers().contains_key(CONTENT_RANGE) {
+            let range = content_range(request, response.body().len() as u64).ok_or_else(|| self.not_s3())?;
+            response.headers_mut().insert(CONTENT_RANGE, range);
+        }
+        Ok(response)
+    }
+
+    fn rejected(&self, request: &Parts, response: &Response<Bytes>, credential: &AwsCredential) -> S3Error {
+        let action = match request.method {
+            Method::GET if is_listing(request) => "list",
+            Method::GET => "read",
+            Method::DELETE => "delete",
+            _ => "write",
+        };
+        let uri = request.uri.to_string();
+        let key = uri.strip_prefix(&self.settings.bucket_url).and_then(|rest| rest.split('?').next());
+        let url = match key.filter(|_| !is_listing(request)) {
+            Some(key) => format!("s3://{}{key}", self.address.bucket),
+            None => self.address.to_string(),
+        };
+        let secrets = [Some(&credential.key_id), Some(&credential.secret_key), credential.token.as_ref()];
+        let secrets: Vec<&str> = secrets.into_iter().flatten().map(String::as_str).collect();
+        S3Error::rejected(action, url, response, &secrets)
+    }
+
+    fn not_s3(&self) -> S3Error {
+        S3Error::NotS3 { server: self.settings.server.clone() }
+    }
+}
+
+fn is_listing(request: &Parts) -> bool {
+    request.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "list-type=2"))
+}
+
+/// The `Content-Range` of a response with `bytes` bytes to a request for a range.
+fn content_range(request: &Parts, bytes: u64) -> Option<HeaderValue> {
+    let (first, _) = request.headers.get(RANGE)?.to_str().ok()?.strip_prefix("bytes=")?.split_once('-')?;
+    let end = first.parse::<u64>().ok()? + bytes;
+    format!("bytes {first}-{}/{end}", end.checked_sub(1)?).parse().ok()
+}
+
+async fn content_md5(body: Bytes) -> Result<HeaderValue, S3Error> {
+    let is_small = body.len() <= INLINE_HASH_BYTES_MAX;
+    let hash = move || BASE64_STANDARD.encode(Md5::digest(&body));
+    let failed = |reason: String| S3Error::NoResponse { reason };
+    let checksum = if is_small { Ok(hash()) } else { blocking("checksum", hash).await };
+    HeaderValue::try_from(checksum.map_err(|e| failed(e.to_string()))?).map_err(|e| failed(e.to_string()))
+}
