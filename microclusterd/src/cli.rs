@@ -23,6 +23,7 @@ mod lifecycle;
 mod log;
 mod output;
 mod program;
+mod progress;
 mod remote;
 mod restore;
 mod sample;

@@ -120,6 +120,8 @@ pub struct Options {
     backup_to: Option<String>,
     /// Encrypt the backups in S3 with the key in this file; create one with `openssl rand -hex 32`
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BACKUP_KEY", requires = "backup_to")]
+    // The variable may contain the key itself by mistake.
+    #[arg(hide_env_values = true)]
     backup_key: Option<PathBuf>,
     /// Interval between Raft log uploads to S3, which sets the data loss (RPO) if all members are lost [default: 5s]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_LOG_EVERY", requires = "backup_to")]
@@ -147,6 +149,7 @@ impl Options {
     pub fn run(self, state_dir: PathBuf, describe: impl FnOnce(Builder) -> Builder) -> ExitCode {
         let run = || {
             let log = self.log.init()?;
+            environment::warn_of_unknown();
             let levels = log.levels;
             tokio::runtime::Builder::new_multi_thread()
                 .worker_threads(worker_threads())

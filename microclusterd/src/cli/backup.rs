@@ -1,26 +1,27 @@
-//! `microctl backup` and its subcommands, which work without a daemon.
+//! `microctl backup` and its subcommands.
 
 mod bucket;
+mod meter;
 
 use std::fmt::Display;
 use std::fs;
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
-use microcluster::{BackupBucket, NewFile, check_backup};
-use microcluster_client::{BackupDescription, Client};
+use microcluster::{BackupBucket, NewFile, check_backup, describe_backup};
+use microcluster_client::{BackupDescription, BucketStatus, Client};
 
 use super::failure::Usage;
 use super::output::{Field, Listing, Look, Output, note, print, print_bytes, tell, whole_seconds};
+use super::progress::Progress;
 use super::restore::{confirm, is_asking};
+use meter::Meter;
 
 pub(super) use bucket::{LocalFile, Moment};
 
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// So much stays free on the disk of the database: with less than 64 MiB, the member takes no writes.
 const FREE_BYTES_MIN: u64 = 96 << 20;
 /// Free space is looked for each time that so many bytes were written.
@@ -50,6 +51,9 @@ pub struct Backup {
     /// Overwrite an existing file without confirmation
     #[arg(short, long)]
     yes: bool,
+    /// Write even if the destination holds backups of another cluster, or backups with another key
+    #[arg(long)]
+    force: bool,
     #[command(subcommand)]
     command: Option<Command>,
 }
@@ -62,6 +66,20 @@ enum Command {
     List(List),
     /// Download the state at a point in time from S3 to an unencrypted backup file; needs no daemon
     Fetch(Fetch),
+    /// Upload the latest writes to S3 now, and wait until they can be restored
+    Flush,
+    /// Make this cluster the owner of its --backup-to prefix, after a recovery or in place of a lost cluster
+    ///
+    /// The previous owner stops writing to the prefix. A restore from it then returns this cluster's data, and this
+    /// cluster's retention deletes the existing backups as they age. Never run this on a test copy.
+    TakeOver(TakeOver),
+}
+
+#[derive(Debug, Args)]
+struct TakeOver {
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
 }
 
 #[derive(Debug, Args)]
@@ -102,13 +120,14 @@ impl Backup {
         client: impl FnOnce() -> Result<Client, Usage>,
         state_dir: Option<PathBuf>,
     ) -> anyhow::Result<()> {
-        let Backup { file, local, backup_key, yes, command } = self;
+        let Backup { file, local, backup_key, yes, force, command } = self;
         if let Some(command) = command {
-            return command.run().await;
+            return command.run(client).await;
         }
         // clap demands the file.
         let file = file.ok_or_else(|| Usage::new("specify the file to write"))?;
         if let Some(bucket) = bucket::open(&file, backup_key.as_deref())? {
+            let bucket = if force { bucket.forced() } else { bucket };
             return to_bucket(&client()?, local, &bucket, yes).await;
         }
         if file == Path::new("-") {
@@ -118,7 +137,7 @@ impl Backup {
             return take(&client()?, local, &mut |piece| print_bytes(piece)).await.map(drop);
         }
         let client = client()?;
-        let written = to_file(&client, local, &file, state_dir.as_deref());
+        let written = to_file(&client, local, &file, state_dir.as_deref(), force);
         let bytes = replacing(file.display(), has_content(&file), yes, written).await?;
         tell(&format!("wrote the backup to {} ({} MiB)", file.display(), bytes.div_ceil(1 << 20)));
         Ok(())
@@ -126,8 +145,17 @@ impl Backup {
 }
 
 impl Command {
-    async fn run(self) -> anyhow::Result<()> {
+    async fn run(self, client: impl FnOnce() -> Result<Client, Usage>) -> anyhow::Result<()> {
         match self {
+            Command::Flush => print_flushed(&client()?.flush_backups().await?),
+            Command::TakeOver(TakeOver { yes }) => {
+                let client = client()?;
+                if let Some(bucket) = client.daemon_report().await?.bucket.filter(|_| is_asking(yes)) {
+                    let effect = "and its retention will delete the existing backups there as they age";
+                    confirm(format!("This cluster will become the owner of {}, {effect}.", bucket.address)).await?;
+                }
+                print_flushed(&client.take_over_backups().await?)
+            }
             Command::Check(Check { file, moment, output }) => {
                 let description = checked(&moment.local_file(&file).await?.path).await?;
                 print(&output.format.render(Look::of_stdout(), &description, listing)?)
@@ -151,6 +179,10 @@ impl Command {
             }
         }
     }
+}
+
+fn print_flushed(bucket: &BucketStatus) -> anyhow::Result<()> {
+    print(&format!("{} has all acknowledged writes.\n", bucket.address))
 }
 
 /// Runs `write`. If that replaces a file, asks first on a terminal, and says so afterwards in a script.
@@ -177,7 +209,10 @@ fn has_content(file: &Path) -> bool {
 }
 
 async fn to_bucket(client: &Client, local: bool, bucket: &BackupBucket, yes: bool) -> anyhow::Result<()> {
-    let stored = async { Ok(bucket.store(client.backup(local).await?).await?) };
+    let stored = async {
+        let mut meter = Meter::new();
+        Ok(bucket.store_with_progress(client.backup(local).await?, |chunk| meter.count(chunk)).await?)
+    };
     let address = replacing(bucket, bucket.is_taken().await?, yes, stored).await?;
     print(&format!("{address}\n"))
 }
@@ -194,7 +229,13 @@ pub(super) async fn checked(file: &Path) -> anyhow::Result<BackupDescription> {
 }
 
 /// Writes a backup to a file that gets its name only once it is complete and on stable storage.
-async fn to_file(client: &Client, local: bool, path: &Path, state_dir: Option<&Path>) -> anyhow::Result<u64> {
+async fn to_file(
+    client: &Client,
+    local: bool,
+    path: &Path,
+    state_dir: Option<&Path>,
+    force: bool,
+) -> anyhow::Result<u64> {
     let cannot = || format!("cannot write {}", path.display());
     if path.is_dir() {
         bail!("{} is a directory: specify a file in it", path.display());
@@ -211,6 +252,16 @@ async fn to_file(client: &Client, local: bool, path: &Path, state_dir: Option<&P
         file.write_all(piece).with_context(cannot)
     };
     let bytes = take(client, local, &mut write).await?;
+    if let Some(written) = file.temporary_path().filter(|_| !force && has_content(path)) {
+        let owner = |path| describe_backup(path).ok().flatten().and_then(|backup| backup.owner);
+        if owner(path).is_some_and(|replaced| Some(replaced) != owner(written)) {
+            bail!(
+                "{} is a backup of another cluster, or of this one before it was copied or recovered: choose another \
+                 name, or pass --force to overwrite it",
+                path.display()
+            );
+        }
+    }
     file.finish().with_context(cannot)?;
     Ok(bytes)
 }
@@ -235,16 +286,14 @@ fn check_free(file: &Path, database: &Path) -> anyhow::Result<()> {
 
 /// Passes the pieces of a backup on, and returns their size.
 async fn take(client: &Client, local: bool, write: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>) -> anyhow::Result<u64> {
-    let mut progress = Progress::new("received", None);
-    // The member first copies its database.
-    progress.show(0);
+    let mut meter = Meter::new();
     let mut backup = client.backup(local).await?;
     let mut bytes = 0;
     while let Some(piece) = backup.next().await {
         let piece = piece.context("the backup is incomplete")?;
         write(&piece)?;
         bytes += piece.len() as u64;
-        progress.show(bytes);
+        meter.count(&piece);
     }
     Ok(bytes)
 }
@@ -267,36 +316,4 @@ fn listing(backup: &BackupDescription) -> Listing {
         listing.row([Field::new(name), Field::new(value)]);
     }
     listing
-}
-
-/// A line on standard error that is overwritten again and again, if that is a terminal.
-pub(super) struct Progress {
-    doing: &'static str,
-    size: Option<u64>,
-    is_terminal: bool,
-    shown: Option<Instant>,
-}
-
-impl Progress {
-    pub fn new(doing: &'static str, size: Option<u64>) -> Progress {
-        Progress { doing, size, is_terminal: io::stderr().is_terminal(), shown: None }
-    }
-
-    /// Shows how many bytes are done, at most twice a second.
-    pub fn show(&mut self, bytes: u64) {
-        if self.is_terminal && self.shown.is_none_or(|shown| shown.elapsed() >= PROGRESS_INTERVAL) {
-            let of = self.size.map(|size| format!(" of {}", size >> 20)).unwrap_or_default();
-            // A command does not fail because of its progress.
-            let _ = write!(io::stderr(), "\r\x1b[K{} {}{of} MiB", self.doing, bytes >> 20);
-            self.shown = Some(Instant::now());
-        }
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        if self.shown.is_some() {
-            let _ = write!(io::stderr(), "\r\x1b[K");
-        }
-    }
 }

@@ -6,7 +6,6 @@ mod import;
 mod input;
 mod load;
 mod pieces;
-mod progress;
 mod prompt;
 mod running;
 mod text;

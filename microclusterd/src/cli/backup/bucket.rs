@@ -5,15 +5,16 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use clap::Args;
-use microcluster::{BackupBucket, Restorable};
+use microcluster::db::rusqlite;
+use microcluster::{BackupBucket, Restorable, describe_backup};
 use microcluster_client::Timestamp;
 use tempfile::TempDir;
 
-use super::Progress;
 use crate::cli::duration::parse_duration;
 use crate::cli::failure::Usage;
 use crate::cli::interruption::Interruption;
-use crate::cli::output::{Field, Listing, whole_seconds};
+use crate::cli::output::{Field, Listing, note, whole_seconds};
+use crate::cli::progress::Progress;
 
 /// The exit code of a shell's command after Ctrl-C.
 const INTERRUPTED: i32 = 130;
@@ -48,8 +49,20 @@ impl Moment {
             return Ok(LocalFile { path: source.to_owned(), _folder: None });
         };
         let folder = private_folder()?;
-        let mut progress = Progress::new("read", None);
-        let path = bucket.fetch(self.at, folder.path(), |bytes| progress.show(bytes)).await?;
+        let mut progress = Progress::new("downloaded", None);
+        let show = move |bytes, total| {
+            progress.set_total(total);
+            progress.show(bytes);
+        };
+        let path = bucket.fetch_with_total(self.at, folder.path(), show).await?;
+        let sqlite = describe_backup(&path)?.and_then(|backup| backup.schema.get("sqlite").copied());
+        if !bucket.is_file() && sqlite.is_some_and(|then| then < u64::from(rusqlite::version_number().unsigned_abs())) {
+            note(&format!(
+                "the cluster had an older SQLite at that time; its log was replayed with SQLite {}, so a statement \
+                 whose behaviour has changed since can have another result",
+                rusqlite::version()
+            ));
+        }
         Ok(LocalFile { path, _folder: Some(folder) })
     }
 

@@ -182,7 +182,7 @@ fn report(recovery: &Recovery, before: &[RaftMember]) -> String {
             listed(&gone)
         );
     }
-    text
+    text + "Backups to S3 stay paused until you run `microctl backup take-over`. Do not run it on a test copy.\n"
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/members.js", SCRIPT, include_str!("page/members.js")),
     ("/events.js", SCRIPT, include_str!("page/events.js")),
     ("/jobs.js", SCRIPT, include_str!("page/jobs.js")),
+    ("/backups.js", SCRIPT, include_str!("page/backups.js")),
     ("/data.js", SCRIPT, include_str!("page/data.js")),
     ("/users.js", SCRIPT, include_str!("page/users.js")),
     ("/objects.js", SCRIPT, include_str!("page/objects.js")),

@@ -8,7 +8,8 @@ use std::time::Duration;
 use microcluster::axum::Json;
 use microcluster::axum::extract::{Query, State};
 use microcluster_client::{
-    Client, ClusterEvent, ClusterName, DaemonReport, Error, JobStatus, MemberReport, Name, Timestamp,
+    BackupStatus, BucketStatus, Client, ClusterEvent, ClusterName, DaemonReport, Error, JobStatus, MemberReport, Name,
+    Timestamp,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -57,6 +58,15 @@ struct Cluster {
     problems: Vec<String>,
     members: Vec<Member>,
     jobs: BTreeMap<String, JobStatus>,
+    backups: Backups,
+}
+
+#[derive(Serialize)]
+struct Backups {
+    bucket: Option<BucketStatus>,
+    /// The backup files of the contacted member.
+    local: Option<BackupStatus>,
+    problems: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -203,15 +213,21 @@ impl Seen {
                 name: member.name,
             }
         };
+        let sentence = |problem: &Problem| named(&problem.to_string());
         self.cluster = Some(Arc::new(Cluster {
             name: report.cluster_name,
             contact: report.status.name.clone(),
             version: report.status.version.clone(),
             headline: headline(&problems),
             takes_writes: !problems.iter().any(Problem::stops_writes),
-            problems: problems.iter().map(|problem| named(&problem.to_string())).collect(),
+            problems: problems.iter().map(sentence).collect(),
             members: members.into_iter().map(member).collect(),
             jobs: report.jobs.clone(),
+            backups: Backups {
+                bucket: report.bucket.clone(),
+                local: report.backups.clone(),
+                problems: problems.iter().filter(|problem| problem.is_about_backups()).map(sentence).collect(),
+            },
         }));
         (self.samples, self.error) = (now, None);
     }

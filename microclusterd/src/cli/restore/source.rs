@@ -17,8 +17,8 @@ use tempfile::NamedTempFile;
 use tokio::fs::File;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use crate::cli::backup::Progress;
 use crate::cli::output::tell;
+use crate::cli::progress::Progress;
 
 const SQLITE: &[u8] = b"SQLite format 3\0";
 

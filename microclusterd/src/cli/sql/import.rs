@@ -69,11 +69,11 @@ pub(super) async fn import(
         note(&format!("Skipping {} empty rows", survey.empty_rows));
     }
     file.rewind()?;
-    let mut text = Vec::new();
+    let (mut text, handle) = (Vec::new(), file.try_clone().ok());
     let mut source = Statements::new(file, survey, csv, table, existing.is_none())?;
     source.by_ref().take(REQUEST_BYTES_MAX as u64 + 1).read_to_end(&mut text)?;
     if in_pieces || text.len() > REQUEST_BYTES_MAX {
-        return Load::begin(client.clone(), form, from_line)
+        return Load::begin(client.clone(), form, from_line, handle)
             .await?
             .run_all(Input::new(Cursor::new(text).chain(source)))
             .await;

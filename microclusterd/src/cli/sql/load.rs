@@ -1,6 +1,8 @@
 //! `microctl sql -`: runs a script from standard input, as one transaction or, if it is large, in chunks.
 
-use std::io::{self, Read};
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
@@ -9,10 +11,10 @@ use serde_json::Value;
 
 use super::input::Input;
 use super::pieces::{Piece, Pieces, REQUEST_BYTES_MAX};
-use super::progress::Progress;
 use super::text::{not_utf8, refuse_invalid_in};
 use super::{Form, hints, render, run};
 use crate::cli::output::{Look, print, tell};
+use crate::cli::progress::Progress;
 
 /// How long a piece is retried while the cluster answers 503, and the pause between two tries unless the daemon names
 /// one.
@@ -34,7 +36,8 @@ pub(super) async fn load(client: &Client, form: Form, in_pieces: bool, from_line
     }
     hints::refuse_files(&text)?;
     if text.len() > REQUEST_BYTES_MAX || in_pieces && !text.is_empty() {
-        return Load::begin(client.clone(), form, from_line).await?.run(input, text).await;
+        let file = io::stdin().as_fd().try_clone_to_owned().ok().map(File::from);
+        return Load::begin(client.clone(), form, from_line, file).await?.run(input, text).await;
     }
     let text = String::from_utf8(text).map_err(|e| not_utf8(e.as_bytes(), 1, e.utf8_error()))?;
     if matches!(text.trim(), ".dump" | ".schema") {
@@ -56,11 +59,14 @@ pub(super) struct Load {
     /// The first line that is not loaded.
     next_line: usize,
     progress: Progress,
+    /// A handle that shares its position with the input, if that is a regular file.
+    file: Option<File>,
+    bytes_read: u64,
     rows_affected: u64,
 }
 
 impl Load {
-    pub async fn begin(client: Client, form: Form, from_line: usize) -> anyhow::Result<Load> {
+    pub async fn begin(client: Client, form: Form, from_line: usize, file: Option<File>) -> anyhow::Result<Load> {
         // A daemon of an earlier version refuses pieces, and so does a cluster during an upgrade.
         let has_pieces = match client.sql_piece("SELECT 1").await {
             Ok(_) => true,
@@ -68,6 +74,8 @@ impl Load {
             Err(error) => return Err(error.into()),
         };
         tell("Loading in chunks of about 1 MiB, one transaction each.");
+        let size =
+            file.as_ref().and_then(|file| file.metadata().ok()).filter(|file| file.is_file()).map(|file| file.len());
         Ok(Load {
             client,
             form,
@@ -75,7 +83,9 @@ impl Load {
             has_pieces,
             from_line,
             next_line: from_line,
-            progress: Progress::new(),
+            progress: Progress::new("loaded", size),
+            file: file.filter(|_| size.is_some()),
+            bytes_read: 0,
             rows_affected: 0,
         })
     }
@@ -92,7 +102,7 @@ impl Load {
         R: Read + Send + 'static,
     {
         let ran = loop {
-            self.progress.bytes += part.len() as u64;
+            self.bytes_read += part.len() as u64;
             if part.is_empty() {
                 self.pieces.end();
                 break self.run_pieces().await;
@@ -127,7 +137,9 @@ impl Load {
                 // A closed pipe is an error too, because the rest of the text is not loaded.
                 print(&text).map_err(|error| anyhow!("{error:#}; {}", self.next_step()))?;
             }
-            self.progress.show(self.next_line - 1);
+            let position = self.file.as_mut().and_then(|file| file.stream_position().ok());
+            self.progress
+                .show_with(position.unwrap_or(self.bytes_read), || format!(", up to line {}", self.next_line - 1));
         }
         Ok(())
     }

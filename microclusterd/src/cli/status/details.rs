@@ -82,6 +82,18 @@ pub(super) fn member(report: &DaemonReport, now: Timestamp) -> Listing {
         let until = bucket.restorable_until.map_or_else(|| "nothing yet".to_owned(), |until| format!("until {until}"));
         let text = format!("{}, {until}", bucket.address);
         row("bucket", bucket.error.as_ref().map_or(Field::new(&text), |error| Field::bad(format!("{text}; {error}"))));
+        if let Some(settings) = &bucket.settings {
+            let encryption = settings.key_id.as_ref().map_or_else(|| "off".to_owned(), |id| format!("on, key ID {id}"));
+            row("bucket encryption", Field::new(encryption));
+        }
+        if let Some(reason) = &bucket.deletion_error {
+            row("bucket retention", Field::new(format!("old backups are not deleted: {reason}")));
+        }
+        for (name, incident) in [("last loss", &bucket.loss), ("last foreign writer", &bucket.foreign_writer)] {
+            if let Some(incident) = incident {
+                row(name, Field::new(format!("{}: {}", incident.at, incident.message)));
+            }
+        }
         if let Some(gap) = &bucket.gap {
             row("last gap", Field::new(format!("{} to {}", gap.since, gap.until)));
         }

@@ -5,7 +5,8 @@ use std::fmt;
 use std::time::Duration;
 
 use microcluster_client::{
-    DaemonReport, Member, MemberReport, MemberStatus, Name, Role, RunningStatement, StatementKind, Timestamp,
+    BackupIncident, DaemonReport, Member, MemberReport, MemberStatus, Name, Role, RunningStatement, StatementKind,
+    Timestamp,
 };
 
 use super::details::{EXPIRY_WARNING_DAYS, upgrade};
@@ -21,6 +22,8 @@ const DISK_FREE_MIN: f64 = 1e9;
 const DISK_FREE_ENOUGH: f64 = 5e9;
 /// A gap in the backups cannot be mended, so it needs attention only for this time. `doc/alerts.yml` has the same.
 const GAP_TOLD_FOR: Duration = Duration::from_secs(3600);
+/// The same for lost objects and foreign writers, whose cause the operator has to find.
+const INCIDENT_REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// Something that needs attention. The texts are names and reasons for the sentence.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,6 +95,15 @@ pub(in crate::cli) enum Problem {
     Bucket {
         reason: String,
     },
+    BucketMismatch {
+        reason: String,
+    },
+    BucketLoss {
+        reason: String,
+    },
+    ForeignWriter {
+        reason: String,
+    },
     Gap {
         since: String,
         until: String,
@@ -120,6 +132,20 @@ pub(in crate::cli) enum Problem {
 }
 
 impl Problem {
+    /// Whether this problem belongs on the console's Backups page.
+    pub fn is_about_backups(&self) -> bool {
+        use Problem::{Backup, Bucket, BucketLoss, BucketMismatch, ForeignWriter, Gap};
+        matches!(
+            self,
+            Backup { .. }
+                | Bucket { .. }
+                | BucketMismatch { .. }
+                | BucketLoss { .. }
+                | ForeignWriter { .. }
+                | Gap { .. }
+        )
+    }
+
     /// Whether writes fail because of this problem.
     pub fn stops_writes(&self) -> bool {
         matches!(
@@ -208,6 +234,11 @@ impl fmt::Display for Problem {
             }
             Problem::Backup { member, reason } => write!(f, "Backups on {member} are failing: {reason}"),
             Problem::Bucket { reason } => write!(f, "Backups to S3 are failing: {reason}"),
+            Problem::BucketMismatch { reason } => {
+                write!(f, "A failover would change or stop the backups to S3: {reason}. Configure all members alike.")
+            }
+            Problem::BucketLoss { reason } => write!(f, "Backups have disappeared from S3: {reason}."),
+            Problem::ForeignWriter { reason } => write!(f, "Another writer has used the S3 prefix: {reason}."),
             Problem::Gap { since, until } => write!(
                 f,
                 "The log in S3 has a gap: point-in-time recovery is not possible between {since} and {until}. Later \
@@ -389,7 +420,17 @@ fn of_bucket(report: &DaemonReport, samples: &BTreeMap<Name, Sample>, now: Times
     };
     let gap = bucket.gap.iter().filter(|gap| now.since(gap.until).is_none_or(|age| age < GAP_TOLD_FOR));
     let gap = gap.map(|gap| Problem::Gap { since: gap.since.to_string(), until: gap.until.to_string() });
-    bucket.error.clone().map(|reason| Problem::Bucket { reason }).into_iter().chain(gap).collect()
+    let recent = |incident: &Option<BackupIncident>| {
+        let incident =
+            incident.as_ref().filter(|found| now.since(found.at).is_none_or(|age| age < INCIDENT_REPORTED_FOR));
+        incident.map(|incident| incident.message.clone())
+    };
+    let mut problems = Vec::from_iter(bucket.error.clone().map(|reason| Problem::Bucket { reason }));
+    problems.extend(recent(&bucket.foreign_writer).map(|reason| Problem::ForeignWriter { reason }));
+    problems.extend(recent(&bucket.loss).map(|reason| Problem::BucketLoss { reason }));
+    problems.extend(bucket.mismatches.iter().map(|reason| Problem::BucketMismatch { reason: reason.clone() }));
+    problems.extend(gap);
+    problems
 }
 
 /// Whether there is room for writes: on the disk of the leader, and for the log on those of a majority of the voters.
@@ -468,6 +509,9 @@ mod tests {
             Problem::Access { users: text() },
             Problem::Backup { member: text(), reason: text() },
             Problem::Bucket { reason: text() },
+            Problem::BucketMismatch { reason: text() },
+            Problem::BucketLoss { reason: text() },
+            Problem::ForeignWriter { reason: text() },
             Problem::Gap { since: text(), until: text() },
             Problem::Issuer { name: text(), reason: text() },
             Problem::DiskHangs { member: text() },

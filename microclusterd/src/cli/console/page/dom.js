@@ -110,3 +110,12 @@ export function day(text) {
   const look = { year: "numeric", month: "short", day: "numeric" };
   return el("time", { datetime: text, title: date.toString() }, date.toLocaleDateString([], look));
 }
+
+/** The headline of a page, with its problems. */
+export function verdict(headline, problems, kind) {
+  return el("section", { class: `verdict ${kind}` },
+    el("h1", {}, headline),
+    problems.length > 0 && el("ul", {}, problems.map((problem) => el("li", {}, problem))));
+}
+
+export const tile = (name, value) => el("div", {}, el("dt", {}, name), el("dd", {}, value));

@@ -1,4 +1,5 @@
 // Polls for updates every second, and shows the page that the URL fragment selects.
+import * as backups from "./backups.js";
 import * as data from "./data.js";
 import { ask, failure, show } from "./dom.js";
 import * as events from "./events.js";
@@ -9,7 +10,7 @@ import * as overview from "./overview.js";
 import * as users from "./users.js";
 
 // A page has `live(seen, redraw)`, which returns its nodes for each look, or `open(content)`, which fills it once.
-const pages = { overview, members, events, data, jobs, users, objects };
+const pages = { overview, members, events, data, jobs, backups, users, objects };
 const INTERVAL = 1000;
 const MOMENTS_MAX = 300;
 const EVENTS_MAX = 200;

@@ -1,6 +1,6 @@
 // The Overview page: cluster health and graphs.
 import { chart } from "./chart.js";
-import { el, short } from "./dom.js";
+import { el, short, tile, verdict } from "./dom.js";
 import { list } from "./events.js";
 
 const EVENTS = 6;
@@ -40,11 +40,3 @@ export function live(seen, redraw) {
       el("p", {}, el("a", { href: "#events" }, "All events"))),
   ];
 }
-
-function verdict(headline, problems, kind) {
-  return el("section", { class: `verdict ${kind}` },
-    el("h1", {}, headline),
-    problems.length > 0 && el("ul", {}, problems.map((problem) => el("li", {}, problem))));
-}
-
-const tile = (name, value) => el("div", {}, el("dt", {}, name), el("dd", {}, value));
