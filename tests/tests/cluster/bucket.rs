@@ -1,5 +1,7 @@
-//! Backups in S3, and restores of any moment from there.
+//! Backups to S3, and point-in-time recovery.
 
+mod client;
+mod ownership;
 mod server;
 
 use std::fs;
@@ -42,6 +44,22 @@ impl Site {
     fn configure(&self, daemon: &mut Daemon, arguments: &[&str]) {
         daemon.arguments([&["--backup-to", ADDRESS, "--backup-log-every", "100ms"], arguments].concat());
         self.s3.environment().into_iter().for_each(|(name, value)| daemon.environment(name, value));
+    }
+
+    /// Runs a command that needs no daemon.
+    async fn run(&self, arguments: &[&str]) -> Finished {
+        finished(microctl_command().envs(self.s3.environment()).args(arguments)).await
+    }
+
+    /// The notes that a restore of the newest state would bring.
+    async fn restorable_notes(&self, arguments: &[&str]) -> Vec<String> {
+        let (archive, state) = (self.path("fetched.tar.gz"), self.path("state.db"));
+        self.run(&[&["backup", "fetch", ADDRESS, &archive, "--yes"], arguments].concat()).await.done();
+        let archive = flate2::read::GzDecoder::new(fs::File::open(archive).unwrap());
+        tar::Archive::new(archive).unpack(self.folder.path()).unwrap();
+        let database = rusqlite::Connection::open(state).unwrap();
+        let mut select = database.prepare("SELECT text FROM notes ORDER BY rowid").unwrap();
+        select.query_map([], |row| row.get(0)).unwrap().map(Result::unwrap).collect()
     }
 
     async fn microctl(&self, daemon: &Daemon, arguments: &[&str]) -> Finished {
@@ -139,7 +157,7 @@ async fn any_moment_is_restored_also_after_another_leader_and_a_restore() {
     new.start_again().await;
     let address = new.address().to_string();
     let init = ["init", "n1", &address, "--bootstrap", "--restore", ADDRESS, "--at", &two];
-    assert!(site.microctl(&new, &init).await.failed().contains("it is encrypted; name the file"));
+    assert!(site.microctl(&new, &init).await.failed().contains("it is encrypted; pass its key file"));
     new.is_uninitialised().await.unwrap();
     site.microctl(&new, &[&init[..], &with_key].concat()).await.done();
     assert_eq!(notes(&new).await, written[..2]);
@@ -150,8 +168,8 @@ async fn any_moment_is_restored_also_after_another_leader_and_a_restore() {
     let other_key = ["restore", ADDRESS, "--backup-key", &site.path("other.key")];
     assert!(site.microctl(&new, &other_key).await.failed().contains("another key"));
     assert!(site.microctl(&new, &["backup", ADDRESS]).await.failed().contains("are encrypted"));
-    assert!(restore(&new, &["--at", "1d ago"]).await.failed().contains("its first moment is"));
-    assert!(restore(&new, &["--at", "2999-01-01 00:00"]).await.failed().contains("its last moment is"));
+    assert!(restore(&new, &["--at", "1d ago"]).await.failed().contains("it starts at"));
+    assert!(restore(&new, &["--at", "2999-01-01 00:00"]).await.failed().contains("it ends at"));
     let is_plain = |object: &bytes::Bytes| object.starts_with(&[0x1f, 0x8b]);
     assert!(!site.s3.store().objects.values().any(is_plain));
     for text in [leader.log(), new.log(), leader.dump().await.unwrap()] {
@@ -173,7 +191,7 @@ async fn a_missing_or_damaged_part_is_named_and_a_full_backup_follows() {
     let part = site.s3.keys("/log/").swap_remove(before + 1);
     let content = site.s3.store().objects.remove(&part).unwrap();
     let failed = site.microctl(daemon, &["restore", ADDRESS]).await.failed();
-    assert!(failed.contains("lacks the part of the log with entry") && failed.contains("--at 20"), "{failed}");
+    assert!(failed.contains("lacks the log segment with entry") && failed.contains("--at 20"), "{failed}");
     site.s3.store().objects.insert(part.clone(), content.slice(..content.len() - 1));
     let failed = site.microctl(daemon, &["restore", ADDRESS]).await.failed();
     assert!(failed.contains(&part) && failed.contains("damaged"), "{failed}");
@@ -184,6 +202,7 @@ async fn a_missing_or_damaged_part_is_named_and_a_full_backup_follows() {
     daemon.kill();
     daemon.start_again().await;
     problem(daemon, "The log in S3 has a gap").await;
+    problem(daemon, "Backups have disappeared from S3: a log segment after").await;
     site.microctl(daemon, &["backup", "check", ADDRESS]).await.done();
 
     let file = site.path("one.tar.gz");
@@ -207,8 +226,9 @@ async fn faults_of_the_server_hold_no_write_and_are_told() {
     assert_eq!(status(daemon).await.error, None, "the write was done before the request timed out");
     site.s3.store().writes_left = Some(0);
     site.s3.store().hangs = false;
-    problem(daemon, "Backups to S3 are failing: S3 refuses to write s3://backups/production/log/").await;
+    problem(daemon, "Backups to S3 are failing: S3 rejected the request to write s3://backups/production/log/").await;
     assert!(daemon.client().metrics().await.unwrap().contains("microcluster_bucket_failed 1"));
+    assert!(microctl(daemon, &["backup", "flush"]).await.failed().contains("QuotaExceeded"));
     site.s3.store().writes_left = None;
     shipped(daemon, Timestamp::now()).await;
     let times = site.microctl(daemon, &["backup", "list", ADDRESS, "-f", "json"]).await.done();
@@ -240,14 +260,10 @@ async fn a_large_backup_is_sent_whole_or_not_at_all() {
         daemon.sql("INSERT INTO notes VALUES (randomblob(1000000))").await;
     }
     let back_up = ["backup", ADDRESS, "--backup-key", &key];
-    site.s3.store().writes_left = Some(1);
-    let failed = site.microctl(daemon, &back_up).await.failed();
-    assert!(
-        failed.contains("QuotaExceeded") && failed.contains("has room") && !failed.contains(ACCESS_KEY),
-        "{failed}"
-    );
+    site.s3.store().aborts_completions = true;
+    assert!(site.microctl(daemon, &back_up).await.failed().contains("S3 did not store"));
     assert!(site.s3.keys("").is_empty() && site.s3.store().uploads.is_empty());
-    site.s3.store().writes_left = None;
+    site.s3.store().aborts_completions = false;
     let object = site.microctl(daemon, &back_up).await.done();
     assert!(object.starts_with("s3://backups/production/manual/20"), "{object}");
     site.microctl(daemon, &["backup", "check", object.trim(), "--backup-key", &key]).await.done();
