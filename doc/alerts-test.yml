@@ -153,3 +153,39 @@ tests:
               description: "`microctl backup list` shows the restorable time ranges."
       - eval_time: 110m
         alertname: MicroclusterBucketHasGap
+  - interval: 5m
+    input_series:
+      - series: microcluster_bucket_loss_timestamp_seconds{job="db", instance="a"}
+        values: 0x1 600x300
+      - series: microcluster_bucket_foreign_writer_timestamp_seconds{job="db", instance="a"}
+        values: 0x1 600x300
+      - series: microcluster_bucket_settings_differ{job="db", instance="a"}
+        values: 0x1 1x6 0x290
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: MicroclusterBucketLostObjects
+      - eval_time: 15m
+        alertname: MicroclusterBucketSettingsDiffer
+      - eval_time: 30m
+        alertname: MicroclusterBucketSettingsDiffer
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db }
+            exp_annotations:
+              summary: A failover would change or stop the S3 backups of db
+              description: "`microctl status` shows the member and its settings."
+      - eval_time: 23h
+        alertname: MicroclusterBucketLostObjects
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db }
+            exp_annotations:
+              summary: Backups of db have disappeared from S3
+              description: "`microctl status` shows which ones."
+      - eval_time: 23h
+        alertname: MicroclusterBucketHasForeignWriter
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db }
+            exp_annotations:
+              summary: Another cluster has written to the S3 prefix of db
+              description: "`microctl status` shows what happened."
+      - eval_time: 25h
+        alertname: MicroclusterBucketHasForeignWriter

@@ -118,6 +118,28 @@ groups:
         annotations:
           summary: The log of {{ $labels.job }} in S3 has a gap
           description: "`microctl backup list` shows the restorable time ranges."
+      - alert: MicroclusterBucketLostObjects
+        expr: max by (job) (microcluster_bucket_loss_timestamp_seconds > 0) > time() - 86400
+        labels:
+          severity: critical
+        annotations:
+          summary: Backups of {{ $labels.job }} have disappeared from S3
+          description: "`microctl status` shows which ones."
+      - alert: MicroclusterBucketHasForeignWriter
+        expr: max by (job) (microcluster_bucket_foreign_writer_timestamp_seconds > 0) > time() - 86400
+        labels:
+          severity: critical
+        annotations:
+          summary: Another cluster has written to the S3 prefix of {{ $labels.job }}
+          description: "`microctl status` shows what happened."
+      - alert: MicroclusterBucketSettingsDiffer
+        expr: max by (job) (microcluster_bucket_settings_differ) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A failover would change or stop the S3 backups of {{ $labels.job }}
+          description: "`microctl status` shows the member and its settings."
       - alert: MicroclusterIssuerFails
         expr: microcluster_issuer_failed > 0
         for: 5m
