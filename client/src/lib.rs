@@ -75,9 +75,9 @@ pub use types::{
     DaemonConfigUpdate, DaemonReport, DaemonStatus, DatabaseStatus, Empty, Envelope, EnvelopeType, EventKind,
     HeartbeatInfo, Hook, InitConfig, InitConfigError, Issuer, JobStatus, JoinRequest, JoinResponse, KeyPair, Leader,
     LogLevels, Member, MemberLocal, MemberReport, MemberStatus, MemberVerdict, NewMemberHook, RemovalHook,
-    RenewedCertificate, RepairProgress, ResetRequest, RestoreReport, Role, ServerConfig, ServerStatus, SqlBatch, SqlDump, SqlRequest,
-    SqlResult, SqlResultType, SqlResults, SqlStatement, Timestamp, TimestampError, TokenRecord, TokenRequest,
-    UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, Verdict, Verification, WhoAmI,
+    RenewedCertificate, RepairProgress, ResetRequest, RestoreReport, Role, ServerConfig, ServerStatus, SqlBatch,
+    SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement, Timestamp, TimestampError, TokenRecord,
+    TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, Verdict, Verification, WhoAmI,
 };
 pub use types::{
     Approval, Labels, MemberUpdate, RegistrationRecord, RegistrationState, RoleWish, TicketRecord, TicketRequest,

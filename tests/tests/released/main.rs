@@ -10,3 +10,4 @@ mod manifest;
 mod modules;
 mod rolling_upgrade;
 mod state;
+mod transactions;

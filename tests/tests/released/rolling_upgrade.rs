@@ -9,17 +9,17 @@ use cluster_tests::{Daemon, Requests, RollingUpgrade, TestCluster, Writers, bina
 const VERSION_0_1_0: &str = "4ca4af6";
 /// From this version on, old and new members serve side by side.
 const VERSION_0_1_1: &str = "8040838";
-const VERSION_0_1_2: &str = "38a733a";
+pub const VERSION_0_1_2: &str = "38a733a";
 /// Rows that each writer writes between two steps.
 const ROWS: u64 = 200;
 
 #[tokio::test]
 #[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
 async fn an_upgrade_under_load_loses_no_write() {
-    let released = build(VERSION_0_1_0);
+    let released = build(VERSION_0_1_0, "microclusterd", "microclusterd");
     let members = ["c1", "c2", "c3"].map(|name| {
         let mut daemon = Daemon::new(name);
-        daemon.run_program(released.join("microclusterd"));
+        daemon.run_program(&released);
         daemon
     });
     let mut cluster = TestCluster::of(members.into()).await;
@@ -58,28 +58,28 @@ async fn clients_notice_no_upgrade_from_0_1_2() {
 }
 
 async fn upgrade_in_many_orders(commit: &str) {
-    let released = build(commit).join("microclusterd");
+    let released = build(commit, "microclusterd", "microclusterd");
     let old = |daemon: &mut Daemon| daemon.run_program(&released);
     let new = |daemon: &mut Daemon| daemon.run_program(binary("microclusterd"));
     let is_from_8040838 = commit == VERSION_0_1_1;
     RollingUpgrade { old: &old, new: &new, requests: Requests::Sql, is_from_8040838 }.run_many().await;
 }
 
-/// Builds the programs of a commit unless they exist, and returns their folder.
-fn build(commit: &str) -> PathBuf {
+/// Builds a program of a commit unless it exists, and returns its path.
+pub fn build(commit: &str, package: &str, program: &str) -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
     let source = root.join("target/released").join(commit);
-    let programs = source.join("target/release");
-    if !programs.join("microclusterd").is_file() {
+    let program = source.join("target/release").join(program);
+    if !program.is_file() {
         std::fs::create_dir_all(&source).unwrap();
         run(Command::new("sh")
             .args(["-c", &format!("git archive {commit} | tar -x -C '{}'", source.display())])
             .current_dir(root));
         let mut cargo = Command::new("cargo");
-        cargo.args(["build", "--release", "--locked", "-p", "microclusterd"]).current_dir(&source);
+        cargo.args(["build", "--release", "--locked", "-p", package]).current_dir(&source);
         run(cargo.env_remove("CARGO_TARGET_DIR"));
     }
-    programs
+    program
 }
 
 fn run(command: &mut Command) {
