@@ -207,7 +207,7 @@ async fn the_status_tells_of_backups_that_fail() {
     eventually("the status says why", async || {
         let status = microctl(&daemon, &["status", "--check"]).await;
         let is_told =
-            status.code == Some(1) && status.stdout.contains("Backups on c1 are failing: cannot use the folder");
+            status.code == Some(1) && status.stdout.contains("Backups on c1 are failing: cannot use the directory");
         if is_told { Ok(()) } else { Err(format!("{status:?}")) }
     })
     .await;
