@@ -194,7 +194,7 @@ async fn a_missing_or_damaged_part_is_named_and_a_full_backup_follows() {
     assert!(failed.contains("lacks the log segment with entry") && failed.contains("--at 20"), "{failed}");
     site.s3.store().objects.insert(part.clone(), content.slice(..content.len() - 1));
     let failed = site.microctl(daemon, &["restore", ADDRESS]).await.failed();
-    assert!(failed.contains(&part) && failed.contains("damaged"), "{failed}");
+    assert!(failed.contains(&part) && failed.contains("corrupt"), "{failed}");
     assert_eq!(notes(daemon).await.len(), 3);
 
     // A leader checks the parts when it begins.

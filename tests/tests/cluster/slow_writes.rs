@@ -45,7 +45,8 @@ async fn a_slow_write_is_listed_reported_and_cancelled() {
     let (writer, id) = tokio::join!(microctl(follower, &arguments), operator);
     let error = writer.failed();
     assert!(error.contains("cancelled"), "{error}");
-    microctl(follower, &["sql", "--cancel", &id]).await.failed();
+    let error = microctl(follower, &["sql", "--cancel", &id]).await.failed();
+    assert!(error.contains(&id), "{error}");
 
     let metrics = leader.client().query_raw(http::Method::GET, "/core/1.0/metrics", "").await.unwrap();
     let metrics = http_body_util::BodyExt::collect(metrics.into_body()).await.unwrap().to_bytes();
@@ -67,7 +68,7 @@ async fn sigterm_interrupts_a_slow_write() {
     };
     let arguments = ["sql", "--timeout", "10m", ENDLESS];
     let (writer, ()) = tokio::join!(microctl(daemon, &arguments), operator);
-    writer.failed();
+    assert_eq!(writer.code, Some(1), "{writer:?}");
     assert!(cluster.members[0].ended().await.success());
     cluster.start_all().await;
     assert_eq!(cluster.any().sql("INSERT INTO t VALUES (1); SELECT count(*) FROM t").await, [[json!(1)]]);

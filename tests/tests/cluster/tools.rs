@@ -11,7 +11,7 @@ async fn bench_measures_each_workload_and_leaves_no_tables() {
     let report: Value = serde_json::from_str(&said).unwrap();
     let workloads = report["workloads"].as_array().unwrap();
     let names: Vec<_> = workloads.iter().map(|figures| figures["workload"].as_str().unwrap()).collect();
-    assert_eq!(names, ["insert", "select-local", "select-linearizable", "transaction"]);
+    assert_eq!(names, ["insert", "select-local", "select-linearizable", "transaction", "read-modify-write", "hot-row"]);
     for figures in workloads {
         assert_eq!(figures["errors"], 0, "{figures}");
         assert!(figures["operations"].as_u64().unwrap() > 0, "{figures}");

@@ -29,7 +29,7 @@ struct Item {
     revision: u64,
 }
 
-/// Each put of `kvd` is a closure that compares the revision and writes. If two could overlap, increments would be lost.
+/// Each put of `kvd` is a closure that compares the revision and writes. Overlapping ones would lose increments.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
 async fn an_upgrade_from_0_1_2_loses_no_increment() {
@@ -58,7 +58,7 @@ async fn an_upgrade_from_0_1_2_loses_no_increment() {
         let Item { value, .. } = cluster.any().client().query(Method::GET, COUNTER, ()).await.unwrap();
         let (acknowledged, unknown) = (increments.acknowledged.load(SeqCst), increments.unknown.load(SeqCst));
         println!("{order:?}: the counter is {value} after {acknowledged} increments and {unknown} unknown outcomes");
-        assert!((acknowledged..=acknowledged + unknown).contains(&value.parse().unwrap()));
+        assert!((acknowledged..=acknowledged + unknown).contains(&value.parse::<u64>().unwrap()));
         cluster.all_same(3).await;
     }
 }
@@ -81,8 +81,8 @@ async fn keep_incrementing(member: Client, increments: Arc<Increments>) {
         };
         let next = json!({"value": (value.parse::<u64>().unwrap() + 1).to_string(), "if_revision": revision});
         match member.query::<u64>(Method::PUT, COUNTER, next).await {
-            Ok(_) => drop(increments.acknowledged.fetch_add(1, SeqCst)),
-            Err(error) if error.outcome_unknown() => drop(increments.unknown.fetch_add(1, SeqCst)),
+            Ok(_) => _ = increments.acknowledged.fetch_add(1, SeqCst),
+            Err(error) if error.outcome_unknown() => _ = increments.unknown.fetch_add(1, SeqCst),
             Err(Error::Status { code: 409 | 503, .. } | Error::Unreachable { .. }) => {}
             Err(error) => panic!("{error}"),
         }

@@ -77,9 +77,11 @@ impl Transactions {
         let (mut finished, interrupted) = group.run(|_| true).await;
         self.queue.repeat(interrupted.into_iter().collect(), true);
         // A rollback of `begin()` waits for nothing.
-        finished
-            .pop_if(|last| last.job.is_interactive && last.ran.writes.is_none() && !last.ran.is_ok())
-            .map(Finished::deliver);
+        let is_rollback =
+            |last: &mut Finished| last.job.is_interactive && last.ran.writes.is_none() && !last.ran.is_ok();
+        if let Some(rolled_back) = finished.pop_if(is_rollback) {
+            rolled_back.deliver();
+        }
         if finished.is_empty() {
             self.forwarder.release(lock).await;
         } else {
