@@ -18,6 +18,7 @@ use super::StartError;
 use crate::cluster::fleet::registrations::Approved;
 use crate::config::Unattended;
 use crate::error::Chain;
+use crate::s3::printable_path;
 use crate::state::{InitError, InitRequest, Lifecycle, State};
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
 use crate::tasks::{TaskLost, Tasks, blocking};
@@ -114,7 +115,11 @@ async fn plan(state: &State) -> Result<Plan, JoinError> {
     let (unattended, marker) = (state.settings().unattended.clone(), state.state_dir().join(WAS_MEMBER));
     let read = move || -> Result<Plan, JoinError> {
         let text = |path: &std::path::Path| {
-            let missing = || JoinError::Content { path: path.display().to_string(), reason: "it is missing".into() };
+            let missing = || JoinError::Content { path: printable_path(path), reason: "it is missing".into() };
+            // An error from reading would print the path, which may be the secret itself and too long for a file name.
+            if path.try_exists().is_err_and(|error| error.kind() == std::io::ErrorKind::InvalidFilename) {
+                return Err(missing());
+            }
             read_file(path)?.ok_or_else(missing)
         };
         if let Some(path) = &unattended.bootstrap

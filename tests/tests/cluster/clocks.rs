@@ -172,7 +172,9 @@ async fn a_join_that_fails_because_of_a_clock_names_the_clock() {
     assert_eq!(refused.code(), Some(400), "{refused}");
     let text = refused.to_string();
     assert!(
-        text.contains("not valid before") && text.contains(" 25920") && text.contains(" s ahead of that of c1"),
+        text.contains("not valid before")
+            && text.contains(" 25920")
+            && text.contains(" s ahead of that of the leader c1"),
         "{text}"
     );
     joiner.is_uninitialised().await.unwrap();
