@@ -56,7 +56,7 @@ async fn an_unreachable_joiner_is_refused_at_once_with_the_reason() {
     for (address, reason) in [
         (address_free(), "refused"),
         (silent_address, "timed out"),
-        (other.members[0].address(), "another server, which is not a microcluster daemon, is listening there"),
+        (other.members[0].address(), "another server is listening there"),
     ] {
         joiner.moved(address);
         let begun = Instant::now();

@@ -78,8 +78,14 @@ async fn metrics_are_those_of_the_daemon_and_of_its_product() {
     assert_eq!(value("microcluster_connections{listener=\"control_socket\"}").signum(), 1.0);
 
     // These need S3 or an issuer: the tests `bucket` and `issuers` of whole clusters look for them.
-    let of_others =
-        ["microcluster_bucket_failed", "microcluster_bucket_gap_timestamp_seconds", "microcluster_issuer_failed"];
+    let of_others = [
+        "microcluster_bucket_failed",
+        "microcluster_bucket_gap_timestamp_seconds",
+        "microcluster_bucket_loss_timestamp_seconds",
+        "microcluster_bucket_foreign_writer_timestamp_seconds",
+        "microcluster_bucket_settings_differ",
+        "microcluster_issuer_failed",
+    ];
     for page in ["alerts.yml", "alerts-test.yml", "dashboard.json"] {
         let page = std::fs::read_to_string(format!("{}/../doc/{page}", env!("CARGO_MANIFEST_DIR"))).unwrap();
         let words = page.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');

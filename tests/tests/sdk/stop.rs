@@ -105,6 +105,8 @@ async fn a_stopping_leader_still_serves_forwarded_requests() {
 /// A heartbeat hook that runs until its cancellation token fires.
 #[derive(Clone)]
 struct LongHeartbeat {
+    /// Has a permit once the bootstrap is over. Its hooks would wait for this one.
+    armed: Arc<Semaphore>,
     begun: Arc<Semaphore>,
     told: Arc<Semaphore>,
 }
@@ -115,6 +117,9 @@ impl Hooks for LongHeartbeat {
         state: &State,
         _roles: &std::collections::BTreeMap<microcluster::Name, microcluster::RoleStatus>,
     ) -> Result<()> {
+        if self.armed.available_permits() == 0 {
+            return Ok(());
+        }
         self.begun.add_permits(1);
         state.cancellation().cancelled().await;
         self.told.add_permits(1);
@@ -124,10 +129,12 @@ impl Hooks for LongHeartbeat {
 
 #[tokio::test]
 async fn a_stop_cancels_running_hooks() {
-    let hooks = LongHeartbeat { begun: Arc::new(Semaphore::new(0)), told: Arc::new(Semaphore::new(0)) };
+    let [armed, begun, told] = [(); 3].map(|()| Arc::new(Semaphore::new(0)));
+    let hooks = LongHeartbeat { armed, begun, told };
     let own = hooks.clone();
     let mut cluster = Cluster::start(1, move |builder| builder.hooks(own.clone())).await;
     let whole = cluster.member(0).state().cancellation();
+    hooks.armed.add_permits(1);
     let _ = hooks.begun.acquire().await.unwrap();
     assert_eq!(hooks.told.available_permits(), 0);
     // Each token is separate: cancelling one does not affect the others.

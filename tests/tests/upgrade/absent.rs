@@ -46,7 +46,7 @@ async fn only_a_member_that_is_old_and_silent_is_left_out() {
     restart(&mut cluster.members[0], 2).await;
     assert_has(&microctl(cluster.any(), &["cluster", "upgrade", "--without", "c9"]).await.failed(), &["no member c9"]);
     let refused = microctl(&cluster.members[2], &without).await.failed();
-    assert_has(&refused, &["c3 answers"]);
+    assert_has(&refused, &["c3 is responding"]);
 
     assert!(cluster.members[2].stop().await.success());
     assert_has(&microctl(cluster.any(), &without).await.done(), &["left out", "Next: install the new version on c2"]);
