@@ -58,6 +58,7 @@ const SIBLINGS: &[(&str, &str)] = &[
     ("state", "cluster"),
     ("health", "state"),
     ("hooks", "cluster"),
+    ("module", "backup"),
     ("hooks", "state"),
     ("jobs", "cluster"),
     ("jobs", "state"),

@@ -162,7 +162,7 @@ pub struct Verification {
     pub members: Vec<MemberVerdict>,
 }
 
-/// The state of a repair after one step: see [`Client::repair_database`](crate::Client::repair_database).
+/// The state of a repair after one step.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]

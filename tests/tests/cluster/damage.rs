@@ -270,6 +270,7 @@ fn overwrite_state_header(database: &Path) {
 
 /// Makes the page with the needle invalid for SQLite.
 fn overwrite_page_header(state: &Path) {
+    checkpoint(state);
     let mut bytes = fs::read(state).unwrap();
     let at = position(&bytes, NEEDLE.as_bytes());
     let page = at / 4096 * 4096;
@@ -277,7 +278,15 @@ fn overwrite_page_header(state: &Path) {
     fs::write(state, bytes).unwrap();
 }
 
+/// Empties the write-ahead log of a stopped member. A copy of a page there would hide a change to the file.
+fn checkpoint(state: &Path) {
+    rusqlite::Connection::open(state).unwrap().execute_batch("PRAGMA wal_checkpoint(TRUNCATE)").unwrap();
+}
+
 pub fn flip_bit(path: &Path, needle: &[u8]) {
+    if path.extension().is_some_and(|extension| extension == "db") {
+        checkpoint(path);
+    }
     let mut bytes = fs::read(path).unwrap();
     let at = position(&bytes, needle);
     bytes[at] ^= 1;

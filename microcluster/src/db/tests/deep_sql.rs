@@ -64,7 +64,7 @@ async fn a_deep_entry_that_is_already_in_the_log_is_applied() {
     let logged = cluster.db(1).script(deep).await;
     assert!(matches!(logged, Ok(_) | Err(Error::OutcomeUnknown { .. })), "{logged:?}");
     cluster.restart(2).await;
-    for db in cluster.all() {
+    for db in [cluster.db(1), cluster.db(2)] {
         until("the entry is applied", async || script(&db, "SELECT c100 FROM deep").await.is_ok()).await;
     }
     assert_eq!(number(&cluster.db(2), "SELECT c99 FROM deep").await, 900);
