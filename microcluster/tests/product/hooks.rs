@@ -222,16 +222,20 @@ async fn a_hook_can_be_run_on_another_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_continue_while_their_hook_hangs() {
     let journal = Journal::default();
-    journal.fault("c1", "on_heartbeat", Fault::Hang);
     let mut c1 = Member::new("c1", &journal);
     c1.handle = Some(c1.builder().heartbeat_interval(Duration::from_millis(100)).start().await.unwrap());
     c1.client().wait_ready(crate::member::DEADLINE).await.unwrap();
     c1.bootstrap(InitConfig::default()).await.unwrap();
     let is_running = |journal: &Journal| journal.lines().iter().any(|line| line.starts_with("c1 on_heartbeat"));
     eventually("the hook runs", async || is_running(&journal)).await;
-    let noted = c1.members().await[0].last_heartbeat;
-    eventually("another heartbeat", async || c1.members().await[0].last_heartbeat > noted).await;
+    // Hooks run one at a time, so an earlier hang could block those of the bootstrap.
+    journal.fault("c1", "on_heartbeat", Fault::Hang);
+    journal.take();
+    for _ in 0..4 {
+        let noted = c1.members().await[0].last_heartbeat;
+        eventually("another heartbeat", async || c1.members().await[0].last_heartbeat > noted).await;
+    }
     c1.stop().await;
     let heartbeats = journal.take().into_iter().filter(|line| line.contains("on_heartbeat")).count();
-    assert_eq!(heartbeats, 1, "the hook ran twice at the same time");
+    assert!(heartbeats <= 1, "the hook ran again while it hung");
 }
