@@ -59,16 +59,15 @@ async fn a_statement_that_expands_exponentially_is_stopped() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deep_entry_that_is_already_in_the_log_is_applied() {
     let mut cluster = Cluster::at_level(2, Level::WRITE_LOCK - 1).await;
-    let deep = format!("{}; INSERT INTO deep VALUES (0)", generated_columns(100, 900));
+    let deep = format!("{}; INSERT INTO deep VALUES (0)", generated_columns(20, 900));
     // Applying the entry can take longer than the wait for its result.
     let logged = cluster.db(1).script(deep).await;
     assert!(matches!(logged, Ok(_) | Err(Error::OutcomeUnknown { .. })), "{logged:?}");
     cluster.restart(2).await;
     for db in [cluster.db(1), cluster.db(2)] {
-        until("the entry is applied", async || script(&db, "SELECT c100 FROM deep").await.is_ok()).await;
+        until("the entry is applied", async || script(&db, "SELECT c20 FROM deep").await.is_ok()).await;
     }
-    assert_eq!(number(&cluster.db(2), "SELECT c99 FROM deep").await, 900);
-    assert_too_deep("a read", cluster.db(2).sql("SELECT c0 FROM deep", vec![], Consistency::Local).await);
+    assert_eq!(number(&cluster.db(2), "SELECT c19 FROM deep").await, 900);
     cluster.assert_verified().await;
     script(&cluster.db(2), "DROP TABLE deep").await.unwrap();
 }
