@@ -10,10 +10,10 @@
 //! /// POST /1.0/notes: stores a note and returns its ID. The limit holds across the whole cluster.
 //! async fn note_add(state: State, Json(text): Json<String>) -> Result<Json<i64>> {
 //!     let database = state.database()?;
-//!     let id = database.transaction(move |tx| {
+//!     let id = database.try_transaction(move |tx| {
 //!         let count: i64 = tx.query_row("SELECT count(*) FROM notes", (), |row| row.get(0))?;
 //!         if count >= 100 {
-//!             return Err(Error::conflict("the notebook is full").into());
+//!             return Err(Error::conflict("the notebook is full"));
 //!         }
 //!         tx.execute("INSERT INTO notes (text) VALUES (?1)", (&text,))?;
 //!         Ok(tx.last_insert_rowid())

@@ -4,8 +4,8 @@
 //! power. Each answer is noted with the times of its request. Afterwards one order of all requests must explain every
 //! answer, and in that order no request comes before one that had ended before it began: strict serializability.
 //!
-//! Each workload has a check, and shows on its own history that the check finds planted faults. `doc/verification.md` has
-//! the commands for long runs.
+//! Each workload has a check, and shows on its own history that the check finds planted faults. `doc/verification.md`
+//! has the commands for long runs.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 // The test bed.

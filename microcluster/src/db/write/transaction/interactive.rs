@@ -42,8 +42,8 @@ use crate::db::write::Caller;
 ///
 /// # Errors
 /// After [`Error::Sql`], [`Error::Constraint`] or [`Error::Refused`], the statement has changed nothing and the
-/// transaction may continue. After [`Error::RolledBack`], [`Error::TooLong`] or [`Error::Cancelled`], the transaction is
-/// over, and all further calls fail the same way.
+/// transaction may continue. After [`Error::RolledBack`], [`Error::TooLong`] or [`Error::Cancelled`], the transaction
+/// is over, and all further calls fail the same way.
 #[must_use = "a transaction is rolled back when it is dropped"]
 pub struct AsyncTransaction {
     commands: mpsc::Sender<Command>,
