@@ -1,5 +1,6 @@
 //! The Core API: routes, access control and handlers.
 
+mod admission;
 mod audited;
 mod body;
 mod caller;
@@ -25,6 +26,7 @@ mod server_sent;
 mod sign_in;
 mod table;
 
+pub(crate) use admission::{Admission, ConnectionSlot, user_key};
 pub use audited::OwnAuditLine;
 pub(crate) use body::read_body;
 pub use caller::{Caller, ClientAddress, Notification};

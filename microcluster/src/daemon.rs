@@ -39,6 +39,7 @@ use crate::error::{Chain, Fatal};
 use crate::hooks::Event;
 use crate::jobs::Progress;
 use crate::listener::Listener;
+use crate::runtimes::ReservedThreads;
 use crate::state::{Command, InitError, InitRequest, Lifecycle, State};
 use crate::tasks::{Tasks, blocking};
 
@@ -162,6 +163,7 @@ struct Core {
     control_socket: Listener,
     /// For load balancers, over plain HTTP.
     health: Option<Listener>,
+    _threads: ReservedThreads,
 }
 
 /// What the main loop shares with the tasks that it starts, such as a join.

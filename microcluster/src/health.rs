@@ -11,6 +11,7 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::Mutex;
 
 use crate::error::{Error, Result};
+use crate::runtimes::run_on;
 use crate::state::{Lifecycle, NotNow, State};
 use crate::tasks::panic_message;
 
@@ -53,10 +54,13 @@ impl Check {
     }
 
     async fn outcome(&self, state: &State) -> Outcome {
-        let checked = AssertUnwindSafe((self.run)(state.clone())).catch_unwind();
+        let (run, app, state) = (Arc::clone(&self.run), state.runtimes().app, state.clone());
+        // The caller may be on the control runtime, which a check must not block.
+        let checked = AssertUnwindSafe(run_on(&app, async move { run(state).await })).catch_unwind();
         let failure = match tokio::time::timeout(TIMEOUT, checked).await {
-            Ok(Ok(Ok(()))) => None,
-            Ok(Ok(Err(error))) => Some(error.message().to_owned()),
+            Ok(Ok(Some(Ok(())))) => None,
+            Ok(Ok(None)) => Some(NotNow::ShuttingDown.to_string()),
+            Ok(Ok(Some(Err(error)))) => Some(error.message().to_owned()),
             Ok(Err(panic)) => Some(format!("the check panicked: {}", panic_message(&*panic))),
             Err(_) => Some(format!("the check took more than {TIMEOUT:?}")),
         };

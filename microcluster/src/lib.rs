@@ -67,10 +67,12 @@ mod audit;
 mod backoff;
 mod config;
 mod error;
+mod fair_share;
 #[cfg(test)]
 mod fuzz;
 mod memory;
 mod metrics;
+mod runtimes;
 mod tasks;
 mod test_breakpoints;
 

@@ -3,12 +3,13 @@
 mod accept;
 mod busy_poll;
 mod connection_slots;
+mod eviction;
 mod limits;
-mod open_connections;
+mod movable;
 #[cfg(feature = "test-util")]
 pub(crate) mod partition;
-mod place;
 mod running;
+mod serve;
 mod spare_files;
 mod stall_timeout;
 #[cfg(test)]
@@ -22,10 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UnixListener};
 use tokio_rustls::TlsAcceptor;
 
 use self::limits::Limits;
+use self::serve::Server;
 pub(crate) use self::unix::group_id;
 use crate::api::{Api, ListenerKind};
 use crate::tasks::Tasks;
@@ -56,9 +58,10 @@ impl Listener {
 
     /// A server of the product without TLS.
     pub fn plain(tcp: TcpListener, api: Api) -> Listener {
-        let (tasks, limits) = (Tasks::new("plain connections"), Limits::within(files_max()));
-        tasks.spawn("plain listener", accept::plain_loop(tcp, limits, api, tasks.clone()));
-        Listener { tasks, socket: None }
+        Listener::start("plain connections", Limits::within(files_max()), api, async |server| {
+            accept::plain_loop(TcpListener::from_std(tcp.into_std()?)?, server).await;
+            Ok(())
+        })
     }
 
     /// Accepts no more connections, and waits for running requests up to `drain`. Then it cancels them, and their
@@ -75,9 +78,11 @@ impl Listener {
 
     fn unix_within(limits: Limits, path: PathBuf, group: Option<u32>, api: Api) -> io::Result<Listener> {
         let listener = unix::bind(&path, group)?;
-        let tasks = Tasks::new("control connections");
-        tasks.spawn("control socket", accept::unix_loop(listener, limits, api, tasks.clone()));
-        Ok(Listener { tasks, socket: Some(path) })
+        let listener = Listener::start("control connections", limits, api, async |server| {
+            accept::unix_loop(UnixListener::from_std(listener.into_std()?)?, server).await;
+            Ok(())
+        });
+        Ok(Listener { socket: Some(path), ..listener })
     }
 
     fn tls_within(
@@ -87,9 +92,25 @@ impl Listener {
         kind: ListenerKind,
         api: Api,
     ) -> Listener {
-        let tasks = Tasks::new("TLS connections");
         let acceptor = TlsAcceptor::from(Arc::new(config));
-        tasks.spawn("TLS listener", accept::tls_loop(tcp, acceptor, kind, limits, api, tasks.clone()));
+        Listener::start("TLS connections", limits, api, async move |server| {
+            accept::tls_loop(TcpListener::from_std(tcp.into_std()?)?, acceptor, kind, server).await;
+            Ok(())
+        })
+    }
+
+    /// Runs an accept loop on the control runtime. The loop has to register its socket with that runtime.
+    fn start<F>(purpose: &'static str, limits: Limits, api: Api, accept: impl FnOnce(Server) -> F) -> Listener
+    where
+        F: Future<Output = io::Result<()>> + Send + 'static,
+    {
+        let (tasks, control) = (Tasks::new(purpose), api.runtimes().control);
+        let accepting = accept(Server { api, limits, tasks: tasks.clone() });
+        tasks.spawn_on(&control, "listener", async move {
+            if let Err(e) = accepting.await {
+                tracing::error!(error = %e, purpose, "cannot start a listener");
+            }
+        });
         Listener { tasks, socket: None }
     }
 }

@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use microcluster_client::{Address, CredentialKind, MemberLocal, MemberReport, Name, ServerStatus};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::audit::AuditLog;
@@ -24,7 +24,9 @@ use crate::cluster::{Credential, Node, User};
 use crate::config::Settings;
 use crate::db::{Database, Fence};
 use crate::error::Error;
+use crate::fair_share::FairShare;
 use crate::metrics::Metrics;
+use crate::runtimes::Runtimes;
 use crate::state_dir::StateDir;
 use crate::tls::CertificateCell;
 use crate::trust::TrustedMember;
@@ -76,7 +78,7 @@ struct Shared {
     metrics: Metrics,
     audit: Option<AuditLog>,
     /// A place for each request to the product and of SQL.
-    places: Arc<Semaphore>,
+    request_slots: FairShare,
     /// Cancelled when the hook `on_start` is done.
     started: CancellationToken,
     /// Cancelled when the daemon begins to stop.
@@ -95,7 +97,7 @@ impl State {
     ) -> State {
         let lifecycle = watch::Sender::new(Lifecycle::Starting);
         let (started, stopping) = (CancellationToken::new(), CancellationToken::new());
-        let (metrics, places) = (Metrics::default(), Arc::new(Semaphore::new(settings.requests_max)));
+        let (metrics, request_slots) = (Metrics::default(), FairShare::new(settings.requests_max));
         let shared = Shared {
             settings,
             values,
@@ -106,7 +108,7 @@ impl State {
             server_certificate,
             metrics,
             audit,
-            places,
+            request_slots,
             started,
             stopping,
         };
@@ -377,9 +379,13 @@ impl State {
         &self.0.roots
     }
 
-    /// A place for one more request; `None` if the daemon handles too many.
-    pub(crate) fn place(&self) -> Option<OwnedSemaphorePermit> {
-        self.0.places.clone().try_acquire_owned().ok()
+    /// Limits the concurrent requests on all listeners together.
+    pub(crate) fn request_slots(&self) -> &FairShare {
+        &self.0.request_slots
+    }
+
+    pub(crate) fn runtimes(&self) -> Runtimes {
+        self.shared::<Runtimes>().map_or_else(Runtimes::current, Arc::unwrap_or_clone)
     }
 
     /// The audit log, if the daemon has one.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -56,6 +57,12 @@ impl Tasks {
     /// Starts a task. If it panics, the panic is logged and the other tasks go on.
     pub fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
         drop(self.run(name, Box::pin(future)));
+    }
+
+    /// Like [`Tasks::spawn`], on another runtime.
+    pub fn spawn_on(&self, runtime: &Handle, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
+        let _entered = runtime.enter();
+        self.spawn(name, future);
     }
 
     /// Starts a task and waits for its result. The task goes on when the caller is dropped.

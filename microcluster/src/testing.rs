@@ -37,6 +37,7 @@ use crate::app::App;
 use crate::builder::{Builder, Daemon};
 use crate::daemon::{Handle, StartError};
 use crate::listener::partition::{self, Way};
+use crate::runtimes::Runtimes;
 use crate::state::{Lifecycle, State};
 
 pub use address::address_free;
@@ -67,7 +68,7 @@ pub struct Member {
     describe: Describe,
     running: Option<(Runtime, Handle)>,
     /// Set while the member is paused. Dropping it resumes the member.
-    paused: Option<mpsc::Sender<()>>,
+    paused: Option<[mpsc::Sender<()>; 3]>,
 }
 
 impl Cluster {
@@ -242,16 +243,19 @@ impl Member {
 
     /// Pauses the daemon. To the other members it looks like a machine whose packets are dropped.
     pub fn pause(&mut self) {
-        let (runtime, _) = self.running.as_ref().expect("the member must be running");
-        let ((hold, held), (blocks, is_blocked)) = (mpsc::channel::<()>(), mpsc::channel::<()>());
-        // Blocks the only worker of the runtime.
-        runtime.spawn(async move {
-            drop(blocks);
-            let _ = held.recv();
-        });
-        // Returns once the worker is blocked.
-        let _ = is_blocked.recv();
-        self.paused = Some(hold);
+        let (_, handle) = self.running.as_ref().expect("the member must be running");
+        let Runtimes { app, raft, control } = handle.state().runtimes();
+        self.paused = Some([app, raft, control].map(|runtime| {
+            let ((hold, held), (blocks, is_blocked)) = (mpsc::channel::<()>(), mpsc::channel::<()>());
+            // Blocks the only worker of the runtime.
+            runtime.spawn(async move {
+                drop(blocks);
+                let _ = held.recv();
+            });
+            // Returns once the worker is blocked.
+            let _ = is_blocked.recv();
+            hold
+        }));
     }
 
     /// Resumes a paused daemon.

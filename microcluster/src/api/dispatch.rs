@@ -22,6 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower::Service;
 use tracing::{Instrument, Span, field};
 
+use super::admission::{self, Admitted};
 use super::audited::Audited;
 use super::body::{self, bound, drain_refused};
 use super::checks::{check, find_caller, is_on_socket};
@@ -37,7 +38,9 @@ use super::{proxy, revocation};
 use crate::cluster::Credential;
 use crate::db::with_client;
 use crate::error::Error;
+use crate::fair_share::ClientKey;
 use crate::metrics::Gauge;
+use crate::runtimes::Runtimes;
 use crate::state::{NotNow, State};
 use crate::tasks::{Tasks, panic_message};
 
@@ -111,13 +114,23 @@ impl Api {
 
     /// Whether this daemon trusts the certificate as that of a member or a joiner.
     pub fn is_member(&self, certificate: &Fingerprint) -> bool {
-        self.state.joined_node().is_ok_and(|node| node.trust.is_trusted(certificate))
+        is_member(&self.state, certificate)
     }
 
     /// The credential of a user that a certificate is.
     pub fn user(&self, certificate: &Fingerprint) -> Option<Arc<Credential>> {
         let node = self.state.joined_node().ok()?;
         node.users.find(CredentialKind::Certificate, certificate, node.now())
+    }
+
+    pub fn runtimes(&self) -> Runtimes {
+        self.state.runtimes()
+    }
+
+    /// Whether the request may run on the control runtime.
+    pub fn is_reserved<B>(&self, request: &http::Request<B>, connection: &Connection) -> bool {
+        let route = self.fixed.get(request.uri().path()).and_then(|routes| routes.route(request.method()));
+        route.is_some_and(|route| is_reserved(route, &self.state, connection))
     }
 
     /// Answers one request. Errors are answers too.
@@ -188,13 +201,13 @@ impl PathRoutes {
         response
     }
 
+    fn route(&self, method: &Method) -> Option<&Route> {
+        let method = if method == Method::HEAD { &Method::GET } else { method };
+        self.routes.iter().find(|route| route.method.as_ref().is_none_or(|route_method| route_method == method))
+    }
+
     async fn answer(&self, context: &mut RequestContext, request: &mut Request) -> Response {
-        let method = match *request.method() {
-            Method::HEAD => &Method::GET,
-            ref method => method,
-        };
-        let has_method = |route: &&Route| route.method.as_ref().is_none_or(|route_method| route_method == method);
-        let Some(route) = self.routes.iter().find(has_method) else {
+        let Some(route) = self.route(request.method()) else {
             return self.other_method(context, request).await;
         };
         let span = if route.traced { span(context, request) } else { Span::none() };
@@ -251,6 +264,16 @@ impl PathRoutes {
         request: &mut Request,
         unsure: Option<Error>,
     ) -> Response {
+        let _permit = match is_reserved(route, &context.state, &context.connection) {
+            true => None,
+            false => match admission::on_connection(context).await {
+                Ok(permit) => permit,
+                Err(e) => {
+                    drain_refused(request, false).await;
+                    return e.into_response();
+                }
+            },
+        };
         let is_unsure = unsure.is_some();
         let is_stopped = route.stop == WhileStopping::Refused && context.state.stopping().is_cancelled();
         // A stopping leader still serves forwarded requests, because there is no other leader yet.
@@ -277,9 +300,9 @@ impl PathRoutes {
         request.extensions_mut().insert(context.clone());
         // Boxed, here and below, because few requests need it, and it would make the future of every request larger.
         let admitted = match route.access {
-            Access::Token => Box::pin(self.take_token_slot(context, request)).await.map(Some),
-            _ if route.bounded => context.state.place().map(Some).ok_or_else(too_many),
-            _ => Ok(None),
+            Access::Token => Box::pin(self.take_token_slot(context, request)).await.map(Admitted::Token),
+            _ if route.bounded => admission::request_slot(context, admission::client_key(context)).map(Admitted::Share),
+            _ => Ok(Admitted::Unlimited),
         };
         let response = match admitted {
             Ok(slot) => match &context.user {
@@ -348,25 +371,21 @@ fn span(context: &RequestContext, request: &Request) -> Span {
 }
 
 /// Runs the handler of the route, or forwards the request to the leader or to its target.
-async fn run(
-    route: &Route,
-    context: &RequestContext,
-    request: &mut Request,
-    slot: Option<OwnedSemaphorePermit>,
-) -> Response {
+async fn run(route: &Route, context: &RequestContext, request: &mut Request, slot: Admitted) -> Response {
+    let client = slot.client();
     if route.detached {
         let (route, state, span) = (route.clone(), context.state.clone(), Span::current());
         let mut request = std::mem::take(request);
         let run = async move {
             let _slot = slot;
-            forward_or_handle(&route, state, &mut request).await
+            forward_or_handle(&route, state, client, &mut request).await
         };
         let done = context.tasks.detached("request", run.instrument(span)).await;
         return done.unwrap_or_else(|lost| Error::from(lost).into_response());
     }
     let _slot = slot;
     // A panic drops all that the handler held, so no half-changed value remains.
-    let run = AssertUnwindSafe(forward_or_handle(route, context.state.clone(), request)).catch_unwind();
+    let run = AssertUnwindSafe(forward_or_handle(route, context.state.clone(), client, request)).catch_unwind();
     let done = if route.traced {
         match Box::pin(context.tasks.counted("request", run)).await {
             Ok(done) => done,
@@ -381,7 +400,7 @@ async fn run(
     })
 }
 
-async fn forward_or_handle(route: &Route, state: State, request: &mut Request) -> Response {
+async fn forward_or_handle(route: &Route, state: State, key: Option<ClientKey>, request: &mut Request) -> Response {
     if route.leader || route.target {
         match Box::pin(forward(route, &state, std::mem::take(request))).await {
             Ok(Outcome::Here(own)) => *request = own,
@@ -391,16 +410,24 @@ async fn forward_or_handle(route: &Route, state: State, request: &mut Request) -
     }
     let usual = state.settings().request_timeout.filter(|_| !route.is_core());
     let client = Arc::new(SqlClient::of(request));
-    within(route.timeout.or(usual), with_client(client, (route.handler)(std::mem::take(request), state))).await
+    let handled = with_client(client, (route.handler)(std::mem::take(request), state));
+    within(route.timeout.or(usual), ClientKey::scope(key, handled)).await
 }
 
 async fn forward(route: &Route, state: &State, request: Request) -> Result<Outcome, Error> {
     if route.leader { forward::to_leader(state, request).await } else { proxy::to_target(state, request).await }
 }
 
-fn too_many() -> Error {
-    let message = "this member is handling too many concurrent requests; try again, or use another member";
-    Error::new(StatusCode::TOO_MANY_REQUESTS, message).retry_after(1)
+/// Users cannot keep the control runtime busy with routes that need authentication.
+fn is_reserved(route: &Route, state: &State, connection: &Connection) -> bool {
+    route.reserved
+        && (route.access == Access::Open
+            || connection.listener == ListenerKind::Unix
+            || connection.certificate.is_some_and(|certificate| is_member(state, &certificate)))
+}
+
+fn is_member(state: &State, certificate: &Fingerprint) -> bool {
+    state.joined_node().is_ok_and(|node| node.trust.is_trusted(certificate))
 }
 
 async fn within(timeout: Option<Duration>, run: impl Future<Output = Response>) -> Response {
@@ -455,6 +482,7 @@ mod tests {
             body_timeout: Duration::from_millis(500),
             stream_owner: Default::default(),
             user: Default::default(),
+            slot: None,
         };
         let mut request = Request::post(path).body(body).unwrap();
         request.extensions_mut().insert(api.context(Arc::new(connection)));

@@ -13,6 +13,7 @@ use axum::response::Response;
 use http::{HeaderMap, Method, Uri};
 use microcluster_client::Fingerprint;
 
+use super::admission::ConnectionSlot;
 use super::caller::Caller;
 use super::closing::StreamOwner;
 use super::groups::Users;
@@ -60,6 +61,8 @@ pub(crate) struct Connection {
     pub stream_owner: StreamOwner,
     /// Tells the listener of a user.
     pub user: ConnectionUser,
+    /// `None` for requests that do not come through a listener.
+    pub slot: Option<Arc<dyn ConnectionSlot>>,
 }
 
 /// The client of a connection, as far as the system knows.
@@ -177,6 +180,9 @@ pub(crate) struct Route {
     /// The number of its requests is bounded. Not for the routes with which members and operators keep an overloaded
     /// cluster running.
     pub bounded: bool,
+    /// Served on the control runtime and in reserve connection slots, to members and the control socket, or to all
+    /// clients if the route is open. The handler must be quick and must not run application code.
+    pub reserved: bool,
     /// Most bytes of a body.
     pub body_max: usize,
     /// The handler continues when the client hangs up.

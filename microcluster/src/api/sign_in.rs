@@ -33,15 +33,10 @@ impl ConnectionUser {
         }
     }
 
-    /// Completes when a user has authenticated.
-    pub async fn arrived(&self) {
-        // The sender lives as long as this does.
-        self.0.subscribe().wait_for(Option::is_some).await.ok();
-    }
-
     /// Completes when the user's credential is no longer valid.
     pub async fn ended(&self) {
-        self.arrived().await;
+        // The sender lives as long as this does.
+        self.0.subscribe().wait_for(Option::is_some).await.ok();
         let credential = self.0.borrow().clone();
         if let Some(credential) = credential {
             credential.ended().await;

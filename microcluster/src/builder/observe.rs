@@ -96,7 +96,8 @@ impl Builder {
     }
 
     /// Limits the number of concurrent application and SQL requests. Default: 4,096. The daemon rejects further
-    /// requests with 429 and `Retry-After`. Streams and WebSockets count only until their response starts.
+    /// requests with 429 and `Retry-After`. One client cannot take all of them. Streams and WebSockets count only until
+    /// their response starts.
     #[doc(alias = "concurrency_limit")]
     pub fn requests_max(mut self, count: usize) -> Self {
         self.product.settings.requests_max = count.clamp(1, Semaphore::MAX_PERMITS);

@@ -23,6 +23,7 @@ use crate::db::{Database, Level, Options, RaftState, Timings};
 use crate::jobs::keep_jobs;
 use crate::listener::Listener;
 use crate::oidc::Issuers;
+use crate::runtimes::Runtimes;
 use crate::state::{InitError, State};
 use crate::tasks::Tasks;
 use crate::tls::{self, CertificateCell, ClusterResolver, KeyPair};
@@ -100,6 +101,7 @@ impl CoreShared {
             connector: Arc::new(peers.clone()),
             internal_schema: schema::INTERNAL.to_vec(),
             timings: Timings { writes: self.product.write_timeouts, ..Timings::default() },
+            runtime: state.runtimes().raft,
         };
         // In a task of its own, because Raft keeps the span in which it is opened, and outlives the request that opens
         // it.
@@ -148,7 +150,8 @@ impl CoreShared {
         tasks.spawn("servers", keep_servers(self.servers.clone(), node.clone(), tasks.clone()));
         tasks.spawn("own row", keep_own_row(node.clone(), tasks.clone()));
         tasks.spawn("reconciler", keep_reconciled(node.clone(), tasks.clone()));
-        tasks.spawn("heartbeat", keep_heartbeat(node.clone(), interval, tasks.clone()));
+        let Runtimes { app, control, .. } = self.state.runtimes();
+        tasks.spawn_on(&control, "heartbeat", keep_heartbeat(node.clone(), interval, tasks.clone(), app));
         tasks.spawn("verification", keep_verified(node.clone(), verify_interval, tasks.clone()));
         tasks.spawn("upgrade", report_if_too_old(node.clone(), self.control.clone(), tasks.clone()));
         if !self.product.jobs.is_empty() {

@@ -32,6 +32,7 @@ use crate::listener::{self, Listener, group_id, raise_files_max};
 use crate::memory::give_back_after_work;
 use crate::presence::Memory;
 use crate::recovery::{self, RestoreError, TakeError};
+use crate::runtimes::Runtimes;
 use crate::state::{InitError, Lifecycle, Measurements, State};
 use crate::state_dir::{FileError, StateDir, read_file};
 use crate::tasks::{Tasks, blocking};
@@ -84,6 +85,9 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
         ..
     } = product;
     values.insert(Arc::new(Restores::new(counters, credentials)));
+    let no_threads = |source| StartError::File { action: "start", path: "threads".into(), source };
+    let (runtimes, threads) = Runtimes::start().map_err(no_threads)?;
+    values.insert(Arc::new(runtimes));
     values.insert(Arc::new(Backups::default()));
     values.insert(Arc::new(Progress::default()));
     let presence_groups = jobs.iter().filter_map(Job::presence_group).map(str::to_owned);
@@ -136,7 +140,7 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
         control: control.clone(),
     });
     let (done, wait) = oneshot::channel();
-    let core = Core { shared: shared.clone(), commands, internal, control_socket, health };
+    let core = Core { shared: shared.clone(), commands, internal, control_socket, health, _threads: threads };
     if let Err(e) = shared.begin(stored).await {
         core.stop().await;
         return Err(e);

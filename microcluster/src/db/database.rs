@@ -34,8 +34,9 @@ use super::raft::{
     Timings, WriteTimeouts,
 };
 use super::sql::prepare_one;
+use super::state::activity::Kind;
 use super::state::operation::Operation;
-use super::state::{Digest, DiskRoom, Level, Readers, Shared, Watch, Writer, level, query};
+use super::state::{Digest, DiskRoom, Level, ReadScheduler, Reader, Readers, Shared, Watch, Writer, level};
 use super::write::{Caller, Fence, Forwarder, Transactions, client};
 use crate::tasks;
 
@@ -96,6 +97,7 @@ pub(super) struct Inner {
     transactions: Arc<Transactions>,
     pub(super) service: Arc<Service>,
     internal_schema: Vec<&'static str>,
+    reads: ReadScheduler,
     pub(super) tasks: TaskTracker,
     pub(super) cancelled: CancellationToken,
 }
@@ -205,8 +207,8 @@ impl Database {
     {
         self.reach(consistency).await?;
         let (shared, limit) = (Arc::clone(&self.inner.shared), self.inner.timings.read);
-        blocking(move || shared.readers.with(limit, |reader| reader.in_transaction(|connection| Ok(read(connection)?))))
-            .await
+        let read = move |reader: &Reader| reader.in_transaction(|connection| Ok(read(connection)?));
+        self.inner.reads.blocking(limit, move || shared.readers.with(limit, read)).await
     }
 
     /// Runs a query and returns all rows, each converted by `map`. Fast queries run on the calling thread.
@@ -449,9 +451,18 @@ impl Database {
         sql: &str,
         read: impl Fn(&Readers, &Operation) -> Result<T, Error> + Send + Sync + 'static,
     ) -> Result<T, Error> {
-        let (inner, shared) = (&self.inner, Arc::clone(&self.inner.shared));
-        let read = move |operation: &Operation| read(&shared.readers, operation);
-        query::quick_or_blocking(&inner.shared.activity, inner.timings.read, || (client(), sql), read).await
+        let Inner { reads, shared, timings, .. } = &*self.inner;
+        if let Some(result) = reads.inline(|operation| read(&shared.readers, operation)) {
+            return result;
+        }
+        let (shared, limit, client, sql) = (Arc::clone(shared), timings.read, client(), sql.to_owned());
+        let read = move || {
+            let listing = shared.activity.start(Kind::Read, client, Operation::new(limit));
+            listing.operation.note_statement(&sql);
+            read(&shared.readers, &listing.operation)
+        };
+        // Boxed, so that the future of a quick read stays small.
+        Box::pin(reads.blocking(limit, read)).await
     }
 
     pub(super) async fn reach(&self, consistency: Consistency) -> Result<(), Error> {

@@ -224,6 +224,7 @@ impl Action {
             since: None,
             owner: Owner::Product,
             bounded: true,
+            reserved: false,
             stop: if self.during_shutdown { WhileStopping::Allowed } else { WhileStopping::Refused },
             leader: self.leader,
             target: self.target,

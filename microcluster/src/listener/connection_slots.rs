@@ -1,131 +1,180 @@
-//! Slots that limit connections and TLS handshakes. Unauthenticated clients cannot use the members' slots, and stalled
-//! handshakes do not block new ones.
+//! The connection slots of a listener. Members, users and unauthenticated clients have separate pools. When its pool is
+//! full, a client gets a reserve slot, in which it can check health and status; other requests get a 429.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use super::eviction::{EvictingPool, Lease};
 use super::limits::Limits;
+use super::running::Running;
+use crate::api::{Admission, ConnectionSlot};
+use crate::fair_share::{ClientKey, FairShare, Share};
 
-/// The connections of one listener.
+/// The minimum time between two warnings about a full pool.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What the listener knows about a client when it connects.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Class {
+    Member(ClientKey),
+    /// A user, or any client of an additional server.
+    Client(ClientKey),
+    /// A client of the control socket.
+    Local,
+    /// An unauthenticated client of the cluster or pre-init address.
+    Anonymous,
+}
+
+#[derive(Debug)]
 pub(super) struct ConnectionSlots {
-    known: Arc<Semaphore>,
-    strangers: Arc<Semaphore>,
+    limits: Limits,
+    members: FairShare,
+    clients: FairShare,
+    local: EvictingPool,
+    anonymous: EvictingPool,
+    reserve: EvictingPool,
+    last_warning: Mutex<Option<Instant>>,
 }
 
-/// The TLS handshakes of one listener.
-pub(super) struct Handshakes {
-    max: usize,
-    running: Mutex<Running>,
+/// The slot of one connection. Dropping it frees the slot.
+#[derive(Debug)]
+pub(super) struct Slot {
+    slots: Arc<ConnectionSlots>,
+    held: Mutex<Held>,
+    /// Whether the limits of unauthenticated clients no longer apply.
+    is_permanent: AtomicBool,
+    pub running: Running,
+    /// Cancelled when the connection has to close to make room.
+    pub evicted: CancellationToken,
 }
 
-#[derive(Default)]
-struct Running {
-    /// The number of the next handshake.
-    next: u64,
-    /// By number, oldest first.
-    tokens: VecDeque<(u64, CancellationToken)>,
-}
-
-/// A running handshake. Dropping it frees the slot.
-pub(super) struct Handshake {
-    number: u64,
-    ended: CancellationToken,
-    all: Arc<Handshakes>,
+#[derive(Debug)]
+enum Held {
+    Fair { _share: Share },
+    Local { _lease: Lease },
+    Anonymous { _lease: Lease, requests: Arc<Semaphore> },
+    Reserve { _lease: Lease },
 }
 
 impl ConnectionSlots {
-    pub fn new(limits: &Limits) -> ConnectionSlots {
-        ConnectionSlots {
-            known: Arc::new(Semaphore::new(limits.connections)),
-            strangers: Arc::new(Semaphore::new(limits.strangers)),
+    pub fn new(limits: Limits) -> Arc<ConnectionSlots> {
+        Arc::new(ConnectionSlots {
+            limits,
+            members: FairShare::new(limits.connections),
+            clients: FairShare::new(limits.connections),
+            local: EvictingPool::new(limits.connections),
+            anonymous: EvictingPool::new(limits.strangers),
+            reserve: EvictingPool::new(limits.reserve),
+            last_warning: Mutex::default(),
+        })
+    }
+
+    /// Takes a slot of the client's class, or a reserve slot.
+    pub fn take(self: &Arc<Self>, class: Class, running: Running) -> Option<Arc<Slot>> {
+        let evicted = CancellationToken::new();
+        let held = match class {
+            Class::Member(member) => self.members.take(member).map(|_share| Held::Fair { _share }),
+            Class::Client(client) => self.clients.take(client).map(|_share| Held::Fair { _share }),
+            Class::Local => self.local.take(&running, &evicted).map(|_lease| Held::Local { _lease }),
+            Class::Anonymous => self.anonymous.take(&running, &evicted).map(|_lease| Held::Anonymous {
+                _lease,
+                requests: Arc::new(Semaphore::new(self.limits.stranger_streams)),
+            }),
+        };
+        let held = held.or_else(|| {
+            self.warn_of_full_pool();
+            self.reserve.take(&running, &evicted).map(|_lease| Held::Reserve { _lease })
+        })?;
+        let is_permanent = AtomicBool::new(matches!(held, Held::Fair { .. } | Held::Local { .. }));
+        Some(Arc::new(Slot { slots: Arc::clone(self), held: Mutex::new(held), is_permanent, running, evicted }))
+    }
+
+    fn warn_of_full_pool(&self) {
+        let mut last = self.last_warning.lock();
+        if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+            *last = Some(Instant::now());
+            tracing::warn!(
+                limit = self.limits.connections,
+                "rejecting requests because a client has too many connections; the limit depends on LimitNOFILE"
+            );
         }
-    }
-
-    /// Takes a slot, if one is free.
-    pub fn take(&self, is_stranger: bool) -> Option<OwnedSemaphorePermit> {
-        let slots = if is_stranger { &self.strangers } else { &self.known };
-        slots.clone().try_acquire_owned().ok()
-    }
-
-    /// Waits for a free slot of known clients.
-    pub async fn wait(&self) -> Option<OwnedSemaphorePermit> {
-        self.known.clone().acquire_owned().await.ok()
     }
 }
 
-impl Handshakes {
-    pub fn new(limits: &Limits) -> Arc<Handshakes> {
-        Arc::new(Handshakes { max: limits.handshakes, running: Mutex::default() })
+impl Slot {
+    pub fn is_permanent(&self) -> bool {
+        self.is_permanent.load(Ordering::Relaxed)
     }
 
-    /// Starts a handshake, and aborts the oldest one if there are too many.
-    pub fn begin(self: &Arc<Self>) -> Handshake {
-        let mut running = self.running.lock();
-        while running.tokens.len() >= self.max {
-            if let Some((_, oldest)) = running.tokens.pop_front() {
-                oldest.cancel();
+    /// Completes when a connection that is still unauthenticated has been idle or open for too long.
+    pub async fn expired(&self) {
+        if !self.is_permanent() {
+            let Limits { stranger_age, stranger_head, .. } = self.slots.limits;
+            tokio::time::timeout(stranger_age, self.running.idle_for(stranger_head)).await.ok();
+        }
+        if self.is_permanent() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+impl ConnectionSlot for Slot {
+    fn admit(&self, user: Option<ClientKey>) -> Admission {
+        if self.is_permanent() {
+            return Admission::Granted;
+        }
+        let mut held = self.held.lock();
+        match (&*held, user) {
+            (Held::Fair { .. } | Held::Local { .. }, _) => return Admission::Granted,
+            (Held::Anonymous { requests, .. }, None) => return Admission::Limited(Arc::clone(requests)),
+            (Held::Reserve { .. }, None) => {}
+            (_, Some(user)) => {
+                if let Some(_share) = self.slots.clients.take(user) {
+                    *held = Held::Fair { _share };
+                    self.is_permanent.store(true, Ordering::Relaxed);
+                    return Admission::Granted;
+                }
             }
         }
-        let (number, ended) = (running.next, CancellationToken::new());
-        running.next += 1;
-        running.tokens.push_back((number, ended.clone()));
-        Handshake { number, ended, all: self.clone() }
-    }
-}
-
-impl Handshake {
-    /// Completes when a newer handshake needs the slot.
-    pub async fn crowded_out(&self) {
-        self.ended.cancelled().await;
-    }
-}
-
-impl Drop for Handshake {
-    fn drop(&mut self) {
-        let mut running = self.all.running.lock();
-        if let Ok(index) = running.tokens.binary_search_by_key(&self.number, |(number, _)| *number) {
-            running.tokens.remove(index);
-        }
+        self.slots.warn_of_full_pool();
+        self.evicted.cancel();
+        Admission::Full
     }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use futures_util::FutureExt;
-
     use super::*;
 
     #[test]
-    fn strangers_do_not_take_the_slots_of_members() {
-        let slots = ConnectionSlots::new(&Limits { connections: 2, strangers: 1, ..Limits::default() });
-        let stranger = slots.take(true).unwrap();
-        assert!(slots.take(true).is_none());
-        let members = [slots.take(false).unwrap(), slots.take(false).unwrap()];
-        assert!(slots.take(false).is_none() && slots.take(true).is_none());
-        drop(stranger);
-        assert!(slots.take(false).is_none() && slots.take(true).is_some());
-        drop(members);
-        assert!(slots.wait().now_or_never().unwrap().is_some());
+    fn a_busy_user_takes_no_slots_from_members_or_other_users() {
+        let slots = ConnectionSlots::new(Limits { connections: 18, ..Limits::default() });
+        let connect = |class| slots.take(class, Running::default()).unwrap();
+        let sign_in = |name: &str| {
+            let slot = connect(Class::Anonymous);
+            assert!(matches!(slot.admit(None), Admission::Limited(_)));
+            matches!(slot.admit(Some(ClientKey::of(name))), Admission::Granted).then_some(slot)
+        };
+        let busy: Vec<_> = std::iter::from_fn(|| sign_in("busy")).collect();
+        assert_eq!(busy.len(), 16);
+        assert!(matches!(connect(Class::Client(ClientKey::of("busy"))).admit(None), Admission::Full));
+        assert!(sign_in("quiet").unwrap().is_permanent());
+        assert!(connect(Class::Member(ClientKey::of("c2"))).is_permanent());
     }
 
     #[test]
-    fn a_new_handshake_ends_the_oldest_past_the_limit() {
-        let handshakes = Handshakes::new(&Limits { handshakes: 2, ..Limits::default() });
-        let is_out = |handshake: &Handshake| handshake.crowded_out().now_or_never().is_some();
-        let (first, second) = (handshakes.begin(), handshakes.begin());
-        assert!(!is_out(&first) && !is_out(&second));
-        let third = handshakes.begin();
-        assert!(is_out(&first) && !is_out(&second) && !is_out(&third));
-        // Finished handshakes free their slots.
-        drop((first, second));
-        let fourth = handshakes.begin();
-        assert!(!is_out(&third) && !is_out(&fourth));
-        drop((third, fourth));
-        assert!(handshakes.running.lock().tokens.is_empty());
+    fn a_user_can_sign_in_while_busy_anonymous_clients_hold_their_pool() {
+        let slots = ConnectionSlots::new(Limits { strangers: 1, ..Limits::default() });
+        let connect = || slots.take(Class::Anonymous, Running::default()).unwrap();
+        let first = connect();
+        let _request = first.running.begin();
+        assert!(matches!(connect().admit(None), Admission::Full));
+        assert!(matches!(connect().admit(Some(ClientKey::of("alice"))), Admission::Granted));
     }
 }

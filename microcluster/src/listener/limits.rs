@@ -7,8 +7,10 @@ const SHARE: u64 = 8;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// Connections at the same time.
+    /// Concurrent connections of clients, including WebSockets. Members have as many again.
     pub connections: usize,
+    /// Connections for health checks and status while the client's pool is full.
+    pub reserve: usize,
     /// Additional connections on the cluster and pre-init addresses for unauthenticated clients (`strangers`), which
     /// have no member certificate.
     pub strangers: usize,
@@ -28,8 +30,8 @@ pub(super) struct Limits {
     pub stranger_age: Duration,
     /// Requests at the same time on one HTTP/2 connection.
     pub streams: u32,
-    /// The same for unauthenticated clients.
-    pub stranger_streams: u32,
+    /// How many unauthenticated requests of one connection are handled at once. The others wait.
+    pub stranger_streams: usize,
 }
 
 impl Limits {
@@ -40,13 +42,14 @@ impl Limits {
         let share = files.and_then(|files| usize::try_from(files / SHARE).ok()).unwrap_or(usize::MAX).max(1);
         Limits {
             connections: all.connections.min(share),
+            reserve: all.reserve.min(share.div_ceil(4)),
             strangers: all.strangers.min(share),
             handshakes: all.handshakes.min(share),
             ..all
         }
     }
 
-    /// The limits of the address of a member, which has two shares for the members and users.
+    /// The limits of the address of a member, which has two shares for users.
     pub fn of_members(files: Option<u64>) -> Limits {
         let Limits { connections, .. } = Limits::within(files.map(|files| files.saturating_mul(2)));
         Limits { connections, ..Limits::within(files) }
@@ -56,7 +59,8 @@ impl Limits {
 impl Default for Limits {
     fn default() -> Self {
         Limits {
-            connections: 4096,
+            connections: 16_384,
+            reserve: 64,
             strangers: 256,
             handshakes: 256,
             handshake: Duration::from_secs(5),
@@ -80,8 +84,8 @@ mod tests {
         let taken = |Limits { connections, strangers, handshakes, .. }: Limits| (connections, strangers, handshakes);
         let within = |files| taken(Limits::within(files));
         assert_eq!(within(Some(1024)), (128, 128, 128));
-        assert_eq!(within(Some(1 << 20)), (4096, 256, 256));
-        assert_eq!(within(None), (4096, 256, 256), "there is no limit");
+        assert_eq!(within(Some(1 << 20)), (16_384, 256, 256));
+        assert_eq!(within(None), (16_384, 256, 256), "there is no limit");
         assert_eq!(within(Some(0)), (1, 1, 1));
         assert_eq!(taken(Limits::of_members(Some(1024))), (256, 128, 128));
     }

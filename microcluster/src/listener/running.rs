@@ -10,11 +10,13 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::response::Response;
 use hyper::body::{Bytes, Frame, SizeHint};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::busy_poll::BusyPoll;
 
 /// How long a connection without requests and moving bytes stays open when its listener is closed.
-const QUIET_TIME: Duration = Duration::from_millis(250);
+pub(super) const QUIET_TIME: Duration = Duration::from_millis(250);
 
 /// The activity of one connection. Clones share the counts.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +31,7 @@ struct Counts {
     moves: AtomicU64,
     /// Whether a write waits for the client to read.
     is_blocked: AtomicBool,
+    last_response: Mutex<Option<Instant>>,
 }
 
 /// One request, until its answer is sent.
@@ -71,9 +74,22 @@ impl Running {
         self.0.is_blocked.store(is_blocked, Ordering::Relaxed);
     }
 
-    /// Whether both count for the same connection.
-    pub fn is_same(&self, other: &Running) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
+    /// Counts the connection as busy from now on.
+    pub fn stay_busy(&self) {
+        self.0.requests.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Completes when the connection has had no request for `limit`, counted from this call at the earliest.
+    pub async fn idle_for(&self, limit: Duration) {
+        let mut deadline = Instant::now() + limit;
+        loop {
+            tokio::time::sleep_until(deadline).await;
+            let last_active = if self.is_busy() { Some(Instant::now()) } else { *self.0.last_response.lock() };
+            match last_active {
+                Some(last_active) if last_active + limit > deadline => deadline = last_active + limit,
+                _ => return,
+            }
+        }
     }
 
     /// Whether a request runs, or an answer waits for the client.
@@ -102,6 +118,7 @@ impl Request {
 
 impl Drop for Request {
     fn drop(&mut self) {
+        *self.0.0.last_response.lock() = Some(Instant::now());
         self.0.0.requests.fetch_sub(1, Ordering::AcqRel);
         if let Some(busy_poll) = &self.0.0.busy_poll {
             busy_poll.end();
@@ -194,7 +211,7 @@ mod tests {
             }
             std::future::pending::<()>().await;
         };
-        let begun = tokio::time::Instant::now();
+        let begun = Instant::now();
         tokio::select! {
             // The bytes come first if a pause of the machine lets both timers expire.
             biased;

@@ -3,12 +3,14 @@
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
+use super::connection_slots::Slot;
 use super::running::Running;
 
 /// The first bytes of an HTTP/2 client. Hyper has no timeout of its own until it can tell HTTP/2 from HTTP/1.1 by them.
@@ -24,12 +26,18 @@ pub(super) struct StallTimeout<S> {
     /// The timeout of a write that waits for the client.
     waiting: Option<Pin<Box<Sleep>>>,
     running: Running,
+    _slot: Option<Arc<Slot>>,
 }
 
 impl<S> StallTimeout<S> {
     pub fn new(stream: S, beginning: Duration, limit: Duration, running: Running) -> Self {
         let beginning = Some(Box::pin(tokio::time::sleep(beginning)));
-        StallTimeout { stream, limit, beginning, begun: 0, waiting: None, running }
+        StallTimeout { stream, limit, beginning, begun: 0, waiting: None, running, _slot: None }
+    }
+
+    /// Keeps the slot until the stream is dropped, which for a WebSocket is long after the upgrade.
+    pub fn holding(self, slot: Arc<Slot>) -> Self {
+        StallTimeout { _slot: Some(slot), ..self }
     }
 
     /// For reads and writes. A flush does not count, because it succeeds even without bytes.

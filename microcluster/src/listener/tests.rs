@@ -195,33 +195,51 @@ async fn stalled_handshakes_do_not_block_new_clients() {
 }
 
 #[tokio::test]
-async fn strangers_have_few_slots_on_the_addresses_of_members() {
+async fn idle_unauthenticated_clients_make_room_for_a_new_one() {
     let server = Server::new();
-    let limits = Limits { strangers: 2, ..Limits::default() };
+    let limits = Limits { strangers: 2, stranger_head: DEADLINE * 10, ..Limits::default() };
     for kind in [ListenerKind::Tls, ListenerKind::PreInit] {
         let (listener, address) = server.tls(kind, limits).await;
-        let (mut first, mut second) = (server.connect(address).await, server.connect(address).await);
-        for stream in [&mut first, &mut second] {
-            assert!(answered(stream).await.starts_with("HTTP/1.1 200"));
+        let mut streams = Vec::new();
+        for _ in 0..3 {
+            let mut stream = server.connect(address).await;
+            assert!(answered(&mut stream).await.starts_with("HTTP/1.1 200"));
+            streams.push(stream);
         }
-        let mut third = server.connect(address).await;
-        let _ = third.write_all(REQUEST).await;
-        assert_eq!(rest(&mut third).await, "", "there is no slot for a third client");
-        drop(first);
-        // The slot is free as soon as the server notices that the connection is closed.
+        let (first, second) = streams.split_at_mut(1);
         within(async {
-            loop {
-                let mut next = server.connect(address).await;
-                let _ = next.write_all(REQUEST).await;
-                let mut byte = [0];
-                if next.read(&mut byte).await.is_ok_and(|count| count == 1) {
-                    break;
-                }
-            }
+            tokio::select! { _ = rest(&mut first[0]) => {} _ = rest(&mut second[0]) => {} }
         })
         .await;
         listener.close(Duration::ZERO).await;
     }
+}
+
+#[tokio::test]
+async fn a_full_listener_serves_health_checks_and_rejects_other_requests() {
+    let server = Server::new();
+    let (listener, path) = server.unix(Limits { connections: 0, ..Limits::default() });
+    let send = async |request: &str| {
+        let mut stream = UnixStream::connect(&path).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
+        rest(&mut stream).await
+    };
+    let live = send("GET /livez HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
+    assert!(live.starts_with("HTTP/1.1 200"), "{live}");
+    let events = send("GET /core/1.0/events HTTP/1.1\r\nhost: x\r\n\r\n").await;
+    assert!(events.starts_with("HTTP/1.1 429") && events.contains("too many connections"), "{events}");
+    listener.close(DEADLINE).await;
+}
+
+#[tokio::test]
+async fn an_unauthenticated_client_is_disconnected_when_idle() {
+    let server = Server::new();
+    let limits = Limits { stranger_head: SHORT, stranger_age: DEADLINE * 10, ..Limits::default() };
+    let (listener, address) = server.tls(ListenerKind::Tls, limits).await;
+    let mut stream = server.connect(address).await;
+    stream.write_all(b"GET /core/1.0 HT").await.unwrap();
+    assert_eq!(rest(&mut stream).await, "");
+    listener.close(DEADLINE).await;
 }
 
 #[tokio::test]

@@ -13,6 +13,7 @@ mod jobs;
 mod layers;
 mod modules;
 mod observe;
+mod overload;
 mod plain_http;
 mod presence;
 mod refused;

@@ -35,7 +35,7 @@ pub(in crate::api) async fn transport_open(state: State, mut request: Request) -
     let certificate = certificate.ok_or_else(|| {
         Error::bad_request("the Raft transport must be opened on the cluster address, with a client certificate")
     })?;
-    node.transports().spawn("raft transport", {
+    node.transports().spawn_on(&state.runtimes().raft, "raft transport", {
         let node = node.clone();
         async move {
             let mut trust = node.trust.watch();

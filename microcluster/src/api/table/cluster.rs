@@ -34,6 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(410, "Events after that number are no longer retained."),
         // A joiner looks up the owners of unknown certificates here.
         get("/core/1.0/cluster", "List the members", cluster::members_list)
+            .reserved()
             .groups(&[VIEWERS, APPROVERS])
             .access(Access::Joiner)
             .details(
@@ -96,6 +97,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(400, "The number of voters is even.")
             .fails(503, "Some members have not been upgraded to this version yet."),
         get("/core/1.0/upgrade", "Show the status of a rolling upgrade", cluster::upgrade_show)
+            .reserved()
             .groups(&[VIEWERS])
             .details(
                 "Shows which members are upgraded, which one is next, what blocks the upgrade, and the downtime that \

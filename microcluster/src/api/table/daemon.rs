@@ -21,6 +21,7 @@ pub(super) fn routes() -> Vec<Route> {
             .phase(Phase::Always)
             .details("Returns the path prefix of each API."),
         get("/core/1.0", "Show the daemon's name, address and version", daemon::server_show)
+            .reserved()
             .on(EVERYWHERE)
             .access(Access::Open)
             .phase(Phase::Always)
@@ -32,6 +33,7 @@ pub(super) fn routes() -> Vec<Route> {
             .details("The same on every daemon.")
             .answers(Success::Json("This description as OpenAPI 3.1, without the envelope.")),
         get("/core/1.0/ready", "Show whether the daemon is ready", daemon::ready_show)
+            .reserved()
             .on(EVERYWHERE)
             .groups(&[VIEWERS])
             .phase(Phase::Always)
@@ -73,6 +75,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .fails_with(CONFIG_ERRORS),
         get("/core/1.0/daemon/status", "Show the member's status", daemon::status_show)
+            .reserved()
             .groups(&[VIEWERS])
             .target()
             .details(

@@ -41,6 +41,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::POST, "/core/internal/database", database::transport_open)
             .access(Access::Joiner)
             .phase(Phase::Joining)
+            .reserved()
             .attached(),
         Route::new(Method::PATCH, "/core/internal/database", database::upgrade_notice),
         Route::new(Method::POST, "/core/internal/certificates", certificates::certificates_nudge),

@@ -41,6 +41,7 @@ fn usual(method: Method, path: &'static str, handler: Handler) -> Route {
         leader: false,
         target: false,
         bounded: false,
+        reserved: false,
         body_max: BODY_MAX,
         timeout: None,
         traced: true,
@@ -117,6 +118,11 @@ impl Route {
 
     pub(super) fn bounded(mut self) -> Route {
         self.bounded = true;
+        self
+    }
+
+    pub(super) fn reserved(mut self) -> Route {
+        self.reserved = true;
         self
     }
 

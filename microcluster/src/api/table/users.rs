@@ -19,6 +19,7 @@ pub(super) fn routes() -> Vec<Route> {
             .all_users()
             .details("Returns the name and groups with which this member authenticated the caller."),
         get("/core/1.0/users", "List the users", users::users_list)
+            .reserved()
             .since(schema::users_version())
             .details("Sorted by name, each with its currently valid credentials."),
         post("/core/1.0/users", "Create a user, or add a credential to a user", users::user_add)

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use microcluster_client::{Name, Role};
+use tokio::runtime::Handle;
 
 use crate::cluster::ask;
 use crate::cluster::hook_calls::{HookError, RoleChanges, RoleStatus};
@@ -27,8 +28,8 @@ pub(crate) enum HeartbeatError {
     Hook(#[from] HookError),
 }
 
-/// Runs a round once per interval while this member leads, until the tasks are stopped.
-pub(crate) async fn keep_heartbeat(node: Arc<Node>, interval: Duration, tasks: Tasks) {
+/// Runs a round once per interval while this member leads, until the tasks are stopped. The hook runs on `app`.
+pub(crate) async fn keep_heartbeat(node: Arc<Node>, interval: Duration, tasks: Tasks, app: Handle) {
     let is_hook_running = Arc::new(AtomicBool::new(false));
     loop {
         tokio::select! {
@@ -51,7 +52,7 @@ pub(crate) async fn keep_heartbeat(node: Arc<Node>, interval: Duration, tasks: T
         // Rounds do not wait for a slow hook. While the hook runs, further rounds skip it.
         if !is_hook_running.swap(true, Ordering::AcqRel) {
             let (node, is_hook_running) = (node.clone(), is_hook_running.clone());
-            tasks.spawn("on_heartbeat", async move {
+            tasks.spawn_on(&app, "on_heartbeat", async move {
                 if let Err(e) = node.hooks.heartbeat(node.clone(), roles).await {
                     tracing::warn!(error = %e, "a hook failed");
                 }

@@ -15,9 +15,10 @@ use crate::db::log::{LogError, LogOptions, LogStore};
 use crate::db::peer_calls::Service;
 use crate::db::raft::{Consensus, Options, Start};
 use crate::db::state::activity::SHUTDOWN_GRACE;
-use crate::db::state::{Level, Standing, StateMachine, damage, is_damage, state_file, watch_room};
+use crate::db::state::{Level, ReadScheduler, Standing, StateMachine, damage, is_damage, state_file, watch_room};
 use crate::db::write::{Caller, Forwarder, Sequencer, Transactions};
 use crate::error::chain;
+use crate::runtimes::run_on;
 
 /// Why a database could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +68,7 @@ impl Database {
     /// # Errors
     /// [`OpenError`] names the file and the cause. Then nothing is changed.
     pub(crate) async fn open(options: Options) -> Result<Database, OpenError> {
-        let Options { dir, node_id, is_member, connector, internal_schema, timings } = options;
+        let Options { dir, node_id, is_member, connector, internal_schema, timings, runtime } = options;
         let folder = dir.clone();
         let (log, state_machine) = tokio::task::spawn_blocking(move || open_files(dir, node_id, is_member))
             .await
@@ -75,11 +76,16 @@ impl Database {
         let (shared, writer) = (Arc::clone(state_machine.shared()), Arc::clone(state_machine.writer()));
         let (tasks, cancelled) = (TaskTracker::new(), CancellationToken::new());
         let start = Start { node_id, log: log.clone(), state_machine, connector, timings: timings.clone() };
-        let consensus = Arc::new(Consensus::start(start, &tasks, &cancelled).await.map_err(OpenError::Raft)?);
+        let started = run_on(&runtime, {
+            let (tasks, cancelled) = (tasks.clone(), cancelled.clone());
+            async move { Consensus::start(start, &tasks, &cancelled).await }
+        });
+        let started = started.await.unwrap_or_else(|| Err("the daemon is shutting down".to_owned()));
+        let consensus = Arc::new(started.map_err(OpenError::Raft)?);
 
         let (sequencer, task) =
             Sequencer::new(Arc::clone(&consensus), Arc::clone(&shared), Arc::clone(&writer), cancelled.clone());
-        tasks.spawn(task);
+        tasks.spawn_on(task, &runtime);
         let (forwarder, task) = Forwarder::new(
             sequencer.clone(),
             consensus.read_index.clone(),
@@ -118,6 +124,7 @@ impl Database {
             transactions,
             service,
             internal_schema,
+            reads: ReadScheduler::default(),
             tasks,
             cancelled,
         };

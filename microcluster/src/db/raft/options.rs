@@ -22,6 +22,8 @@ pub struct Options {
     /// The migrations of the cluster's internal tables: an append-only list of SQL scripts, applied at bootstrap.
     pub internal_schema: Vec<&'static str>,
     pub timings: Timings,
+    /// The runtime for Raft and its connections.
+    pub runtime: tokio::runtime::Handle,
 }
 
 /// Raft timings. The defaults assume a network latency of a few milliseconds.

@@ -1,22 +1,13 @@
 //! Serves read-only SQL scripts from the local replica. All other scripts must go to the leader.
 
-use std::panic::resume_unwind;
-use std::sync::Arc;
-use std::time::Duration;
-
 use rusqlite::Connection;
 
-use super::activity::{Activity, Kind};
 use super::authorizer::{NO_LAST_WRITE, TRANSACTIONS};
 use super::executor::{Queried, RESULT_BYTES_MAX, query};
 use super::operation::Operation;
 use super::readers::{Reader, Readers};
 use crate::db::entry::{Error, QueryResult, Scope, Value};
 use crate::db::sql::{Directive, Script, names_last_write, prepare_one, tokens};
-use crate::tasks;
-
-/// How long a read may block a thread of the runtime. After that it starts again on a thread that may block.
-const INLINE_LIMIT: Duration = Duration::from_millis(2);
 
 /// The result of [`read`].
 pub(crate) enum Read {
@@ -47,29 +38,6 @@ pub(crate) fn read(readers: &Readers, sql: &str, parameters: &[Value], operation
 fn checks_integrity(sql: &str) -> bool {
     const CHECK: &[u8] = b"_check";
     sql.as_bytes().windows(CHECK.len()).any(|window| window.eq_ignore_ascii_case(CHECK))
-}
-
-/// Runs `work` on this thread if it is quick. Otherwise runs it again on a thread that may block, for at most `limit`,
-/// and lists it in `activity` with the client and the SQL that `describe` returns.
-pub(crate) async fn quick_or_blocking<'a, T, W>(
-    activity: &Arc<Activity>,
-    limit: Duration,
-    describe: impl FnOnce() -> (String, &'a str),
-    work: W,
-) -> Result<T, Error>
-where
-    T: Send + 'static,
-    W: Fn(&Operation) -> Result<T, Error> + Send + Sync + 'static,
-{
-    let quick = work(&Operation::new(INLINE_LIMIT));
-    if !matches!(quick, Err(Error::TooLong { .. })) {
-        return quick;
-    }
-    let (client, sql) = describe();
-    let listing = activity.start(Kind::Read, client, Operation::new(limit));
-    listing.operation.note_statement(sql);
-    // Boxed, so that the future of a quick read stays small.
-    Box::pin(tasks::caught(move || work(&listing.operation))).await.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
 /// Whether the statement must go through the log. For `EXPLAIN`, SQLite reports whether the explained statement writes.
@@ -185,6 +153,8 @@ fn rows(queried: Queried) -> Result<QueryResult, Error> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
+    use std::time::Duration;
+
     use proptest::prelude::*;
 
     use super::*;

@@ -174,6 +174,7 @@ impl Cluster {
         let mut internal_schema = vec![""; self.level as usize];
         internal_schema[0] = "CREATE TABLE core_cluster_example(a)";
         let options = Options {
+            runtime: tokio::runtime::Handle::current(),
             is_member: self.dirs[&id].path().join("log").exists(),
             dir: self.dirs[&id].path().to_owned(),
             node_id: id,

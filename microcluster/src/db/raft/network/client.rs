@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::io::WriteHalf;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -87,6 +88,8 @@ pub(crate) struct Peers {
     connector: Arc<dyn PeerConnector>,
     generation: Arc<RecoveryGeneration>,
     peers: Mutex<HashMap<NodeId, Peer>>,
+    /// Runs the connections, whichever task makes the first call.
+    runtime: Handle,
 }
 
 struct Peer {
@@ -131,7 +134,7 @@ pub(crate) struct CallSlot {
 
 impl Peers {
     pub fn new(connector: Arc<dyn PeerConnector>, generation: Arc<RecoveryGeneration>) -> Peers {
-        Peers { connector, generation, peers: Mutex::new(HashMap::new()) }
+        Peers { connector, generation, peers: Mutex::new(HashMap::new()), runtime: Handle::current() }
     }
 
     /// Sends `call` to node `id` at `address` and waits for its reply. Bound it with a timeout.
@@ -239,7 +242,7 @@ impl Peers {
             let (is_bulk, prompt) = (prompt.is_some(), prompt.map_or(&queue, |prompt| &prompt.queue).downgrade());
             let connection =
                 Connection { connector, generation, id, address: address.to_owned(), silence, prompt, is_bulk };
-            Calls { queue, _task: AbortOnDropHandle::new(tokio::spawn(connection.run(receiver))) }
+            Calls { queue, _task: AbortOnDropHandle::new(self.runtime.spawn(connection.run(receiver))) }
         };
         let prompt = calls(None);
         let bulk = calls(Some(&prompt));

@@ -1,0 +1,130 @@
+//! Divides a limited resource among clients, so that a busy client reaches its limit before a quiet one is affected.
+
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+/// A client may hold this many times the free slots. A single client therefore gets 8/9 of a pool, and some slots stay
+/// free however many clients are busy.
+const HELD_PER_FREE: usize = 8;
+
+tokio::task_local! {
+    static CLIENT: Option<ClientKey>;
+}
+
+/// Identifies the client that a limit applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct ClientKey(u64);
+
+impl ClientKey {
+    pub fn of(identity: impl Hash) -> ClientKey {
+        let mut hasher = DefaultHasher::new();
+        identity.hash(&mut hasher);
+        ClientKey(hasher.finish())
+    }
+
+    /// One IPv6 client usually has a whole /64 network.
+    pub fn of_address(address: IpAddr) -> ClientKey {
+        match address.to_canonical() {
+            IpAddr::V4(address) => ClientKey::of(("IPv4", address)),
+            IpAddr::V6(address) => ClientKey::of(("IPv6", address.to_bits() >> 64)),
+        }
+    }
+
+    /// Runs `work` on behalf of a client.
+    pub fn scope<F: Future>(client: Option<ClientKey>, work: F) -> impl Future<Output = F::Output> {
+        CLIENT.scope(client, work)
+    }
+
+    /// The client from [`ClientKey::scope`].
+    pub fn current() -> Option<ClientKey> {
+        CLIENT.try_with(|client| *client).ok().flatten()
+    }
+}
+
+/// A pool of slots, of which each client may hold only a part. Clones share the pool.
+#[derive(Clone, Debug)]
+pub(crate) struct FairShare(Arc<Mutex<Usage>>);
+
+#[derive(Debug)]
+struct Usage {
+    free: usize,
+    held: HashMap<ClientKey, usize>,
+}
+
+/// A slot of a [`FairShare`]. Dropping it frees the slot.
+#[derive(Debug)]
+pub(crate) struct Share {
+    pool: FairShare,
+    pub(crate) client: ClientKey,
+}
+
+impl FairShare {
+    /// Creates a pool with this many slots.
+    #[must_use]
+    pub fn new(slots: usize) -> FairShare {
+        FairShare(Arc::new(Mutex::new(Usage { free: slots, held: HashMap::new() })))
+    }
+
+    /// Takes a slot, unless the pool is empty or `client` has its share.
+    pub(crate) fn take(&self, client: ClientKey) -> Option<Share> {
+        let mut usage = self.0.lock();
+        if usage.held.get(&client).copied().unwrap_or(0) >= usage.free.saturating_mul(HELD_PER_FREE) {
+            return None;
+        }
+        usage.free -= 1;
+        *usage.held.entry(client).or_default() += 1;
+        Some(Share { pool: self.clone(), client })
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        let mut usage = self.pool.0.lock();
+        usage.free += 1;
+        match usage.held.get_mut(&self.client) {
+            Some(held) if *held > 1 => *held -= 1,
+            _ => drop(usage.held.remove(&self.client)),
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn take_all(pool: &FairShare, name: &str) -> Vec<Share> {
+        std::iter::from_fn(|| pool.take(ClientKey::of(name))).collect()
+    }
+
+    #[test]
+    fn busy_clients_leave_slots_for_a_quiet_one() {
+        let pool = FairShare::new(900);
+        let busy = [take_all(&pool, "a"), take_all(&pool, "b")];
+        assert_eq!((busy[0].len(), busy[1].len()), (800, 89));
+        assert!(pool.take(ClientKey::of("quiet")).is_some());
+        drop(busy);
+        assert!(pool.0.lock().held.is_empty());
+        assert_eq!(take_all(&pool, "b").len(), 800);
+    }
+
+    #[test]
+    fn one_client_can_use_all_of_a_small_pool() {
+        for slots in 0..=8 {
+            assert_eq!(take_all(&FairShare::new(slots), "a").len(), slots);
+        }
+    }
+
+    #[test]
+    fn an_ipv6_network_is_one_client() {
+        let key = |address: &str| ClientKey::of_address(address.parse().unwrap());
+        assert_eq!(key("2001:db8::1"), key("2001:db8::2"));
+        assert_ne!(key("2001:db8::1"), key("2001:db8:0:1::1"));
+        assert_eq!(key("::ffff:192.0.2.1"), key("192.0.2.1"));
+        assert_ne!(key("::ffff:192.0.2.1"), key("::ffff:192.0.2.2"));
+    }
+}

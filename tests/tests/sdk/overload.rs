@@ -1,0 +1,118 @@
+//! Busy clients and blocking handlers must not affect Raft, health checks, status or other clients.
+
+use std::sync::{Arc, RwLock};
+
+use http::Method;
+use microcluster::db::Consistency;
+use microcluster::testing::{Cluster, Member, eventually};
+use microcluster::{Access, Endpoint, Resources, Response, Result, Server, State, action};
+use microcluster_client::{Client, Empty, Error, Name, ServerTrust, UserRequest};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+/// Blocks threads while it is locked for writing, and reports each thread that arrives.
+#[derive(Clone)]
+struct Gate {
+    lock: Arc<RwLock<()>>,
+    arrived: mpsc::UnboundedSender<()>,
+}
+
+impl Gate {
+    fn wait(&self) {
+        self.arrived.send(()).ok();
+        drop(self.lock.read());
+    }
+}
+
+/// Opens the gate when it is dropped.
+type Closed = std::sync::mpsc::Sender<()>;
+
+async fn start(size: usize) -> (Cluster, Closed, mpsc::UnboundedReceiver<()>) {
+    let ((arrived, mut arrivals), (closed, opened)) = (mpsc::unbounded_channel(), std::sync::mpsc::channel());
+    let gate = Gate { lock: Arc::default(), arrived };
+    let keeper = gate.clone();
+    std::thread::spawn(move || {
+        let _locked = keeper.lock.write();
+        keeper.arrived.send(()).ok();
+        opened.recv().ok();
+    });
+    arrivals.recv().await;
+    let cluster = Cluster::start(size, move |builder| {
+        let (blocking, reading) = (gate.clone(), gate.clone());
+        let block = async move || {
+            blocking.wait();
+            Response::empty()
+        };
+        let read = async move |state: State| -> Result<Response> {
+            let read = move |_: &_| {
+                reading.wait();
+                Ok(())
+            };
+            state.database()?.read(Consistency::Local, read).await?;
+            Ok(Response::empty())
+        };
+        let resources = Resources::at("1.0")
+            .endpoint(Endpoint::new("block").get(block))
+            .endpoint(Endpoint::new("read").get(action(read).access(Access::User)));
+        let server = Server::core_api().serve_unix().resources(resources);
+        builder.schema(["CREATE TABLE t (a)"]).requests_max(18).server("app", server)
+    });
+    (cluster.await, closed, arrivals)
+}
+
+async fn get(client: Client, path: &'static str) -> Result<Empty, Error> {
+    client.query(Method::GET, path, ()).await
+}
+
+async fn user(member: &Member, name: &str) -> Client {
+    let token = member.client().add_user(&UserRequest::token(name.parse::<Name>().unwrap())).await.unwrap();
+    let certificate = std::fs::read_to_string(member.dir().join("cluster.crt")).unwrap();
+    Client::tls(member.address(), None, &ServerTrust::pinned_pem(&certificate).unwrap()).unwrap().bearer(token)
+}
+
+#[tokio::test]
+async fn a_handler_that_blocks_the_runtime_stops_neither_raft_nor_status() {
+    let (mut cluster, closed, mut arrivals) = start(3).await;
+    let leader = cluster.leader().await;
+    let blocked = tokio::spawn(get(cluster.member(leader).client(), "/1.0/block"));
+    arrivals.recv().await;
+
+    // With one follower stopped, a write needs the blocked member. The other one has to reconnect to it.
+    let (stopped, restarted) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.member_mut(stopped).kill();
+    cluster.member_mut(restarted).kill();
+    cluster.member_mut(restarted).start().await;
+    let state = cluster.member(restarted).state();
+    eventually("a write commits", async || -> Result<u64> {
+        Ok(state.database()?.execute("INSERT INTO t VALUES (1)", ()).await?)
+    })
+    .await;
+    let client = cluster.member(leader).client();
+    client.daemon_report().await.unwrap();
+    assert_eq!(client.cluster_report().await.unwrap().len(), 3);
+
+    assert!(!blocked.is_finished());
+    drop(closed);
+    blocked.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_busy_user_waits_or_gets_429_while_a_quiet_one_is_served() {
+    let (cluster, closed, mut arrivals) = start(1).await;
+    let (busy, quiet) = (user(cluster.member(0), "busy").await, user(cluster.member(0), "quiet").await);
+    busy.who_am_i().await.unwrap();
+    // A user gets 16 of the 18 request slots. More than 8 requests also show that the connection counts as a user's.
+    let mut reads: JoinSet<_> = (0..17).map(|_| get(busy.clone(), "/1.0/read")).collect();
+    let rejected = reads.join_next().await.unwrap().unwrap().unwrap_err();
+    assert!(rejected.to_string().contains("too many concurrent requests"), "{rejected}");
+    let threads = std::thread::available_parallelism().unwrap().get().clamp(4, 16);
+    for _ in 0..threads {
+        arrivals.recv().await;
+    }
+
+    reads.spawn(get(quiet, "/1.0/read"));
+    arrivals.recv().await;
+    assert!(arrivals.is_empty(), "the other reads of the busy user are queued");
+    drop(closed);
+    assert!(reads.join_all().await.iter().all(Result::is_ok));
+}
