@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Parser;
 use microcluster::db::{Transaction, rusqlite::TransactionBehavior};
 use microcluster::{Endpoint, Error, Json, Path, Resources, Response, Result, Server, State};
 use microclusterd::daemon::Options;
 use serde::Deserialize;
+use tokio::task::JoinSet;
 
 /// A daemon for tests of transactions
 #[derive(Debug, Parser)]
@@ -24,6 +25,7 @@ fn main() -> ExitCode {
     let TransactionDaemon { state_dir, options } = TransactionDaemon::parse();
     let routes = Resources::at("1.0")
         .endpoint(Endpoint::new("lists").post(lists))
+        .endpoint(Endpoint::new("tasks").post(tasks))
         .endpoint(Endpoint::new("hold/{ms}").post(hold))
         .endpoint(Endpoint::new("import/{rows}").post(import));
     options.run(state_dir, |builder| builder.server("transactions", Server::core_api().serve_unix().resources(routes)))
@@ -106,6 +108,52 @@ async fn lists(state: State, Json(request): Json<ListTransaction>) -> Result<Jso
         if request.aborts { Err(aborted()) } else { Ok(Json(found)) }
     };
     database.transaction_with_behavior(behavior, body).await
+}
+
+#[derive(Deserialize)]
+struct Tasks {
+    workload: Workload,
+    /// The numbers of the tasks that run on this member.
+    tasks: Vec<i64>,
+    seconds: u64,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+enum Workload {
+    Insert,
+    OwnRow,
+    SameRow,
+}
+
+/// Runs a workload in concurrent tasks. Returns each task's number, its latencies, and its number of failures.
+async fn tasks(state: State, Json(request): Json<Tasks>) -> Result<Json<Vec<(i64, Vec<Duration>, u64)>>> {
+    let (database, end) = (state.database()?, Instant::now() + Duration::from_secs(request.seconds));
+    let task = |&number: &i64| {
+        let (database, workload) = (database.clone(), request.workload);
+        async move {
+            let (mut latencies, mut failed) = (Vec::new(), 0);
+            let increment = async |row: i64| {
+                let increment = database.transaction(move |tx| {
+                    let n: i64 = tx.query_row("SELECT n FROM microctl_bench WHERE id = ?1", [row], |row| row.get(0))?;
+                    tx.execute("UPDATE microctl_bench SET n = ?1 WHERE id = ?2", [n + 1, row])
+                });
+                increment.await.is_ok()
+            };
+            while Instant::now() < end {
+                let started = Instant::now();
+                let is_ok = match workload {
+                    Workload::Insert => {
+                        database.execute("INSERT INTO items (value) VALUES ('a row')", ()).await.is_ok()
+                    }
+                    Workload::OwnRow => increment(number).await,
+                    Workload::SameRow => increment(0).await,
+                };
+                if is_ok { latencies.push(started.elapsed()) } else { failed += 1 }
+            }
+            (number, latencies, failed)
+        }
+    };
+    Ok(Json(request.tasks.iter().map(task).collect::<JoinSet<_>>().join_all().await))
 }
 
 /// Counts the rows of `items`, holds the write lock for some time, and inserts the count.

@@ -4,12 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use cluster_tests::TestCluster;
+use cluster_tests::{Daemon, TestCluster};
+use futures_util::future::join_all;
 use http::Method;
 use microcluster_client::{Client, Consistency, Error, SqlRequest};
 use serde::de::IgnoredAny;
 use serde_json::json;
+
 use tokio::task::JoinSet;
+
+use crate::etcd::{Etcd, EtcdClient};
 
 pub const SCHEMA: &str = "CREATE TABLE items (id INTEGER PRIMARY KEY, value TEXT NOT NULL);
     CREATE TABLE microctl_bench (id INTEGER PRIMARY KEY, n INTEGER NOT NULL);
@@ -49,12 +53,30 @@ impl Workload {
     }
 }
 
+enum Sender {
+    Member(Client),
+    Etcd(EtcdClient),
+}
+
+impl Sender {
+    /// Returns whether the request succeeded.
+    async fn send(&mut self, workload: Workload, client: usize) -> bool {
+        match (self, workload) {
+            (Sender::Member(member), _) => workload.send(member, client).await.is_ok(),
+            (Sender::Etcd(etcd), Workload::Insert) => etcd.put(&rand::random::<u64>().to_string()).await.is_ok(),
+            (Sender::Etcd(etcd), _) => etcd.read_and_swap(&format!("key{client}")).await.is_ok(),
+        }
+    }
+}
+
+/// A client's number, the latencies of its successful requests, and the number of failed ones.
+type ClientResult = (usize, Vec<Duration>, u64);
+
 pub struct Load {
     started: Instant,
     members: usize,
     is_stopped: Arc<AtomicBool>,
-    /// Each client returns the latencies of its successful requests, and the number of failed ones.
-    clients: JoinSet<(usize, Vec<Duration>, u64)>,
+    clients: JoinSet<ClientResult>,
 }
 
 pub struct Measured {
@@ -68,33 +90,64 @@ pub struct Measured {
 
 impl Load {
     pub fn start(cluster: &TestCluster, workload: Workload, clients: usize) -> Load {
-        let (is_stopped, members) = (Arc::new(AtomicBool::new(false)), cluster.members.len());
-        let client = |number: usize| {
-            let (member, is_stopped) = (cluster.members[number % members].client(), Arc::clone(&is_stopped));
+        let members = cluster.members.len();
+        let client = |number: usize| Sender::Member(cluster.members[number % members].client());
+        Load::of((0..clients).map(client).collect(), members, workload)
+    }
+
+    pub async fn on_etcd(etcd: &Etcd, workload: Workload, clients: usize) -> Load {
+        let mut senders = Vec::new();
+        for number in 0..clients {
+            senders.push(Sender::Etcd(etcd.connect(number % 3).await.unwrap()));
+        }
+        Load::of(senders, 3, workload)
+    }
+
+    fn of(senders: Vec<Sender>, members: usize, workload: Workload) -> Load {
+        let is_stopped = Arc::new(AtomicBool::new(false));
+        let client = |(number, mut sender): (usize, Sender)| {
+            let is_stopped = Arc::clone(&is_stopped);
             async move {
                 let (mut latencies, mut failed) = (Vec::new(), 0);
                 while !is_stopped.load(Ordering::Relaxed) {
                     let sent = Instant::now();
-                    match workload.send(&member, number).await {
-                        Ok(()) => latencies.push(sent.elapsed()),
-                        Err(_) => failed += 1,
+                    match sender.send(workload, number).await {
+                        true => latencies.push(sent.elapsed()),
+                        false => failed += 1,
                     }
                 }
                 (number, latencies, failed)
             }
         };
-        let clients = (0..clients).map(client).collect();
+        let clients = senders.into_iter().enumerate().map(client).collect();
         Load { started: Instant::now(), members, is_stopped, clients }
     }
 
     pub async fn stop(self) -> Measured {
         self.is_stopped.store(true, Ordering::Relaxed);
         let clients = self.clients.join_all().await;
-        let elapsed = self.started.elapsed();
+        Measured::of(&clients, self.members, self.started.elapsed())
+    }
+}
+
+/// Runs the workload in tasks inside the members, as an application does. Needs `transaction-daemon`.
+pub async fn in_process(cluster: &TestCluster, workload: Workload, tasks: usize, seconds: u64) -> Measured {
+    let (started, members) = (Instant::now(), cluster.members.len());
+    let on_member = async |(index, member): (usize, &Daemon)| {
+        let numbers: Vec<usize> = (index..tasks).step_by(members).collect();
+        let request = json!({"workload": format!("{workload:?}"), "tasks": numbers, "seconds": seconds});
+        member.client().query::<Vec<ClientResult>>(Method::POST, "/1.0/tasks", request).await.unwrap()
+    };
+    let results = join_all(cluster.members.iter().enumerate().map(on_member)).await;
+    Measured::of(&results.concat(), members, started.elapsed())
+}
+
+impl Measured {
+    fn of(clients: &[ClientResult], members: usize, elapsed: Duration) -> Measured {
         let mut latencies: Vec<_> = clients.iter().flat_map(|(_, latencies, _)| latencies).collect();
         latencies.sort_unstable();
         let share = |member: usize| {
-            let own = || clients.iter().filter(|(number, ..)| number % self.members == member);
+            let own = || clients.iter().filter(|(number, ..)| number % members == member);
             let requests: usize = own().map(|(_, latencies, _)| latencies.len()).sum();
             (requests * clients.len()) as f64 / (own().count() * latencies.len()) as f64
         };
@@ -102,7 +155,7 @@ impl Load {
             rate: latencies.len() as f64 / elapsed.as_secs_f64(),
             p99_ms: latencies.get(latencies.len() * 99 / 100).map_or(f64::NAN, |p99| p99.as_secs_f64() * 1e3),
             failed: clients.iter().map(|(.., failed)| failed).sum(),
-            smallest_share: (0..self.members.min(clients.len())).map(share).fold(f64::INFINITY, f64::min),
+            smallest_share: (0..members.min(clients.len())).map(share).fold(f64::INFINITY, f64::min),
         }
     }
 }

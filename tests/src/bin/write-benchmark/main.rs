@@ -3,8 +3,10 @@
 //! Each figure is the median of alternating rounds, so that changes in the machine's speed affect all alike.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod etcd;
 mod faults;
 mod load;
+mod overload;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,20 +14,28 @@ use std::time::Duration;
 
 use clap::Parser;
 use cluster_tests::{Daemon, TestCluster, binary};
+use futures_util::future::OptionFuture;
 use http::Method;
 use microcluster_client::Empty;
 
+use etcd::Etcd;
 use load::{Load, Measured, Workload};
 
 /// How many long transactions of each kind run next to the inserts.
 const LONG_TRANSACTIONS: usize = 20;
 
-/// Benchmark of inserts, reads, contended transactions and failover
+/// The rounds of each workload, number of clients and version.
+type Results = BTreeMap<(Workload, usize, &'static str), Vec<Measured>>;
+
+/// Benchmark of inserts, reads, contended transactions, failover and overload
 #[derive(Parser)]
 struct Arguments {
     /// Directory with `microclusterd` and `kvd` of another version, to compare with
     #[arg(long)]
     baseline: Option<PathBuf>,
+    /// The program `etcd`, to compare inserts with its puts, and `kvd` with its read and compare-and-swap
+    #[arg(long)]
+    etcd: Option<PathBuf>,
     /// Number of rounds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
@@ -40,10 +50,12 @@ struct Arguments {
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Part {
     Sql,
+    Tasks,
     Kv,
     Long,
     Failover,
     Holder,
+    Overload,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -62,6 +74,9 @@ async fn main() {
         ];
         throughput(&arguments, "microclusterd", &workloads).await;
     }
+    if runs(Part::Tasks) {
+        tasks(&arguments).await;
+    }
     if runs(Part::Kv) {
         throughput(&arguments, "kvd", &[(Workload::KvPut, 1), (Workload::KvPut, 64)]).await;
     }
@@ -73,6 +88,9 @@ async fn main() {
     }
     if runs(Part::Holder) {
         faults::failing_holder(arguments.rounds).await;
+    }
+    if runs(Part::Overload) {
+        overload::overload(&versions(&arguments, "kvd")).await;
     }
 }
 
@@ -102,19 +120,41 @@ async fn throughput(arguments: &Arguments, program: &str, workloads: &[(Workload
     for (version, program) in versions(arguments, program) {
         clusters.push((version, start(&program, three_daemons()).await));
     }
-    let mut results = BTreeMap::<_, Vec<Measured>>::new();
+    let etcd = OptionFuture::from(arguments.etcd.as_deref().map(Etcd::start)).await;
+    let (mut results, duration) = (Results::new(), Duration::from_secs(arguments.seconds));
     for _ in 0..arguments.rounds {
         for &(workload, clients) in workloads {
             // Earlier versions lack the route of the read-modify-write transactions.
             let count = if matches!(workload, Workload::OwnRow | Workload::SameRow) { 1 } else { clusters.len() };
             for (version, cluster) in &clusters[..count] {
                 let load = Load::start(cluster, workload, clients);
-                tokio::time::sleep(Duration::from_secs(arguments.seconds)).await;
+                tokio::time::sleep(duration).await;
                 results.entry((workload, clients, *version)).or_default().push(load.stop().await);
+            }
+            if let (Some(etcd), Workload::Insert | Workload::KvPut) = (&etcd, workload) {
+                let load = Load::on_etcd(etcd, workload, clients).await;
+                tokio::time::sleep(duration).await;
+                results.entry((workload, clients, "etcd")).or_default().push(load.stop().await);
             }
         }
         clusters[0].1.leader().await;
     }
+    print(results);
+}
+
+async fn tasks(arguments: &Arguments) {
+    let (cluster, mut results) = (start(&binary("transaction-daemon"), three_daemons()).await, Results::new());
+    let workloads = [(Workload::Insert, 64), (Workload::OwnRow, 1), (Workload::OwnRow, 64), (Workload::SameRow, 64)];
+    for _ in 0..arguments.rounds {
+        for (workload, tasks) in workloads {
+            let measured = load::in_process(&cluster, workload, tasks, arguments.seconds).await;
+            results.entry((workload, tasks, "in-process")).or_default().push(measured);
+        }
+    }
+    print(results);
+}
+
+fn print(results: Results) {
     println!("workload         clients version     per second   p99 ms  failed  smallest share of a member");
     for ((workload, clients, version), rounds) in results {
         let (rate, p99) =
