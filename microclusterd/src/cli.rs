@@ -27,6 +27,7 @@ mod progress;
 mod remote;
 mod restore;
 mod sample;
+mod secret_file;
 mod servers;
 mod shell;
 mod silence;

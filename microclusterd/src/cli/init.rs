@@ -17,11 +17,14 @@ use super::certificates::read;
 use super::failure::{AlreadyMember, Usage};
 use super::output::{advise, note, tell, whole_seconds};
 use super::restore::{described, send, tell_rest};
+use super::secret_file;
 
 /// How long a member of the old cluster may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval of progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// The lifetime of the join tokens that `--keep members` prints, as for `tokens add`.
+const TOKEN_LIFETIME: Duration = Duration::from_secs(3 * 3600);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -31,6 +34,7 @@ Examples:
   microctl init c1 10.0.0.1:9000 --bootstrap --restore backup.tar.gz --keep users,members
   microctl init c1 10.0.0.1:9000 --bootstrap --restore s3://backups/production --at \"2026-12-24 10:05\"
   microctl init c2 10.0.0.2:9000 --token \"$(microctl --state-dir /var/lib/c1 tokens add c2)\"
+  microctl init c3 10.0.0.3:9000 --token-file c3.token
 
 The exit code is 3 if the daemon is already this member, so that scripts can treat that case as success.")]
 pub struct Arguments {
@@ -40,7 +44,7 @@ pub struct Arguments {
     #[arg(value_parser = cluster_address)]
     address: Address,
     #[command(flatten)]
-    how: How,
+    how: Box<How>,
     /// Name of the new cluster, such as production; shown by `status`, the console and the `sql` prompt
     #[arg(long, value_name = "NAME", conflicts_with = "token")]
     // Boxed, because applications have these arguments in an enum with much smaller variants.
@@ -97,6 +101,10 @@ struct How {
     /// Join the cluster that issued this join token
     #[arg(long, value_parser = |t: &str| secret(t))]
     token: Option<Secret>,
+    /// Like --token, but reads the token from this file, or from standard input for `-`, which keeps it out of the
+    /// process list
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["cluster_name", "cert_names", "owner", "restore"])]
+    token_file: Option<PathBuf>,
 }
 
 impl Arguments {
@@ -115,6 +123,7 @@ impl Arguments {
             failure_domain,
             config,
         } = self;
+        let from_file = how.token_file.map(|path| secret_file::read(&path, "join token")).transpose()?;
         let restored = match restore {
             Some(source) => {
                 let (file, arguments) =
@@ -130,7 +139,7 @@ impl Arguments {
         let owner = owner.as_deref().map(read).transpose()?.unwrap_or_default();
         let config = config.into_iter().flat_map(|settings| settings.0).collect::<InitConfig>();
         let member = (name.clone(), address);
-        let (doing, done, request) = match how.token {
+        let (doing, done, request) = match how.token.or(from_file) {
             None => (
                 format!("{name} is bootstrapping a new cluster at {address}"),
                 format!("{name} has bootstrapped a new cluster at {address}"),
@@ -249,7 +258,8 @@ impl Restored {
         let members = report.backup.map(|backup| backup.members).unwrap_or_default();
         let others = members.into_iter().filter(|(name, _)| *name != self.first);
         for (name, address) in others.filter(|_| self.keep.contains(&Kept::Members)) {
-            let token = client.add_token(&TokenRequest { name: name.clone(), expire_after: None }).await?;
+            let request = TokenRequest { name: name.clone(), expire_after: Some(TOKEN_LIFETIME) };
+            let token = client.add_token(&request).await?;
             advise(&format!("microctl init {name} {address} --token {}\n", token.expose()))?;
         }
         Ok(())

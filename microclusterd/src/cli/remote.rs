@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use super::certificates::read;
 use super::failure::Usage;
 use super::output::{Field, Listing, Look, Output, print, tell};
+use super::secret_file;
 use sign_in::Way;
 use tokens::{Account, Tokens};
 
@@ -48,6 +49,7 @@ pub enum Command {
     #[command(after_help = "\
 Examples:
   microctl remote add prod INVITATION
+  microctl remote add prod --invitation-file invitation.txt
   microctl remote add prod 10.0.0.1:9000 --issuer
   microctl remote add prod 10.0.0.1:9000 --owner owner.pem --key owner.key
   microctl --remote prod cluster list")]
@@ -68,8 +70,11 @@ pub struct Add {
     /// Local name for the cluster
     name: Name,
     /// Invitation from `microctl users add`; with --issuer or --owner, the address of a member instead
-    #[arg(value_name = "INVITATION")]
-    target: String,
+    #[arg(value_name = "INVITATION", required_unless_present = "invitation_file")]
+    target: Option<String>,
+    /// Read the invitation from this file, or from standard input for `-`, which keeps it out of the process list
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["target", "by_address"])]
+    invitation_file: Option<PathBuf>,
     /// PEM file with the certificate that was passed to `microctl init --owner`
     #[arg(long, value_name = "FILE", requires = "key")]
     owner: Option<PathBuf>,
@@ -163,10 +168,13 @@ impl Command {
 }
 
 impl Add {
-    async fn run(self) -> anyhow::Result<()> {
+    async fn run(mut self) -> anyhow::Result<()> {
         let dir = Remote::dir(&self.name)?;
         if dir.exists() {
             bail!("the remote cluster {} already exists; remove it first with `microctl remote remove`", self.name);
+        }
+        if let Some(path) = &self.invitation_file {
+            self.target = Some(secret_file::read(path, "invitation")?.expose().to_owned());
         }
         if let Some(issuer) = &self.issuer {
             let cluster = self.confirmed_cluster().await?;
@@ -174,13 +182,13 @@ impl Add {
         }
         let invitation = match (&self.owner, &self.key) {
             (Some(owner), Some(key)) => self.invitation_of_owner(&Identity::new(read(owner)?, read(key)?)).await?,
-            _ if self.target.parse::<Address>().is_ok() => {
+            _ if self.target().parse::<Address>().is_ok() => {
                 return Err(Usage::new(
                     "an address needs --owner and --key, or --issuer; otherwise pass an invitation",
                 )
                 .into());
             }
-            _ => self.target.parse::<Invitation>().map_err(|e| Usage::new(e.to_string()))?,
+            _ => self.target().parse::<Invitation>().map_err(|e| Usage::new(e.to_string()))?,
         };
         let made =
             rcgen::generate_simple_self_signed([invitation.user.to_string()]).context("cannot generate a key")?;
@@ -213,6 +221,11 @@ impl Add {
         Ok(())
     }
 
+    /// The invitation or the address.
+    fn target(&self) -> &str {
+        self.target.as_deref().unwrap_or_default()
+    }
+
     /// Has the first admin invite itself, so that the key of the owner need not stay on this machine.
     async fn invitation_of_owner(&self, owner: &Identity) -> anyhow::Result<Invitation> {
         let (address, shown) = self.confirmed_cluster().await?;
@@ -223,7 +236,7 @@ impl Add {
 
     /// The address of the member, and the certificate of the cluster once the user has confirmed it.
     async fn confirmed_cluster(&self) -> anyhow::Result<(Address, Fingerprint)> {
-        let address = self.target.parse::<Address>().map_err(|e| Usage::new(e.to_string()))?;
+        let address = self.target().parse::<Address>().map_err(|e| Usage::new(e.to_string()))?;
         let shown = shown_certificate(address).await?;
         match self.fingerprint {
             Some(expected) if expected == shown => {}

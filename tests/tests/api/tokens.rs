@@ -4,9 +4,30 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use cluster_tests::{Caller, Daemon, Payload, Target, TestCluster, address_free, eventually, microctl};
+use cluster_tests::{
+    Caller, Daemon, Payload, Target, TestCluster, address_free, eventually, finished, microctl, microctl_command,
+};
 use microcluster_client::{Secret, TokenRequest};
 use serde_json::{Value, json};
+
+#[tokio::test]
+async fn a_join_token_and_an_invitation_can_come_from_standard_input_or_a_file() {
+    let (cluster, joiner) = tokio::join!(TestCluster::start(1), Daemon::start("c2"));
+    let (member, folder) = (&cluster.members[0], tempfile::tempdir().unwrap());
+    let file = folder.path().join("secret");
+    std::fs::write(&file, microctl(member, &["tokens", "add", "c2"]).await.done()).unwrap();
+    let mut init = microctl_command();
+    init.arg("--state-dir").arg(joiner.dir()).args(["init", "c2", &joiner.address().to_string(), "--token-file", "-"]);
+    finished(init.stdin(std::fs::File::open(&file).unwrap())).await.done();
+    assert_eq!(member.member_names().await.unwrap(), ["c1", "c2"]);
+
+    std::fs::write(&file, microctl(member, &["users", "add", "alice", "-g", "viewers"]).await.done()).unwrap();
+    let remote = async |arguments: &[&str]| {
+        finished(microctl_command().env("XDG_CONFIG_HOME", folder.path()).args(arguments)).await.done()
+    };
+    remote(&["remote", "add", "prod", "--invitation-file", file.to_str().unwrap()]).await;
+    assert!(remote(&["--remote", "prod", "cluster", "list"]).await.contains("c2"));
+}
 
 #[tokio::test]
 async fn a_token_can_be_issued_listed_and_revoked() {
