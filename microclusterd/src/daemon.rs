@@ -79,7 +79,7 @@ pub struct Options {
     /// Address for /livez and /readyz health checks over plain HTTP, as IP:PORT
     #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_HEALTH_LISTEN")]
     health_listen: Option<Address>,
-    /// Write an audit log to this file: one JSON line for each change and each rejected request
+    /// Write an audit log to this file: one JSON line for each change, download of secrets and rejected request
     ///
     /// The file is rotated at 16 MiB, and four old files are kept.
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_AUDIT_LOG")]

@@ -1,4 +1,4 @@
-//! Audit log entries: one for each mutating or rejected request, with its caller and outcome.
+//! Audit log entries: one for each request that is mutating, downloads secrets or is rejected.
 
 use std::time::Instant;
 
@@ -18,7 +18,7 @@ use crate::audit::AuditLog;
 #[derive(Clone, Copy, Debug)]
 pub struct OwnAuditLine;
 
-/// What members ask each other. The member that the client had asked writes the line.
+/// The prefix of calls between members. The member that the client has asked writes the line.
 const BETWEEN_MEMBERS: &str = "/core/internal/";
 /// Longest path in a line, in characters.
 const PATH_MAX: usize = 1_000;
@@ -27,7 +27,8 @@ const PATH_MAX: usize = 1_000;
 pub(super) struct Audited {
     log: AuditLog,
     line: Line,
-    changes: bool,
+    /// Whether the request has a line even if it is not rejected.
+    is_sensitive: bool,
     is_stranger: bool,
     begun: Instant,
     is_written: bool,
@@ -74,7 +75,9 @@ impl Audited {
     pub fn begin(route: &Route, context: &RequestContext, request: &Request) -> Option<Box<Audited>> {
         let log = context.state.audit()?.clone();
         let caller = context.caller();
-        let is_between_members = route.path.starts_with(BETWEEN_MEMBERS) && matches!(caller, Caller::Member(_));
+        // The documented routes below that prefix run SQL for clients, which may have a member's certificate.
+        let is_internal = route.path.starts_with(BETWEEN_MEMBERS) && route.operation.is_none();
+        let is_between_members = is_internal && matches!(caller, Caller::Member(_));
         if is_between_members || request.headers().contains_key(PASSED_ON) {
             return None;
         }
@@ -91,9 +94,7 @@ impl Audited {
             Caller::Certificate(fingerprint) => ("certificate", Some(fingerprint.to_string())),
             Caller::Anonymous => ("anonymous", None),
         };
-        // A product may have secrets in its queries.
-        let query =
-            request.uri().query().filter(|_| route.is_core()).map_or_else(String::new, |query| format!("?{query}"));
+        let query = known_query(route, request.uri().query().unwrap_or_default());
         let path = request.uri().path().chars().chain(query.chars()).take(PATH_MAX).collect();
         let line = Line {
             time: Timestamp::now(),
@@ -110,11 +111,11 @@ impl Audited {
             took_ms: 0,
             left_out: 0,
         };
-        let changes = !matches!(*request.method(), Method::GET | Method::HEAD);
-        Some(Box::new(Audited { log, line, changes, is_stranger, begun: Instant::now(), is_written: false }))
+        let is_sensitive = route.has_secrets || !matches!(*request.method(), Method::GET | Method::HEAD);
+        Some(Box::new(Audited { log, line, is_sensitive, is_stranger, begun: Instant::now(), is_written: false }))
     }
 
-    /// Writes the line, if the request was to change something or was refused.
+    /// Writes the line, if the request is sensitive or was rejected.
     pub fn end(mut self: Box<Self>, response: &Response) {
         self.line.status = Some(response.status().as_u16());
         self.is_written = response.extensions().get::<OwnAuditLine>().is_some();
@@ -126,7 +127,7 @@ impl Audited {
     fn write(&mut self) {
         self.is_written = true;
         let is_refused = matches!(self.line.status, Some(401 | 403));
-        if !self.changes && !is_refused {
+        if !self.is_sensitive && !is_refused {
             return;
         }
         if self.is_stranger && self.line.status.is_none_or(|status| status >= 400) {
@@ -136,6 +137,18 @@ impl Audited {
         self.line.took_ms = u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.log.write(&self.line);
     }
+}
+
+/// The query with its `?`, reduced to the parameters that a core route declares. A client may have put a token into any
+/// other, and an application may have secrets in its own.
+fn known_query(route: &Route, query: &str) -> String {
+    let Some(operation) = route.operation.as_ref().filter(|_| route.is_core()) else { return String::new() };
+    let is_known = |pair: &&str| {
+        let name = pair.split_once('=').map_or(*pair, |(name, _)| name);
+        name == "target" || operation.parameters.iter().any(|parameter| parameter.name == name)
+    };
+    let known = query.split('&').filter(is_known).collect::<Vec<_>>().join("&");
+    if known.is_empty() { known } else { format!("?{known}") }
 }
 
 impl Drop for Audited {

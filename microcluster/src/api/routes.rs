@@ -191,6 +191,8 @@ pub(crate) struct Route {
     pub timeout: Option<Duration>,
     /// Requests have a span in the log. Off for routes with a high rate.
     pub traced: bool,
+    /// The response can contain keys or tokens, so the audit log records reads too.
+    pub has_secrets: bool,
     pub handler: Handler,
     /// `None` for the form of the Core API.
     pub errors: Option<ErrorForm>,

@@ -77,9 +77,9 @@ impl Builder {
         self
     }
 
-    /// Enables the audit log. For each mutating or rejected request, the daemon appends a JSON line to this file with
-    /// the time, caller, request and outcome. The file is rotated at 16 MiB, and four old files are kept. Default: no
-    /// audit log.
+    /// Enables the audit log. For each request that is mutating, downloads secrets or is rejected, the daemon appends
+    /// a JSON line to this file with the time, caller, request and outcome. The file is rotated at 16 MiB, and four old
+    /// files are kept. Default: no audit log.
     pub fn audit_log(mut self, path: impl Into<PathBuf>) -> Self {
         self.product.audit_log = Some(path.into());
         self

@@ -231,6 +231,7 @@ impl Action {
             body_max: self.body_max,
             timeout: self.timeout,
             traced: true,
+            has_secrets: false,
             handler: self.handler.clone(),
             errors: self.errors.clone(),
             operation: self.operation.clone(),

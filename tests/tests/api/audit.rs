@@ -11,7 +11,7 @@ fn lines(daemon: &Daemon) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn each_change_and_each_refusal_has_a_line() {
+async fn changes_downloads_of_secrets_and_rejections_have_a_line() {
     let mut daemon = Daemon::new("c1");
     let path = daemon.dir().join("audit.log");
     std::fs::create_dir_all(daemon.dir()).unwrap();
@@ -23,8 +23,22 @@ async fn each_change_and_each_refusal_has_a_line() {
     let token = format!("Bearer {}", client.add_user(&request).await.unwrap().expose());
     let by_token = Target::tls(daemon.address(), None, &daemon.trust());
     let headers = [("authorization", token.as_str())];
-    for (request, status) in [("GET /core/1.0/cluster", 200), ("DELETE /core/1.0/tokens/gone?x=1", 404)] {
+    let secret = &token["Bearer ".len()..];
+    for (request, status) in [
+        ("GET /core/1.0/cluster", 200),
+        (&format!("DELETE /core/1.0/tokens/gone?token={secret}"), 404),
+        (&format!("GET /core/1.0/backup?{secret}&local=1&access_token={secret}"), 200),
+        ("GET /core/1.0/tokens", 200),
+    ] {
         assert_eq!(by_token.send_with(request, Payload::none(), &headers).await.status, status);
+    }
+    for (caller, request) in [
+        (Caller::Socket, "GET /core/control/tokens"),
+        (Caller::Socket, "GET /core/control/sql"),
+        (Caller::Member, "GET /core/internal/sql"),
+        (Caller::Member, "GET /core/internal/jobs"),
+    ] {
+        assert_eq!(Target::new(&daemon, caller).send(request, Payload::none()).await.status, 200);
     }
     let stranger = Target::new(&daemon, Caller::Stranger);
     assert_eq!(stranger.send("GET /core/1.0/cluster", Payload::none()).await.status, 403);
@@ -43,13 +57,18 @@ async fn each_change_and_each_refusal_has_a_line() {
     let expected = [
         "socket POST /core/control 200",
         "socket POST /core/1.0/users 200",
-        "user DELETE /core/1.0/tokens/gone?x=1 404",
+        "user DELETE /core/1.0/tokens/gone 404",
+        "user GET /core/1.0/backup?local=1 200",
+        "user GET /core/1.0/tokens 200",
+        "socket GET /core/control/tokens 200",
+        "socket GET /core/control/sql 200",
+        "member GET /core/internal/sql 200",
         "certificate GET /core/1.0/cluster 403",
     ];
     assert_eq!(seen, expected);
     assert_eq!((&found[1]["process"], &found[1]["member"]), (&Value::from(std::process::id()), &Value::from("c1")));
     assert_eq!(found[2]["name"], "ci");
-    assert!(!format!("{found:?}").contains(&token["Bearer ".len()..]), "no secrets");
+    assert!(!format!("{found:?}").contains(secret), "no secrets");
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use futures_util::StreamExt as _;
 use microcluster::axum::body::{Body, Bytes, HttpBody as _, to_bytes};
 use microcluster::axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, USER_AGENT};
 use microcluster::axum::http::request::Parts;
-use microcluster::axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use microcluster::axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
 use microcluster::axum::response::Response;
 use microcluster::{ClientAddress, OwnAuditLine, State};
 use serde_json::{Value, json};
@@ -30,6 +30,10 @@ const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 const ID_MAX: usize = 64;
 /// Longer answers are left out of the log.
 const ANSWER_MAX: usize = 3 << 20;
+/// The query parameters of the Kubernetes API. Others are not logged, because a client may have put a token there.
+const PARAMETERS: &str = "allowWatchBookmarks command container continue dryRun fieldManager fieldSelector \
+    fieldValidation follow force gracePeriodSeconds includeObject labelSelector limit orphanDependents ports pretty \
+    previous propagationPolicy resourceVersion resourceVersionMatch sendInitialEvents timeout timeoutSeconds watch";
 
 /// In the extensions of an answer: the roles do not allow the request.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +70,7 @@ impl AuditPolicy {
             level: decision.level,
             audit_id: given.map_or_else(uid, Into::into),
             stage: Stage::RequestReceived,
-            request_uri: parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
+            request_uri: without_unknown_parameters(&parts.uri),
             verb: action.verb.clone(),
             user: user_info(user),
             impersonated_user: Requester::acted_for(&parts.headers).ok().flatten().map(|other| user_info(&other)),
@@ -84,6 +88,12 @@ impl AuditPolicy {
         audited.write();
         Some(audited)
     }
+}
+
+fn without_unknown_parameters(uri: &Uri) -> String {
+    let is_known = |pair: &&str| PARAMETERS.split(' ').any(|name| pair.split('=').next() == Some(name));
+    let known = uri.query().unwrap_or_default().split('&').filter(is_known).collect::<Vec<_>>().join("&");
+    if known.is_empty() { uri.path().to_owned() } else { format!("{}?{known}", uri.path()) }
 }
 
 impl Audited {

@@ -24,7 +24,7 @@ async fn lines(policy: AuditPolicy) -> Vec<Value> {
     let leases = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
     for (method, path, body, status) in [
         ("POST", SECRETS, secret("s"), 201),
-        ("GET", SECRETS, Value::Null, 200),
+        ("GET", &format!("{SECRETS}?access_token=hidden&limit=5"), Value::Null, 200),
         ("POST", leases, lease, 201),
         ("POST", SECRETS, secret("s"), 409),
         ("POST", SECRETS, secret("last"), 201),
@@ -53,12 +53,13 @@ fn shown(line: &Value) -> String {
 async fn without_a_policy_changes_have_a_line_and_no_content() {
     let lines = lines(AuditPolicy::default()).await;
     let seen: Vec<String> = lines.iter().map(shown).collect();
-    let expected = ["create secrets s 201", "create secrets  409", "create secrets last 201"];
+    let expected = ["create secrets s 201", "list secrets  200", "create secrets  409", "create secrets last 201"];
     assert_eq!(seen, expected.map(|line| format!("ResponseComplete {line}")));
     let first = &lines[0];
     assert!(first["user"]["username"].as_str().is_some_and(|name| name.starts_with("system:node:")), "{first}");
     assert_eq!((&first["level"], &first["sourceIPs"]), (&json!("Metadata"), &json!(["127.0.0.1"])));
-    assert_eq!(lines[1]["responseStatus"]["reason"], "AlreadyExists");
+    assert_eq!(lines[1]["requestURI"], format!("{SECRETS}?limit=5"));
+    assert_eq!(lines[2]["responseStatus"]["reason"], "AlreadyExists");
     assert!(!format!("{lines:?}").contains("hidden") && !format!("{lines:?}").contains("aGlkZGVu"));
 }
 

@@ -26,6 +26,7 @@ const SQL_BODY_MAX: usize = 33 << 20;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         get("/core/1.0/backup", "Back up the whole cluster", backup::backup_take)
+            .with_secrets()
             .details(
                 "Returns one file with a consistent snapshot of the database at one log entry. Writes continue during \
                  the backup. The file contains the cluster's private keys.",
@@ -105,6 +106,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(409, "The member is corrupt, is not a voter, or differs from a majority.")
             .fails(503, "A member cannot be compared."),
         get("/core/control/sql", "Dump the database as SQL over the control socket", control_sql::control_sql_dump)
+            .with_secrets()
             .on_socket()
             .bounded()
             .phase(Phase::Repair)
@@ -125,6 +127,7 @@ pub(super) fn routes() -> Vec<Route> {
             .query("timeout_ms", TIMEOUT)
             .fails_with(SQL_ERRORS),
         get("/core/internal/sql", "Dump the database as SQL", sql::database_dump)
+            .with_secrets()
             .bounded()
             .admins()
             .phase(Phase::Repair)

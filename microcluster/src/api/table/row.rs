@@ -45,6 +45,7 @@ fn usual(method: Method, path: &'static str, handler: Handler) -> Route {
         body_max: BODY_MAX,
         timeout: None,
         traced: true,
+        has_secrets: false,
         handler,
         errors: None,
         operation: None,
@@ -139,6 +140,11 @@ impl Route {
 
     pub(super) fn untraced(mut self) -> Route {
         self.traced = false;
+        self
+    }
+
+    pub(super) fn with_secrets(mut self) -> Route {
+        self.has_secrets = true;
         self
     }
 }

@@ -10,12 +10,14 @@ pub(super) fn routes() -> Vec<Route> {
         delete("/core/1.0/tokens/{name}", "Revoke a join token", tokens::token_revoke)
             .fails(404, "There is no token of that name."),
         get("/core/1.0/tokens", "List the join tokens over TLS", tokens::join_tokens_list)
+            .with_secrets()
             .details("Like `GET /core/control/tokens`, for admins."),
         post("/core/1.0/tokens", "Create a join token over TLS", tokens::join_token_add)
             .body_max(CONTROL_BODY_MAX)
             .details("Like `POST /core/control/tokens`, for admins.")
             .fails(409, "A token or member of that name already exists."),
         get("/core/control/tokens", "List the join tokens", tokens::tokens_list)
+            .with_secrets()
             .on_socket()
             .details("Returns the unused tokens, sorted by name."),
         post("/core/control/tokens", "Create a join token", tokens::token_add)

@@ -138,8 +138,8 @@ pub(super) struct Decision {
 }
 
 impl Default for AuditPolicy {
-    /// Changes and refusals have a line, but neither leader elections nor events nor questions about rights. What
-    /// objects hold is never written.
+    /// Logs changes, rejected requests and reads of Secrets, without object contents. Skips leases, events and access
+    /// reviews.
     fn default() -> Self {
         let all = |group: &str, resources: &[&str]| Resources {
             group: group.into(),
@@ -155,6 +155,7 @@ impl Default for AuditPolicy {
         ];
         let reads = ["get", "head", "list", "watch"].map(Into::into).into();
         let rules = vec![
+            Rule { level: Level::Metadata, resources: vec![all("", &["secrets"])], ..Rule::default() },
             Rule { verbs: reads, ..Rule::default() },
             Rule { resources: quiet, ..Rule::default() },
             Rule { level: Level::Metadata, ..Rule::default() },
@@ -251,13 +252,14 @@ mod tests {
     }
 
     #[test]
-    fn without_a_policy_changes_have_a_line_and_reads_have_none() {
+    fn without_a_policy_only_changes_and_reads_of_secrets_have_a_line() {
         let policy = AuditPolicy::default();
         assert_eq!(policy.omitted, [Stage::RequestReceived]);
         for (verb, group, resource, expected) in [
             ("create", "", "secrets", Level::Metadata),
             ("create", "", "serviceaccounts/token", Level::Metadata),
-            ("get", "", "secrets", Level::None),
+            ("get", "", "secrets", Level::Metadata),
+            ("get", "", "configmaps", Level::None),
             ("update", "coordination.k8s.io", "leases", Level::None),
             ("create", "", "events", Level::None),
             ("create", "authorization.k8s.io", "selfsubjectaccessreviews", Level::None),
