@@ -54,7 +54,7 @@ impl Issuers {
     pub fn read(path: impl AsRef<Path>) -> Result<Issuers, IssuersError> {
         let path = path.as_ref();
         let issuer = |settings: IssuerSettings| {
-            let web = Web::new(settings.ca_file.as_deref()).map_err(|error| IssuersError::new(path, error))?;
+            let web = Web::with_proxies(settings.ca_file.as_deref()).map_err(|error| IssuersError::new(path, error))?;
             Ok(Issuer { keys: KeyKeeper::new(settings.name.clone(), settings.url.clone(), web), settings })
         };
         settings::read(path)?.into_iter().map(issuer).collect::<Result<_, _>>().map(Issuers)

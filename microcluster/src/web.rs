@@ -70,8 +70,12 @@ impl Web {
         Web::open(authorities, None)
     }
 
-    /// Like [`Web::new`], and uses the proxies in `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
-    pub(crate) fn with_proxies(authorities: Option<&Path>) -> Result<Web, WebError> {
+    /// Like [`Web::new`], and uses the proxies in `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`, except for loopback
+    /// addresses.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable or contains no certificate.
+    pub fn with_proxies(authorities: Option<&Path>) -> Result<Web, WebError> {
         Web::open(authorities, Some(Matcher::from_env()))
     }
 

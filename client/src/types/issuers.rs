@@ -18,6 +18,15 @@ pub struct Issuer {
     pub client_id: String,
     /// The scopes to request in addition to `openid`.
     pub scopes: Vec<String>,
+    /// The client secret, for issuers such as Google that require one from public clients. It is not confidential.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_secret: Option<String>,
+    /// The client ID for the device flow, if the issuer needs a separate client for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device_client_id: Option<String>,
+    /// The secret of that client. It is not confidential.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device_client_secret: Option<String>,
 }
 
 /// The authenticated identity of a caller.
@@ -33,12 +42,15 @@ pub struct WhoAmI {
     /// When the user's credential expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Timestamp>,
+    /// A problem with the credential that the user should know about, such as groups that the issuer has omitted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 impl Issuer {
     /// Creates an issuer description.
     #[must_use]
     pub fn new(name: Name, url: String, client_id: String, scopes: Vec<String>) -> Self {
-        Issuer { name, url, client_id, scopes }
+        Issuer { name, url, client_id, scopes, client_secret: None, device_client_id: None, device_client_secret: None }
     }
 }

@@ -249,7 +249,11 @@ impl PathRoutes {
         }
         context.caller = find_caller(route, context, request.headers_mut()).await;
         let audited = Audited::begin(route, context, request);
-        let response = self.check_and_answer(route, context, request, unsure).await;
+        let warning = context.user.as_ref().and_then(|credential| credential.warning);
+        let mut response = self.check_and_answer(route, context, request, unsure).await;
+        if let Some(warning) = warning {
+            sign_in::add_warning(response.headers_mut(), warning);
+        }
         if let Some(audited) = audited {
             audited.end(&response);
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::response::Response;
-use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING, UPGRADE};
+use http::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode};
 use microcluster_client::{Client, Name};
@@ -36,6 +36,8 @@ const HOOKS_MAX: u32 = 2;
 const ACTION_TIMEOUT: Duration = Duration::from_secs(600);
 /// The longest timeout of an action that counts, so that sums of timeouts do not overflow.
 const ACTION_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+/// A forwarded request with a longer [`PASSED_ON`] header loses its bearer token.
+const CALLER_WITH_TOKEN_BYTES_MAX: usize = 24 << 10;
 /// Most retries after a leader was lost while it had the request.
 const UNKNOWN_MAX: u32 = 2;
 /// How long a former leader may take to answer that it does not lead.
@@ -298,7 +300,12 @@ async fn send(
 /// Marks a request as forwarded, and names the caller.
 pub(super) fn mark<B>(request: &mut http::Request<B>) {
     let caller = RequestContext::of(request.extensions()).map_or(Caller::Anonymous, RequestContext::caller);
-    request.headers_mut().insert(PASSED_ON, caller.to_header());
+    let (headers, caller) = (request.headers_mut(), caller.to_header());
+    // The groups in an issuer's token are in both headers, which together could exceed the receiver's limit.
+    if caller.len() > CALLER_WITH_TOKEN_BYTES_MAX {
+        headers.remove(AUTHORIZATION);
+    }
+    headers.insert(PASSED_ON, caller);
 }
 
 /// Removes the headers that are for one connection alone.

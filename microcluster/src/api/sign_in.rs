@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use axum::extract::Request;
-use http::header::{AUTHORIZATION, COOKIE, HOST, ORIGIN};
-use http::{HeaderMap, StatusCode};
+use http::header::{AUTHORIZATION, COOKIE, HOST, ORIGIN, WARNING};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use microcluster_client::{CredentialKind, Fingerprint, Secret};
 use tokio::sync::watch;
 
@@ -172,8 +172,15 @@ pub(super) fn check(users: &Users, credential: &Credential) -> Result<(), Error>
             // The log has this text, and must not have the claims of a token.
             let name = if user.issued.is_some() { "the user of this token" } else { user.name.as_str() };
             let message = format!("this is for users in {}; {name} is in {own}", groups.join(" or "));
-            Err(Error::forbidden(message))
+            Err(Error::forbidden(credential.warning.iter().fold(message, |all, warning| format!("{all}; {warning}"))))
         }
+    }
+}
+
+/// Adds a credential's warning to a response, in the form that kubectl prints.
+pub(super) fn add_warning(headers: &mut HeaderMap, warning: &str) {
+    if let Ok(value) = HeaderValue::try_from(format!("299 - \"{warning}\"")) {
+        headers.append(WARNING, value);
     }
 }
 

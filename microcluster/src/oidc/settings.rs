@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use microcluster_client::Name;
+use microcluster_client::{Issuer, Name};
 use serde::de::{self, IntoDeserializer, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -32,6 +32,12 @@ pub(super) struct IssuerSettings {
     pub url: String,
     /// A token must be for one of these. `microctl` and `kubectl` sign in as the first one.
     pub audience: Several<String>,
+    /// Other clients that may obtain a token with several audiences, by their claim `azp`.
+    #[serde(default)]
+    pub authorized_parties: Several<String>,
+    /// The secret of the first audience. Members publish it to unauthenticated clients.
+    pub public_client_secret: Option<String>,
+    pub device_client: Option<DeviceClient>,
     #[serde(default = "subject")]
     pub name_claim: String,
     #[serde(default = "groups")]
@@ -51,8 +57,16 @@ pub(super) struct IssuerSettings {
     pub ca_file: Option<PathBuf>,
 }
 
+/// A separate client for the device flow. Google allows only one flow for each client.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(super) struct DeviceClient {
+    id: String,
+    public_secret: Option<String>,
+}
+
 /// A list, or a single value without brackets.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Several<T>(pub Vec<T>);
 
 impl IssuersError {
@@ -62,9 +76,21 @@ impl IssuersError {
 }
 
 impl IssuerSettings {
-    pub fn public(&self) -> microcluster_client::Issuer {
+    pub fn public(&self) -> Issuer {
         let client_id = self.audience.0.first().cloned().unwrap_or_default();
-        microcluster_client::Issuer::new(self.name.clone(), self.url.clone(), client_id, self.scopes.0.clone())
+        let mut issuer = Issuer::new(self.name.clone(), self.url.clone(), client_id, self.scopes.0.clone());
+        issuer.client_secret.clone_from(&self.public_client_secret);
+        if let Some(client) = &self.device_client {
+            issuer.device_client_id = Some(client.id.clone());
+            issuer.device_client_secret.clone_from(&client.public_secret);
+        }
+        issuer
+    }
+
+    /// Whether this is the ID of one of the cluster's clients.
+    pub fn has_audience(&self, client_id: &str) -> bool {
+        let of_devices = self.device_client.iter().map(|client| &client.id);
+        self.audience.0.iter().chain(of_devices).any(|known| known == client_id)
     }
 
     fn check(&self) -> Result<(), &'static str> {
@@ -74,7 +100,7 @@ impl IssuerSettings {
         if !is_safe_url(&self.url) || self.url.contains(['?', '#']) {
             return Err("its url must have the form https://HOST/PATH; http:// is allowed only for this machine");
         }
-        if self.audience.0.is_empty() || self.audience.0.iter().any(String::is_empty) {
+        if self.audience.0.is_empty() || self.has_audience("") {
             return Err("its audience is empty; give the client ID that the issuer assigned to this cluster");
         }
         Ok(())
@@ -161,6 +187,8 @@ mod tests {
             (format!("{corp}  audiences: c"), "unknown field `audiences`"),
             (format!("{corp}  groups: {{ops: a_b}}"), "contains '_'"),
             (format!("{corp}{corp}"), "the same name"),
+            (format!("{corp}  client-secret: c"), "`public-client-secret`"),
+            (format!("{corp}  device-client: {{public-secret: c}}"), "missing field `id`"),
             (corp.replace("corp", "system"), "reserved"),
             (corp.replace("https", "http"), "only for this machine"),
             (corp.replace("[a, b]", "''"), "audience is empty"),

@@ -12,12 +12,15 @@ use super::keys::Keys;
 use super::settings::IssuerSettings;
 use crate::error::Error;
 
+/// Half of the limit for the headers of a request.
 const TOKEN_BYTES_MAX: usize = 32 << 10;
 const NAME_BYTES_MAX: usize = 255;
 /// A token counts for so many seconds after its end, because the clock of its issuer may be behind.
 const LATE_MAX: i64 = 60;
 /// A token counts so many seconds before its beginning, because the clock of its issuer may be ahead.
 const EARLY_MAX: i64 = 120;
+const GROUPS_OMITTED: &str = "the issuer has omitted this user's groups from the token, because there are too many; \
+    configure it to send only the groups that are assigned to this application";
 
 /// A token that is not checked yet.
 pub(super) struct Token<'a> {
@@ -25,6 +28,7 @@ pub(super) struct Token<'a> {
     claims: Value,
     signed: &'a str,
     signature: Vec<u8>,
+    length: usize,
 }
 
 /// The user of a valid token.
@@ -37,6 +41,8 @@ pub(crate) struct Verified {
     pub groups: Vec<Name>,
     /// When the token counts no longer.
     pub ends_at: Timestamp,
+    /// Why the user may have fewer permissions than expected.
+    pub warning: Option<&'static str>,
 }
 
 /// Why a token is refused. The texts have settings of the daemon, and nothing of the token.
@@ -53,6 +59,18 @@ pub(crate) enum TokenError {
     NoKeys { issuer: Name },
     #[error("the token's audience is not {audience:?}; send the ID token of that client")]
     Audience { audience: String },
+    #[error(
+        "the token has several audiences and was issued to another client (`azp`); list that client in \
+         `authorized-parties`"
+    )]
+    AuthorizedParty,
+    #[error("this is a logout or security event token; send an ID token")]
+    Event,
+    #[error(
+        "the token is larger than {} KiB; configure the issuer to send fewer groups or claims",
+        TOKEN_BYTES_MAX >> 10
+    )]
+    TooLarge,
     #[error("the token has expired; sign in again")]
     Expired,
     #[error("the token is not valid yet; the clock of the issuer or of the cluster is wrong")]
@@ -72,11 +90,11 @@ pub(crate) fn is_jwt(token: &str) -> bool {
 
 impl<'a> Token<'a> {
     pub fn parse(text: &'a str) -> Option<Token<'a>> {
-        let (signed, signature) = text.rsplit_once('.').filter(|_| text.len() <= TOKEN_BYTES_MAX)?;
+        let (signed, signature) = text.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         let json = |part| serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok();
         let signature = URL_SAFE_NO_PAD.decode(signature).unwrap_or_default();
-        Some(Token { header: json(header)?, claims: json(claims)?, signed, signature })
+        Some(Token { header: json(header)?, claims: json(claims)?, signed, signature, length: text.len() })
     }
 
     pub fn issuer(&self) -> Option<&str> {
@@ -95,9 +113,13 @@ impl<'a> Token<'a> {
 
     /// Checks the claims of a token whose signature is right.
     pub fn user(&self, issuer: &IssuerSettings, now: Timestamp) -> Result<Verified, TokenError> {
-        if !texts(&self.claims["aud"]).any(|audience| issuer.audience.0.iter().any(|known| known == audience)) {
-            return Err(TokenError::Audience { audience: issuer.public().client_id });
+        if self.length > TOKEN_BYTES_MAX {
+            return Err(TokenError::TooLarge);
         }
+        if self.is_event() {
+            return Err(TokenError::Event);
+        }
+        self.check_audience(issuer)?;
         let ends_at = self.check_times(now)?;
         for (claim, required) in &issuer.require {
             let value = self.claim(claim);
@@ -122,7 +144,41 @@ impl<'a> Token<'a> {
             claimed_groups: claimed.into_iter().map(qualified).collect(),
             groups: groups.into_iter().cloned().collect(),
             ends_at,
+            warning: self.omits(&issuer.groups_claim).then_some(GROUPS_OMITTED),
         })
+    }
+
+    /// Whether this is a security event token (RFC 8417), such as a back-channel logout token. It has the issuer,
+    /// audience and subject of an ID token, but the issuer sends it to applications, not to the user.
+    fn is_event(&self) -> bool {
+        let kind = self.header["typ"].as_str().unwrap_or_default().to_ascii_lowercase();
+        // The type is optional. The names of events are URIs.
+        matches!(kind.trim_start_matches("application/"), "logout+jwt" | "secevent+jwt")
+            || self.claims["events"].as_object().is_some_and(|events| events.keys().any(|name| name.contains(':')))
+    }
+
+    fn check_audience(&self, issuer: &IssuerSettings) -> Result<(), TokenError> {
+        let audiences = || texts(&self.claims["aud"]);
+        if !audiences().any(|audience| issuer.has_audience(audience)) {
+            return Err(TokenError::Audience { audience: issuer.public().client_id });
+        }
+        // If the cluster is the only audience, the token was requested for it, and `azp` names the requester: a CI
+        // job or a service account, for example. Otherwise it may be a token that another application is replaying.
+        let is_shared = audiences().any(|audience| !issuer.has_audience(audience));
+        let is_trusted =
+            |party: &str| issuer.has_audience(party) || issuer.authorized_parties.0.iter().any(|known| known == party);
+        match &self.claims["azp"] {
+            Value::Null => Ok(()),
+            party if !is_shared || party.as_str().is_some_and(is_trusted) => Ok(()),
+            _ => Err(TokenError::AuthorizedParty),
+        }
+    }
+
+    /// Whether the token only points to a claim (OpenID Connect Core, section 5.6.2), as Entra ID's do for a user in
+    /// more than 200 groups.
+    fn omits(&self, claim: &str) -> bool {
+        let is_announced = !self.claims["_claim_names"][claim].is_null() || self.claims["hasgroups"] == true;
+        is_announced && self.claim(claim).is_null()
     }
 
     /// Returns when the token counts no longer.
@@ -174,6 +230,7 @@ mod tests {
 
     const NOW: i64 = 1_800_000_000;
     const FILE: &str = "[{name: corp, url: 'https://login.example', audience: db, name-claim: email, \
+        authorized-parties: ci, device-client: {id: tv}, \
         groups-claim: access.roles, groups: {ops: [admins, a]}, users: {b@x: viewers}, require: {hd: x}}]";
     const KEYS: &[u8] = br#"{"keys":[{"kty":"RSA","n":"AAEC","e":"AQAB"},{"kty":"OKP","crv":"Ed25519","x":"AA"}]}"#;
 
@@ -212,10 +269,36 @@ mod tests {
     }
 
     #[test]
+    fn a_token_may_be_issued_to_a_trusted_client_or_for_the_cluster_alone() {
+        for changes in [
+            json!({"azp": "db"}),
+            json!({"azp": "ci"}),
+            json!({"aud": "tv", "azp": "tv"}),
+            json!({"aud": ["db"], "azp": "other"}),
+            json!({"events": {"conference": 1}}),
+        ] {
+            assert_eq!(groups(changes.clone()).as_deref(), Ok("a admins"), "{changes}");
+        }
+    }
+
+    #[test]
+    fn the_type_marks_an_event_token() {
+        for (kind, is_event) in [("logout+jwt", true), ("application/SecEvent+JWT", true), ("JWT", false)] {
+            let text = format!("{}.e30.", URL_SAFE_NO_PAD.encode(json!({"typ": kind}).to_string()));
+            assert_eq!(Token::parse(&text).unwrap().is_event(), is_event, "{kind}");
+        }
+    }
+
+    #[test]
     fn wrong_claims_are_refused() {
         let claim = |claim: &str| TokenError::Claim { claim: claim.to_owned() };
         for (changes, error) in [
             (json!({"aud": "other"}), TokenError::Audience { audience: "db".to_owned() }),
+            (json!({"azp": "other"}), TokenError::AuthorizedParty),
+            (json!({"azp": ["db"]}), TokenError::AuthorizedParty),
+            (json!({"aud": "ci", "azp": "ci"}), TokenError::Audience { audience: "db".to_owned() }),
+            (json!({"events": {"http://schemas.openid.net/event/backchannel-logout": {}}}), TokenError::Event),
+            (json!({"padding": "x".repeat(TOKEN_BYTES_MAX)}), TokenError::TooLarge),
             (json!({"exp": null}), claim("exp")),
             (json!({"exp": 1e300}), claim("exp")),
             (json!({"email": ""}), claim("email")),

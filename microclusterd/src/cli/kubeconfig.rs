@@ -92,7 +92,8 @@ fn plug_in(issuer: &Issuer) -> Value {
     let (url, client) = (format!("--oidc-issuer-url={}", issuer.url), format!("--oidc-client-id={}", issuer.client_id));
     let scopes = issuer.scopes.iter().map(|scope| format!("--oidc-extra-scope={scope}"));
     let arguments = ["oidc-login".to_owned(), "get-token".to_owned(), url, client];
-    let arguments: Vec<String> = arguments.into_iter().chain(scopes).collect();
+    let secret = issuer.client_secret.iter().map(|secret| format!("--oidc-client-secret={secret}"));
+    let arguments: Vec<String> = arguments.into_iter().chain(secret).chain(scopes).collect();
     json!({"exec": {
         "apiVersion": "client.authentication.k8s.io/v1",
         "interactiveMode": "IfAvailable",

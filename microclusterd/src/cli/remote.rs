@@ -4,6 +4,7 @@
 //! never leaves the machine, or OpenID Connect tokens.
 
 mod issued;
+mod oauth;
 mod sign_in;
 mod tokens;
 

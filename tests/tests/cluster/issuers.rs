@@ -1,5 +1,6 @@
 //! Single sign-on with an OpenID Connect (OIDC) issuer.
 
+mod proxy;
 mod server;
 
 use std::process::Stdio;
@@ -20,6 +21,7 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
+use proxy::Proxy;
 use server::IssuerServer;
 
 /// Two issuers, and a folder with their file.
@@ -96,7 +98,12 @@ async fn a_token_gives_the_rights_of_its_groups_until_it_ends() {
     let other_audience = site.corp.issuer().token(json!({"aud": "other"}));
     let of_other_issuer = site.partner.issuer().token(json!({"iss": corp}));
     let of_stranger = site.partner.issuer().token(json!({"iss": "https://stranger.example"}));
+    let logout =
+        site.corp.issuer().token(json!({"events": {"http://schemas.openid.net/event/backchannel-logout": {}}}));
+    let too_large = site.corp.issuer().token(json!({"padding": "x".repeat(30_000)}));
     for (token, reason) in [
+        (&logout, "logout or security event token"),
+        (&too_large, "larger than 32 KiB"),
         (&expired, "has expired"),
         (&other_audience, "audience is not"),
         (&of_other_issuer, "not signed by a current key"),
@@ -107,6 +114,17 @@ async fn a_token_gives_the_rights_of_its_groups_until_it_ends() {
         assert!(error.contains(reason), "{error}");
     }
     assert_eq!(kubectl("GET /api/v1/namespaces", Payload::none(), &expired).await.json()["code"], 401);
+
+    let crowded = site.corp.issuer().token(json!({"groups": null, "_claim_names": {"groups": "src1"}}));
+    let hint = "has omitted this user's groups";
+    assert!(send(daemon, "GET /core/1.0/whoami", &crowded).await.metadata()["warning"].to_string().contains(hint));
+    assert!(send(daemon, "GET /core/1.0/users", &crowded).await.error(403).contains(hint));
+    let rejected = kubectl("GET /api/v1/namespaces", Payload::none(), &crowded).await;
+    assert!(rejected.headers["warning"].to_str().unwrap().contains(hint));
+    assert!(user["warning"].is_null());
+    let groups = (0..620).map(|number| format!("{number:036}")).chain(["platform team".to_owned()]);
+    let large = site.corp.issuer().token(json!({"groups": groups.collect::<Vec<_>>()}));
+    assert_eq!(send(daemon, "GET /core/1.0/daemon/config?target=c2", &large).await.metadata()["name"], "c2");
 
     let session = send(daemon, "POST /core/1.0/users/session", &admin).await;
     let cookie = session.headers["set-cookie"].to_str().unwrap().split(';').next().unwrap();
@@ -222,4 +240,49 @@ async fn microctl_signs_in_and_renews_its_token() {
 
     let config = microctl(daemon, &["kubeconfig", "--issuer", "corp"]).await.done();
     assert!(config.contains("--oidc-client-id=cluster") && !config.contains("token:"), "{config}");
+}
+
+#[tokio::test]
+async fn microctl_signs_in_with_google_through_a_proxy() {
+    let site = Site::new().await;
+    let url = std::mem::replace(&mut site.corp.issuer().url, format!("https://{}", proxy::HOST));
+    let proxy = Proxy::start(url.replace("http://", "")).await;
+    let ca_file = site.folder.path().join("ca.pem");
+    std::fs::write(&ca_file, &proxy.certificate).unwrap();
+    let settings = json!([{
+        "name": "corp", "url": site.corp.issuer().url, "ca-file": ca_file, "name-claim": "email",
+        "audience": "cluster", "public-client-secret": "secret of cluster",
+        "device-client": {"id": "tv", "public-secret": "secret of tv"}, "groups": {"admins": "admins"},
+    }]);
+    std::fs::write(site.folder.path().join("issuers.yaml"), settings.to_string()).unwrap();
+    let (mut daemon, environment) =
+        (site.daemon("c1", address_free()), [("HTTPS_PROXY", &*proxy.url), ("NO_PROXY", "")]);
+    for (name, value) in environment {
+        daemon.environment(name, value);
+    }
+    let cluster = TestCluster::of(vec![daemon]).await;
+    let daemon = &cluster.members[0];
+    let config = microctl(daemon, &["kubeconfig", "--issuer"]).await.done();
+    assert!(config.contains("--oidc-client-secret=secret of cluster"), "{config}");
+
+    let run = async |arguments: &[&str]| finished(site.microctl(arguments).envs(environment)).await;
+    let (address, fingerprint) = (daemon.address().to_string(), daemon.shown_certificate().await.unwrap().to_string());
+    let add = ["remote", "add", "prod", &address, "--fingerprint", &fingerprint, "--issuer", "--device-code"];
+    {
+        let mut google = site.corp.issuer();
+        (google.is_google, google.failures, google.token_seconds) = (true, 1, 0);
+    }
+    let added = run(&[&add[..], &["--issuer-ca", ca_file.to_str().unwrap()]].concat()).await;
+    assert!(added.stderr.contains("502") && added.stderr.contains("signed in as corp:alice"), "{}", added.stderr);
+
+    // Each command finds an expired token, and the issuer accepts only the newest refresh token.
+    let list = ["--remote", "prod", "users", "list"];
+    site.corp.issuer().omits_id_token = true;
+    let error = run(&list).await.stderr;
+    assert!(error.contains("does not renew ID tokens); run `microctl remote login prod`"), "{error}");
+    {
+        let mut google = site.corp.issuer();
+        (google.omits_id_token, google.needs_scope) = (false, true);
+    }
+    run(&list).await.done();
 }

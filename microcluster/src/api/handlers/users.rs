@@ -39,6 +39,7 @@ pub(in crate::api) async fn caller_show(Extension(context): Extension<RequestCon
         Caller::Member(name) => caller.name = name.into(),
         _ => {}
     }
+    caller.warning = context.user.as_ref().and_then(|credential| credential.warning).map(str::to_owned);
     caller.expires_at = context.user.map(|credential| credential.expires_at);
     Answer(caller)
 }

@@ -45,6 +45,8 @@ pub(crate) struct Credential {
     pub kind: CredentialKind,
     pub fingerprint: Fingerprint,
     pub expires_at: Timestamp,
+    /// Why the user of an issuer's token may have fewer permissions than expected.
+    pub warning: Option<&'static str>,
     /// Cancelled when the credential is revoked or expires, and when the groups of its user change.
     ended: CancellationToken,
     /// The end of an issuer's token, which no table has.
@@ -97,13 +99,14 @@ impl User {
 impl Credential {
     /// The credential that a valid token of an issuer is.
     pub fn issued(user: Verified, token: &str, now: Timestamp) -> Credential {
-        let Verified { name, claimed_groups, groups, ends_at } = user;
+        let Verified { name, claimed_groups, groups, ends_at, warning } = user;
         let (substitute, issued) = (substitute(&name), Issued { name, groups: claimed_groups });
         Credential {
             user: User { name: substitute, groups, issued: Some(Box::new(issued)) },
             kind: CredentialKind::Token,
             fingerprint: Fingerprint::of_der(token.as_bytes()),
             expires_at: ends_at,
+            warning,
             ended: CancellationToken::new(),
             ends_at: Instant::now().checked_add(ends_at.since(now).unwrap_or_default()),
         }
@@ -172,6 +175,7 @@ impl Users {
                     kind,
                     fingerprint,
                     expires_at,
+                    warning: None,
                     ended: CancellationToken::new(),
                     ends_at: None,
                 })

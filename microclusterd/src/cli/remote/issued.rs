@@ -11,6 +11,9 @@ use super::tokens::Account;
 use crate::cli::failure::Usage;
 use crate::cli::output::note;
 
+/// A member explains why it rejects a large token, unless the token exceeds its limit for all headers.
+const TOKEN_BYTES_MAX: usize = 60 << 10;
+
 /// Adds the cluster that has this certificate.
 pub(super) async fn add(
     dir: &Path,
@@ -37,11 +40,18 @@ pub(super) async fn add(
 
 /// Signs in, and stores the tokens once the cluster has accepted them.
 pub(super) async fn login(mut remote: Remote, way: &Way) -> anyhow::Result<()> {
-    let Some(account) = &remote.account else {
+    let Some(account) = &mut remote.account else {
         bail!("this remote cluster uses a client certificate, so there is no need to sign in");
     };
-    let tokens = way.sign_in(account).await?;
     let client = Client::any(&remote.addresses, &ServerTrust::Pinned(remote.fingerprint))?;
+    // The operator may have changed the client, its secret or the scopes.
+    if let Some(current) = client.issuers().await?.into_iter().find(|issuer| issuer.url == account.issuer.url) {
+        account.issuer = current;
+    }
+    let tokens = way.sign_in(account).await?;
+    if tokens.id_token.expose().len() > TOKEN_BYTES_MAX {
+        bail!("the issuer's token is too large for a request; configure the issuer to send fewer groups or claims");
+    }
     let client = client.bearer(tokens.id_token.clone());
     let user = client.who_am_i().await.context("the issuer signed you in, but the cluster did not accept the token")?;
     // Users outside of the groups of the Core API know only the member that they were given.
@@ -55,6 +65,9 @@ pub(super) async fn login(mut remote: Remote, way: &Way) -> anyhow::Result<()> {
     remote.store()?;
     let groups = if user.groups.is_empty() { "no group".to_owned() } else { user.groups.join(", ") };
     note(&format!("signed in as {}, in {groups}", user.name));
+    if let Some(warning) = &user.warning {
+        note(warning);
+    }
     Ok(())
 }
 

@@ -1,27 +1,23 @@
 //! Stores a remote cluster's OpenID Connect tokens, and refreshes them while a command runs.
 
-use std::fmt;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, bail};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use microcluster::Web;
-use microcluster::axum::http::Request;
-use microcluster::axum::http::header::{ACCEPT, CONTENT_TYPE};
 use microcluster_client::{Issuer, Secret, Timestamp};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::oauth::{Flow, Granted, OAuthClient};
 use super::store;
 use crate::cli::failure::one_line;
 use crate::cli::output::note;
 
 const FILE: &str = "tokens.json";
-const ANSWER_BYTES_MAX: usize = 256 << 10;
 /// How often a running command compares the time. A single timer would not count the time in which a laptop sleeps.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -40,21 +36,17 @@ pub(super) struct Tokens {
     pub id_token: Secret,
     refresh_token: Option<Secret>,
     token_endpoint: String,
+    /// Selects the client to which the refresh token belongs.
+    #[serde(default)]
+    flow: Flow,
     /// After half of the time of the token, so that a request has at least the other half.
     renew_at: Timestamp,
     pub expires_at: Timestamp,
 }
 
-/// An error of OAuth 2.0.
-#[derive(Debug, Deserialize, thiserror::Error)]
-pub(super) struct Refusal {
-    pub error: String,
-    pub error_description: Option<String>,
-}
-
 impl Account {
     pub fn web(&self) -> anyhow::Result<Web> {
-        Ok(Web::new(self.ca_file.as_deref())?)
+        Ok(Web::with_proxies(self.ca_file.as_deref())?)
     }
 
     /// A valid token, which is renewed for as long as a receiver exists. Blocks during a first renewal.
@@ -105,41 +97,60 @@ impl Account {
         let lock = File::open(dir).with_context(|| format!("cannot open {}", dir.display()))?;
         // Some file systems have no locks.
         lock.lock().ok();
-        let tokens = Tokens::read(dir).with_context(|| format!("you are not signed in; {again}"))?;
+        let mut tokens = Tokens::read(dir).with_context(|| format!("you are not signed in; {again}"))?;
         if Timestamp::now() < tokens.renew_at {
             return Ok(tokens);
         }
-        match self.renew(&tokens).await {
-            Ok(renewed) => renewed.store(dir).map(|()| renewed),
-            Err(_) if Timestamp::now() < tokens.expires_at => Ok(tokens),
-            Err(error) => bail!("your session with {} has expired ({}); {again}", self.issuer.name, one_line(&error)),
+        let stored = (tokens.refresh_token.clone(), tokens.renew_at);
+        let renewed = self.renew(&mut tokens).await;
+        // Even after an error, because the issuer may have replaced the refresh token.
+        if stored != (tokens.refresh_token.clone(), tokens.renew_at) {
+            tokens.store(dir)?;
+        }
+        match renewed {
+            Err(error) if Timestamp::now() >= tokens.expires_at => {
+                bail!("your session with {} has expired ({}); {again}", self.issuer.name, one_line(&error))
+            }
+            _ => Ok(tokens),
         }
     }
 
-    async fn renew(&self, tokens: &Tokens) -> anyhow::Result<Tokens> {
-        let refresh_token = tokens.refresh_token.as_ref().context("the issuer returned no refresh token")?;
-        let grant = [("grant_type", "refresh_token"), ("refresh_token", refresh_token.expose())];
-        let mut renewed = Tokens::request(&self.web()?, &self.issuer, &tokens.token_endpoint, &grant).await?;
-        renewed.refresh_token.get_or_insert_with(|| refresh_token.clone());
-        Ok(renewed)
+    async fn renew(&self, tokens: &mut Tokens) -> anyhow::Result<()> {
+        let client = OAuthClient::new(self.web()?, &self.issuer, tokens.flow);
+        // The response may lack an ID token (OpenID Connect Core, section 12.2). Naming the scope asks for one, but
+        // fails if the issuer has granted less than that, so it is the second attempt.
+        for scope in [None, Some(("scope", client.scope.as_str()))] {
+            let refresh_token = tokens.refresh_token.clone();
+            let refresh_token = refresh_token.context("the issuer returned no refresh token")?;
+            let mut grant = vec![("grant_type", "refresh_token"), ("refresh_token", refresh_token.expose())];
+            grant.extend(scope);
+            let sent_at = Timestamp::now();
+            let mut granted: Granted = client.post(&tokens.token_endpoint, &grant).await?;
+            tokens.refresh_token = Some(granted.refresh_token.get_or_insert(refresh_token).clone());
+            if granted.id_token.is_some() {
+                *tokens = Tokens::new(granted, sent_at, &tokens.token_endpoint, tokens.flow)?;
+                return Ok(());
+            }
+        }
+        tokens.renew_at = tokens.expires_at;
+        bail!("the issuer does not renew ID tokens")
     }
 }
 
 impl Tokens {
     /// Asks the issuer for tokens.
-    pub async fn request(web: &Web, issuer: &Issuer, endpoint: &str, grant: &[(&str, &str)]) -> anyhow::Result<Tokens> {
-        #[derive(Deserialize)]
-        struct Granted {
-            id_token: Option<Secret>,
-            refresh_token: Option<Secret>,
-        }
-        let now = Timestamp::now();
-        let Granted { id_token, refresh_token } = post(web, issuer, endpoint, grant).await?;
+    pub async fn request(client: &OAuthClient, endpoint: &str, grant: &[(&str, &str)]) -> anyhow::Result<Tokens> {
+        let sent_at = Timestamp::now();
+        Tokens::new(client.post(endpoint, grant).await?, sent_at, endpoint, client.flow)
+    }
+
+    fn new(granted: Granted, sent_at: Timestamp, endpoint: &str, flow: Flow) -> anyhow::Result<Tokens> {
+        let Granted { id_token, refresh_token } = granted;
         let id_token =
             id_token.context("the issuer returned no ID token; the client registration must allow the openid scope")?;
-        let times = lifetime(&id_token).and_then(|time| now.checked_add(time / 2).zip(now.checked_add(time)));
+        let times = lifetime(&id_token).and_then(|time| sent_at.checked_add(time / 2).zip(sent_at.checked_add(time)));
         let (renew_at, expires_at) = times.context("the issuer's ID token has no valid iat and exp claims")?;
-        Ok(Tokens { id_token, refresh_token, token_endpoint: endpoint.to_owned(), renew_at, expires_at })
+        Ok(Tokens { id_token, refresh_token, token_endpoint: endpoint.to_owned(), flow, renew_at, expires_at })
     }
 
     /// `None` for a file that is missing or damaged: both need a new sign-in.
@@ -150,42 +161,6 @@ impl Tokens {
     pub fn store(&self, dir: &Path) -> anyhow::Result<()> {
         store(dir, FILE, self)
     }
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the issuer returned {}", printable(&self.error))?;
-        self.error_description.iter().try_for_each(|description| write!(f, ": {}", printable(description)))
-    }
-}
-
-/// Sends a form to an endpoint of the issuer, as its client. A refusal is a [`Refusal`].
-pub(super) async fn post<T: DeserializeOwned>(
-    web: &Web,
-    issuer: &Issuer,
-    endpoint: &str,
-    fields: &[(&str, &str)],
-) -> anyhow::Result<T> {
-    let request = Request::post(endpoint)
-        .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-        .header(ACCEPT, "application/json")
-        .body(form(&[fields, &[("client_id", &issuer.client_id)]].concat()).into())?;
-    let answer = web.send(request, ANSWER_BYTES_MAX).await?;
-    // Without the text of the parser, which may quote a token.
-    let unknown = || anyhow!("{endpoint} returned {} with a body that is not an OAuth 2.0 response", answer.status());
-    if answer.status().is_success() {
-        return serde_json::from_slice(answer.body()).map_err(|_| unknown());
-    }
-    Err(serde_json::from_slice::<Refusal>(answer.body()).map_or_else(|_| unknown(), Into::into))
-}
-
-pub(super) fn form(fields: &[(&str, &str)]) -> String {
-    form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish()
-}
-
-/// A text of the issuer, without what a terminal would take for a command.
-pub(super) fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }
 
 /// How long a token is valid from its issue on. The members check its signature.

@@ -35,6 +35,16 @@ pub struct Issuer {
     pub token_seconds: i64,
     /// How many tokens clients have got. Only the last refresh token is valid.
     pub granted: u32,
+    /// Behaves like Google: each flow has its own client with a secret, and the device flow has `verification_url`.
+    pub is_google: bool,
+    /// A refresh returns an ID token only if it names the scope.
+    pub needs_scope: bool,
+    /// A refresh never returns an ID token.
+    pub omits_id_token: bool,
+    /// How many of the next token requests get a 502.
+    pub failures: u32,
+    /// The client that has started the last flow.
+    client_id: String,
     challenge: String,
 }
 
@@ -74,6 +84,14 @@ impl Issuer {
     }
 
     fn grant(&mut self, form: &Parameters) -> Response {
+        if self.failures > 0 {
+            self.failures -= 1;
+            return StatusCode::BAD_GATEWAY.into_response();
+        }
+        let secret = self.is_google.then(|| format!("secret of {}", self.client_id));
+        if form["client_id"] != self.client_id || form.get("client_secret") != secret.as_ref() {
+            return (StatusCode::UNAUTHORIZED, Json(json!({"error": "invalid_client"}))).into_response();
+        }
         let is_right = match form.get("refresh_token") {
             Some(token) => *token == self.granted.to_string() && !self.has_left,
             None => URL_SAFE_NO_PAD.encode(digest(&SHA256, form["code_verifier"].as_bytes())) == self.challenge,
@@ -82,7 +100,10 @@ impl Issuer {
             return (StatusCode::BAD_REQUEST, Json(json!({"error": "invalid_grant"}))).into_response();
         }
         self.granted += 1;
-        Json(json!({"id_token": self.token(json!({})), "refresh_token": self.granted.to_string()})).into_response()
+        let is_omitted = self.omits_id_token || (self.needs_scope && !form.contains_key("scope"));
+        let id_token = Some(self.token(json!({"aud": self.client_id})));
+        let id_token = id_token.filter(|_| !(is_omitted && form.contains_key("refresh_token")));
+        Json(json!({"id_token": id_token, "refresh_token": self.granted.to_string()})).into_response()
     }
 }
 
@@ -93,6 +114,7 @@ async fn answer(State(issuer): State<Arc<Mutex<Issuer>>>, uri: Uri, body: String
     let url = issuer.url.clone();
     if let Some(challenge) = fields.get("code_challenge") {
         issuer.challenge.clone_from(challenge);
+        issuer.client_id.clone_from(&fields["client_id"]);
     }
     let document = match uri.path() {
         _ if issuer.is_down => return StatusCode::BAD_GATEWAY.into_response(),
@@ -101,6 +123,10 @@ async fn answer(State(issuer): State<Arc<Mutex<Issuer>>>, uri: Uri, body: String
                 .into_response();
         }
         "/token" => return issuer.grant(&fields),
+        "/device" if issuer.is_google && fields["client_id"] != "tv" => json!({}),
+        "/device" if issuer.is_google => {
+            json!({"device_code": "1", "user_code": "ABCD", "verification_url": url, "interval": 1})
+        }
         "/device" => json!({"device_code": "1", "user_code": "ABCD", "verification_uri": url, "interval": 1}),
         "/keys" => {
             let public = URL_SAFE_NO_PAD.encode(issuer.key_pair().public_key());

@@ -1,0 +1,113 @@
+//! Sends OAuth 2.0 requests to an issuer, as the cluster's client.
+
+use std::fmt;
+
+use microcluster::axum::http::header::{ACCEPT, CONTENT_TYPE};
+use microcluster::axum::http::{Request, StatusCode};
+use microcluster::{Web, WebError};
+use microcluster_client::{Issuer, Secret};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
+
+/// How the user signs in.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Flow {
+    #[default]
+    Browser,
+    Device,
+}
+
+/// The client that the issuer has registered for a flow.
+pub(super) struct OAuthClient {
+    pub web: Web,
+    pub flow: Flow,
+    pub id: String,
+    secret: Option<String>,
+    pub scope: String,
+}
+
+/// The response of a token endpoint.
+#[derive(Deserialize)]
+pub(super) struct Granted {
+    pub id_token: Option<Secret>,
+    pub refresh_token: Option<Secret>,
+}
+
+/// An OAuth 2.0 error response.
+#[derive(Debug, Deserialize, thiserror::Error)]
+pub(super) struct Refusal {
+    pub error: String,
+    pub error_description: Option<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OAuthError {
+    #[error(transparent)]
+    NoResponse(#[from] WebError),
+    #[error("{refusal}")]
+    Refused { status: StatusCode, refusal: Refusal },
+    /// Omits the parser's message, which may quote a token.
+    #[error("{endpoint} returned {status} with a body that is not an OAuth 2.0 response")]
+    Malformed { endpoint: String, status: StatusCode },
+}
+
+impl OAuthClient {
+    pub fn new(web: Web, issuer: &Issuer, flow: Flow) -> OAuthClient {
+        let (id, secret) = match (flow, &issuer.device_client_id) {
+            (Flow::Device, Some(id)) => (id, &issuer.device_client_secret),
+            _ => (&issuer.client_id, &issuer.client_secret),
+        };
+        let others = issuer.scopes.iter().filter(|scope| *scope != "openid");
+        let scope = others.fold("openid".to_owned(), |all, scope| format!("{all} {scope}"));
+        OAuthClient { web, flow, id: id.clone(), secret: secret.clone(), scope }
+    }
+
+    /// Sends a form to an endpoint of the issuer. A failed exchange is an [`OAuthError`].
+    pub async fn post<T: DeserializeOwned>(&self, endpoint: &str, fields: &[(&str, &str)]) -> anyhow::Result<T> {
+        let mut fields = [fields, &[("client_id", &self.id)]].concat();
+        fields.extend(self.secret.as_deref().map(|secret| ("client_secret", secret)));
+        let request = Request::post(endpoint)
+            .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+            .header(ACCEPT, "application/json")
+            .body(form(&fields).into())?;
+        let response = self.web.send(request, RESPONSE_BYTES_MAX).await.map_err(OAuthError::from)?;
+        let status = response.status();
+        let malformed = |_| OAuthError::Malformed { endpoint: endpoint.to_owned(), status };
+        if status.is_success() {
+            return Ok(serde_json::from_slice(response.body()).map_err(malformed)?);
+        }
+        let refusal = serde_json::from_slice(response.body()).map_err(malformed)?;
+        Err(OAuthError::Refused { status, refusal }.into())
+    }
+}
+
+impl OAuthError {
+    /// Whether the same request may succeed later.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            OAuthError::NoResponse(error) => matches!(error, WebError::Connection { .. } | WebError::Timeout { .. }),
+            OAuthError::Refused { status, .. } | OAuthError::Malformed { status, .. } => {
+                status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS
+            }
+        }
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the issuer returned {}", printable(&self.error))?;
+        self.error_description.iter().try_for_each(|description| write!(f, ": {}", printable(description)))
+    }
+}
+
+pub(super) fn form(fields: &[(&str, &str)]) -> String {
+    form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish()
+}
+
+/// Replaces the control characters in a string from the issuer, which a terminal would interpret.
+pub(super) fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
