@@ -67,6 +67,7 @@ pub use secret::Secret;
 pub use ticket::{Ticket, TicketError};
 pub use tls::{
     Identity, PinnedVerifier, ServerTrust, TlsError, client_config, client_config_with_verifier, crypto_provider,
+    install_crypto_provider, verify_server_certificate,
 };
 pub use types::{
     AddressRequest, BackupDescription, BackupGap, BackupIncident, BackupRange, BackupStatus, BootstrapOptions,

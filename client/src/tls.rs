@@ -1,11 +1,14 @@
 //! Client-side TLS 1.3, with certificate pinning or CA verification.
 
+mod chain;
+mod ecdsa;
+mod provider;
+
 use std::fmt;
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{
@@ -13,6 +16,9 @@ use rustls::{
 };
 
 use crate::{Fingerprint, FingerprintError, Secret};
+
+pub use chain::verify_server_certificate;
+pub use provider::{crypto_provider, install_crypto_provider};
 
 /// An error in the TLS handshake or configuration.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +49,9 @@ pub enum TlsError {
     /// Any other error from rustls.
     #[error("TLS: {0}")]
     Rustls(rustls::Error),
+    /// [`install_crypto_provider`] was called too late, or twice.
+    #[error("a TLS crypto provider is already in use; install yours once, before creating any client or daemon")]
+    ProviderInUse,
 }
 
 /// The certificate and key that a client presents for mTLS.
@@ -109,17 +118,7 @@ impl ServerTrust {
     }
 }
 
-/// The crypto provider for all TLS in clients and daemons. It uses ring, which has no post-quantum key
-/// exchange.
-#[must_use]
-pub fn crypto_provider() -> Arc<CryptoProvider> {
-    // rustls 0.23.48 deprecates this provider for that reason. `doc/security.md` names the limit.
-    #[allow(deprecated)]
-    Arc::new(ring::default_provider())
-}
-
-/// Builds a rustls client configuration for TLS 1.3 only, with ring and the given identity and trust.
-/// ALPN is left empty.
+/// Builds a rustls client configuration for TLS 1.3 only, with the given identity and trust. ALPN is left empty.
 ///
 /// # Errors
 /// Fails if the certificate or key is unreadable, if they do not match, or if `trust` is invalid.
@@ -170,7 +169,7 @@ pub struct PinnedVerifier {
 }
 
 impl PinnedVerifier {
-    /// Pins this certificate; signatures are checked with ring.
+    /// Pins this certificate.
     #[must_use]
     pub fn new(pinned: Fingerprint) -> Self {
         PinnedVerifier::with_check(move |presented| {
@@ -235,7 +234,7 @@ impl ServerCertVerifier for PinnedVerifier {
 /// Accepts certificates that an authority signed for one name, at any address.
 #[derive(Debug)]
 struct AuthorityVerifier {
-    inner: Arc<WebPkiServerVerifier>,
+    roots: RootCertStore,
     name: ServerName<'static>,
 }
 
@@ -251,10 +250,7 @@ impl AuthorityVerifier {
             return Err(pem("there is no certificate in it".into()));
         }
         let name = ServerName::try_from(name.to_owned()).map_err(|_| TlsError::Name { name: name.into() })?;
-        let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto_provider())
-            .build()
-            .map_err(|e| pem(e.to_string()))?;
-        Ok(AuthorityVerifier { inner, name })
+        Ok(AuthorityVerifier { roots, name })
     }
 }
 
@@ -264,10 +260,11 @@ impl ServerCertVerifier for AuthorityVerifier {
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         _server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.inner.verify_server_cert(end_entity, intermediates, &self.name, ocsp_response, now)
+        verify_server_certificate(end_entity, intermediates, &self.roots, &self.name, now)?;
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -276,7 +273,7 @@ impl ServerCertVerifier for AuthorityVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.inner.verify_tls12_signature(message, cert, dss)
+        verify_tls12_signature(message, cert, dss, &crypto_provider().signature_verification_algorithms)
     }
 
     fn verify_tls13_signature(
@@ -285,11 +282,11 @@ impl ServerCertVerifier for AuthorityVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.inner.verify_tls13_signature(message, cert, dss)
+        verify_tls13_signature(message, cert, dss, &crypto_provider().signature_verification_algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.supported_verify_schemes()
+        crypto_provider().signature_verification_algorithms.supported_schemes()
     }
 }
 

@@ -165,8 +165,8 @@ fn advice(error: &(dyn Error + 'static)) -> Option<&'static str> {
         return advice(wrapper.get_ref()?);
     }
     match error.downcast_ref::<rustls::Error>()? {
-        // `Other` for an unknown certificate that is its own authority.
-        rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_)) => {
+        // `BadSignature` if a trusted CA has the same name as the certificate's issuer.
+        rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             Some("add the CA of its certificate to the system's trust store, or specify a CA file")
         }
         rustls::Error::InvalidMessage(_) => Some("if the server has no TLS, begin its address with http://"),

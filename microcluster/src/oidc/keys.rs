@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use p521::ecdsa::signature::Verifier;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::Value;
 
@@ -27,8 +28,8 @@ enum Public {
 }
 
 /// The algorithms that prove an issuer. With `none` and HMAC, any holder of the public keys could sign.
-pub(super) const ALGORITHMS: [&str; 10] =
-    ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA", "Ed25519"];
+pub(super) const ALGORITHMS: [&str; 11] =
+    ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA", "Ed25519"];
 
 impl Keys {
     /// Reads a set of keys, and leaves out those of other kinds and for other uses.
@@ -84,6 +85,11 @@ impl Public {
                 };
                 key.verify(parameters, message, signed).is_ok()
             }
+            // ring has no P-521.
+            Public::Curve { name, point } if (algorithm, name.as_str()) == ("ES512", "P-521") => {
+                let key = p521::ecdsa::VerifyingKey::from_sec1_bytes(point);
+                key.and_then(|key| key.verify(message, &p521::ecdsa::Signature::from_slice(signed)?)).is_ok()
+            }
             Public::Curve { name, point } => {
                 let parameters: &dyn VerificationAlgorithm = match (algorithm, name.as_str()) {
                     ("ES256", "P-256") => &signature::ECDSA_P256_SHA256_FIXED,
@@ -94,5 +100,25 @@ impl Public {
                 UnparsedPublicKey::new(parameters, point).verify(message, signed).is_ok()
             }
         }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_es512_signature_from_openssl_is_verified() {
+        let x = "AZPFaxtB8oBbEXDRjcleeqfUQWVQcEEV95Xg8EWdpuKqYvMq2VEXGLMfHDKKi3VL4XtMnXZ_wcaAUUPdAuYwMjWK";
+        let y = "AYAuEwWRjThwwWRjcM4zjWOsOdoPofFUBrzHe1Bgd68pVEEK5TSG_VWUoeO92x5ItV0a6VhrQmtXfY3Y-1F9GBNL";
+        let signature = "ANHTUUez3inZ7vQ82yWyeX0ulZzw4cRUVCyi9U9TGHVyzXkWpsJmnLl6BZEg_NurOVp5gXKCnlpjj0UM4XRTK0VP\
+            AVNogWmP9y9jAlv586R-07nohsfObWtnrgHsJ91JQjUIVr8DhufD5_6wLr7h37CMguFBDXg6aFHtkhb1RxflEORZ";
+        let document = serde_json::json!({"keys": [{"kty": "EC", "crv": "P-521", "x": x, "y": y}]});
+        let (keys, signature) =
+            (Keys::parse(document.to_string().as_bytes()), URL_SAFE_NO_PAD.decode(signature).unwrap());
+        assert!(keys.have_signed(None, "ES512", b"text", &signature));
+        assert!(!keys.have_signed(None, "ES512", b"test", &signature));
+        assert!(!keys.have_signed(None, "ES384", b"text", &signature));
     }
 }

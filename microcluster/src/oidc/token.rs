@@ -49,8 +49,8 @@ pub(crate) struct Verified {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TokenError {
     #[error(
-        "the token must be signed with RSA, ECDSA (P-256, P-384) or Ed25519; configure that for the client at the \
-         issuer"
+        "the token must be signed with RSA, ECDSA (P-256, P-384, P-521) or Ed25519; configure that for the client at \
+         the issuer"
     )]
     Algorithm,
     #[error("the token is not signed by a current key of the issuer {issuer}; sign in again")]

@@ -1,12 +1,8 @@
 //! Validates an operator's key pair: the certificate and key are readable and match, and the
 //! certificate is currently valid and signed by the given CA.
 
-use std::sync::Arc;
-
-use microcluster_client::{Secret, Timestamp};
+use microcluster_client::{Secret, Timestamp, verify_server_certificate};
 use rustls::RootCertStore;
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
@@ -60,9 +56,6 @@ fn verify(pair: &KeyPair, authority: &str, now: Timestamp) -> Result<(), PairErr
     if roots.is_empty() {
         return Err(unusable(&"there is no certificate in the PEM text"));
     }
-    let provider = microcluster_client::crypto_provider();
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
-    let verifier = verifier.map_err(|e| unusable(&e))?;
     let seconds = u64::try_from(now.unix_seconds()).unwrap_or_default();
     let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds));
     let Some((own, intermediates)) = pair.chain().split_first() else {
@@ -71,8 +64,8 @@ fn verify(pair: &KeyPair, authority: &str, now: Timestamp) -> Result<(), PairErr
     // One name by which clients can verify it is enough.
     let mut refused = PairError::NoName;
     for name in pair.certificate.server_names() {
-        match verifier.verify_server_cert(own, intermediates, &name, &[], now) {
-            Ok(_) => return Ok(()),
+        match verify_server_certificate(own, intermediates, &roots, &name, now) {
+            Ok(()) => return Ok(()),
             Err(e) => refused = PairError::NotSigned { reason: e.to_string() },
         }
     }

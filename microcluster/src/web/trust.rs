@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
-use microcluster_client::crypto_provider;
+use microcluster_client::{crypto_provider, verify_server_certificate};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::verify_server_name;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-/// Accepts what the certificates have signed, and these certificates themselves. `openssl req -x509` marks its
-/// certificate as an authority, which rustls refuses for a server, and Go and curl accept.
+/// Accepts what the certificates have signed, and these certificates themselves.
 #[derive(Debug)]
 struct Trusted {
     certificates: Vec<CertificateDer<'static>>,
@@ -41,13 +40,13 @@ impl ServerCertVerifier for Trusted {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let parsed = ParsedCertificate::try_from(certificate)?;
         if !self.certificates.iter().any(|trusted| trusted.as_ref() == certificate.as_ref()) {
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)?;
-        } else if !x509_parser::parse_x509_certificate(certificate).is_ok_and(|(_, x509)| x509.validity().is_valid()) {
+            verify_server_certificate(certificate, intermediates, &self.roots, name, now)?;
+        } else if x509_parser::parse_x509_certificate(certificate).is_ok_and(|(_, x509)| x509.validity().is_valid()) {
+            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+        } else {
             return Err(CertificateError::Expired.into());
         }
-        verify_server_name(&parsed, name)?;
         Ok(ServerCertVerified::assertion())
     }
 

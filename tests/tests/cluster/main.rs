@@ -8,6 +8,7 @@ mod bucket;
 mod clocks;
 mod console;
 mod crash;
+mod crypto_provider;
 mod damage;
 mod disk;
 mod events;
