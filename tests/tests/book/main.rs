@@ -34,7 +34,7 @@ fn the_summary_lists_every_page_once() {
 fn every_link_has_a_target() {
     let root = doc().parent().unwrap().to_owned();
     let mut texts: Vec<_> = pages().into_iter().map(|page| doc().join(page)).collect();
-    texts.push(root.join("README.md"));
+    texts.extend([root.join("README.md"), root.join("SECURITY.md")]);
     texts.extend(fs::read_dir(root.join("example")).unwrap().map(|example| example.unwrap().path().join("README.md")));
     let mut checked = 0;
     let mut broken = Vec::new();
