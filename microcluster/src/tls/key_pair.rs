@@ -88,7 +88,10 @@ pub(crate) enum KeyPairError {
     /// Without the parser's message, because it may quote the key.
     #[error("there is no private key in the PEM text that can be read without a password")]
     Key,
-    #[error("the private key cannot be used with the certificate: {0}")]
+    #[error(
+        "the private key cannot be used with the certificate: {0}; it must match, and by default be RSA, Ed25519, or \
+         ECDSA with P-256 or P-384"
+    )]
     Mismatch(rustls::Error),
     #[error("cannot generate a key pair: {0}")]
     Generate(#[from] rcgen::Error),
