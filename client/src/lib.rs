@@ -61,7 +61,8 @@ pub use error::{Error, NOT_INITIALIZED, Server};
 pub use invitation::{Invitation, InvitationError};
 pub use names::{
     Address, AddressError, CertificateName, CertificateNameError, ClusterName, ClusterNameError, Fingerprint,
-    FingerprintError, HostAddress, HostAddressError, LabelError, LabelText, Name, NameError,
+    FingerprintError, HostAddress, HostAddressError, LabelError, LabelText, Name, NameError, TablePattern,
+    TablePatternError,
 };
 pub use secret::Secret;
 pub use ticket::{Ticket, TicketError};
@@ -85,3 +86,4 @@ pub use types::{
 };
 pub use types::{CredentialKind, CredentialRecord, InvitationRequest, SignedIn, UserRecord, UserRequest};
 pub use types::{RunningStatement, StatementKind};
+pub use types::{SqlGrant, SqlPermissions};

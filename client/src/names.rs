@@ -7,6 +7,7 @@ mod fingerprint;
 mod host_address;
 mod label_text;
 mod name;
+mod table_pattern;
 
 pub use address::{Address, AddressError};
 pub use certificate_name::{CertificateName, CertificateNameError};
@@ -15,6 +16,7 @@ pub use fingerprint::{Fingerprint, FingerprintError};
 pub use host_address::{HostAddress, HostAddressError};
 pub use label_text::{LabelError, LabelText};
 pub use name::{Name, NameError};
+pub use table_pattern::{TablePattern, TablePatternError};
 
 /// Serde as text, through `Display` and `FromStr`.
 macro_rules! serde_as_text {

@@ -4,7 +4,9 @@ use std::borrow::Cow;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
-use crate::{Address, CertificateName, ClusterName, Fingerprint, HostAddress, LabelText, Name, Secret, Timestamp};
+use crate::{
+    Address, CertificateName, ClusterName, Fingerprint, HostAddress, LabelText, Name, Secret, TablePattern, Timestamp,
+};
 
 /// Implements the schema of a type that is a JSON string.
 macro_rules! text_schema {
@@ -62,6 +64,11 @@ text_schema!(LabelText, {
     "type": "string",
     "pattern": "^[A-Za-z0-9]([A-Za-z0-9_./-]{0,61}[A-Za-z0-9])?$",
     "description": "The key or the value of a label: 1 to 63 letters, digits, `-`, `_`, `.` and `/`.",
+});
+text_schema!(TablePattern, {
+    "type": "string",
+    "description": "The name of a table or view, or a prefix followed by `*`.",
+    "examples": ["orders", "shop_*", "*"],
 });
 text_schema!(Timestamp, {
     "type": "string",

@@ -24,6 +24,7 @@ mod revocation;
 mod routes;
 mod server_sent;
 mod sign_in;
+mod sql_access;
 mod table;
 
 pub(crate) use admission::{Admission, ConnectionSlot, user_key};

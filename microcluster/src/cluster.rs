@@ -39,4 +39,6 @@ pub(crate) use trust::{Membership, Peers, keep_trust, removal_found, was_removed
 pub(crate) use unused_space::keep_small;
 pub(crate) use upgrade::{LeaveOutError, Standing, TooOld, Versions, WaitsForUpgrade, keep_feeds, keep_upgraded};
 pub use users::User;
-pub(crate) use users::{Credential, Owner, SESSION_TIME, TOKEN_PREFIX, UserError, keep_users};
+pub(crate) use users::{
+    Credential, GrantError, ModuleTables, Owner, SESSION_TIME, TOKEN_PREFIX, UserError, keep_users,
+};

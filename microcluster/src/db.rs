@@ -26,12 +26,12 @@ pub mod bench;
 pub(crate) mod tests;
 
 pub(crate) use database::{
-    ClockOffset, CopyError, DatabaseCopy, DeclaredTypes, LogPiece, ModuleSchemas, PingError, RestoreError, Restored,
-    StateSize, Upgrade, level_in, written_rows,
+    ClientKey, ClockOffset, CopyError, DatabaseCopy, DeclaredTypes, LogPiece, ModuleSchemas, PingError, RestoreError,
+    Restored, StateSize, Upgrade, level_in, written_rows,
 };
 pub use database::{Consistency, Database, OpenError, SchemaUpdate, Verdict, Verification, from_row};
-pub(crate) use entry::Restoration;
 pub use entry::{Counter, Error, Named, NodeId, Parameters, Params, Peer, QueryResult, Statement, Value};
+pub(crate) use entry::{KeyReused, Permissions, Restoration};
 pub(crate) use raft::{
     Attempt, LeaderCall, LogHold, NoAnswer, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
     RecoveryGeneration, SilenceTimeout, Timings, call_leader,
@@ -40,9 +40,10 @@ pub use raft::{RaftState, Status, WriteTimeouts};
 pub(crate) use replay::{Replay, ReplayError};
 pub use rusqlite;
 pub use rusqlite::{TransactionBehavior, params_from_iter};
-pub(crate) use sql::tokens;
+pub(crate) use sql::{created_tables, tokens};
 pub use state::Watch;
 pub(crate) use state::activity;
+pub(crate) use state::authorizer::is_reserved;
 pub(crate) use state::operation::without_depth_limit;
 pub(crate) use state::restore::{PreparedFile, ProductFileError, SqlFileError, keep_product_tables, load_sql};
 pub(crate) use state::{Contents, DiskRoom, Level, ModuleVersions, SnapshotError, check_room, level};

@@ -6,8 +6,11 @@ use tokio::sync::watch;
 
 use super::Client;
 use crate::{
-    CredentialRecord, Empty, Error, InvitationRequest, Issuer, Name, Secret, SignedIn, UserRecord, UserRequest, WhoAmI,
+    CredentialRecord, Empty, Error, InvitationRequest, Issuer, Name, Secret, SignedIn, SqlGrant, SqlPermissions,
+    UserRecord, UserRequest, WhoAmI,
 };
+
+const SQL_GRANTS: &str = "/core/1.0/sql-grants";
 
 impl Client {
     /// Authenticates every request with a bearer token.
@@ -84,6 +87,30 @@ impl Client {
         self.query::<Empty>(Method::DELETE, &path, ()).await.map(drop)
     }
 
+    /// Lists the groups that have SQL permissions.
+    ///
+    /// # Errors
+    /// See [`Error`]; 404 from a version before 0.1.4, and 503 while any member runs one.
+    pub async fn sql_grants(&self) -> Result<Vec<SqlGrant>, Error> {
+        self.query(Method::GET, SQL_GRANTS, ()).await
+    }
+
+    /// Replaces the SQL permissions of a group. An OIDC group is written as `ISSUER:GROUP`.
+    ///
+    /// # Errors
+    /// As [`Client::sql_grants`]; 400 for empty permissions, or a table that is not the application's.
+    pub async fn grant_sql(&self, group: &str, permissions: &SqlPermissions) -> Result<(), Error> {
+        self.query::<Empty>(Method::PUT, &sql_grant_path(group), permissions).await.map(drop)
+    }
+
+    /// Removes all SQL permissions of a group.
+    ///
+    /// # Errors
+    /// As [`Client::sql_grants`]; 404 if the group has none.
+    pub async fn revoke_sql(&self, group: &str) -> Result<(), Error> {
+        self.query::<Empty>(Method::DELETE, &sql_grant_path(group), ()).await.map(drop)
+    }
+
     /// Accepts an invitation, which registers this client's certificate as a credential of the user. If
     /// the response is lost, the same client can safely retry.
     ///
@@ -92,6 +119,14 @@ impl Client {
     pub async fn accept_invitation(&self, secret: &Secret) -> Result<SignedIn, Error> {
         self.query(Method::POST, "/core/1.0/users/accept", InvitationRequest::new(secret.clone())).await
     }
+}
+
+fn sql_grant_path(group: &str) -> String {
+    let encoded = |byte: u8| match byte {
+        b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' | b'-' | b':' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    format!("{SQL_GRANTS}/{}", group.bytes().map(encoded).collect::<String>())
 }
 
 /// The header for a bearer token.

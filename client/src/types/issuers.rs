@@ -45,6 +45,11 @@ pub struct WhoAmI {
     /// A problem with the credential that the user should know about, such as groups that the issuer has omitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+    /// What the caller may do with the application's tables. Versions before 0.1.4 omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sql: Option<crate::SqlPermissions>,
+    /// Whether the caller's SQL can also use the tables of the cluster and its modules, as that of an admin can.
+    pub sql_unrestricted: bool,
 }
 
 impl Issuer {

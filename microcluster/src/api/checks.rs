@@ -11,8 +11,9 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use super::body::too_large;
 use super::caller::{Caller, PASSED_ON};
 use super::context::RequestContext;
+use super::groups::Users;
 use super::routes::{Access, Head, ListenerKind, Phase, Route, WhileStopping};
-use super::sign_in;
+use super::{sign_in, sql_access};
 use crate::cluster::{Peers, schema};
 use crate::error::Error;
 use crate::state::{Lifecycle, NotNow, State};
@@ -109,6 +110,9 @@ async fn check_access(route: &Route, context: &RequestContext, headers: &HeaderM
         Access::Socket => Err(Error::forbidden("only users of the control socket may do this")),
         Access::Member | Access::Joiner => {
             if let Some(user) = &context.user {
+                if route.users == Users::WithSql && !user.user.is_admin() {
+                    return Box::pin(sql_access::granted(&context.state, &user.user)).await.map(drop);
+                }
                 return sign_in::check(&route.users, user);
             }
             let Some(certificate) = context.connection.certificate else {

@@ -11,8 +11,8 @@ use crate::cluster::join::rebuild::ReadmitError;
 use crate::cluster::join::tokens::{AddError, RevokeError};
 use crate::cluster::settings::SettingsError;
 use crate::cluster::{
-    AdmitError, ConfigError, ConfirmError, HeartbeatError, HookError, InstallError, LeaveOutError, MarkError,
-    RegisterError, RemoveError, RenewalError, TicketError, UserError,
+    AdmitError, ConfigError, ConfirmError, GrantError, HeartbeatError, HookError, InstallError, LeaveOutError,
+    MarkError, RegisterError, RemoveError, RenewalError, TicketError, UserError,
 };
 use crate::db;
 use crate::error::Error;
@@ -45,6 +45,7 @@ impl From<db::Error> for Error {
             | db::Error::TooLong { .. }
             | db::Error::Cancelled { .. }
             | db::Error::TooManySteps { .. } => Error::bad_request(message),
+            db::Error::Forbidden { .. } => Error::forbidden(message),
             db::Error::TooLarge { .. } => Error::too_large(message),
             db::Error::NoRoom { .. } => Error::new(StatusCode::INSUFFICIENT_STORAGE, message),
             db::Error::OutcomeUnknown { .. } => Error::timeout(message),
@@ -250,13 +251,32 @@ impl From<UserError> for Error {
     fn from(error: UserError) -> Error {
         let message = error.to_string();
         match error {
-            UserError::Reserved { .. } | UserError::TooLong | UserError::NoCertificate => Error::bad_request(message),
+            UserError::Reserved { .. }
+            | UserError::TooManyGroups { .. }
+            | UserError::TooLong
+            | UserError::NoCertificate => Error::bad_request(message),
             UserError::OtherGroups { .. } | UserError::TooMany { .. } | UserError::MemberCertificate => {
                 Error::conflict(message)
             }
             UserError::NotFound { .. } | UserError::NoCredential { .. } => Error::not_found(message),
             UserError::Invitation => Error::forbidden(message),
             UserError::Database(source) => source.into(),
+        }
+    }
+}
+
+impl From<GrantError> for Error {
+    fn from(error: GrantError) -> Error {
+        let message = error.to_string();
+        match error {
+            GrantError::Group
+            | GrantError::Admins
+            | GrantError::Empty
+            | GrantError::TooManyPatterns
+            | GrantError::Reserved { .. } => Error::bad_request(message),
+            GrantError::TooManyGrants => Error::conflict(message),
+            GrantError::NotFound { .. } => Error::not_found(message),
+            GrantError::Database(source) => source.into(),
         }
     }
 }

@@ -7,6 +7,8 @@ pub(crate) enum Users {
     All,
     /// Users in one of these groups.
     In(Vec<String>),
+    /// Admins, and users in a group with SQL permissions.
+    WithSql,
 }
 
 /// May use everything below `/core/1.0`, SQL and backups.

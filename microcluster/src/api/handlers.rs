@@ -18,6 +18,7 @@ pub(super) mod metrics;
 pub(super) mod registrations;
 pub(super) mod repair;
 pub(super) mod sql;
+pub(super) mod sql_grants;
 pub(super) mod tickets;
 pub(super) mod tokens;
 pub(super) mod users;

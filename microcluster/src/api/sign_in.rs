@@ -165,6 +165,9 @@ pub(super) fn check(users: &Users, credential: &Credential) -> Result<(), Error>
              users with `Access::User` or `Access::group`",
         )),
         Users::All => Ok(()),
+        Users::WithSql if user.is_admin() => Ok(()),
+        // `check_access` looks up the SQL permissions of other users itself.
+        Users::WithSql => Err(Error::forbidden("this is for admins, and for users with SQL permissions")),
         Users::In(groups) if groups.iter().any(|group| user.is_in(group)) => Ok(()),
         Users::In(groups) => {
             let own: Vec<_> = user.groups.iter().map(|group| group.as_str()).collect();

@@ -29,11 +29,13 @@ use credentials::{Access, Replaced, Rows, replace_rows};
 pub(crate) use credentials::Credentials;
 
 /// The tables with the users, and with the certificate by which they recognise the cluster.
-const USERS: &[&str] = &["core_cluster_users", "core_cluster_credentials", "core_certificates"];
+const USERS: &[&str] =
+    &["core_cluster_users", "core_cluster_credentials", "core_cluster_sql_grants", "core_certificates"];
 /// The access that [`USERS`] grant.
 const USER_ACCESS: &[&str] = &[
     "SELECT 'user ' || name || iif(member_of = '', '', ' in ' || member_of), name FROM core_cluster_users ORDER BY name",
     "SELECT kind || ' of user ' || user, fingerprint FROM core_cluster_credentials ORDER BY user",
+    "SELECT 'SQL permissions of group ' || group_name, permissions FROM core_cluster_sql_grants ORDER BY 1",
 ];
 /// A file next to the replaced state, with the credential tables that the last restore has dropped, one per line.
 const DROPPED_CREDENTIALS: &str = "replaced.credentials";

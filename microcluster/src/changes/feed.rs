@@ -248,7 +248,8 @@ impl Feeds {
         };
         let find_present_error = find_error.clone();
         // A change after which a feed still cannot follow may be a step of the way back.
-        if database.read(Consistency::Local, move |connection| Ok(find_present_error(connection))).await?.is_some() {
+        let present_error = move |connection: &Connection| Ok(find_present_error(connection));
+        if database.unrestricted().read(Consistency::Local, present_error).await?.is_some() {
             return Ok(());
         }
         match database.try_on_schema(parts.to_vec(), find_error).await?.flatten() {

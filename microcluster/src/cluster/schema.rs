@@ -19,6 +19,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     BOUNDED,
     RENEWALS,
     WRITE_LOCK,
+    SQL_PERMISSIONS,
 ];
 
 /// The lowest version of these tables with which a member serves: that of the last release. So all code that needs a
@@ -276,6 +277,27 @@ END;
 const WRITE_LOCK: &str = "
 -- The write lock.
 ";
+
+/// Also records that all members enforce SQL permissions.
+///
+/// `core_cluster_sql_grants` has the permissions of each group as JSON. `core_cluster_idempotency_keys` is written by
+/// the state machine: see `db/state/idempotency.rs`.
+const SQL_PERMISSIONS: &str = "
+CREATE TABLE core_cluster_sql_grants (group_name TEXT PRIMARY KEY, permissions TEXT NOT NULL);
+CREATE TABLE core_cluster_idempotency_keys (
+    id INTEGER PRIMARY KEY,
+    name BLOB NOT NULL UNIQUE,
+    number INTEGER,
+    statements INTEGER NOT NULL,
+    at INTEGER NOT NULL,
+    outcome BLOB NOT NULL
+);
+";
+
+/// The version from which on groups can have SQL permissions, and idempotency keys belong to their user.
+pub(crate) fn sql_permissions_version() -> u64 {
+    version_of(SQL_PERMISSIONS)
+}
 
 /// The version from which on a member can renew its own certificate.
 pub(super) fn renewals_version() -> u64 {

@@ -4,6 +4,7 @@
 //! When a credential is revoked or expires, the member closes everything that was opened with it.
 
 mod credentials;
+mod sql_grants;
 mod table;
 
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use crate::token;
 
 pub use credentials::User;
 pub(crate) use credentials::{Credential, Users};
+pub(crate) use sql_grants::{GrantError, ModuleTables};
 use table::{CredentialRow, Grant};
 
 /// What every bearer token begins with, so that a product can have tokens of its own, and a leaked token can be found.
@@ -65,6 +67,8 @@ pub(crate) enum UserError {
     NoCredential { name: Name, fingerprint: Fingerprint },
     #[error("there are already {max} {what}, which is the maximum; revoke some first")]
     TooMany { what: &'static str, max: i64 },
+    #[error("a user can be in at most {max} groups, and {count} were given; give fewer")]
+    TooManyGroups { count: usize, max: usize },
     #[error("access cannot last longer than ten years; give a shorter time")]
     TooLong,
     /// One text for all reasons, so that it tells nothing to a client that guesses.
@@ -267,6 +271,7 @@ impl Node {
     pub async fn refresh_users(&self) -> Result<(), db::Error> {
         // One at a time, so that an older result does not overwrite a newer one.
         let _reading = self.users.reading().await;
+        self.refresh_sql_grants().await?;
         if self.has_users() {
             let (users, credentials) = self.db.read(Consistency::Local, table::all).await?;
             self.users.replace(&users, credentials, self.now());

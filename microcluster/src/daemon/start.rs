@@ -20,7 +20,7 @@ use crate::audit::AuditLog;
 use crate::backup::{Backups, Restores};
 use crate::changes::Feeds;
 use crate::cluster::join::JoinRecord;
-use crate::cluster::{Peers, Standing};
+use crate::cluster::{ModuleTables, Peers, Standing};
 use crate::config::{MemberConfig, Settings};
 use crate::db;
 use crate::error::Chain;
@@ -84,6 +84,7 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
         write_timeouts,
         ..
     } = product;
+    values.insert(Arc::new(ModuleTables::new(settings.modules.keys(), &module_schemas, &credentials.tables)));
     values.insert(Arc::new(Restores::new(counters, credentials)));
     let no_threads = |source| StartError::File { action: "start", path: "threads".into(), source };
     let (runtimes, threads) = Runtimes::start().map_err(no_threads)?;

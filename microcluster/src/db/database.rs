@@ -10,6 +10,7 @@ mod membership;
 mod open;
 mod replaced;
 mod restore;
+mod restricted;
 mod rows;
 mod schema;
 mod shrink;
@@ -48,6 +49,7 @@ pub use open::OpenError;
 #[cfg(test)]
 pub(crate) use restore::RestoreFile;
 pub(crate) use restore::{RestoreError, Restored};
+pub(crate) use restricted::ClientKey;
 pub use rows::from_row;
 pub use schema::SchemaUpdate;
 pub(crate) use schema::{ModuleSchemas, Upgrade, level_in};
@@ -188,6 +190,9 @@ impl Database {
     /// # Errors
     /// Same as [`Database::execute`].
     pub async fn batch(&self, statements: Vec<Statement>) -> Result<Vec<QueryResult>, Error> {
+        if self.is_read_only() {
+            return Box::pin(self.read_parts(statements)).await;
+        }
         Ok(self.submit(Body::Statements(statements)).await?.1)
     }
 
@@ -199,12 +204,17 @@ impl Database {
     /// Runs `read` in a read-only transaction, on a thread where it may block.
     ///
     /// # Errors
-    /// [`Error::Sql`] or [`Error::TooLong`]. A linearizable read can also fail with [`Error::NoQuorum`].
+    /// [`Error::Sql`] or [`Error::TooLong`]. A linearizable read can also fail with [`Error::NoQuorum`]. A
+    /// [restricted handle](crate::Caller::database) always fails with [`Error::Forbidden`].
     pub async fn read<T, F>(&self, consistency: Consistency, read: F) -> Result<T, Error>
     where
         T: Send + 'static,
         F: FnOnce(&rusqlite::Connection) -> Result<T, rusqlite::Error> + Send + 'static,
     {
+        if self.is_restricted() {
+            let message = "SQL permissions cannot be enforced on a raw connection; use query, sql or transaction";
+            return Err(Error::Forbidden { message: message.to_owned() });
+        }
         self.reach(consistency).await?;
         let (shared, limit) = (Arc::clone(&self.inner.shared), self.inner.timings.read);
         let read = move |reader: &Reader| reader.in_transaction(|connection| Ok(read(connection)?));
@@ -228,12 +238,14 @@ impl Database {
     {
         let parameters = parameters.into_values(sql)?;
         self.reach(consistency).await?;
-        let text = sql.to_owned();
+        let (text, permissions) = (sql.to_owned(), self.caller.permissions.clone());
         self.read_sql(sql, move |readers, operation| {
             readers.with_operation(operation, |reader| {
-                let mut statement = prepare_one(reader.connection(), &text)?;
-                let rows = statement.query_map(rusqlite::params_from_iter(&parameters), &map)?;
-                Ok(rows.collect::<rusqlite::Result<_>>()?)
+                reader.restricted(permissions.as_ref(), &text, |text| {
+                    let mut statement = prepare_one(reader.connection(), text)?;
+                    let rows = statement.query_map(rusqlite::params_from_iter(&parameters), &map)?;
+                    Ok(rows.collect::<rusqlite::Result<_>>()?)
+                })
             })
         })
         .await
@@ -257,11 +269,13 @@ impl Database {
         use rusqlite::OptionalExtension;
         let parameters = parameters.into_values(sql)?;
         self.reach(consistency).await?;
-        let text = sql.to_owned();
+        let (text, permissions) = (sql.to_owned(), self.caller.permissions.clone());
         self.read_sql(sql, move |readers, operation| {
             readers.with_operation(operation, |reader| {
-                let mut statement = prepare_one(reader.connection(), &text)?;
-                Ok(statement.query_row(rusqlite::params_from_iter(&parameters), &map).optional()?)
+                reader.restricted(permissions.as_ref(), &text, |text| {
+                    let mut statement = prepare_one(reader.connection(), text)?;
+                    Ok(statement.query_row(rusqlite::params_from_iter(&parameters), &map).optional()?)
+                })
             })
         })
         .await
@@ -291,7 +305,7 @@ impl Database {
     /// # Errors
     /// Same as [`Database::read`] on the local replica.
     pub async fn schema_version(&self) -> Result<u64, Error> {
-        Ok(self.read(Consistency::Local, level).await?.external)
+        Ok(self.unrestricted().read(Consistency::Local, level).await?.external)
     }
 
     /// Returns this member's current Raft status.
@@ -442,6 +456,9 @@ impl Database {
 
     pub(super) async fn submit(&self, body: Body) -> Result<(u64, Vec<QueryResult>), Error> {
         self.inner.transactions.check_not_inside()?;
+        if self.is_restricted() {
+            return Box::pin(self.submit_for_client(body, None)).await;
+        }
         self.inner.forwarder.submit(&self.caller, body).await
     }
 

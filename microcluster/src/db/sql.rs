@@ -1,9 +1,11 @@
 //! Lexical analysis of SQL: tokens, statement boundaries and directives.
 
 mod directives;
+mod names;
 mod script;
 mod tokens;
 
 pub(crate) use directives::Directive;
+pub(crate) use names::{contains, created_tables, implicitly_joined, virtual_table_sources, words};
 pub(crate) use script::{Script, expect_one, prepare_one};
 pub(crate) use tokens::{Tokens, begins_with, names_last_write, token_length, tokens};

@@ -10,6 +10,7 @@ mod digest;
 pub(crate) mod dump;
 mod executor;
 mod file_lock;
+mod idempotency;
 pub(crate) mod level;
 mod module_versions;
 pub(crate) mod operation;

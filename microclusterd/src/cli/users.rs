@@ -1,10 +1,13 @@
 //! `microctl users`: manages the people and services that access the cluster without being members.
 
+mod groups;
+mod sql;
+
 use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use microcluster_client::{Client, CredentialRecord, Name, UserRecord, UserRequest};
+use microcluster_client::{Client, CredentialRecord, Name, Secret, UserRecord, UserRequest};
 
 use super::duration::parse_duration;
 use super::output::{Field, Listing, Look, Output, note, print, tell};
@@ -21,13 +24,17 @@ pub enum Command {
     Remove(Remove),
     /// Revoke one of a user's credentials and close the connections that use it
     Revoke(Revoke),
+    /// Manage the SQL permissions of groups
+    #[command(subcommand)]
+    Sql(sql::Command),
 }
 
 #[derive(Debug, Args)]
 pub struct Add {
     /// Name of the user
     name: Name,
-    /// Groups for a new user: admins, viewers, approvers, or a group that the application defines
+    /// Groups for a new user: admins, viewers, approvers, a group with SQL permissions, or one that the application
+    /// defines
     #[arg(short, long, value_name = "GROUP", value_delimiter = ',')]
     group: Vec<Name>,
     /// How long the credential is valid, such as 90d [default: 365d for an invitation, 30d for a token]
@@ -54,7 +61,7 @@ impl Command {
         match self {
             Command::Add(add) => {
                 let name = add.name.clone();
-                let invitation = client.add_user(&add.request(UserRequest::invitation)).await?;
+                let invitation = add.send(client, UserRequest::invitation).await?;
                 print(&format!("{}\n", invitation.expose()))?;
                 tell(&format!(
                     "to accept it, {name} runs this on their machine: microctl remote add CLUSTER INVITATION"
@@ -62,7 +69,7 @@ impl Command {
                 Ok(())
             }
             Command::Token(add) => {
-                let token = client.add_user(&add.request(UserRequest::token)).await?;
+                let token = add.send(client, UserRequest::token).await?;
                 print(&format!("{}\n", token.expose()))
             }
             Command::List(output) => {
@@ -77,17 +84,18 @@ impl Command {
                 note(&format!("revoked {} {}", credential.kind.as_str(), credential.fingerprint));
                 Ok(())
             }
+            Command::Sql(command) => command.run(client).await,
         }
     }
 }
 
 impl Add {
-    fn request(self, kind: fn(Name) -> UserRequest) -> UserRequest {
-        let request = kind(self.name).groups(self.group);
-        match self.expire_after {
-            Some(duration) => request.expire_after(duration),
-            None => request,
-        }
+    async fn send(self, client: &Client, kind: fn(Name) -> UserRequest) -> anyhow::Result<Secret> {
+        let mut request = kind(self.name).groups(self.group);
+        request.expire_after = self.expire_after;
+        let secret = client.add_user(&request).await?;
+        groups::warn_of_typos(client, &request.name, &request.groups).await;
+        Ok(secret)
     }
 }
 

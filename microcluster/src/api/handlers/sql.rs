@@ -3,7 +3,6 @@
 mod json;
 mod key;
 
-use std::borrow::Cow;
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
@@ -17,12 +16,16 @@ use serde_json::Value as Json;
 use crate::api::envelope::{Answer, json_response};
 use crate::api::errors::of_given_sql;
 use crate::api::extract::{Body, Flags};
+use crate::api::sql_access::CallerDatabase;
 use crate::backup::Restores;
 use crate::db::{self, Contents, Database, Statement, Value, written_rows};
 use crate::error::Error;
 use crate::state::State;
 use json::{results, value};
 pub(in crate::api) use key::IdempotencyKey;
+
+/// The longest `timeout_ms` for a user who is not an admin, because all other writes wait meanwhile.
+const RESTRICTED_TIMEOUT_MS_MAX: u64 = 60_000;
 
 /// What POST `/core/internal/sql` takes: an [`SqlRequest`], or a [`SqlBatch`](microcluster_client::SqlBatch).
 #[derive(Deserialize)]
@@ -38,6 +41,7 @@ pub(in crate::api) struct SqlCall {
 /// POST `/core/internal/sql`: all statements of a request are one transaction.
 pub(in crate::api) async fn statements_run(
     state: State,
+    CallerDatabase(database): CallerDatabase,
     key: Option<IdempotencyKey>,
     flags: Flags,
     Body(asked): Body<SqlCall>,
@@ -49,18 +53,18 @@ pub(in crate::api) async fn statements_run(
                 .with_parameters(parameters.unwrap_or_default())
                 .with_consistency(consistency.unwrap_or_default());
             let written = written_rows([request.query.as_str()]);
-            (run(&state, key, &flags, request).await?, written)
+            (run(&state, database, key, &flags, request).await?, written)
         }
         (None, Some(statements)) if !statements.is_empty() => {
             let written = written_rows(statements.iter().map(|statement| statement.query.as_str()));
             let parts = statements.into_iter().map(part).collect::<Result<Vec<_>, _>>()?;
             let node = state.node()?;
             if !piece {
-                Box::pin(node.feeds.check_change(&node.database, &parts)).await.map_err(of_given_sql)?;
+                Box::pin(node.feeds.check_change(&database, &parts)).await.map_err(of_given_sql)?;
             }
-            let database = with_timeout(&node.database, &flags)?;
-            let results = match key {
-                Some(key) => Box::pin(key.run(&database, parts, piece)).await?,
+            let database = with_timeout(database, &flags)?;
+            let results = match key.filter(|_| !database.is_read_only()) {
+                Some(key) => Box::pin(key.run(&node, &database, parts, piece)).await?,
                 None => Box::pin(database.parts(parts, piece)).await.map_err(of_given_sql)?,
             };
             (results, written)
@@ -75,6 +79,7 @@ pub(in crate::api) async fn statements_run(
 /// Runs the statements of a request.
 pub(in crate::api) async fn run(
     state: &State,
+    database: Database,
     key: Option<IdempotencyKey>,
     flags: &Flags,
     request: SqlRequest,
@@ -88,20 +93,23 @@ pub(in crate::api) async fn run(
     };
     let text = Statement { sql: request.query, parameters: values(request.parameters)? };
     let node = state.node()?;
-    Box::pin(node.feeds.check_change(&node.database, std::slice::from_ref(&text))).await.map_err(of_given_sql)?;
-    let database = with_timeout(&node.database, flags)?;
-    match key {
-        Some(key) => Box::pin(key.run(&database, vec![text], false)).await,
+    Box::pin(node.feeds.check_change(&database, std::slice::from_ref(&text))).await.map_err(of_given_sql)?;
+    let database = with_timeout(database, flags)?;
+    match key.filter(|_| !database.is_read_only()) {
+        Some(key) => Box::pin(key.run(&node, &database, vec![text], false)).await,
         None => database.sql(&text.sql, text.parameters, consistency).await.map_err(of_given_sql),
     }
 }
 
 /// The database with the deadline from `?timeout_ms=`.
-fn with_timeout<'a>(database: &'a Database, flags: &Flags) -> Result<Cow<'a, Database>, Error> {
+fn with_timeout(database: Database, flags: &Flags) -> Result<Database, Error> {
     match flags.number("timeout_ms")? {
-        None => Ok(Cow::Borrowed(database)),
+        None => Ok(database),
         Some(0) => Err(Error::bad_request("timeout_ms must be greater than 0; every write has a deadline")),
-        Some(millis) => Ok(Cow::Owned(database.with_timeout(Duration::from_millis(millis)))),
+        Some(millis) if millis > RESTRICTED_TIMEOUT_MS_MAX && database.is_restricted() => Err(Error::forbidden(
+            format!("only admins may set a timeout above {RESTRICTED_TIMEOUT_MS_MAX} ms, because other writes wait"),
+        )),
+        Some(millis) => Ok(database.with_timeout(Duration::from_millis(millis))),
     }
 }
 
@@ -115,15 +123,19 @@ fn values(parameters: Vec<Json>) -> Result<Vec<Value>, Error> {
 
 /// GET `/core/internal/sql`: the database as SQL, or with `schema=1` only its schema. With `stream=1` the answer is the
 /// text itself, of any length, and `product=1` leaves out the cluster's own tables.
-pub(in crate::api) async fn database_dump(state: State, flags: Flags) -> Result<Response, Error> {
+pub(in crate::api) async fn database_dump(
+    state: State,
+    CallerDatabase(database): CallerDatabase,
+    flags: Flags,
+) -> Result<Response, Error> {
     let product_only = flags.has("product");
     let restores = state.shared::<Restores>().filter(|_| product_only);
     let without_rows = restores.map(|restores| restores.credential_tables()).unwrap_or_default();
-    let contents = Contents { schema_only: flags.has("schema"), product_only, without_rows };
+    let contents = Contents { schema_only: flags.has("schema"), product_only, without_rows, only: None };
     if !flags.has("stream") {
-        return Ok(dump(&state, contents.schema_only).await?.into_response());
+        return Ok(dump(&database, contents.schema_only).await?.into_response());
     }
-    let pieces = state.node()?.database.dump_stream(contents).await?;
+    let pieces = database.dump_stream(contents).await?;
     // An error closes the connection before the end of the answer, so that the client sees that it is incomplete.
     let pieces = stream::unfold(pieces, |mut pieces| async { pieces.recv().await.map(|piece| (piece, pieces)) });
     let mut response = Response::new(axum::body::Body::from_stream(pieces));
@@ -132,6 +144,6 @@ pub(in crate::api) async fn database_dump(state: State, flags: Flags) -> Result<
 }
 
 /// The dump in one answer.
-pub(in crate::api) async fn dump(state: &State, schema_only: bool) -> Result<Answer<SqlDump>, Error> {
-    Ok(Answer(SqlDump { text: state.node()?.database.dump(schema_only).await? }))
+pub(in crate::api) async fn dump(database: &Database, schema_only: bool) -> Result<Answer<SqlDump>, Error> {
+    Ok(Answer(SqlDump { text: database.dump(schema_only).await? }))
 }

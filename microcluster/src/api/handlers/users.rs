@@ -6,8 +6,8 @@ use axum::response::{IntoResponse, Response};
 use http::HeaderValue;
 use http::header::{CACHE_CONTROL, SET_COOKIE};
 use microcluster_client::{
-    CredentialKind, Empty, Fingerprint, InvitationRequest, Issuer, Name, Secret, SignedIn, UserRecord, UserRequest,
-    WhoAmI,
+    CredentialKind, Empty, Fingerprint, InvitationRequest, Issuer, Name, Secret, SignedIn, SqlPermissions,
+    TablePattern, UserRecord, UserRequest, WhoAmI,
 };
 
 use crate::api::caller::Caller;
@@ -29,19 +29,27 @@ pub(in crate::api) async fn issuers_list(state: State) -> Answer<Vec<Issuer>> {
 }
 
 /// GET `/core/1.0/whoami`
-pub(in crate::api) async fn caller_show(Extension(context): Extension<RequestContext>) -> Answer<WhoAmI> {
+pub(in crate::api) async fn caller_show(
+    Extension(context): Extension<RequestContext>,
+) -> Result<Answer<WhoAmI>, Error> {
     let mut caller = WhoAmI::default();
     match context.caller() {
         Caller::User(user) => {
             caller.name = user.full_name().to_owned();
             caller.groups = user.all_groups().map(str::to_owned).collect();
+            caller.sql_unrestricted = user.is_admin();
+            caller.sql = Some(context.state.node()?.sql_permissions(&user).await?);
         }
-        Caller::Member(name) => caller.name = name.into(),
-        _ => {}
+        Caller::Member(name) => (caller.name, caller.sql_unrestricted) = (name.into(), true),
+        other => caller.sql_unrestricted = other == Caller::Socket,
+    }
+    if caller.sql_unrestricted {
+        let all = || [TablePattern::all()];
+        caller.sql = Some(SqlPermissions::default().read(all()).write(all()).schema(all()));
     }
     caller.warning = context.user.as_ref().and_then(|credential| credential.warning).map(str::to_owned);
     caller.expires_at = context.user.map(|credential| credential.expires_at);
-    Answer(caller)
+    Ok(Answer(caller))
 }
 
 /// GET `/core/1.0/users`

@@ -31,7 +31,9 @@ pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: 
     let security = match (needs_certificate(route.access), &route.users) {
         (false, _) => json!([]),
         (true, Users::None) => json!([{ "member": [] }]),
-        (true, Users::All | Users::In(_)) => json!([{ "member": [] }, { "user": [] }, { "token": [] }]),
+        (true, Users::All | Users::In(_) | Users::WithSql) => {
+            json!([{ "member": [] }, { "user": [] }, { "token": [] }])
+        }
     };
     let mut described = json!({
         "operationId": id,
@@ -209,6 +211,7 @@ fn callers(route: &Route) -> String {
     };
     match &route.users {
         Users::In(groups) if needs_certificate(route.access) => format!("{callers} Groups: {}.", groups.join(", ")),
+        Users::WithSql => format!("{callers} Groups: admins, and those with SQL permissions."),
         Users::All if needs_certificate(route.access) => format!("{callers} For all users."),
         _ => callers.to_owned(),
     }

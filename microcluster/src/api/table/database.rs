@@ -16,6 +16,7 @@ const SQL_ERRORS: &[(u16, &str)] = &[
     (400, "The SQL is invalid or not allowed, the parameters do not match, or it timed out or was cancelled."),
     (409, "A unique constraint was violated."),
     (413, "The result is too large."),
+    (422, "The `Idempotency-Key` was already used for different statements."),
     (503, "There is no quorum, or too many requests are queued. Nothing was changed."),
     (504, "The request timed out; whether the statements ran is unknown."),
 ];
@@ -129,9 +130,12 @@ pub(super) fn routes() -> Vec<Route> {
         get("/core/internal/sql", "Dump the database as SQL", sql::database_dump)
             .with_secrets()
             .bounded()
-            .admins()
+            .sql_users()
             .phase(Phase::Repair)
-            .details("Returns statements that recreate the database in a new `sqlite3` file or in another cluster.")
+            .details(
+                "Returns statements that recreate the database in a new `sqlite3` file or in another cluster. A user \
+                 who is not an admin gets only the tables that they may read.",
+            )
             .flag("schema", "`1` or `true`: dump only the schema.")
             .flag(
                 "stream",
@@ -148,17 +152,18 @@ pub(super) fn routes() -> Vec<Route> {
         // Attached, because the database finishes a write without its caller.
         post("/core/internal/sql", "Run SQL", sql::statements_run)
             .bounded()
-            .admins()
+            .sql_users()
             .phase(Phase::Repair)
             .body_max(SQL_BODY_MAX)
             .attached()
             .untraced()
             .details(
                 "All statements of a request run in one atomic transaction. Integers keep their full 64-bit \
-                 precision, and a blob is encoded as the string `x'…'`. With the header `Idempotency-Key: \
-                 CLIENT:NUMBER`, a retried request returns its first response and does not run again.",
+                 precision, and a blob is encoded as the string `x'…'`. With the header `Idempotency-Key`, \
+                 a UUID or `CLIENT:NUMBER`, a retried request returns its first response and does not run again.",
             )
             .answers(Success::of::<SqlResults>())
+            .fails(403, "The user's SQL permissions do not allow a statement. Nothing was changed.")
             .query("timeout_ms", TIMEOUT)
             .fails_with(SQL_ERRORS),
     ]

@@ -96,6 +96,12 @@ impl Route {
         self.groups(&[])
     }
 
+    /// Admins and users with SQL permissions may use the route. Its handler must run their SQL with these permissions.
+    pub(super) fn sql_users(mut self) -> Route {
+        self.users = Users::WithSql;
+        self
+    }
+
     /// All users may use the route.
     pub(super) fn all_users(mut self) -> Route {
         self.users = Users::All;

@@ -3,8 +3,8 @@
 use microcluster_client::{Empty, SignedIn};
 
 use super::CONTROL_BODY_MAX;
-use super::row::{delete, get, post};
-use crate::api::handlers::users;
+use super::row::{delete, get, post, put};
+use crate::api::handlers::{sql_grants, users};
 use crate::api::openapi::Success;
 use crate::api::routes::{Access, Phase, Route};
 use crate::cluster::schema;
@@ -15,9 +15,10 @@ pub(super) fn routes() -> Vec<Route> {
             .access(Access::Open)
             .phase(Phase::Always)
             .details("Returns the settings that a client needs to obtain a token that this member accepts."),
-        get("/core/1.0/whoami", "Show the caller", users::caller_show)
-            .all_users()
-            .details("Returns the name and groups with which this member authenticated the caller."),
+        get("/core/1.0/whoami", "Show the caller", users::caller_show).all_users().details(
+            "Returns the name and groups with which this member authenticated the caller, and the caller's SQL \
+                 permissions.",
+        ),
         get("/core/1.0/users", "List the users", users::users_list)
             .reserved()
             .since(schema::users_version())
@@ -29,7 +30,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "Returns either a bearer token or an invitation, which can be accepted once within a day. It is shown \
                  only once.",
             )
-            .fails(400, "The name is reserved by the API, or the lifetime exceeds ten years.")
+            .fails(400, "The name is reserved by the API, there are over 32 groups, or the lifetime exceeds ten years.")
             .fails(409, "The user exists with different groups, or there are too many users or credentials."),
         post("/core/1.0/users/accept", "Accept an invitation", users::invitation_accept)
             .access(Access::Token)
@@ -61,5 +62,19 @@ pub(super) fn routes() -> Vec<Route> {
             .since(schema::users_version())
             .details("Also revokes the sessions created from it. All members close its open connections.")
             .fails(404, "The user has no such credential."),
+        get("/core/1.0/sql-grants", "List the SQL permissions of groups", sql_grants::sql_grants_list)
+            .since(schema::sql_permissions_version())
+            .details("Sorted by group."),
+        put("/core/1.0/sql-grants/{group}", "Set the SQL permissions of a group", sql_grants::sql_grant_set)
+            .body_max(CONTROL_BODY_MAX)
+            .since(schema::sql_permissions_version())
+            .details("Replaces the group's current permissions. An OIDC group is written as `ISSUER:GROUP`.")
+            .fails(400, "The group is invalid, the permissions are empty, or a table is not the application's.")
+            .fails(409, "Too many groups have SQL permissions."),
+        delete("/core/1.0/sql-grants/{group}", "Revoke the SQL permissions of a group", sql_grants::sql_grant_revoke)
+            .since(schema::sql_permissions_version())
+            .details("Applies to all later requests of the group's users.")
+            .fails(400, "The group is invalid.")
+            .fails(404, "The group has no SQL permissions."),
     ]
 }

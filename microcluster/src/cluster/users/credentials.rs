@@ -10,6 +10,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::sql_grants::Grants;
 use super::table::CredentialRow;
 use crate::oidc::Verified;
 
@@ -56,6 +57,8 @@ pub(crate) struct Credential {
 #[derive(Debug, Default)]
 pub(crate) struct Users {
     credentials: RwLock<HashMap<Fingerprint, Arc<Credential>>>,
+    /// `None` until the table has been read.
+    pub(super) sql_grants: RwLock<Option<Arc<Grants>>>,
     /// Held while the tables are read.
     reading: Mutex<()>,
 }

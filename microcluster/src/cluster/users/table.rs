@@ -8,7 +8,7 @@ use super::UserError;
 use crate::cluster::members::parsed;
 use crate::db::{self, Transaction};
 
-pub(super) const TABLES: [&str; 2] = ["core_cluster_users", "core_cluster_credentials"];
+pub(super) const TABLES: [&str; 3] = ["core_cluster_users", "core_cluster_credentials", "core_cluster_sql_grants"];
 
 /// Most users, and most credentials of all users and of one.
 const USERS_MAX: i64 = 10_000;
@@ -17,7 +17,7 @@ const CREDENTIALS_MAX: i64 = 20_000;
 /// expired, deletes no valid one.
 const OWN_CREDENTIALS_MAX: i64 = 32;
 /// Most groups of one user.
-const GROUPS_MAX: i64 = 32;
+const GROUPS_MAX: usize = 32;
 
 /// One row of the table of credentials. Times are stored in whole seconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,8 +83,10 @@ pub(super) fn grant(tx: &Transaction<'_>, grant: &Grant, now: Timestamp) -> Resu
             let groups = if present.is_empty() { "no group".to_owned() } else { joined(&present) };
             return Err(db::Error::other(UserError::OtherGroups { name: grant.user.clone(), groups }));
         }
+        None if wanted.len() > GROUPS_MAX => {
+            return Err(db::Error::other(UserError::TooManyGroups { count: wanted.len(), max: GROUPS_MAX }));
+        }
         None => {
-            check_count(wanted.len() as i64, GROUPS_MAX, "groups of this user")?;
             check_count(count(tx, "core_cluster_users")?, USERS_MAX, "users")?;
             let values = (grant.user.as_str(), joined(&wanted));
             tx.execute("INSERT INTO core_cluster_users (name, member_of) VALUES (?1, ?2)", values)?;
@@ -319,6 +321,11 @@ mod tests {
         }
         let refused = granted(&db, "alice", &[], token("5")).await.unwrap_err();
         assert!(refused.contains("32 credentials"), "{refused}");
+        let many: Vec<String> = (0..=GROUPS_MAX).map(|number| format!("g{number}")).collect();
+        let many: Vec<&str> = many.iter().map(String::as_str).collect();
+        let refused = granted(&db, "bob", &many, token("6")).await.unwrap_err();
+        assert!(refused.contains("at most 32 groups, and 33 were given"), "{refused}");
+        granted(&db, "bob", &many[1..], token("6")).await.unwrap();
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

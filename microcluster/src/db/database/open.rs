@@ -113,7 +113,7 @@ impl Database {
         tasks.spawn(task);
         let activity = Arc::clone(&shared.activity);
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move { activity.watch().await }));
-        let caller = Caller { scope: Scope::User, fence: None, timeouts: timings.writes };
+        let caller = Caller { scope: Scope::User, permissions: None, fence: None, timeouts: timings.writes };
         let inner = Inner {
             consensus,
             timings,

@@ -137,11 +137,12 @@ impl Database {
         parts: Vec<Statement>,
         look: impl FnOnce(&Connection) -> T + Send + 'static,
     ) -> Result<Option<T>, Error> {
+        let permissions = self.caller.permissions.as_deref().cloned();
         let try_them = move |connection: &Connection| {
             let copy = SchemaCopy::of(connection)?;
-            Ok(copy.run_parts(parts)?.is_ok().then(|| look(copy.connection())))
+            Ok(copy.run_parts(parts, permissions)?.is_ok().then(|| look(copy.connection())))
         };
-        self.read(Consistency::Local, try_them).await
+        self.unrestricted().read(Consistency::Local, try_them).await
     }
 
     /// Applies updates in one log entry if the cluster is still at their first level. Returns whether it was.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::{Consistency, Database, blocking};
+use super::{ClientKey, Consistency, Database, blocking};
 use crate::db::entry::{Body, Error, QueryResult, Statement, Value, places};
 use crate::db::sql::tokens;
 use crate::db::state::operation::Operation;
@@ -43,9 +43,14 @@ impl Database {
         }
         if !query::surely_writes(sql) {
             self.reach(consistency).await?;
-            let (text, values) = (sql.to_owned(), parameters.clone());
-            let read = self.read_sql(sql, move |readers, operation| query::read(readers, &text, &values, operation));
-            if let Read::Results(results) = read.await? {
+            let values = parameters.clone();
+            let read = if self.is_restricted() {
+                Box::pin(self.read_restricted(sql, values)).await
+            } else {
+                let text = sql.to_owned();
+                self.read_sql(sql, move |readers, operation| query::read(readers, &text, &values, operation)).await
+            };
+            if let Read::Results(results) = read? {
                 return Ok(results);
             }
         }
@@ -66,6 +71,9 @@ impl Database {
         for part in &parts {
             without_end(&part.sql)?;
         }
+        if self.is_read_only() {
+            return Box::pin(self.read_parts(parts)).await;
+        }
         if self.has_version(Level::STATEMENTS) {
             return Ok(self.submit(Body::Parts { parts, is_piece }).await?.1);
         }
@@ -77,8 +85,22 @@ impl Database {
         self.batch(parts).await
     }
 
-    /// Runs texts with their parameters as one transaction, unless `client` has sent them under this `number` before:
-    /// then the results are those of the first time. For clusters with [`Level::BOUNDED`].
+    /// Runs texts with their parameters as one transaction, unless the owner of `key` has sent them with it before:
+    /// then the results are those of the first time. All members must know SQL permissions.
+    ///
+    /// # Errors
+    /// As [`Database::numbered`]; [`KeyReused`](crate::db::KeyReused) inside an [`Error::Other`].
+    pub(crate) async fn keyed(
+        &self,
+        key: &ClientKey<'_>,
+        texts: Vec<Statement>,
+        is_piece: bool,
+    ) -> Result<Vec<QueryResult>, Error> {
+        self.submit_keyed(key, keyed_body(texts, is_piece)?).await
+    }
+
+    /// Like [`Database::keyed`], for a cluster that has [`Level::BOUNDED`] but no SQL permissions yet. All users share
+    /// the names of clients.
     ///
     /// # Errors
     /// As [`Database::sql`]; [`Error::Conflict`] if the client has sent a higher number.
@@ -89,14 +111,7 @@ impl Database {
         texts: Vec<Statement>,
         is_piece: bool,
     ) -> Result<Vec<QueryResult>, Error> {
-        let mut statements = Vec::new();
-        for Statement { sql, parameters } in texts {
-            let sql = without_end(&sql)?;
-            let split = if parameters.is_empty() { None } else { parts(sql, &parameters)? };
-            statements.extend(split.unwrap_or_else(|| vec![Statement { sql: sql.to_owned(), parameters }]));
-        }
-        // Also statements that only read go through the log: the first attempt may have dropped what they read.
-        let body = Body::Parts { parts: statements, is_piece };
+        let body = keyed_body(texts, is_piece)?;
         let write = NumberedWrite::new(client, number, &body)?;
         Ok(self.inner.forwarder.submit_numbered(&self.caller, body, write).await?.1)
     }
@@ -108,9 +123,14 @@ impl Database {
     pub async fn dump(&self, schema_only: bool) -> Result<String, Error> {
         self.linearize().await?;
         let (shared, limit) = (Arc::clone(&self.inner.shared), self.inner.timings.read);
-        let contents = Contents { schema_only, ..Contents::default() };
+        let (contents, permissions) =
+            (Contents { schema_only, ..Contents::default() }, self.caller.permissions.clone());
         blocking(move || {
-            shared.readers.with(limit, |reader| reader.in_transaction(|connection| dump::dump(connection, contents)))
+            shared.readers.with(limit, |reader| {
+                reader.in_transaction(|connection| {
+                    dump::dump(connection, contents.permitted(connection, permissions.as_deref())?)
+                })
+            })
         })
         .await
     }
@@ -124,6 +144,7 @@ impl Database {
         let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
         let (shared, cancelled, runtime) =
             (Arc::clone(&self.inner.shared), self.inner.cancelled.clone(), Handle::current());
+        let permissions = self.caller.permissions.clone();
         self.inner.tasks.spawn_blocking(move || {
             let send = |piece| {
                 runtime.block_on(async {
@@ -139,6 +160,7 @@ impl Database {
             };
             let dumped = shared.readers.with_new(&Operation::new(DUMP_LIMIT), |reader| {
                 reader.in_transaction(|connection| {
+                    let contents = contents.permitted(connection, permissions.as_deref())?;
                     dump::write_dump(connection, contents, &mut |text| send(Ok(std::mem::take(text).into())))
                 })
             });
@@ -150,6 +172,17 @@ impl Database {
         });
         Ok(receiver)
     }
+}
+
+/// Also statements that only read go through the log: the first attempt may have dropped what they read.
+fn keyed_body(texts: Vec<Statement>, is_piece: bool) -> Result<Body, Error> {
+    let mut statements = Vec::new();
+    for Statement { sql, parameters } in texts {
+        let sql = without_end(&sql)?;
+        let split = if parameters.is_empty() { None } else { parts(sql, &parameters)? };
+        statements.extend(split.unwrap_or_else(|| vec![Statement { sql: sql.to_owned(), parameters }]));
+    }
+    Ok(Body::Parts { parts: statements, is_piece })
 }
 
 /// The text without the NULs that some programs append. Any other NUL is an error, because SQLite ignores the text

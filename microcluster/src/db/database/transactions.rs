@@ -89,8 +89,10 @@ impl Database {
     ///
     /// # Errors
     /// [`Error::NoQuorum`]; [`Error::Busy`] after the [queue timeout](crate::db::WriteTimeouts::queue), and while the
-    /// cluster has members of 0.1.2 or earlier.
+    /// cluster has members of 0.1.2 or earlier; [`Error::Forbidden`] for a [caller](crate::Caller::database) who may
+    /// only read.
     pub async fn begin(&self) -> Result<AsyncTransaction, Error> {
+        self.check_may_write()?;
         self.inner.transactions.begin(&self.caller).await
     }
 }

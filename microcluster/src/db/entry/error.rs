@@ -55,6 +55,12 @@ pub enum Error {
         /// What was rejected, and why.
         message: String,
     },
+    /// The SQL permissions of a [caller's handle](crate::Caller::database) do not allow the statement.
+    #[error("{message}")]
+    Forbidden {
+        /// Which permission is missing.
+        message: String,
+    },
     /// The write was fenced off: it came from a job that this member no longer runs. Nothing was changed.
     #[error("{message}")]
     Fenced {

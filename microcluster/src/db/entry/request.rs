@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::client_write::{ClientWrite, KeyReused};
 use super::error::Error;
 use super::execution::{EXECUTED_VERSION, Execution};
 use super::parameters::Parameters;
@@ -174,6 +175,8 @@ pub(crate) enum Body {
     /// Stands in for a request that was rejected before the log, so that a retry gets the same outcome and the SQL
     /// never runs again. Only in an entry with an [`Execution`].
     Rejected(Failure),
+    /// SQL with a client's permissions or idempotency key.
+    Client(Box<ClientWrite>),
 }
 
 impl Body {
@@ -182,6 +185,7 @@ impl Body {
         match self {
             Body::Mark | Body::Rejected(_) => 0,
             Body::Script(script) => script.len(),
+            Body::Client(write) => write.body.size(),
             Body::Restore(restoration) => restoration.size(),
             Body::Statements(statements) | Body::Settled(statements) | Body::Parts { parts: statements, .. } => {
                 statements.iter().map(Statement::size).sum()
@@ -243,6 +247,12 @@ pub(crate) enum Failure {
     Cancelled {
         reason: String,
     },
+    /// The client's permissions do not allow the SQL. Only in a [`Body::Rejected`].
+    Forbidden {
+        message: String,
+    },
+    /// See [`KeyReused`].
+    KeyReused,
 }
 
 impl Failure {
@@ -254,6 +264,7 @@ impl Failure {
             Failure::Constraint { unique, message } => Failure::Constraint { unique, message: put(message) },
             Failure::Sql { message } => Failure::Sql { message: put(message) },
             Failure::Refused { message } => Failure::Refused { message: put(message) },
+            Failure::Forbidden { message } => Failure::Forbidden { message: put(message) },
             other => other,
         }
     }
@@ -277,6 +288,8 @@ impl From<Failure> for Error {
             Failure::ResultLost => Error::ResultLost,
             Failure::TooLong { limit } => Error::TooLong { what: "the write", limit },
             Failure::Cancelled { reason } => Error::Cancelled { reason },
+            Failure::Forbidden { message } => Error::Forbidden { message },
+            Failure::KeyReused => Error::other(KeyReused),
         }
     }
 }

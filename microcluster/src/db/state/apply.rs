@@ -16,6 +16,7 @@ use rusqlite::Connection;
 use super::authorizer::Rules;
 use super::determinism::mend_checks;
 use super::executor::Executor;
+use super::idempotency;
 use super::level::{Level, level};
 use super::operation::{self, without_depth_limit};
 use super::sessions::{self, Sessions};
@@ -87,6 +88,8 @@ pub(crate) struct Applier {
     needs_reopening: bool,
     /// The open transaction with the entry that this member has proposed.
     pending: Option<Pending>,
+    /// The failure of the restricted request that is being executed, if it has run and failed.
+    restricted_failure: Option<Failure>,
 }
 
 impl Applier {
@@ -113,6 +116,7 @@ impl Applier {
             is_reopened: false,
             needs_reopening: false,
             pending: None,
+            restricted_failure: None,
         })
     }
 
@@ -143,6 +147,20 @@ impl Applier {
     /// The outcome of an earlier attempt of a request, if there was one.
     pub fn earlier_outcome(&self, id: RequestId) -> Option<Outcome> {
         self.sessions.earlier_outcome(id)
+    }
+
+    /// Like [`Applier::earlier_outcome`], and also for an attempt with the same idempotency key.
+    fn outcome_of_retry(&self, request: &Request) -> rusqlite::Result<Option<Outcome>> {
+        let outcome = self.sessions.earlier_outcome(request.id);
+        let Some(key) = request.body.key().filter(|_| outcome.is_none()) else { return Ok(outcome) };
+        let shared = || self.sessions.recent_outcome(key.shared_id?, request.time_ms);
+        Ok(idempotency::earlier_outcome(&self.executor, key)?.or_else(shared))
+    }
+
+    /// Keeps the outcome of a request for its retries, in the open transaction.
+    fn remember(&mut self, request: &Request, index: u64, outcome: &Outcome) -> rusqlite::Result<()> {
+        self.sessions.remember(request, index, outcome);
+        request.body.key().map_or(Ok(()), |key| idempotency::remember(&self.executor, key, request.time_ms, outcome))
     }
 
     /// Applies the entries in order, and returns the outcome of each request.
@@ -218,7 +236,7 @@ impl Applier {
 
     /// Applies one request in a savepoint. `None` if it needs a transaction of its own.
     fn apply_in_savepoint(&mut self, request: &Request, place: Place) -> Result<Option<Outcome>, ApplyError> {
-        if let Some(outcome) = self.sessions.earlier_outcome(request.id) {
+        if let Some(outcome) = self.outcome_of_retry(request)? {
             return Ok(Some(outcome));
         }
         let outcome = if place.conflicts(request) {
@@ -252,20 +270,24 @@ impl Applier {
             self.executor.engine_execute("RELEASE request", [])?;
             ran.map_or_else(Outcome::Failed, Outcome::Done)
         };
-        self.sessions.remember(request, place.log_id.index, &outcome);
+        self.remember(request, place.log_id.index, &outcome)?;
         self.reload_changed_schema()?;
         Ok(Some(outcome))
     }
 
     /// Executes a request's statements in the open transaction.
     fn run(
-        &self,
+        &mut self,
         request: &Request,
         place: Place,
         in_any_order: bool,
     ) -> rusqlite::Result<Result<Vec<QueryResult>, Failure>> {
         self.executor.limit_steps(place.execution.is_none());
         let ran = self.executor.run(request, in_any_order)?;
+        // If the attempt with rows in any order fails too, the client gets the first failure.
+        if request.body.permissions().is_some() && (ran.is_ok() || !in_any_order) {
+            self.restricted_failure = ran.as_ref().err().cloned();
+        }
         // The transactions of a group have had their results already.
         Ok(ran.map(|results| if place.is_in_group() { Vec::new() } else { results }))
     }

@@ -1,6 +1,10 @@
 //! The SQLite authorizer: restricts SQL to what is safe to replicate, and records the tables that it accesses. SQLite
 //! calls the authorizer when it prepares a statement.
 
+mod catalog;
+mod restriction;
+mod schema_changes;
+
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -10,6 +14,10 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization, TransactionOperati
 use super::determinism::Suspects;
 use crate::db::entry::{Scope, Touched};
 use crate::db::sql::Directive;
+use catalog::Catalog;
+use restriction::Restriction;
+
+pub(crate) use catalog::{feed_of, is_reserved, readable_tables};
 
 /// The names of the replication's own tables begin with this. SQL of requests cannot write to them.
 pub(crate) const BOOKKEEPING_PREFIX: &str = "microcluster_";
@@ -176,6 +184,10 @@ struct Inner {
     /// The statement, or one of its views or triggers, has a recursive query.
     is_recursive: bool,
     suspects: Option<Box<Suspects>>,
+    /// The permissions of a restricted client.
+    restriction: Option<Box<Restriction>>,
+    /// The schema as the last restricted statement saw it.
+    catalog: Option<Arc<Catalog>>,
 }
 
 impl Guard {
@@ -197,6 +209,8 @@ impl Guard {
             virtual_table: None,
             is_recursive: false,
             suspects: None,
+            restriction: None,
+            catalog: None,
         })));
         let authorizer = guard.clone();
         connection.authorizer(Some(move |context: AuthContext<'_>| authorizer.0.lock().decide(&context)))?;
@@ -296,6 +310,12 @@ impl Inner {
         if self.mode == Mode::Engine {
             return Authorization::Allow;
         }
+        if let Some(restriction) = &mut self.restriction
+            && let Err(denial) = restriction.check(context, self.is_alteration && matches!(self.mode, Mode::Write(_)))
+        {
+            restriction.denial.get_or_insert(denial);
+            return Authorization::Deny;
+        }
         if let Some(directive) = self.directive(context) {
             self.directive = Some(directive);
             // The directive may change the tables that later statements use.
@@ -373,6 +393,8 @@ impl Inner {
             AuthAction::Select | AuthAction::Pragma { .. } => {}
             _ => {
                 (self.touched.schema, self.is_definition) = (true, true);
+                // After a rollback, the same schema version can stand for another schema.
+                self.catalog = None;
                 if let AuthAction::CreateVtable { table_name, .. } = action {
                     self.virtual_table = Some((*table_name).to_owned());
                 }

@@ -3,13 +3,14 @@
 //! The script has the format of `.dump` in `sqlite3`: the content of a full-text table is dumped as ordinary tables,
 //! and its definition is inserted into `sqlite_schema`.
 
+use std::collections::HashSet;
 use std::fmt::Write;
 
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Statement};
 
-use super::authorizer::{BOOKKEEPING_PREFIX, is_cluster_table};
-use crate::db::entry::Error;
+use super::authorizer::{BOOKKEEPING_PREFIX, feed_of, is_cluster_table, readable_tables};
+use crate::db::entry::{Error, Permissions};
 use crate::db::sql::tokens;
 
 /// The size limit of a dump in one string. [`write_dump`] has no limit.
@@ -26,6 +27,18 @@ pub(crate) struct Contents {
     pub product_only: bool,
     /// Tables whose rows are omitted.
     pub without_rows: Vec<String>,
+    /// Only these tables and views, by their names in lower case, and without the triggers of feeds.
+    pub only: Option<HashSet<String>>,
+}
+
+impl Contents {
+    /// Omits what `permissions` do not allow to read in the state that `connection` sees.
+    pub fn permitted(self, connection: &Connection, permissions: Option<&Permissions>) -> rusqlite::Result<Contents> {
+        Ok(Contents {
+            only: permissions.map(|permissions| readable_tables(connection, permissions)).transpose()?,
+            ..self
+        })
+    }
 }
 
 /// Takes the next chunk of the script out of the string.
@@ -138,18 +151,21 @@ fn tables(connection: &Connection, contents: &Contents) -> rusqlite::Result<Vec<
 
 /// Whether the dump contains the table of that name, and its indexes and triggers.
 fn is_in(table: &str, contents: &Contents) -> bool {
-    !(table.to_ascii_lowercase().starts_with(BOOKKEEPING_PREFIX) || contents.product_only && is_cluster_table(table))
+    let table = table.to_ascii_lowercase();
+    !(table.starts_with(BOOKKEEPING_PREFIX) || contents.product_only && is_cluster_table(&table))
+        && contents.only.as_ref().is_none_or(|only| only.contains(&table))
 }
 
 /// Indexes, views and triggers.
 fn write_others(connection: &Connection, contents: &Contents, text: &mut String) -> Result<(), Error> {
     let mut others = connection.prepare(
-        "SELECT tbl_name, sql FROM sqlite_schema WHERE type IN ('index', 'trigger', 'view') AND sql NOT NULL
+        "SELECT tbl_name, sql, name FROM sqlite_schema WHERE type IN ('index', 'trigger', 'view') AND sql NOT NULL
          ORDER BY CASE type WHEN 'index' THEN 1 WHEN 'view' THEN 2 ELSE 3 END, rowid",
     )?;
     let mut rows = others.query([])?;
     while let Some(row) = rows.next()? {
-        if is_in(row.get_ref(0)?.as_str().unwrap_or_default(), contents) {
+        let is_omitted = contents.only.is_some() && feed_of(row.get_ref(2)?.as_str().unwrap_or_default()).is_some();
+        if is_in(row.get_ref(0)?.as_str().unwrap_or_default(), contents) && !is_omitted {
             write_definition(row.get_ref(1)?.as_str().unwrap_or_default(), text);
         }
     }
@@ -342,7 +358,8 @@ mod tests {
 
     use super::*;
 
-    const EVERYTHING: Contents = Contents { schema_only: false, product_only: false, without_rows: Vec::new() };
+    const EVERYTHING: Contents =
+        Contents { schema_only: false, product_only: false, without_rows: Vec::new(), only: None };
 
     /// A database that has loaded the text.
     fn restored(text: &str) -> Connection {

@@ -8,6 +8,7 @@ mod outcomes;
 mod progress;
 mod request_state;
 mod reserved_names;
+mod restricted;
 mod rows;
 mod sequences;
 mod statements;
@@ -27,7 +28,7 @@ use super::determinism::{self, Environment, Hazard, clock, with_clock_in_checks}
 use super::operation;
 use super::step_limits::Work;
 use super::written_tables::{WriteNotes, Written};
-use crate::db::entry::{Failure, QueryResult, Request, Scope, Touched};
+use crate::db::entry::{Failure, Permissions, QueryResult, Request, Scope, Touched};
 use hazards::Rowids;
 use outcomes::{Stop, interrupted};
 use request_state::RequestState;
@@ -54,6 +55,8 @@ pub(crate) struct Executor {
     work: Arc<Work>,
     /// The rights of a closure's statements.
     scope: Cell<Scope>,
+    /// The permissions of a restricted client whose SQL is running.
+    permissions: RefCell<Option<Arc<Permissions>>>,
     rowids: Arc<Rowids>,
     /// The worst hazard since [`Executor::take_hazard`].
     hazard: RefCell<Option<Hazard>>,
@@ -107,6 +110,7 @@ impl Executor {
             environment,
             work,
             scope: Cell::new(Scope::User),
+            permissions: RefCell::default(),
             rowids,
             hazard: RefCell::default(),
             reserved: RefCell::default(),
@@ -139,6 +143,16 @@ impl Executor {
         self.work.aside(|| self.engine().prepare_cached(&self.privileged(sql))?.execute(parameters))
     }
 
+    /// Maps the first row of one of the database's own queries.
+    pub fn engine_query_row<T>(
+        &self,
+        sql: &str,
+        parameters: impl rusqlite::Params,
+        map: impl FnOnce(&rusqlite::Row<'_>) -> rusqlite::Result<T>,
+    ) -> rusqlite::Result<T> {
+        self.work.aside(|| self.engine().prepare_cached(&self.privileged(sql))?.query_row(parameters, map))
+    }
+
     /// The text of one of the database's own statements in the statement cache.
     pub fn privileged(&self, sql: &str) -> String {
         format!("{}{sql}", self.nonce)
@@ -148,6 +162,9 @@ impl Executor {
     /// only when it compiles a statement.
     fn keyed<'a>(&self, sql: &'a str, scope: Scope) -> Cow<'a, str> {
         let sql = self.by_rules(sql);
+        if let Some(permissions) = &*self.permissions.borrow() {
+            return Cow::Owned(permissions.tagged(&sql));
+        }
         match scope {
             Scope::User => sql,
             Scope::Core => Cow::Owned(self.privileged(&sql)),
@@ -205,12 +222,14 @@ impl Executor {
             let reserved = reserved_names::reserved(self.engine(), self.rules.get())?;
             self.reserved.replace(Some(reserved));
         }
-        self.begin_request(&request.body, in_any_order)?;
+        self.restrict(request.body.permissions().cloned().map(Arc::new))?;
+        self.begin_request(request.body.sql(), in_any_order)?;
         self.guard.set_mode(Mode::Write(request.scope));
         let mut collected = Collected::default();
         let ran = self
             .run_body(request, &mut collected)
             .and_then(|()| self.finish_request(request.scope))
+            .and_then(|()| self.check_schema_changes())
             .and_then(|()| if self.schema_changed.get() { self.check_schema(request.scope) } else { Ok(()) });
         let ran = match ran {
             Ok(()) => Ok(Ok(collected.results)),

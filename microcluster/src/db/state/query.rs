@@ -26,11 +26,14 @@ pub(crate) fn surely_writes(sql: &str) -> bool {
 
 /// Runs `sql` on the local replica if all of its statements only read.
 pub(crate) fn read(readers: &Readers, sql: &str, parameters: &[Value], operation: &Operation) -> Result<Read, Error> {
-    let read = |reader: &Reader| {
-        reader.as_writer(Scope::User);
-        if parameters.is_empty() { read_script(reader, sql) } else { read_statement(reader, sql, parameters) }
-    };
+    let read = |reader: &Reader| read_on(reader, sql, parameters);
     if checks_integrity(sql) { readers.with_new(operation, read) } else { readers.with_operation(operation, read) }
+}
+
+/// Like [`read`], on a connection that the caller has taken.
+pub(crate) fn read_on(reader: &Reader, sql: &str, parameters: &[Value]) -> Result<Read, Error> {
+    reader.as_writer(Scope::User);
+    if parameters.is_empty() { read_script(reader, sql) } else { read_statement(reader, sql, parameters) }
 }
 
 /// Whether `sql` may run `integrity_check` or `quick_check`. These need a new connection: FTS5 compares an index with

@@ -1,6 +1,7 @@
 //! The pool of read-only connections. A read sees a consistent snapshot and never waits for the writer.
 
 mod kept_view;
+mod restricted;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

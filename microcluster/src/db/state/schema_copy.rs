@@ -5,7 +5,7 @@ use rusqlite::Connection;
 
 use super::apply::rules;
 use super::executor::{Executor, MachineError};
-use crate::db::entry::{Body, Failure, QueryResult, Request, RequestId, Scope, Statement};
+use crate::db::entry::{Body, ClientWrite, Failure, Permissions, QueryResult, Request, RequestId, Scope, Statement};
 
 pub(crate) struct SchemaCopy(Executor);
 
@@ -35,9 +35,14 @@ impl SchemaCopy {
     }
 
     /// Runs statements of a user.
-    pub fn run_parts(&self, parts: Vec<Statement>) -> Result<Result<Vec<QueryResult>, Failure>, MachineError> {
+    pub fn run_parts(
+        &self,
+        parts: Vec<Statement>,
+        permissions: Option<Permissions>,
+    ) -> Result<Result<Vec<QueryResult>, Failure>, MachineError> {
         let id = RequestId { origin: 0, sequence: 0 };
         let body = Body::Parts { parts, is_piece: false };
+        let body = Body::Client(Box::new(ClientWrite { permissions, key: None, body }));
         self.run(&Request { id, answered_below: 0, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body })
     }
 

@@ -5,7 +5,8 @@
 //! requests. Each request carries the number below which the origin has received all responses, and the session
 //! discards those outcomes.
 //!
-//! An origin is a member, or a client that numbers its writes itself ([`NumberedWrite`]).
+//! An origin is a member, or a client that numbers its writes itself ([`NumberedWrite`]) in a cluster whose level
+//! does not include the table of [idempotency keys](super::idempotency) yet.
 //!
 //! A session expires when both [`SESSION_MS_MAX`] and [`SESSION_ENTRIES_MIN`] entries have passed since its last
 //! request. The timestamps come from several members' clocks, and one incorrect clock must not expire sessions with
@@ -21,13 +22,14 @@ use super::executor::Executor;
 use crate::db::entry::{Body, Error, Failure, Outcome, QueryResult, Request, RequestId};
 
 /// A session lasts at least this long after its last request.
-const SESSION_MS_MAX: i64 = 600_000;
+pub(super) const SESSION_MS_MAX: i64 = 600_000;
 /// A session lasts for at least this many log entries after its last request: more than the cluster writes while a
 /// retry is possible.
 const SESSION_ENTRIES_MIN: u64 = 100_000;
 /// The size limit of results that are kept for a retry.
 const KEPT_BYTES_MAX: usize = 4096;
-const NUMBER_USED: &str = "this client has used this number for other statements; give a new write a higher number";
+pub(super) const NUMBER_USED: &str =
+    "this client has used this number for other statements; give a new write a higher number";
 
 /// The sessions' table; `state` is a [`Session`].
 pub(crate) const TABLE: &str =
@@ -125,6 +127,12 @@ impl Sessions {
         })
     }
 
+    /// Like [`Sessions::earlier_outcome`], if the origin's last request is recent at `now_ms`.
+    pub fn recent_outcome(&self, id: RequestId, now_ms: i64) -> Option<Outcome> {
+        let session = self.sessions.get(&id.origin)?;
+        if now_ms.saturating_sub(session.last_request_ms) > SESSION_MS_MAX { None } else { self.earlier_outcome(id) }
+    }
+
     /// Keeps the outcome of a request that was applied with the log entry `index`.
     pub fn remember(&mut self, request: &Request, index: u64, outcome: &Outcome) {
         if !self.sessions.contains_key(&request.id.origin) {
@@ -171,7 +179,8 @@ impl Sessions {
     }
 }
 
-fn kept(outcome: &Outcome) -> Outcome {
+/// The outcome as a retry gets it.
+pub(super) fn kept(outcome: &Outcome) -> Outcome {
     match outcome {
         Outcome::Done(results) if results.iter().map(QueryResult::size).sum::<usize>() > KEPT_BYTES_MAX => {
             Outcome::Failed(Failure::ResultLost)

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use super::fence::Fence;
-use crate::db::entry::{Body, Error, Scope, Terms};
+use crate::db::entry::{Body, Error, Permissions, Scope, Terms};
 use crate::db::raft::WriteTimeouts;
 
 tokio::task_local! {
@@ -15,6 +15,8 @@ tokio::task_local! {
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub scope: Scope,
+    /// Set for a restricted client.
+    pub permissions: Option<Arc<Permissions>>,
     /// The condition on all writes.
     pub fence: Option<Fence>,
     pub timeouts: WriteTimeouts,

@@ -39,6 +39,10 @@ impl Fence {
             Body::Settled(statements) => Body::Settled(with(statements)),
             Body::Script(text) => Body::Parts { parts: with(vec![Statement::new(text)]), is_piece: false },
             Body::Parts { parts, is_piece } => Body::Parts { parts: with(parts), is_piece },
+            Body::Client(mut write) => {
+                write.body = self.guard(write.body);
+                Body::Client(write)
+            }
             other @ (Body::Mark | Body::Restore(_) | Body::Rejected(_)) => other,
         }
     }

@@ -13,9 +13,9 @@ pub(super) fn may_use_reserve(scope: Scope, body: &Body, room: DiskRoom) -> bool
     let deletes = |text: &str| {
         statements(text).all(|statement| ["DELETE", "DROP"].iter().any(|word| begins_with(statement.text, &[word])))
     };
-    let only_deletes = || match body {
+    let only_deletes = || match body.sql() {
         Body::Mark | Body::Rejected(_) => true,
-        Body::Restore(_) => false,
+        Body::Restore(_) | Body::Client(_) => false,
         Body::Script(text) => deletes(text),
         Body::Statements(parts) | Body::Settled(parts) | Body::Parts { parts, .. } => {
             parts.iter().all(|part| deletes(&part.sql))

@@ -166,11 +166,12 @@ impl Transactions {
             Err(_) => return Err(Error::Busy { detail: "too many transactions are running on this member" }),
         };
         let operation = Arc::new(Operation::new(caller.timeouts.execution));
-        let (this, body, scope, running) = (Arc::clone(self), Arc::clone(body), caller.scope, Arc::clone(&operation));
+        let (this, body, running) = (Arc::clone(self), Arc::clone(body), Arc::clone(&operation));
+        let (scope, permissions) = (caller.scope, caller.permissions.clone());
         let running = tasks::caught(move || {
             let (_permit, session) = (permit, Session::default());
             let ran = session.open(&this.connections, &this.shared, "BEGIN").and_then(|index| {
-                let run = Run::start(&session, &this.shared, &running, scope, Access::ReadOnly)?;
+                let run = Run::start(&session, &this.shared, &running, scope, permissions, Access::ReadOnly)?;
                 Ok((body(&Transaction::new(&run)), index))
             });
             session.close(&this.connections);

@@ -1,47 +1,71 @@
 //! The `Idempotency-Key` header, which lets a client safely retry a write after losing the response.
 
 use axum::extract::OptionalFromRequestParts;
+use http::StatusCode;
 use http::request::Parts;
 
+use crate::api::caller::Caller;
+use crate::api::context::RequestContext;
 use crate::api::errors::of_given_sql;
 use crate::api::openapi::Describe;
-use crate::db::{self, Database, Level, QueryResult, Statement};
+use crate::cluster::Node;
+use crate::db::{self, ClientKey, Database, KeyReused, Level, QueryResult, Statement};
 use crate::error::Error;
 
 const HEADER: &str = "idempotency-key";
+const NAME_BYTES_MAX: usize = 255;
 const UPGRADING: &str =
-    "the cluster accepts an Idempotency-Key only after all members are upgraded; see `microctl status`";
+    "the cluster accepts this Idempotency-Key only after all members are upgraded; see `microctl status`";
 
-/// `CLIENT:NUMBER`: a name that a client has chosen, and the number of its write.
+/// A unique string such as a UUID, or `CLIENT:NUMBER`: a name that a client has chosen, and the number of its write.
 pub(in crate::api) struct IdempotencyKey {
-    client: String,
-    number: u64,
+    /// Empty for members and the control socket, whose clients may retry on any member.
+    owner: String,
+    name: String,
+    number: Option<u64>,
 }
 
 impl IdempotencyKey {
-    fn parse(text: &str) -> Option<IdempotencyKey> {
+    fn parse(text: &str, owner: String) -> Option<IdempotencyKey> {
         // The draft of the IETF has the key in quotes.
-        let (client, number) = text.trim_matches('"').rsplit_once(':').filter(|(client, _)| !client.is_empty())?;
-        Some(IdempotencyKey { client: client.to_owned(), number: number.parse().ok()? })
+        let text = text.trim_matches('"');
+        let (name, number) = match text.rsplit_once(':') {
+            Some((client, number)) => (client, Some(number.parse().ok()?)),
+            None if text.len() > NAME_BYTES_MAX => return None,
+            None => (text, None),
+        };
+        (!name.is_empty()).then(|| IdempotencyKey { owner, name: name.to_owned(), number })
     }
 
     /// Runs the SQL as one transaction, or returns the results of an earlier request with this key.
     pub async fn run(
         &self,
+        node: &Node,
         database: &Database,
         texts: Vec<Statement>,
         is_piece: bool,
     ) -> Result<Vec<QueryResult>, Error> {
-        let IdempotencyKey { client, number } = self;
-        if !database.has_version(Level::BOUNDED) {
-            return Err(Error::unavailable(UPGRADING).retry_after(10));
+        let IdempotencyKey { owner, name, number } = self;
+        if !node.has_sql_permissions() {
+            // An earlier attempt may have gone to a member that has already applied the upgrade.
+            database.linearize().await?;
         }
-        database.numbered(client, *number, texts, is_piece).await.map_err(|error| match error {
-            db::Error::Conflict { .. } => Error::conflict(format!(
-                "the client {client} has already sent a higher number than {number}, and only the response to its \
-                 last write is kept; use different client names in Idempotency-Key for concurrent writes"
+        let ran = match *number {
+            number if node.has_sql_permissions() => {
+                database.keyed(&ClientKey { owner, name, number }, texts, is_piece).await
+            }
+            Some(number) if database.has_version(Level::BOUNDED) => {
+                database.numbered(name, number, texts, is_piece).await
+            }
+            _ => return Err(Error::unavailable(UPGRADING).retry_after(10)),
+        };
+        ran.map_err(|error| match (error.downcast::<KeyReused>(), number) {
+            (Ok(reused), _) => Error::new(StatusCode::UNPROCESSABLE_ENTITY, reused.to_string()),
+            (Err(db::Error::Conflict { .. }), Some(number)) => Error::conflict(format!(
+                "the client {name} has already sent a higher number than {number}, and only the response to its last \
+                 write is kept; use different client names in Idempotency-Key for concurrent writes"
             )),
-            other => of_given_sql(other),
+            (Err(other), _) => of_given_sql(other),
         })
     }
 }
@@ -53,12 +77,16 @@ impl<S: Sync> OptionalFromRequestParts<S> for IdempotencyKey {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Option<Self>, Error> {
         let Some(value) = parts.headers.get(HEADER) else { return Ok(None) };
-        let key = value.to_str().ok().and_then(IdempotencyKey::parse);
+        let owner = match RequestContext::of(&parts.extensions)?.caller() {
+            Caller::User(user) => user.full_name().to_owned(),
+            _ => String::new(),
+        };
+        let key = value.to_str().ok().and_then(|text| IdempotencyKey::parse(text, owner));
         key.map(Some).ok_or_else(|| {
-            Error::bad_request(
-                "Idempotency-Key must be CLIENT:NUMBER, such as 7f3a9c01:1: a random name that the client keeps while \
-                 it runs, and a number that increases with each write",
-            )
+            Error::bad_request(format!(
+                "Idempotency-Key must be a UUID or another unique string of up to {NAME_BYTES_MAX} characters without \
+                 a colon, or CLIENT:NUMBER with a number that increases with each write"
+            ))
         })
     }
 }

@@ -19,7 +19,7 @@ use crate::error::chain;
 impl Applier {
     /// Applies a request in a transaction of its own, and records its outcome.
     pub(super) fn apply_alone(&mut self, request: &Request, place: Place) -> Result<Outcome, ApplyError> {
-        if let Some(outcome) = self.sessions.earlier_outcome(request.id) {
+        if let Some(outcome) = self.outcome_of_retry(request)? {
             return Ok(outcome);
         }
         if let Some((_, failure)) = self.group_ended_by.take_if(|(id, _)| *id == request.id) {
@@ -88,7 +88,7 @@ impl Applier {
         };
         self.reload_changed_schema()?;
         let outcome = Outcome::Done(results);
-        self.sessions.remember(request, place.log_id.index, &outcome);
+        self.remember(request, place.log_id.index, &outcome)?;
         self.sessions.save(&self.executor)?;
         match self.executor.engine_execute("COMMIT", []) {
             Ok(_) => Ok(Ok(outcome)),
@@ -103,8 +103,8 @@ impl Applier {
     /// Records the failure of a request without changes.
     fn record_failure(&mut self, request: &Request, index: u64, failure: Failure) -> Result<Outcome, ApplyError> {
         let outcome = Outcome::Failed(failure);
-        self.sessions.remember(request, index, &outcome);
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
+        self.remember(request, index, &outcome)?;
         self.sessions.save(&self.executor)?;
         self.executor.engine_execute("COMMIT", [])?;
         Ok(outcome)

@@ -3,6 +3,9 @@
 //! A request that is stopped, panics or would differ between members is replaced by its rejection, so its SQL never
 //! reaches the log. An SQL error is an outcome like any other, and is logged.
 //!
+//! Only this run enforces a restricted client's permissions. Its SQL is therefore logged only if all of it has run
+//! without an error, and any failure is logged as a rejection.
+//!
 //! Normally the SQLite transaction stays open while the entry replicates, and is committed when exactly that entry
 //! arrives. If a request cannot share a transaction, it ends the batch: the transaction is rolled back, and the leader
 //! applies the entry as its followers do.
@@ -83,7 +86,15 @@ impl Applier {
                     candidates.push_front(Candidate { request, client: listing.client(), timeout });
                     break;
                 }
-                Ran::Rejected(failure) => (is_kept, request.body) = (false, Body::Rejected(failure)),
+                Ran::Rejected(failure) => (is_kept, *request.body.sql_mut()) = (false, Body::Rejected(failure)),
+            }
+            if request.body.permissions().is_some() {
+                if let Some(failure) = self.restricted_failure.take() {
+                    *request.body.sql_mut() = Body::Rejected(failure);
+                }
+                // In another term, the entry could follow a schema against which it was not checked.
+                request.only_in_term = Some(term);
+                request.body = request.body.without_permissions();
             }
             requests.push(request);
             if !is_kept || started.elapsed() > BATCH_TIME_MAX {
@@ -147,11 +158,15 @@ impl Applier {
         operation: &Operation,
     ) -> Result<(Ran, bool), ApplyError> {
         self.executor.clear_hazard();
+        self.restricted_failure = None;
         let ran = operation.run(|| catch_panic(|| self.run_request(request, place, is_first)));
         let ran = match (ran, operation.stopped()) {
             (_, Some(reason)) => Ran::Rejected(operation.failure(reason)),
             (Err(error @ ApplyError::Panicked { .. }), None) => {
                 Ran::Rejected(Failure::Sql { message: cut(error.to_string()) })
+            }
+            (Err(error), None) if request.body.permissions().is_some() => {
+                Ran::Rejected(Failure::Sql { message: cut(chain(&error)) })
             }
             // When the entry is applied, each member finds out whether the request or its own machine is at fault.
             (Err(error), None) => {

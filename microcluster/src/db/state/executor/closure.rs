@@ -8,8 +8,10 @@
 //! If a statement uses these functions, the writes of the closure are applied as [`Body::Settled`], each in a savepoint
 //! as in the closure. At a savepoint, a full-text table writes its pending changes, and SQLite counts these, too.
 
+use std::sync::Arc;
+
 use super::{Collected, Executor, Stop};
-use crate::db::entry::{Body, Error, QueryResult, Scope, Statement, Touched};
+use crate::db::entry::{Body, Error, Permissions, QueryResult, Scope, Statement, Touched};
 use crate::db::sql::{Directive, Script, expect_one, prepare_one};
 use crate::db::state::apply::RESET;
 use crate::db::state::authorizer::Mode;
@@ -47,7 +49,13 @@ pub(crate) struct Analysis {
 
 impl Executor {
     /// Sets the time, the random numbers and the rights of a closure.
-    pub fn begin_closure(&self, time_ms: i64, seed: u64, scope: Scope) -> rusqlite::Result<()> {
+    pub fn begin_closure(
+        &self,
+        time_ms: i64,
+        seed: u64,
+        scope: Scope,
+        permissions: Option<Arc<Permissions>>,
+    ) -> rusqlite::Result<()> {
         self.environment.begin_request(time_ms, seed);
         self.scope.set(scope);
         self.begin_work(scope);
@@ -55,6 +63,7 @@ impl Executor {
         self.guard.take_touched();
         // Restores the settings that the previous closure changed.
         self.end_request()?;
+        self.restrict(permissions)?;
         self.begin_request(&Body::Statements(Vec::new()), false)?;
         // A closure may ask at any time. Before its first write, the answer is 0.
         self.request_state.borrow_mut().has_written = true;
@@ -210,6 +219,8 @@ impl Executor {
     }
 
     fn prepare(&self, sql: &str) -> rusqlite::Result<rusqlite::CachedStatement<'_>> {
+        self.begin_restricted_statement()?;
+        self.check_text(sql)?;
         prepare_one(&self.connection, &self.keyed(sql, self.scope.get()))
     }
 
@@ -218,7 +229,9 @@ impl Executor {
         self.guard.set_mode(Mode::Write(self.scope.get()));
         self.guard.take_touched();
         self.guard.take_asks_for_connection_state();
-        let prepared = expect_one(&self.connection, sql)
+        let prepared = self
+            .begin_restricted_statement()
+            .and_then(|()| expect_one(&self.connection, sql))
             .and_then(|()| self.connection.prepare(sql))
             .map(|prepared| prepared.readonly());
         let (touched, asks_for_connection_state) =
@@ -243,6 +256,7 @@ impl Executor {
     }
 
     fn find_statement(&self, script: &mut Script) -> rusqlite::Result<Option<String>> {
+        self.begin_restricted_statement()?;
         while let Some(statement) = script.next(&self.connection)? {
             // `BEGIN` and `COMMIT` have no effect, because a closure is one transaction.
             if matches!(self.guard.take_directive(), Some(Directive::Begin | Directive::Commit)) {

@@ -39,6 +39,9 @@ impl Executor {
         if operation::is_stopped() {
             return Err(interrupted());
         }
+        if let Some(failure) = self.take_denial() {
+            return Ok(failure);
+        }
         if let Some(message) = self.guard.take_refusal() {
             return Ok(Failure::Refused { message: cut(message) });
         }

@@ -155,7 +155,13 @@ impl Executor {
             }
             return state.written.iter().try_for_each(|table| self.check_keys(Some(table)));
         }
-        if state.keys_were_off && !is_piece { self.check_keys(None) } else { Ok(()) }
+        self.check_disabled_keys()
+    }
+
+    /// Checks all foreign keys, if a directive has disabled them.
+    pub(super) fn check_disabled_keys(&self) -> Result<(), Stop> {
+        let state = self.request_state.borrow();
+        if state.keys_were_off && !state.is_piece { self.check_keys(None) } else { Ok(()) }
     }
 
     /// Restores the settings of the connection after each request, also after a failed one.
@@ -172,6 +178,7 @@ impl Executor {
 
     /// `PRAGMA foreign_keys` does nothing within a transaction. This call does.
     fn set_keys(&self, is_on: bool) -> rusqlite::Result<()> {
+        self.guard.note_foreign_keys(is_on);
         self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, is_on).map(drop)
     }
 
@@ -203,6 +210,7 @@ impl Executor {
             Ok(Some((table, rowid, parent, columns)))
         })?;
         let Some((table, rowid, parent, columns)) = violation else { return Ok(()) };
+        self.guard.check_readable(&table, "a table that you may not read violates a foreign key; ask an admin")?;
         let row = rowid.map_or_else(|| "a row".to_owned(), |rowid| format!("row {rowid}"));
         let message = format!(
             "FOREIGN KEY constraint failed: {row} of table {table} refers with {columns} to a row that table {parent} \

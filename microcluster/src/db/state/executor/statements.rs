@@ -29,7 +29,7 @@ enum Next {
 
 impl Executor {
     pub(super) fn run_body(&self, request: &Request, collected: &mut Collected) -> Result<(), Stop> {
-        match &request.body {
+        match request.body.sql() {
             Body::Statements(statements) => (0..)
                 .zip(statements)
                 .try_for_each(|(index, statement)| self.run_statement(index, statement, request.scope, collected)),
@@ -40,6 +40,7 @@ impl Executor {
             }
             // `restore` runs the statements of a restore itself.
             Body::Mark | Body::Restore(_) => Ok(()),
+            Body::Client(_) => Err(Stop::refused("the request is malformed")),
             Body::Rejected(failure) => Err(Stop::Failure(failure.clone())),
         }
     }
@@ -56,6 +57,7 @@ impl Executor {
         }
         self.environment.begin_statement(index);
         self.begin_compiling();
+        self.begin_restricted_statement()?;
         operation::note_statement(&statement.sql);
         let prepared = prepare_one(&self.connection, &self.keyed(&statement.sql, scope))?;
         if self.run_prepared(prepared, statement, collected)? {
@@ -142,6 +144,7 @@ impl Executor {
             return Ok(true);
         }
         self.begin_compiling();
+        self.begin_restricted_statement()?;
         self.environment.begin_statement(index);
         let mut prepared = match script.next(&self.connection) {
             Ok(Some(prepared)) => prepared,
@@ -170,6 +173,7 @@ impl Executor {
 
     /// Checks a compiled statement before it runs, and carries out a directive.
     fn before_run(&self, sql: &str) -> Result<Next, Stop> {
+        self.check_text(sql)?;
         if self.rules.get() == Rules::First {
             return Ok(Next::Run);
         }
@@ -236,6 +240,9 @@ impl Executor {
         collected: &mut Collected,
     ) -> Result<(), Stop> {
         let ran = self.end_recursion(self.run_bounded(prepared, parameters, collected));
+        if let Some(failure) = self.take_denial() {
+            return Err(Stop::Failure(failure));
+        }
         // Also after an error, which may depend on the time zone.
         if self.environment.is_zone_read() {
             return Err(Stop::refused(

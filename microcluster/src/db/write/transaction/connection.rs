@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::db::entry::{Error, Scope};
+use crate::db::entry::{Error, Permissions, Scope};
 use crate::db::state::{Analysis, Executor, Level, Shared, read_applied_index, rules};
 
 /// How many idle connections are kept.
@@ -95,11 +95,17 @@ impl Connection {
     }
 
     /// Prepares the connection for a closure.
-    pub fn begin_closure(&mut self, time_ms: i64, seed: u64, scope: Scope) -> rusqlite::Result<()> {
+    pub fn begin_closure(
+        &mut self,
+        time_ms: i64,
+        seed: u64,
+        scope: Scope,
+        permissions: Option<Arc<Permissions>>,
+    ) -> rusqlite::Result<()> {
         if std::mem::replace(&mut self.scope, scope) != scope {
             self.analyses.clear();
         }
-        self.executor.begin_closure(time_ms, seed, scope)
+        self.executor.begin_closure(time_ms, seed, scope, permissions)
     }
 
     /// What `sql` would do. Compiles the statement if it is new.

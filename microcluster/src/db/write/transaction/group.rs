@@ -161,9 +161,11 @@ impl Group {
     fn run_job(&self, body: &Body, caller: &Caller, operation: &Arc<Operation>, index: u64) -> (Ran, bool) {
         let Transactions { shared, forwarder, .. } = &*self.transactions;
         let failed = |error| Ran { result: Err(error), writes: None, is_isolated: false, seen: None };
-        let started = Run::start(&self.session, shared, operation, caller.scope, self.access).and_then(|run| {
-            run.with(|connection| Ok(connection.executor.engine_execute("SAVEPOINT job", ())?)).map(|_| run)
-        });
+        let started =
+            Run::start(&self.session, shared, operation, caller.scope, caller.permissions.clone(), self.access)
+                .and_then(|run| {
+                    run.with(|connection| Ok(connection.executor.engine_execute("SAVEPOINT job", ())?)).map(|_| run)
+                });
         let run = match started {
             Ok(run) => run,
             Err(error) => return (failed(error), false),
@@ -172,6 +174,7 @@ impl Group {
         let mut ran = if returned.is_ok {
             // Also fails if a statement has rolled the transaction back and the closure has ignored the error.
             let checked = run.with(|connection| {
+                connection.executor.finish_closure()?;
                 let writes = run.take_writes().map(|writes| Recorded { body: caller.guard(writes.body), ..writes });
                 writes.as_ref().map(|writes| forwarder.check(writes.scope, &writes.body)).transpose()?;
                 let is_unlocked = self.access == Access::Unlocked;

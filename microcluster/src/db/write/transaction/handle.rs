@@ -25,9 +25,9 @@ use crate::db::entry::{Error, Parameters};
 /// The transaction reads its own writes. They take effect on all members when the closure returns `Ok`.
 ///
 /// # Errors
-/// After [`Error::Sql`], [`Error::Constraint`] or [`Error::Refused`], the statement has changed nothing and the closure
-/// may continue. Any other error means that this run is over. Return it; whatever the closure returns instead is
-/// ignored.
+/// After [`Error::Sql`], [`Error::Constraint`], [`Error::Refused`] or [`Error::Forbidden`], the statement has changed
+/// nothing and the closure may continue. Any other error means that this run is over. Return it; whatever the closure
+/// returns instead is ignored.
 pub struct Transaction<'a> {
     pub(super) run: &'a Run<'a>,
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::connection::{Connection, Session, note_damage};
 use super::rows::Rows;
 use super::savepoint::{Command, Mark};
-use crate::db::entry::{Body, Error, QueryResult, Scope, Statement, Touched, Value};
+use crate::db::entry::{Body, Error, Permissions, QueryResult, Scope, Statement, Touched, Value};
 use crate::db::sql::Script;
 use crate::db::state::determinism::Hazard;
 use crate::db::state::operation::{Operation, Stopped};
@@ -53,6 +53,7 @@ impl<'a> Run<'a> {
         shared: &'a Shared,
         operation: &'a Arc<Operation>,
         scope: Scope,
+        permissions: Option<Arc<Permissions>>,
         access: Access,
     ) -> Result<Run<'a>, Error> {
         let run = Run {
@@ -71,7 +72,7 @@ impl<'a> Run<'a> {
             asks_for_connection_state: Cell::default(),
             is_isolated: Cell::default(),
         };
-        run.with(|connection| Ok(connection.begin_closure(run.time_ms, run.seed, scope)?))?;
+        run.with(|connection| Ok(connection.begin_closure(run.time_ms, run.seed, scope, permissions)?))?;
         Ok(run)
     }
 

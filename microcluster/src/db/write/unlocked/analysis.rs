@@ -63,11 +63,11 @@ fn prepare_all(reader: &Reader, request: &Request) -> Option<Touched> {
         Body::Parts { parts, .. } => parts.iter().map(|part| part.sql.len()).sum(),
         _ => 0,
     };
-    if length > TEXT_BYTES_MAX || matches!(request.body, Body::Restore(_)) {
+    if length > TEXT_BYTES_MAX || matches!(request.body, Body::Restore(_) | Body::Client(_)) {
         return None;
     }
     reader.analyze(request.scope, |connection| match &request.body {
-        Body::Mark | Body::Restore(_) | Body::Rejected(_) => Ok(()),
+        Body::Mark | Body::Restore(_) | Body::Rejected(_) | Body::Client(_) => Ok(()),
         Body::Statements(statements) | Body::Settled(statements) => statements.iter().try_for_each(|statement| {
             expect_one(connection, &statement.sql)?;
             connection.prepare(&statement.sql).map(drop)
