@@ -31,6 +31,8 @@ struct Client;
 struct FromGo;
 #[doc = include_str!("../../doc/users.md")]
 struct Users;
+#[doc = include_str!("../../doc/sql-permissions.md")]
+struct SqlPermissions;
 #[doc = include_str!("../../doc/monitoring.md")]
 struct Monitoring;
 #[doc = include_str!("../../doc/resources.md")]

@@ -1,12 +1,13 @@
 //! The user columns of the access control matrix: every route for each group.
 
 use cluster_tests::{Payload, Target, TestCluster, stranger};
-use microcluster_client::{Client, Invitation, Name, UserRequest};
+use microcluster_client::{Client, Invitation, Name, SqlPermissions, TablePattern, UserRequest};
 
 use super::access::ROUTES;
 
 /// The status for an admin with a certificate, for a viewer, an approver and a user without a group, each with a token,
-/// and for a token that was revoked. The requests are those of [`ROUTES`].
+/// and for a token that was revoked. A user with SQL permissions is one without a group, except for SQL.
+/// The requests are those of [`ROUTES`].
 const USERS: &[(&str, [u16; 5])] = &[
     ("GET /", [200, 200, 200, 200, 200]),
     ("GET /core/1.0", [200, 200, 200, 200, 200]),
@@ -54,6 +55,9 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("DELETE /core/1.0/registrations/nobody", [400, 403, 400, 403, 401]),
     ("GET /core/1.0/issuers", [200, 200, 200, 200, 200]),
     ("GET /core/1.0/whoami", [200, 200, 200, 200, 401]),
+    ("GET /core/1.0/sql-grants", [200, 403, 403, 403, 401]),
+    ("PUT /core/1.0/sql-grants/nobody", [400, 403, 403, 403, 401]),
+    ("DELETE /core/1.0/sql-grants/nobody", [404, 403, 403, 403, 401]),
     ("GET /core/1.0/users", [200, 403, 403, 403, 401]),
     ("POST /core/1.0/users", [400, 403, 403, 403, 401]),
     ("POST /core/1.0/users/accept", [400, 400, 400, 400, 400]),
@@ -108,11 +112,17 @@ async fn every_route_for_every_user() {
     let accepting = Client::tls(leader.address(), Some(&admin), &leader.trust()).unwrap();
     assert_eq!(accepting.accept_invitation(&invitation.secret).await.unwrap().name, "admin");
     let mut tokens = Vec::new();
-    for (name, group) in [("viewer", Some("viewers")), ("approver", Some("approvers")), ("other", None), ("gone", None)]
-    {
+    for (name, group) in [
+        ("viewer", Some("viewers")),
+        ("approver", Some("approvers")),
+        ("other", None),
+        ("gone", None),
+        ("shop", Some("shop")),
+    ] {
         let token = client.add_user(&request(UserRequest::token, name, group)).await.unwrap();
         tokens.push((name, format!("Bearer {}", token.expose())));
     }
+    client.grant_sql("shop", &SqlPermissions::default().schema([TablePattern::all()])).await.unwrap();
     client.remove_user(&"gone".parse().unwrap()).await.unwrap();
     // On the member that has made none of them.
     let by_certificate = Target::tls(follower.address(), Some(&admin), &follower.trust());
@@ -129,7 +139,8 @@ async fn every_route_for_every_user() {
             }
         };
         check("admin", by_certificate.send(request, Payload::bytes(*body)).await.status, expected[0]);
-        for ((name, token), expected) in tokens.iter().zip(&expected[1..]) {
+        let with_sql = if request.contains("/core/internal/sql") { 200 } else { expected[3] };
+        for ((name, token), expected) in tokens.iter().zip(expected[1..].iter().chain([&with_sql])) {
             let headers = [("authorization", token.as_str())];
             check(name, by_token.send_with(request, Payload::bytes(*body), &headers).await.status, *expected);
         }

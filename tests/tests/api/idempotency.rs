@@ -1,14 +1,18 @@
 //! SQL with an `Idempotency-Key` runs only once, regardless of which members receive the request.
 
 use cluster_tests::{Daemon, TestCluster, eventually};
-use microcluster_client::{Error, SqlRequest};
+use microcluster_client::{Client, Error, SqlPermissions, SqlRequest, UserRequest};
 use serde_json::{Value, json};
 
 const INSERT: &str = "INSERT INTO t (a) VALUES (random()) RETURNING id, a";
 
 /// The rows of the last statement.
 async fn send(daemon: &Daemon, key: &str, query: &str) -> Result<Vec<Vec<Value>>, Error> {
-    let client = daemon.client().header("idempotency-key".parse().unwrap(), key.parse().unwrap());
+    send_as(&daemon.client(), key, query).await
+}
+
+async fn send_as(client: &Client, key: &str, query: &str) -> Result<Vec<Vec<Value>>, Error> {
+    let client = client.header("idempotency-key".parse().unwrap(), key.parse().unwrap());
     let results = client.sql(&SqlRequest::new(query)).await?;
     Ok(results.into_iter().last().and_then(|result| result.rows).unwrap_or_default())
 }
@@ -43,6 +47,37 @@ async fn a_repetition_gets_the_first_answer_from_any_member_and_leader() {
 }
 
 #[tokio::test]
+async fn keys_belong_to_their_user_and_can_be_uuids() {
+    const UUID: &str = "8e03978e-40d5-43e8-bc93-6894a57f9324";
+    let mut cluster = TestCluster::start(1).await;
+    let daemon = &mut cluster.members[0];
+    daemon.sql("CREATE TABLE t (id INTEGER PRIMARY KEY, a)").await;
+    daemon.client().grant_sql("writers", &SqlPermissions::default().write(["t".parse().unwrap()])).await.unwrap();
+    let mut clients = vec![daemon.client()];
+    for (name, group) in [("shop", "admins"), ("billing", "admins"), ("worker", "writers")] {
+        let request = UserRequest::token(name.parse().unwrap()).groups([group.parse().unwrap()]);
+        let token = daemon.client().add_user(&request).await.unwrap();
+        clients.push(Client::any([daemon.address()], &daemon.trust()).unwrap().bearer(token));
+    }
+    let send_all = async || {
+        let mut responses = Vec::new();
+        for (client, key) in clients.iter().flat_map(|client| [(client, "worker:1"), (client, UUID)]) {
+            responses.push(eventually("the member responds", async || send_as(client, key, INSERT).await).await);
+        }
+        responses
+    };
+    let first = send_all().await;
+    daemon.kill();
+    daemon.start_again().await;
+    assert_eq!(send_all().await, first);
+    assert_eq!(daemon.sql("SELECT id, a FROM t").await, first.concat(), "each user and key has its own row");
+    assert_eq!(send_as(&clients[3], UUID, "DELETE FROM t").await.unwrap_err().code(), Some(422));
+    for _ in 0..2 {
+        assert_eq!(send_as(&clients[3], "denied", "DROP TABLE t").await.unwrap_err().code(), Some(403));
+    }
+}
+
+#[tokio::test]
 async fn wrong_keys_are_refused_and_change_nothing() {
     let cluster = TestCluster::start(1).await;
     let daemon = cluster.any();
@@ -52,7 +87,7 @@ async fn wrong_keys_are_refused_and_change_nothing() {
         ("shop:5", "DELETE FROM t", 400, "higher number"),
         ("shop:4", INSERT, 409, "higher number than 4"),
         ("shop:8796093022208", INSERT, 400, "at most 8796093022207"),
-        ("8e03978e-40d5-43e8-bc93-6894a57f9324", INSERT, 400, "CLIENT:NUMBER"),
+        (&*"x".repeat(256), INSERT, 400, "up to 255"),
         (":1", INSERT, 400, "CLIENT:NUMBER"),
         ("shop:-1", INSERT, 400, "CLIENT:NUMBER"),
     ] {

@@ -4,8 +4,8 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use cluster_tests::{Daemon, TestCluster};
-use microcluster_client::{SqlRequest, UserRequest};
+use cluster_tests::{Daemon, TestCluster, microctl};
+use microcluster_client::SqlRequest;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -60,11 +60,20 @@ fn source(language: &str, name: &str) -> (tempfile::TempDir, String) {
     (dir, path.to_str().unwrap().to_owned())
 }
 
+/// Runs the page's `microctl` commands, and returns the token that the last one prints.
+async fn run_setup(daemon: &Daemon) -> String {
+    let mut token = String::new();
+    for (_, command) in PAGE.lines().filter_map(|line| line.split_once("microctl --state-dir /tmp/c1 ")) {
+        let arguments: Vec<&str> = command.trim_end_matches(')').split(' ').collect();
+        token = microctl(daemon, &arguments).await.done();
+    }
+    token.trim().to_owned()
+}
+
 async fn writes_once_and_follows(command: &[&str], certificate_variable: &str) {
     let cluster = TestCluster::start(1).await;
     let daemon = cluster.any();
-    let admin = UserRequest::token("shop".parse().unwrap()).groups(["admins".parse().unwrap()]);
-    let token = daemon.client().add_user(&admin).await.unwrap();
+    let token = run_setup(daemon).await;
     // The certificate of the cluster names this address.
     let lossy = TcpListener::bind((daemon.address().ip(), 0)).await.unwrap();
     // The programs take turns, so their second request, the INSERT, goes to the second address.
@@ -74,7 +83,7 @@ async fn writes_once_and_follows(command: &[&str], certificate_variable: &str) {
         // Without the variables that name a proxy.
         .env_clear()
         .envs(["PATH", "HOME"].into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))))
-        .envs([("MEMBERS", members.as_str()), ("TOKEN", token.expose())])
+        .envs([("MEMBERS", members.as_str()), ("TOKEN", token.as_str())])
         .env(certificate_variable, daemon.dir().join("cluster.crt"))
         .stdout(Stdio::piped())
         .kill_on_drop(true)

@@ -72,6 +72,35 @@ async fn a_revoked_credential_ends_its_connections_on_all_members() {
 }
 
 #[tokio::test]
+async fn a_user_with_a_certificate_runs_sql_within_the_permissions_of_a_group() {
+    let mut daemon = Daemon::new("c1");
+    daemon.arguments(["--apiserver", &cluster_tests::address_free().to_string()]);
+    let (cluster, home) = (TestCluster::of(vec![daemon]).await, tempfile::tempdir().unwrap());
+    let daemon = cluster.any();
+    let run = async |arguments: &[&str]| {
+        cluster_tests::finished(microctl_command().env("XDG_CONFIG_HOME", home.path()).args(arguments)).await
+    };
+    let sql = async |text: &str| run(&["--remote", "prod", "sql", "-f", "csv", text]).await;
+    microctl(daemon, &["users", "sql", "grant", "shop", "--schema", "*"]).await.done();
+    assert_eq!(microctl(daemon, &["users", "sql", "list", "-f", "csv"]).await.done(), "shop,,,*\n");
+    let invitation = microctl(daemon, &["users", "add", "alice", "-g", "shop"]).await.done();
+    run(&["remote", "add", "prod", invitation.trim()]).await.done();
+    sql("CREATE TABLE orders (item); INSERT INTO orders VALUES ('tea')").await.done();
+    assert_eq!(sql("SELECT * FROM orders").await.done(), "tea\n");
+    let dump = sql(".dump").await.done();
+    assert!(dump.contains("'tea'") && !dump.contains("apiserver_"), "{dump}");
+    for table in ["apiserver_objects", "apiserver_changes", "apiserver_keys", "core_certificates"] {
+        let error = sql(&format!("SELECT * FROM {table}")).await.failed();
+        assert!(error.contains(&format!("permission denied for {table}")), "{error}");
+    }
+    microctl(daemon, &["users", "sql", "revoke", "shop"]).await.done();
+    assert!(sql("SELECT 1").await.failed().contains("users sql grant"));
+
+    let typo = microctl(daemon, &["users", "token", "bob", "-g", "admin"]).await;
+    assert!(typo.code == Some(0) && typo.stderr.contains("did you mean admins?"), "{}", typo.stderr);
+}
+
+#[tokio::test]
 async fn an_expired_token_ends_its_connection() {
     let cluster = TestCluster::start(1).await;
     let daemon = &cluster.members[0];

@@ -16,7 +16,7 @@ use http::{Method, Request};
 use http_body_util::BodyExt;
 use microcluster::testing::Cluster;
 use microcluster::{Access, Caller, Endpoint, Issuers, Json, Resources, Server, Web, action};
-use microcluster_client::{Address, Client, LogLevels, ServerTrust, Timestamp};
+use microcluster_client::{Address, Client, LogLevels, ServerTrust, SqlPermissions, SqlRequest, Timestamp};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -75,6 +75,14 @@ async fn a_token_gives_the_rights_of_its_groups_until_it_ends() {
     assert_eq!(user["groups"], json!(["admins", "corp:admins", "corp:platform team"]));
     assert_eq!(send(daemon, "GET /core/1.0/daemon/config?target=c2", &admin).await.metadata()["name"], "c2");
     assert!(send(daemon, "GET /core/1.0/users", &guest).await.error(403).contains("is in no group"));
+
+    let partner = Client::any([daemon.address()], &daemon.trust()).unwrap().bearer(guest.clone());
+    let status = async |sql: &str| partner.sql(&SqlRequest::new(sql)).await.err().and_then(|error| error.code());
+    assert_eq!(status("SELECT 1").await, Some(403));
+    let orders = SqlPermissions::default().schema(["orders".parse().unwrap()]);
+    daemon.client().grant_sql("partner:admins", &orders).await.unwrap();
+    assert_eq!(status("CREATE TABLE orders (item)").await, None);
+    assert_eq!(status("SELECT * FROM apiserver_objects").await, Some(403));
 
     let api = Target::tls(api_server, None, &daemon.trust());
     let kubectl = async |request: &str, payload, token: &str| {

@@ -21,6 +21,7 @@ mod resources;
 mod restore;
 mod servers;
 mod silent;
+mod sql_permissions;
 mod stop;
 mod testing;
 mod two_members;
