@@ -52,7 +52,7 @@ pub(super) fn find(
     now: Timestamp,
 ) -> rusqlite::Result<BTreeMap<NodeId, Absence>> {
     let target = highest(rows);
-    let behind: Vec<&MemberRow> = rows.iter().filter(|row| row.level().is_behind(&target)).collect();
+    let behind: Vec<&MemberRow> = rows.iter().filter(|row| row.level().delays(&target, cluster)).collect();
     if behind.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -96,14 +96,14 @@ impl Node {
         if !self.db.has_version(Level::STATEMENTS) {
             return Err(LeaveOutError::Upgrading);
         }
-        let rows = self.view().await?.rows;
+        let View { rows, cluster, .. } = self.view().await?;
         let target = highest(&rows);
         let mut notes = Vec::new();
         for name in names.iter().cloned() {
             let Some(row) = rows.iter().find(|row| row.identity.name == name) else {
                 return Err(LeaveOutError::NotFound { name });
             };
-            if !row.level().is_behind(&target) {
+            if !row.level().delays(&target, &cluster) {
                 return Err(LeaveOutError::NotBehind { name });
             }
             if row.id == self.id || self.answers(row).await {

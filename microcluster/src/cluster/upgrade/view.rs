@@ -50,7 +50,7 @@ impl View {
         if level.is_same(cluster) {
             return Standing::Current;
         }
-        let behind = self.counted().filter(|row| row.level().is_behind(level));
+        let behind = self.counted().filter(|row| row.level().delays(level, cluster));
         let waits = WaitsForUpgrade { members: behind.map(|row| row.identity.name.clone()).collect(), error: None };
         // Without rows, a bootstrap or a join has yet to bring the tables.
         if self.rows.is_empty() || cluster.is_behind(serves_since) {
@@ -85,14 +85,14 @@ impl View {
         if without == self.due(level) {
             return Vec::new();
         }
-        let is_behind = |row: &&MemberRow| without.as_ref().is_some_and(|to| row.level().is_behind(to));
+        let is_behind = |row: &&MemberRow| without.as_ref().is_some_and(|to| row.level().delays(to, &self.cluster));
         self.rows.iter().filter(|row| is_joiner(row)).filter(is_behind).collect()
     }
 }
 
 /// The status of a member that answers. `highest` has the newest versions of any member.
 pub(in crate::cluster) fn shown(row: &Level, highest: &Level, cluster: &Level) -> MemberStatus {
-    if row.is_behind(highest) {
+    if row.delays(highest, cluster) {
         MemberStatus::NeedsUpgrade
     } else if cluster.is_behind(row) {
         MemberStatus::Upgrading
@@ -171,6 +171,20 @@ pub(super) mod tests {
         assert_eq!(standing(2, 1, 1, 2), Standing::TooOld(TooOld { is_left_behind: true, ..too_old.clone() }));
         let message = too_old.to_string();
         assert!(message.contains("schema 1,") && message.contains("schema 2,"), "{message}");
+    }
+
+    #[test]
+    fn a_member_without_a_module_delays_only_an_upgrade_of_that_module() {
+        let modules = |version| BTreeMap::from([("api".to_owned(), version)]).into();
+        let mut view = view(1, &[(1, Voter, 1), (2, Voter, 1)], &[]);
+        (view.rows[0].versions.modules, view.rows[1].versions.modules) = (modules(Some(2)), modules(None));
+        let (with, without) = (view.rows[0].level(), view.rows[1].level());
+        let waits = WaitsForUpgrade { members: vec!["c2".parse().unwrap()], error: None };
+        assert_eq!(view.standing(1, &with, &with), Standing::Waits(waits));
+        assert_eq!(shown(&without, &with, &view.cluster), MemberStatus::NeedsUpgrade);
+        view.cluster.modules = modules(Some(2));
+        assert_eq!(view.standing(1, &with, &with), Standing::Current);
+        assert_eq!(shown(&without, &with, &view.cluster), MemberStatus::Online);
     }
 
     #[test]

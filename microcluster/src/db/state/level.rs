@@ -68,6 +68,12 @@ impl Level {
             || !self.modules.lacks(&other.modules).is_empty()
     }
 
+    /// Whether a member with this level keeps `cluster` from reaching `target`. Unlike [`Level::is_behind`], this is
+    /// also true of a member that runs without a module which the upgrade adds or migrates.
+    pub fn delays(&self, target: &Level, cluster: &Level) -> bool {
+        Level { modules: self.modules.within(&cluster.modules), ..self.clone() }.is_behind(target)
+    }
+
     /// Whether neither of the two is behind the other.
     pub fn is_same(&self, other: &Level) -> bool {
         !self.is_behind(other) && !other.is_behind(self)

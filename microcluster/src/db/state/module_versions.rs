@@ -40,6 +40,14 @@ impl ModuleVersions {
         other.versions().filter(lacks).map(|(module, _)| module.to_owned()).collect()
     }
 
+    /// These versions as they count in a cluster: a module that is given up has the cluster's version.
+    pub fn within(&self, cluster: &ModuleVersions) -> ModuleVersions {
+        let counted = |(module, version): (&String, &Option<u64>)| {
+            (module.clone(), Some(version.unwrap_or_else(|| cluster.version(module))))
+        };
+        ModuleVersions(self.0.iter().map(counted).collect())
+    }
+
     /// What both have. A module that one of them has given up stays as it is in the cluster.
     pub fn lowest(&self, other: &ModuleVersions) -> ModuleVersions {
         let lowest = |(module, version): (&String, &Option<u64>)| {
