@@ -5,9 +5,10 @@ use std::sync::OnceLock;
 
 use clap::{Command, Parser};
 
-const PREFIX: &str = "MICROCLUSTERD_";
-/// The variables with the prefix that belong to no flag, or only to the reference daemon's.
-const ALWAYS_KNOWN: [&str; 2] = ["MICROCLUSTERD_LOG", "MICROCLUSTERD_STATE_DIR"];
+/// How the variables of the daemon and of `microctl` begin.
+const STEM: &str = "MICROCLUSTER";
+/// The variables that belong to no flag, to `microctl`, or only to the reference daemon.
+const ALWAYS_KNOWN: [&str; 3] = ["MICROCLUSTERD_LOG", "MICROCLUSTERD_STATE_DIR", "MICROCLUSTER_STATE_DIR"];
 
 /// The names of the variables that look like options but are none. They are logged once the log exists.
 static UNKNOWN: OnceLock<Vec<String>> = OnceLock::new();
@@ -16,7 +17,8 @@ static UNKNOWN: OnceLock<Vec<String>> = OnceLock::new();
 /// `/etc/default/microclusterd` list variables without values.
 #[must_use]
 pub fn parse<P: Parser>() -> P {
-    UNKNOWN.get_or_init(|| unknown(&P::command()));
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    UNKNOWN.get_or_init(|| unknown(&P::command(), names));
     P::from_arg_matches(&without_empty(P::command()).get_matches()).unwrap_or_else(|error| error.exit())
 }
 
@@ -27,14 +29,16 @@ pub(super) fn warn_of_unknown() {
     }
 }
 
-fn unknown(command: &Command) -> Vec<String> {
-    let is_unknown = |name: &String| match name.strip_prefix("MICROCLUSTER_") {
-        // The prefix of `microctl`, with an option of the daemon.
-        Some(option) => option != "STATE_DIR" && reads(command, &format!("{PREFIX}{option}")),
-        None => name.starts_with(PREFIX) && !ALWAYS_KNOWN.contains(&name.as_str()),
-    };
-    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    names.filter(|name| is_unknown(name) && !reads(command, name)).collect()
+fn unknown(command: &Command, names: impl Iterator<Item = String>) -> Vec<String> {
+    let is_ours = |name: &String| name.to_ascii_uppercase().starts_with(STEM) && !is_service_link(name);
+    names.filter(|name| is_ours(name) && !ALWAYS_KNOWN.contains(&name.as_str()) && !reads(command, name)).collect()
+}
+
+/// Kubernetes sets `NAME_SERVICE_HOST`, `NAME_PORT_9000_TCP` and the like for a Service called `microcluster`.
+fn is_service_link(name: &str) -> bool {
+    let is_port =
+        || name.split('_').any(|word| word == "PORT") && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+    name.contains("_SERVICE_") || is_port()
 }
 
 fn reads(command: &Command, variable: &str) -> bool {
@@ -47,4 +51,24 @@ fn without_empty(command: Command) -> Command {
         let value = arg.get_env().and_then(std::env::var_os);
         if value.is_some_and(|value| value.is_empty()) { arg.env(None::<&'static str>) } else { arg }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Arg;
+
+    use super::*;
+
+    #[test]
+    fn every_unread_variable_of_the_project_is_reported() {
+        let command = Command::new("daemon").arg(Arg::new("to").long("to").env("MICROCLUSTERD_BACKUP_TO"));
+        let wrong = [
+            "MICROCLUSTERD_BACKUP_URL",
+            "MICROCLUSTER_BACKUP_TO",
+            "MICROCLUSTER_BACKUP_URL",
+            "microclusterd_backup_to",
+        ];
+        let right = ["MICROCLUSTERD_BACKUP_TO", "MICROCLUSTER_STATE_DIR", "MICROCLUSTER_SERVICE_HOST", "PATH"];
+        assert_eq!(unknown(&command, wrong.iter().chain(&right).map(ToString::to_string)), wrong);
+    }
 }
