@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use serde::{Deserialize, Serialize};
 
-use crate::{Address, Fingerprint, Name, Secret};
+use crate::{Address, Fingerprint, HostAddress, Name, Secret};
 
 /// Longest text that is parsed. Hundreds of addresses fit.
 const LENGTH_MAX: usize = 64 << 10;
@@ -36,6 +36,12 @@ pub struct Invitation {
     pub fingerprint: Fingerprint,
     /// The addresses of the members.
     pub addresses: Vec<Address>,
+    /// The DNS names of the members that have one. They stay valid when `addresses` change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<HostAddress>,
+    /// Load balancers or other stable addresses of the cluster, which a client tries before the members.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub load_balancers: Vec<HostAddress>,
 }
 
 /// An error from parsing an [`Invitation`].
@@ -54,7 +60,7 @@ impl Invitation {
     /// Creates an invitation.
     #[must_use]
     pub fn new(user: Name, secret: Secret, fingerprint: Fingerprint, addresses: Vec<Address>) -> Self {
-        Invitation { user, secret, fingerprint, addresses }
+        Invitation { user, secret, fingerprint, addresses, hosts: Vec::new(), load_balancers: Vec::new() }
     }
 
     /// Encodes the invitation as the string to give to the new user.

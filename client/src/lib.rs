@@ -70,6 +70,7 @@ pub use tls::{
     Identity, PinnedVerifier, ServerTrust, TlsError, client_config, client_config_with_verifier, crypto_provider,
     install_crypto_provider, verify_server_certificate,
 };
+pub use types::HostRequest;
 pub use types::{
     AddressRequest, BackupDescription, BackupGap, BackupIncident, BackupRange, BackupStatus, BootstrapOptions,
     BucketSettings, BucketStatus, CertificateExpiry, CertificateRenewal, Change, ChangeKind, ClosedServer,

@@ -50,7 +50,7 @@ pub use join::{JoinRequest, JoinResponse};
 pub use labels::{Labels, MemberUpdate, RoleWish};
 pub use log::LogLevels;
 pub use registrations::{Approval, RegistrationRecord, RegistrationState};
-pub use repair::{AddressRequest, ResetRequest};
+pub use repair::{AddressRequest, HostRequest, ResetRequest};
 pub use report::{BackupStatus, ClosedServer, DaemonReport, UpgradeStatus};
 pub use settings::{ClusterSettings, ClusterSettingsUpdate};
 pub use sql::{Consistency, SqlBatch, SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement};

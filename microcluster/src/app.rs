@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use microcluster_client::{
-    Address, Client, ControlRequest, DaemonConfig, Error, Fingerprint, Identity, InitConfig, KeyPair, Member, Name,
-    ResetRequest, Secret, ServerConfig, ServerStatus, ServerTrust, SqlRequest, SqlResults, TokenRecord, TokenRequest,
+    Address, Client, ControlRequest, DaemonConfig, Error, Fingerprint, HostAddress, Identity, InitConfig, KeyPair,
+    Member, Name, ResetRequest, Secret, ServerConfig, ServerStatus, ServerTrust, SqlRequest, SqlResults, TokenRecord,
+    TokenRequest,
 };
 
 use crate::cluster::RaftMember;
@@ -191,12 +192,21 @@ impl App {
     /// Fails if the address cannot be used. The member then keeps its old address.
     #[doc(alias = "change_address")]
     pub async fn readdress(&self, address: Address) -> Result<Readdressed, AppError> {
+        self.readdress_to_host(address.into()).await
+    }
+
+    /// Like [`App::readdress`], but also accepts a DNS name. The member then follows that name whenever its IP address
+    /// changes.
+    ///
+    /// # Errors
+    /// Same as [`App::readdress`]. A stopped daemon resolves the name only at its next start.
+    pub async fn readdress_to_host(&self, address: HostAddress) -> Result<Readdressed, AppError> {
         if !self.is_running().await? {
             return Ok(self.offline(move |path| recovery::readdress(path, address)).await?);
         }
         let client = self.local_client();
         let DaemonConfig { name, address: before, .. } = client.daemon_config().await?;
-        client.set_address(address).await?;
+        client.set_host(address).await?;
         Ok(Readdressed::running(name, before))
     }
 

@@ -6,6 +6,7 @@ mod counters;
 mod events;
 pub(crate) mod fleet;
 mod hook_calls;
+pub(crate) mod host;
 pub(crate) mod join;
 mod liveness;
 mod measure;
@@ -32,10 +33,12 @@ pub(crate) use join::{AdmitError, ConfirmError, JoinerState};
 pub(crate) use liveness::{HeartbeatError, keep_heartbeat, keep_room, keep_time};
 pub(crate) use measure::measure_certificate;
 pub(crate) use member_config::{ConfigError, keep_own_row};
-pub(crate) use membership::{Move, MoveError, Moved, Removal, RemoveError, keep_address, keep_reconciled};
+pub(crate) use membership::{
+    DUPLICATE, Move, MoveError, Moved, Removal, RemoveError, already_running, keep_address, keep_reconciled,
+};
 pub(crate) use node::{Node, NodeParts};
 pub use recovery::{MembersError, RaftMember};
-pub(crate) use trust::{Membership, Peers, keep_trust, removal_found, was_removed};
+pub(crate) use trust::{Membership, Peers, keep_searching, keep_trust, removal_found, was_removed};
 pub(crate) use unused_space::keep_small;
 pub(crate) use upgrade::{LeaveOutError, Standing, TooOld, Versions, WaitsForUpgrade, keep_feeds, keep_upgraded};
 pub use users::User;

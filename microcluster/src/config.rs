@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use microcluster_client::{Address, DaemonConfig, Name, ServerConfig};
+use microcluster_client::{Address, DaemonConfig, HostAddress, Name, ServerConfig};
 use serde::{Deserialize, Serialize};
 
 /// API extensions of the daemon itself: features beyond the endpoints that clients may rely on.
@@ -124,6 +124,8 @@ pub(crate) struct Settings {
     pub role_flags: RoleFlags,
     /// Where this daemon listens as a member. `None`: at its cluster address.
     pub listen: Option<Address>,
+    /// The IP addresses and CIDR ranges that may send a PROXY protocol header.
+    pub proxies: Vec<String>,
     pub unattended: Unattended,
     /// Group that may use the control socket, by name or number.
     pub socket_group: Option<String>,
@@ -164,6 +166,7 @@ impl Settings {
             verify_interval: Duration::from_secs(24 * 3600),
             role_flags: RoleFlags::default(),
             listen: None,
+            proxies: Vec::new(),
             unattended: Unattended::default(),
             socket_group: None,
             pre_init_listen: None,
@@ -203,6 +206,9 @@ pub(crate) struct MemberConfig {
     pub id: u64,
     pub name: Name,
     pub address: Address,
+    /// The DNS name from which `address` was last resolved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostAddress>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub servers: BTreeMap<Name, ServerConfig>,
     #[serde(default, rename = "failure-domain")]
@@ -211,7 +217,7 @@ pub(crate) struct MemberConfig {
 
 impl MemberConfig {
     pub fn new(id: u64, name: Name, address: Address) -> Self {
-        MemberConfig { id, name, address, servers: BTreeMap::new(), failure_domain: 0 }
+        MemberConfig { id, name, address, host: None, servers: BTreeMap::new(), failure_domain: 0 }
     }
 
     /// The part that the API shows.

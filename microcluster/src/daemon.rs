@@ -2,6 +2,7 @@
 
 mod certificates;
 mod error;
+mod former_cluster;
 mod hedged_calls;
 mod initialise;
 mod join;
@@ -9,6 +10,8 @@ mod left_behind;
 mod member;
 mod modules;
 mod notify;
+mod own_host;
+mod own_identity;
 mod pre_init;
 mod product;
 mod product_parts;
@@ -29,6 +32,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tracing::{Instrument, Span};
 
+use self::former_cluster::FormerCluster;
 use self::member::Running;
 use self::product_parts::ProductParts;
 use self::servers::Servers;
@@ -179,6 +183,7 @@ struct CoreShared {
     servers: Arc<Servers>,
     /// Set during a rebuild: the database may stop then.
     is_rebuilding: AtomicBool,
+    former_cluster: Arc<FormerCluster>,
     product: ProductParts,
     control: mpsc::Sender<Internal>,
 }
@@ -195,7 +200,9 @@ impl Core {
                         // Not in a task, so that no bootstrap or join begins with the old certificate.
                         answer.send(self.shared.set_server_certificate(new).await).ok();
                     }
-                    Command::SetAddress { address, span, answer } => self.begin_readdress(address, span, answer).await,
+                    Command::SetAddress { to, on_refusal, span, answer } => {
+                        self.begin_readdress(to, on_refusal, span, answer).await;
+                    }
                     Command::GoOnAlone { lost, span, answer } => self.begin_alone(lost, span, answer),
                     Command::Shutdown => break Ok(()),
                 },

@@ -125,6 +125,10 @@ async fn own(state: &State) -> Vec<Outcome> {
     };
     let started = state.is_started().then_some(()).ok_or_else(|| NotNow::Starting.to_string());
     let quorum = has_quorum.then_some(()).ok_or_else(|| "too few members of the cluster can be reached".to_owned());
+    let quorum = match state.node() {
+        Ok(node) if has_quorum => node.check_address_recorded().await,
+        _ => quorum,
+    };
     let outcomes = [started, member.map_err(|e| e.message().to_owned()), quorum];
     OWN[1..]
         .iter()

@@ -8,6 +8,7 @@ mod limits;
 mod movable;
 #[cfg(feature = "test-util")]
 pub(crate) mod partition;
+mod proxy_protocol;
 mod running;
 mod serve;
 mod spare_files;
@@ -27,6 +28,7 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio_rustls::TlsAcceptor;
 
 use self::limits::Limits;
+pub(crate) use self::proxy_protocol::Proxies;
 use self::serve::Server;
 pub(crate) use self::unix::group_id;
 use crate::api::{Api, ListenerKind};

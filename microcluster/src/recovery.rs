@@ -194,6 +194,8 @@ impl PreparedRecovery {
         archive::write(draft.path(), meta, &staging.archive())?;
         draft.finish(recovery, outline.vote)?;
         if let Some(local) = members.iter().find(|member| member.id == config.id) {
+            // The name would lead a test copy back to the address of the original.
+            config.host.take_if(|_| local.address != config.address);
             config.address = local.address;
         }
         staging.put_config(&config)?;

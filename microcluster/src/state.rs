@@ -31,7 +31,7 @@ use crate::state_dir::StateDir;
 use crate::tls::CertificateCell;
 use crate::trust::TrustedMember;
 
-pub(crate) use commands::{Command, InitError, InitRequest, NewIdentity, SetServerError};
+pub(crate) use commands::{Command, InitError, InitRequest, NewIdentity, OnRefusal, SetServerError};
 pub use connect::{Connect, MemberClient};
 pub(crate) use lifecycle::{Lifecycle, NotNow};
 pub(crate) use log_levels::LogLevels;

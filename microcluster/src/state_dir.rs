@@ -29,6 +29,9 @@ const PENDING: &str = "pair";
 /// Extension of the empty file that marks a key pair of the cluster.
 const SHARED: &str = "shared";
 
+/// The name of the copy of the member's own key pair, as the cluster knows it. No server can have this name.
+pub(crate) const SERVER_TRUSTED: &str = "server_trusted";
+
 /// How the names of backups begin and end.
 const BACKUP_PREFIX: &str = "db_backup.";
 const BACKUP: &str = "tar.gz";
@@ -197,7 +200,7 @@ impl StateDir {
     /// The files of the key pair of that name: `server`, `server_next`, `cluster`, or that of an additional server.
     pub fn key_pair(&self, name: &str) -> KeyPairPaths {
         let directory = match name {
-            "server" | "server_next" | "cluster" => self.path.to_path_buf(),
+            "server" | "server_next" | SERVER_TRUSTED | "cluster" => self.path.to_path_buf(),
             _ => self.certificates(),
         };
         let file = |extension: &str| directory.join(format!("{name}.{extension}"));

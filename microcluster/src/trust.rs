@@ -5,7 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use microcluster_client::{Address, Fingerprint, FingerprintError, MemberLocal, Name};
+use microcluster_client::{Address, Fingerprint, FingerprintError, HostAddress, MemberLocal, Name};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::state_dir::{FileError, MODE_PUBLIC, remove_file, sync_directory, write_file};
@@ -21,12 +22,26 @@ const REPLACED: &str = "replaced";
 pub(crate) struct TrustedMember {
     pub name: Name,
     pub address: Address,
+    /// Its DNS name, if it has one.
+    pub host: Option<HostAddress>,
+    /// Its Raft id, once the member table was read.
+    pub id: Option<u64>,
     /// PEM.
     pub certificate: String,
     pub fingerprint: Fingerprint,
     pub trusted_as: TrustedAs,
     /// The member is renewing this certificate, and has a second entry with the new one.
     pub is_replaced: bool,
+}
+
+/// The content of a member's file.
+#[derive(Serialize, Deserialize)]
+struct StoredMember {
+    name: Name,
+    address: Address,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    host: Option<HostAddress>,
+    certificate: String,
 }
 
 /// How far the owner of a certificate is trusted.
@@ -50,7 +65,17 @@ impl TrustedMember {
     pub fn new(member: MemberLocal) -> Result<Self, FingerprintError> {
         let fingerprint = Fingerprint::of_pem(&member.certificate)?;
         let MemberLocal { name, address, certificate } = member;
-        Ok(TrustedMember { name, address, certificate, fingerprint, trusted_as: TrustedAs::Member, is_replaced: false })
+        let trusted_as = TrustedAs::Member;
+        Ok(TrustedMember {
+            name,
+            address,
+            host: None,
+            id: None,
+            certificate,
+            fingerprint,
+            trusted_as,
+            is_replaced: false,
+        })
     }
 
     /// The same, as a joiner.
@@ -62,11 +87,31 @@ impl TrustedMember {
     pub fn public(&self) -> MemberLocal {
         MemberLocal { name: self.name.clone(), address: self.address, certificate: self.certificate.clone() }
     }
+
+    fn stored(&self) -> StoredMember {
+        let TrustedMember { name, address, host, certificate, .. } = self.clone();
+        StoredMember { name, address, host, certificate }
+    }
+
+    fn from_stored(StoredMember { name, address, host, certificate }: StoredMember) -> Result<Self, FingerprintError> {
+        Ok(TrustedMember { host, ..TrustedMember::new(MemberLocal { name, address, certificate })? })
+    }
 }
 
 impl TrustSet {
     pub fn get(&self, fingerprint: &Fingerprint) -> Option<&TrustedMember> {
         self.0.get(fingerprint)
+    }
+
+    /// The member or joiner with this name.
+    pub fn named(&self, name: &Name) -> Option<&TrustedMember> {
+        self.iter().find(|member| member.name == *name)
+    }
+
+    /// The member that has this address, unless several do.
+    pub fn at(&self, address: Address) -> Option<&TrustedMember> {
+        let mut members = self.iter().filter(|member| member.address == address);
+        members.next().filter(|_| members.next().is_none())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -93,7 +138,7 @@ impl TrustSet {
         let stored = || self.certificates().filter(|member| member.trusted_as == TrustedAs::Member);
         for member in stored() {
             let path = truststore.join(file_name(member));
-            let text = serde_norway::to_string(&member.public()).map_err(|e| FileError {
+            let text = serde_norway::to_string(&member.stored()).map_err(|e| FileError {
                 action: "write",
                 path: path.clone(),
                 source: std::io::Error::other(e),
@@ -130,9 +175,9 @@ impl TrustSet {
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
                 read => read.map_err(|source| FileError { action: "read", path: path.clone(), source })?,
             };
-            let parsed = serde_norway::from_slice::<MemberLocal>(&content)
+            let parsed = serde_norway::from_slice::<StoredMember>(&content)
                 .map_err(|e| e.to_string())
-                .and_then(|member| TrustedMember::new(member).map_err(|e| e.to_string()));
+                .and_then(|member| TrustedMember::from_stored(member).map_err(|e| e.to_string()));
             match parsed {
                 Ok(member) => members.push(TrustedMember { is_replaced, ..member }),
                 Err(reason) => {

@@ -152,7 +152,8 @@ impl OperatorCommand {
     /// # Errors
     /// Returns a human-readable error if the command fails. [`block_on`] prints it.
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
-        silence::noted(context, self.run_quietly(context)).await
+        let command = Box::pin(silence::noted(context, self.run_quietly(context)));
+        remote::following(context.state_dir.as_deref(), command).await
     }
 
     async fn run_quietly(self, context: &Context) -> anyhow::Result<()> {
@@ -176,7 +177,8 @@ impl Command {
     /// # Errors
     /// Returns a human-readable error if the command fails. [`block_on`] prints it.
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
-        silence::noted(context, self.run_quietly(context)).await
+        let command = Box::pin(silence::noted(context, self.run_quietly(context)));
+        remote::following(context.state_dir.as_deref(), command).await
     }
 
     async fn run_quietly(self, context: &Context) -> anyhow::Result<()> {

@@ -84,6 +84,9 @@ pub struct Options {
     /// The file is rotated at 16 MiB, and four old files are kept.
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_AUDIT_LOG")]
     audit_log: Option<PathBuf>,
+    /// Accept the PROXY protocol from these IP addresses or CIDR ranges, so that the audit log shows the clients
+    #[arg(long, value_name = "IP,…", env = "MICROCLUSTERD_PROXY_PROTOCOL_FROM", value_delimiter = ',')]
+    proxy_protocol_from: Vec<String>,
     /// Maximum number of concurrent requests; further requests are rejected with 429 [default: 4096]
     #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_REQUESTS")]
     requests: Option<usize>,
@@ -179,6 +182,7 @@ impl Options {
         let Options { health_listen, audit_log, requests, request_timeout, .. } = self;
         let (register, bootstrap) = (self.register.zip(self.register_port), self.bootstrap);
         let mut builder = builder.heartbeat_interval(heartbeat).allow_plain_http(allow_plain_http);
+        builder = self.proxy_protocol_from.into_iter().fold(builder, Builder::proxy_protocol_from);
         if let Some(count) = voters {
             builder = builder.voters(count);
         }

@@ -86,7 +86,7 @@ fn wrong_usage_is_exit_code_2_and_prints_nothing_on_standard_output() {
         (&["init", "c1", address], "--bootstrap"),
         (&["init", "c1", address, "--bootstrap", "--token", "x"], "cannot be used with"),
         (&["init", "c_1", address, "--bootstrap"], "letters, digits"),
-        (&["init", "c1", "localhost:9000", "--bootstrap"], "host names are not accepted"),
+        (&["init", "c1", "300.0.0.1:9000", "--bootstrap"], "neither IP:PORT nor HOST:PORT"),
         (&["init", "c1", "127.0.0.1", "--bootstrap"], "has no port"),
         (&["init", "c1", "127.0.0.1:0", "--bootstrap"], "port 0"),
         (&["init", "c1", address, "--bootstrap", "--config", "k"], "key=value"),

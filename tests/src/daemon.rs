@@ -107,6 +107,11 @@ impl Daemon {
         self.environment.push((name.to_owned(), value.to_owned()));
     }
 
+    /// Sets the words that precede the daemon's command from the next start on.
+    pub fn launcher(&mut self, words: Vec<String>) {
+        self.launcher = words;
+    }
+
     /// Starts a new daemon, which belongs to no cluster yet.
     pub async fn start(name: &str) -> Self {
         let mut daemon = Daemon::new(name);

@@ -3,7 +3,7 @@
 use http::Method;
 
 use super::Client;
-use crate::{Address, AddressRequest, Error, ResetRequest};
+use crate::{Address, AddressRequest, Error, HostAddress, HostRequest, ResetRequest};
 
 impl Client {
     /// Resets the daemon to the uninitialised state. The daemon responds first; [`Client::wait_ready`]
@@ -22,5 +22,14 @@ impl Client {
     /// See [`Error`]. On failure the member keeps its address.
     pub async fn set_address(&self, address: Address) -> Result<(), Error> {
         self.with_hook_timeout().empty(Method::POST, "/core/control/address", AddressRequest { address }).await
+    }
+
+    /// Like [`Client::set_address`], but also accepts a DNS name. The member then follows that name whenever its IP
+    /// address changes.
+    ///
+    /// # Errors
+    /// As for [`Client::set_address`]; 400 if the name does not resolve to an address that the member can use.
+    pub async fn set_host(&self, address: HostAddress) -> Result<(), Error> {
+        self.with_hook_timeout().empty(Method::POST, "/core/control/address", HostRequest { address }).await
     }
 }

@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use crate::names::serde_as_text;
 
-/// An IP address with a port, such as `10.0.0.1:9000` or `[fd00::1]:9000`. Host names are rejected
-/// because an address identifies a member and must always refer to the same endpoint.
+/// An IP address with a port, such as `10.0.0.1:9000` or `[fd00::1]:9000`. For a DNS name, see
+/// [`HostAddress`](crate::HostAddress).
 ///
 /// ```
 /// use microcluster_client::Address;
@@ -50,6 +50,12 @@ pub enum AddressError {
     /// The part before the port is not an IP address.
     #[error("address {address:?} has no valid IP address before the port; host names are not accepted, give IP:PORT")]
     Ip {
+        /// The rejected input.
+        address: String,
+    },
+    /// The input is neither an IP address nor a DNS name with a fixed port.
+    #[error("address {address:?} is neither IP:PORT nor HOST:PORT, for example c1.example.org:9000")]
+    Host {
         /// The rejected input.
         address: String,
     },

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::names::serde_as_text;
-use crate::{Address, Name};
+use crate::{Address, AddressError, Name};
 
 /// A host with a port, such as `cluster.example.org:9443` or `10.0.0.1:9443`.
 ///
@@ -25,6 +25,35 @@ pub struct HostAddressError {
 }
 
 impl HostAddress {
+    /// Parses the address at which the other members reach a member: a DNS name with a port, or an IP address that
+    /// passes [`Address::cluster`].
+    ///
+    /// # Errors
+    /// Explains what is wrong with the input.
+    pub fn cluster(text: &str) -> Result<HostAddress, AddressError> {
+        // A resolver would take `10.1` or `010.0.0.1` for an IP address.
+        let is_name = |host: &HostAddress| !host.host().bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+        match text.parse::<Address>() {
+            Ok(address) => address.cluster().map(HostAddress::from),
+            Err(AddressError::Ip { address }) => {
+                text.parse().ok().filter(is_name).ok_or(AddressError::Host { address })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The IP address and port, or `None` if the host is a DNS name.
+    #[must_use]
+    pub fn address(&self) -> Option<Address> {
+        self.0.parse().ok()
+    }
+
+    /// The part before the port.
+    #[must_use]
+    pub fn host(&self) -> &str {
+        self.0.rsplit_once(':').map_or(&self.0, |(host, _)| host)
+    }
+
     /// The address as a string that the system resolver accepts.
     #[must_use]
     pub fn as_str(&self) -> &str {
@@ -63,6 +92,18 @@ impl fmt::Display for HostAddress {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cluster_address_is_a_name_or_a_usable_ip_address() {
+        let is_ip = |text| HostAddress::cluster(text).map(|host| host.address().is_some());
+        assert_eq!(is_ip("db-0.db:9000"), Ok(false));
+        assert_eq!(is_ip("[fd00::1]:9000"), Ok(true));
+        assert!(matches!(is_ip("db-0.db"), Err(AddressError::PortMissing { .. })));
+        assert!(matches!(is_ip("0.0.0.0:9000"), Err(AddressError::Unspecified { .. })));
+        for wrong in ["300.0.0.1:9000", "10.1:9000", "db:0", "d b:9000", ":9000"] {
+            assert!(matches!(is_ip(wrong), Err(AddressError::Host { .. })), "{wrong}");
+        }
+    }
 
     #[test]
     fn a_host_needs_a_port() {

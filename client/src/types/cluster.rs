@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::labels::Labels;
 use super::lenient;
 use super::timestamp::Timestamp;
-use crate::{Address, Name, Secret};
+use crate::{Address, HostAddress, Name, Secret};
 
 /// One member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +51,9 @@ pub struct MemberReport {
     /// The member.
     #[serde(flatten)]
     pub member: Member,
+    /// Its DNS name and port, from which its `address` is resolved. Omitted if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostAddress>,
     /// Clock skew in milliseconds relative to most members: positive if ahead, negative if behind.
     /// Omitted if the clock is correct or its skew is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -74,6 +77,7 @@ impl From<Member> for MemberReport {
     fn from(member: Member) -> Self {
         MemberReport {
             member,
+            host: None,
             clock_ahead_ms: None,
             labels: Labels::new(),
             never_votes: false,

@@ -50,6 +50,10 @@ pub struct WhoAmI {
     pub sql: Option<crate::SqlPermissions>,
     /// Whether the caller's SQL can also use the tables of the cluster and its modules, as that of an admin can.
     pub sql_unrestricted: bool,
+    /// The current addresses of up to 16 members, followed by their DNS names. A client can store them to follow
+    /// members that move.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<crate::HostAddress>,
 }
 
 impl Issuer {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::Address;
+use crate::{Address, HostAddress};
 
 /// A request to reset a daemon to the uninitialised state, so that it can join or bootstrap a cluster
 /// again. The other members are not consulted.
@@ -39,4 +39,13 @@ impl ResetRequest {
 pub struct AddressRequest {
     /// The new address, at which the other members reach this one.
     pub address: Address,
+}
+
+/// Like [`AddressRequest`], but the address may have a DNS name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct HostRequest {
+    /// The new address, at which the other members reach this one, as `IP:PORT` or `HOST:PORT`.
+    pub address: HostAddress,
 }

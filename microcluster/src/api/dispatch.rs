@@ -127,6 +127,11 @@ impl Api {
         self.state.runtimes()
     }
 
+    /// The daemon's shared value of this type.
+    pub fn shared<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
+        self.state.shared()
+    }
+
     /// Whether the request may run on the control runtime.
     pub fn is_reserved<B>(&self, request: &http::Request<B>, connection: &Connection) -> bool {
         let route = self.fixed.get(request.uri().path()).and_then(|routes| routes.route(request.method()));

@@ -358,9 +358,10 @@ impl From<InitError> for Error {
     fn from(error: InitError) -> Error {
         let message = error.to_string();
         match error {
-            InitError::AlreadyInitialised { .. } | InitError::AddressTaken { .. } | InitError::Gone => {
-                Error::conflict(message)
-            }
+            InitError::AlreadyInitialised { .. }
+            | InitError::AddressTaken { .. }
+            | InitError::FormerCluster { .. }
+            | InitError::Gone => Error::conflict(message),
             InitError::NotNow(reason) => reason.into(),
             InitError::Server { is_taken: true, .. } => Error::conflict(message),
             InitError::Server { is_taken: false, .. } => Error::internal(message),
@@ -369,6 +370,7 @@ impl From<InitError> for Error {
             }
             InitError::Token(_)
             | InitError::Address(_)
+            | InitError::Host(_)
             | InitError::Listen { .. }
             | InitError::CertificateName { .. }
             | InitError::CertificateDates { .. } => Error::bad_request(message),

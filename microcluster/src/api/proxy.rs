@@ -70,13 +70,13 @@ async fn pass_on(node: &Node, name: &Name, address: Address, mut request: Reques
     if request.version() == Version::HTTP_11 && request.headers().contains_key(UPGRADE) {
         let context = RequestContext::of(request.extensions())?;
         let (owner, removal) = (context.connection.stream_owner.clone(), context.removal());
-        let stream = node.peers.stream(address).await.map_err(|e| {
+        let stream = node.peers.stream(name, address).await.map_err(|e| {
             Error::unavailable(format!("the member {name} cannot be reached")).retry_after(1).caused_by(e)
         })?;
         node.peers.mark(request.headers_mut());
         upgrade(stream, address, request, node.transports(), owner, removal).await
     } else {
-        forward::pass_on(&node.peers.client(address), request).await
+        forward::pass_on(&node.peers.client_of(name, address), request).await
     }
 }
 

@@ -85,6 +85,14 @@ impl Builder {
         self
     }
 
+    /// Accepts the PROXY protocol (version 1 or 2) from this IP address or CIDR range, on all TLS listeners. The audit
+    /// log and [`ClientAddress`](crate::ClientAddress) then have the address of the proxy's client. The proxy must send
+    /// the header on every connection, or its clients can forge one. Call this once for each proxy. Default: none.
+    pub fn proxy_protocol_from(mut self, proxy: impl Into<String>) -> Self {
+        self.product.settings.proxies.push(proxy.into());
+        self
+    }
+
     /// Lets operators change the application's log levels at runtime, as in `microctl log debug`. `change` applies the
     /// new levels, if any are given. It returns the levels in effect, or the reason why the new ones are invalid.
     pub fn log_levels(

@@ -151,8 +151,8 @@ impl Node {
     }
 
     async fn call_hook(&self, row: &MemberRow, hook: &Hook) -> Result<HookCall, HookError> {
-        let client =
-            self.peers.client(row.identity.address).timeout(self.hooks.timeout() + ANSWER_TIMEOUT).notification();
+        let client = self.peers.client_of(&row.identity.name, row.identity.address);
+        let client = client.timeout(self.hooks.timeout() + ANSWER_TIMEOUT).notification();
         let (begun, mut was_up) = (Instant::now(), false);
         loop {
             match client.run_hook(hook, Some(&row.identity.name)).await {

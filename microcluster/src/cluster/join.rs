@@ -50,6 +50,9 @@ pub(crate) struct JoinRecord {
     pub id: NodeId,
     pub name: Name,
     pub address: Address,
+    /// The DNS name that `address` was resolved from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<microcluster_client::HostAddress>,
     /// For the product's hooks.
     pub config: InitConfig,
     /// The secret of the token, which authenticates the joiner to the leader.

@@ -141,6 +141,11 @@ impl CurrentConfig {
         })
     }
 
+    /// Why the last announcement of this member's address failed, if it did.
+    pub fn why_address_not_told(&self) -> Option<String> {
+        self.address.borrow().clone()?.err().map(|not_told| not_told.reason)
+    }
+
     /// Waits for up to `limit` until the cluster has this member's address or refuses it. The error is the reason.
     pub async fn has_told_address(&self, limit: Duration) -> Result<(), String> {
         let mut address = self.address.subscribe();

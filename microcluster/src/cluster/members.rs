@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use microcluster_client::{Address, Fingerprint, Member, MemberLocal, MemberStatus, Role, Secret, Timestamp};
+use microcluster_client::{
+    Address, Fingerprint, HostAddress, Member, MemberLocal, MemberStatus, Role, Secret, Timestamp,
+};
 use rusqlite::types::{FromSql, FromSqlError, Type};
 use rusqlite::{Connection, Row};
 
@@ -30,6 +32,8 @@ pub(crate) enum RowRole {
 pub(crate) struct MemberRow {
     pub id: NodeId,
     pub identity: MemberLocal,
+    /// Its DNS name, if it has one.
+    pub host: Option<HostAddress>,
     /// The certificate before that in `identity`, until the member has finished its renewal.
     pub replaced_certificate: Option<String>,
     pub role: RowRole,
@@ -204,10 +208,21 @@ pub(crate) fn mark_leaving(tx: &Transaction<'_>, id: NodeId) -> Result<bool, Err
     Ok(tx.execute("UPDATE core_cluster_members SET role = ?2 WHERE id = ?1", values)? == 1)
 }
 
-/// Records the address of a member; returns whether it has a row.
-pub(crate) fn set_address(tx: &Transaction<'_>, id: NodeId, address: Address) -> Result<bool, Error> {
-    let values = (id.cast_signed(), address.to_string());
-    Ok(tx.execute("UPDATE core_cluster_members SET address = ?2 WHERE id = ?1", values)? == 1)
+/// Records the address of a member. Addresses are unique, so a member whose row still has this address gets the
+/// former one in exchange, until it announces its own.
+pub(crate) fn set_address(tx: &Transaction<'_>, id: NodeId, address: Address) -> Result<(), Error> {
+    let Some(row) = all_in(tx)?.into_iter().find(|row| row.id == id) else { return Ok(()) };
+    let (before, address) = (row.identity.address.to_string(), address.to_string());
+    let set = "UPDATE core_cluster_members SET address = ?2 WHERE id = ?1";
+    tx.execute(set, (id.cast_signed(), "moving"))?;
+    tx.execute("UPDATE core_cluster_members SET address = ?2 WHERE address = ?1", (address.as_str(), before))?;
+    tx.execute(set, (id.cast_signed(), address)).map(drop)
+}
+
+/// Records the DNS name of a member. The column exists from `schema::hosts_version` on.
+pub(crate) fn set_host(tx: &Transaction<'_>, id: NodeId, host: Option<&HostAddress>) -> Result<(), Error> {
+    let values = (id.cast_signed(), host.map(HostAddress::as_str));
+    tx.execute("UPDATE core_cluster_members SET host = ?2 WHERE id = ?1", values).map(drop)
 }
 
 /// Records the certificate of a member, and the one that it may still use.
@@ -288,6 +303,7 @@ pub(crate) fn delete_joining(tx: &Transaction<'_>, id: NodeId) -> Result<bool, E
 pub(crate) fn trust_set(rows: &[MemberRow], voters: &BTreeSet<NodeId>) -> TrustSet {
     let trusted = |row: &MemberRow| {
         let member = TrustedMember::new(row.identity.clone()).ok()?;
+        let member = TrustedMember { id: Some(row.id), host: row.host.clone(), ..member };
         let is_member = row.role != RowRole::Pending || voters.contains(&row.id);
         Some(if is_member { member } else { member.joiner() })
     };
@@ -303,6 +319,7 @@ fn from_row(row: &Row<'_>) -> rusqlite::Result<MemberRow> {
     Ok(MemberRow {
         id: row.get::<_, i64>(0)?.cast_unsigned(),
         identity: MemberLocal { name: parsed(row, 1)?, address: parsed(row, 2)?, certificate: row.get(3)? },
+        host: new_column::<String>(row, "host")?.and_then(|host| host.parse().ok()),
         replaced_certificate: new_column(row, "replaced_certificate")?,
         role: RowRole::parse(&row.get::<_, String>(4)?).ok_or(FromSqlError::InvalidType)?,
         versions: Versions {
@@ -382,6 +399,7 @@ pub(crate) mod tests {
                 address: format!("127.0.0.1:{}", 9000 + id).parse().unwrap(),
                 certificate: format!("certificate {id}"),
             },
+            host: None,
             replaced_certificate: None,
             role,
             versions: versions(),

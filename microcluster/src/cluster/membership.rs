@@ -1,6 +1,7 @@
 //! Membership changes: which members exist, their addresses and their roles. Only the leader makes
 //! these changes.
 
+mod announce;
 mod deletions;
 mod readdress;
 mod reconcile;
@@ -13,7 +14,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-pub(crate) use self::readdress::{Move, MoveError, Moved, NotTold, keep_address};
+pub(crate) use self::announce::{NotTold, keep_address};
+pub(crate) use self::readdress::{DUPLICATE, Move, MoveError, Moved, already_running};
 pub(crate) use self::reconcile::keep_reconciled;
 pub(crate) use self::removal::{Removal, RemoveError};
 use super::node::Node;

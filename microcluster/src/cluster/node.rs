@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster_client::{Address, Client, Name, Role};
+use microcluster_client::{Address, Client, HostAddress, Name, Role};
 
 use super::certificates::Certificates;
 use super::fleet::Fleet;
@@ -28,6 +28,9 @@ use crate::trust::Trust;
 
 /// How long the list of members waits for the leader before it shows the local replica.
 pub(super) const LINEARIZE_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// Most members that a client is told of.
+const CONTACTS_MAX: usize = 16;
 
 /// This daemon as a member or an admitted joiner.
 pub(crate) struct Node {
@@ -155,7 +158,8 @@ impl Node {
     /// A client of a member. For this member it uses the address to listen on, because the cluster address may not work
     /// from the inside.
     pub fn client(&self, address: Address) -> Client {
-        if address != self.address {
+        let trusted = self.trust.current();
+        if !trusted.at(address).map_or(address == self.address, |member| member.name == self.name) {
             return self.peers.client(address);
         }
         let listening = self.listens_on.socket_addr();
@@ -164,14 +168,25 @@ impl Node {
             IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
             ip => ip,
         };
-        self.peers.client(SocketAddr::new(ip, listening.port()).into())
+        self.peers.client_at(Some(&self.name), SocketAddr::new(ip, listening.port()).into())
+    }
+
+    /// The addresses that a client should store: those of this member, the voters and some others, then their names.
+    pub fn contact_addresses(&self) -> Vec<HostAddress> {
+        let (trusted, voters) = (self.trust.current(), self.db.status().voters);
+        let mut members: Vec<_> = trusted.members().collect();
+        members.sort_by_key(|member| {
+            (member.name != self.name, !member.id.is_some_and(|id| voters.contains(&id)), member.id)
+        });
+        members.truncate(CONTACTS_MAX);
+        let addresses = members.iter().map(|member| HostAddress::from(member.address));
+        addresses.chain(members.iter().filter_map(|member| member.host.clone())).collect()
     }
 
     /// A client of the leader, if another member leads.
     pub fn leader_client(&self, status: &Status) -> Option<Client> {
         let leader = status.leader.filter(|leader| *leader != self.id)?;
-        let address = status.nodes.get(&leader)?.address.parse().ok()?;
-        Some(self.peers.client(address))
+        self.peers.client_of_peer(status.nodes.get(&leader)?)
     }
 
     /// Reads the rows, linearizable.

@@ -6,7 +6,7 @@ use microcluster_client::{Address, AddressError, Name, Role};
 use rusqlite::Connection;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::cluster::members::{MemberRow, RowRole};
+use crate::cluster::members::{self, MemberRow, RowRole};
 use crate::db::recovery::Outline;
 use crate::db::{NodeId, Peer};
 
@@ -174,8 +174,13 @@ pub(crate) fn membership(members: &[RaftMember]) -> (BTreeSet<NodeId>, BTreeMap<
     (voters, members.iter().map(|member| (member.id, peer(member))).collect())
 }
 
-/// Writes the addresses and roles of the members into their rows. A member that is being removed keeps that role.
+/// Writes the addresses and roles of the members into their rows. A member that is being removed keeps that role. A
+/// member with a new address loses its DNS name, which may still lead to the old one.
 pub(crate) fn rewrite(db: &Connection, members: &[RaftMember]) -> rusqlite::Result<()> {
+    let has_moved = |row: &MemberRow| members.iter().any(|new| new.id == row.id && new.address != row.identity.address);
+    for row in members::all(db)?.into_iter().filter(|row| row.host.is_some() && has_moved(row)) {
+        db.execute("UPDATE core_cluster_members SET host = NULL WHERE id = ?1", [row.id.cast_signed()])?;
+    }
     // Two members may exchange addresses, and the column is unique.
     let mut clear = db.prepare("UPDATE core_cluster_members SET address = 'moving ' || id WHERE id = ?1")?;
     for member in members {

@@ -20,6 +20,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     RENEWALS,
     WRITE_LOCK,
     SQL_PERMISSIONS,
+    HOSTS,
 ];
 
 /// The lowest version of these tables with which a member serves: that of the last release. So all code that needs a
@@ -297,6 +298,16 @@ CREATE TABLE core_cluster_idempotency_keys (
 /// The version from which on groups can have SQL permissions, and idempotency keys belong to their user.
 pub(crate) fn sql_permissions_version() -> u64 {
     version_of(SQL_PERMISSIONS)
+}
+
+/// `host` is the DNS name and port of a member, or NULL. `address` is what the name last resolved to.
+const HOSTS: &str = "
+ALTER TABLE core_cluster_members ADD COLUMN host TEXT;
+";
+
+/// The version from which on the cluster records the DNS names of its members.
+pub(super) fn hosts_version() -> u64 {
+    version_of(HOSTS)
 }
 
 /// The version from which on a member can renew its own certificate.

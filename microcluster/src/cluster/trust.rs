@@ -1,8 +1,10 @@
 //! Decides which certificates this member trusts, and queries the other members about unknown ones.
 
 mod keeper;
+mod locations;
 mod own_removal;
 mod peers;
+mod search;
 
 use std::sync::Arc;
 
@@ -13,6 +15,7 @@ use tokio::sync::Notify;
 pub(crate) use self::keeper::keep_trust;
 pub(crate) use self::own_removal::{Membership, removal_found, was_removed};
 pub(crate) use self::peers::Peers;
+pub(crate) use self::search::keep_searching;
 use super::members;
 use super::node::{LINEARIZE_TIMEOUT, Node};
 use crate::db::{self, Consistency};

@@ -183,9 +183,11 @@ impl Node {
         let mut rows = self.db.read(Consistency::Local, members::all).await?;
         rows.retain(|row| row.role.is_full());
         rows.sort_by_key(|row| row.id != self.id);
-        let addresses = rows.into_iter().map(|row| row.identity.address).collect();
+        let addresses = rows.iter().map(|row| row.identity.address).collect();
         let fingerprint = self.certificates.cluster.current().fingerprint();
-        Ok(Invitation::new(name, secret, fingerprint, addresses).encode())
+        let mut invitation = Invitation::new(name, secret, fingerprint, addresses);
+        invitation.hosts = rows.into_iter().filter_map(|row| row.host).collect();
+        Ok(invitation.encode())
     }
 
     /// Removes a user with all credentials.

@@ -109,6 +109,12 @@ pub enum StartError {
     /// The daemon was stopped during startup.
     #[error("the daemon was stopped during startup")]
     Stopped,
+    /// The machine no longer has the member's address, and the member's DNS name does not give it a new one.
+    #[error("{reason}")]
+    Host {
+        /// What the name resolves to, or why it does not.
+        reason: String,
+    },
     /// The machine no longer has the member's address.
     #[error("{}", readdress::address_gone(address, own.as_ref(), state_dir))]
     AddressGone {

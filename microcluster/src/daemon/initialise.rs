@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster_client::{Address, MemberLocal, Timestamp};
+use microcluster_client::{Address, CertificateName, MemberLocal, Timestamp};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
@@ -89,6 +89,12 @@ impl CoreShared {
         self.make_way_for(address).await;
         let tcp =
             listener::bind(address.socket_addr()).await.map_err(|source| InitError::Listen { address, source })?;
+        self.former_cluster.forget();
+        if request.is_unattended
+            && let Some(caller) = self.former_cluster.listen(&tcp).await
+        {
+            return Err(InitError::FormerCluster { name: request.name.clone(), caller });
+        }
         // Before anything is changed, so that there is nothing to undo if a hook refuses.
         self.run_pre_hooks(request).await?;
         // Without a member the servers refuse requests. This only shows that they can be opened.
@@ -132,7 +138,8 @@ impl CoreShared {
     }
 
     async fn bootstrap(&self, request: &InitRequest, tcp: TcpListener, server: &KeyPair) -> Result<(), InitError> {
-        let InitRequest { name, address, certificate_names, .. } = request.clone();
+        let InitRequest { name, address, host, mut certificate_names, .. } = request.clone();
+        certificate_names.extend(host.as_ref().and_then(|host| host.host().parse::<CertificateName>().ok()));
         let dir = self.state.dir().clone();
         let cluster = blocking("cluster certificate", move || -> Result<KeyPair, InitError> {
             let pair = cluster_pair([address], certificate_names)?;
@@ -145,7 +152,7 @@ impl CoreShared {
         let trusted = TrustedMember::new(me.clone()).map_err(|e| InitError::BadAnswer { reason: e.to_string() })?;
         let trust = Trust::new([trusted].into_iter().collect());
         let failure_domain = request.failure_domain.unwrap_or(self.product.failure_domain);
-        let config = MemberConfig { failure_domain, ..MemberConfig::new(FIRST_ID, name.clone(), address) };
+        let config = MemberConfig { host, failure_domain, ..MemberConfig::new(FIRST_ID, name.clone(), address) };
         let identity = Identity { config, is_member: false, trust, cluster };
         let node = self.open_node(identity).await?;
         self.reached("database opened");
@@ -191,6 +198,7 @@ impl CoreShared {
     /// The last step of a bootstrap, a join and a start.
     pub(super) async fn become_member(&self, node: &Arc<Node>) {
         self.state.set_lifecycle(Lifecycle::Member(node.clone()));
+        node.back_up_own_certificate().await;
         self.close_pre_init().await;
         self.watch_membership(node).await;
         node.nudge();

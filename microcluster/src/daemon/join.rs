@@ -102,6 +102,7 @@ impl CoreShared {
             id: answer.member_id,
             name: request.name.clone(),
             address: request.address,
+            host: request.host.clone(),
             config: request.config.clone(),
             secret: token.secret.clone(),
             cluster_cert: answer.cluster_cert,
@@ -204,6 +205,7 @@ impl Joining<'_> {
         let trusted = self.trusted()?;
         let (dir, pair, cache) = (self.core.state.dir().clone(), cluster.clone(), trusted.clone());
         let fresh = MemberConfig {
+            host: record.host.clone(),
             failure_domain: record.failure_domain,
             ..MemberConfig::new(record.id, record.name.clone(), record.address)
         };
@@ -215,7 +217,8 @@ impl Joining<'_> {
             let before = before.and_then(|text| serde_norway::from_str::<MemberConfig>(&text).ok());
             Ok(match before {
                 Some(before) => {
-                    MemberConfig { servers: before.servers, failure_domain: before.failure_domain, ..fresh }
+                    let MemberConfig { host, servers, failure_domain, .. } = before;
+                    MemberConfig { host, servers, failure_domain, ..fresh }
                 }
                 None => fresh,
             })

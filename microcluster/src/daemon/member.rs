@@ -7,6 +7,8 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
+use super::former_cluster::WatchingResolver;
+use super::own_host::follow_host;
 use super::servers::keep_servers;
 use super::{CoreShared, Internal};
 use crate::api::{Api, ListenerKind};
@@ -15,8 +17,8 @@ use crate::changes::{Feeds, Histories};
 use crate::cluster::join::rebuild::keep_verified;
 use crate::cluster::{
     Node, NodeParts, Peers, Versions, keep_address, keep_certificates, keep_counters, keep_events, keep_feeds,
-    keep_fleet, keep_heartbeat, keep_own_certificate, keep_own_row, keep_reconciled, keep_room, keep_small, keep_time,
-    keep_trust, keep_upgraded, keep_users, removal_found, schema,
+    keep_fleet, keep_heartbeat, keep_own_certificate, keep_own_row, keep_reconciled, keep_room, keep_searching,
+    keep_small, keep_time, keep_trust, keep_upgraded, keep_users, removal_found, schema,
 };
 use crate::config::MemberConfig;
 use crate::db::{Database, Level, Options, RaftState, Timings};
@@ -131,7 +133,9 @@ impl CoreShared {
     pub(super) async fn serve(&self, node: &Arc<Node>, tcp: TcpListener) -> Result<(), InitError> {
         let member = self.state.server_certificate().clone();
         let (cluster, tickets) = (node.certificates.cluster.clone(), node.fleet.ticket_key.clone());
-        let resolver = ClusterResolver { tickets, cluster, member };
+        let certificates = ClusterResolver { tickets, cluster, member };
+        let resolver =
+            WatchingResolver { certificates, trust: node.trust.clone(), former: self.former_cluster.clone() };
         let config = tls::server_config(resolver).map_err(|e| InitError::Tls(e.into()))?;
         let api = Api::core(ListenerKind::Tls, &self.product.routes, &self.state, &self.requests);
         let listener = Listener::tls(tcp, config, ListenerKind::Tls, api);
@@ -139,6 +143,7 @@ impl CoreShared {
         let settings = self.state.settings();
         let (interval, verify_interval) = (settings.heartbeat_interval, settings.verify_interval);
         tasks.spawn("trust", keep_trust(node.clone(), self.state.dir().truststore(), tasks.clone()));
+        tasks.spawn("search for members", keep_searching(node.clone(), tasks.clone()));
         tasks.spawn("time", keep_time(node.clone(), tasks.clone()));
         tasks.spawn("users", keep_users(node.clone(), tasks.clone()));
         if let Some(issuers) = self.state.shared::<Issuers>() {
@@ -176,7 +181,13 @@ impl CoreShared {
     /// member.
     pub(super) async fn watch_membership(&self, node: &Arc<Node>) {
         if let Some(running) = &*self.running.lock().await {
-            running.tasks.spawn("address", keep_address(node.clone(), running.tasks.clone()));
+            let (kept, control) = (keep_address(node.clone(), running.tasks.clone()), self.control.clone());
+            running.tasks.spawn("address", async move {
+                if let Err(fatal) = kept.await {
+                    control.send(Internal::Fatal(fatal)).await.ok();
+                }
+            });
+            running.tasks.spawn("DNS name", follow_host(self.state.clone(), node.clone(), running.tasks.clone()));
             let (node, control, tasks) = (node.clone(), self.control.clone(), running.tasks.clone());
             running.tasks.spawn("membership", async move {
                 if removal_found(node, tasks).await {

@@ -15,11 +15,12 @@ use tracing::{Instrument, Span};
 use super::rebuild::Damaged;
 use super::start::StoredMember;
 use super::{Core, CoreShared, StartError, hand_over};
+use crate::cluster::host::Advertised;
 use crate::cluster::{Node, was_removed};
 use crate::config::MemberConfig;
 use crate::error::{Chain, Fatal};
 use crate::listener;
-use crate::state::{InitError, Lifecycle};
+use crate::state::{InitError, Lifecycle, OnRefusal};
 use crate::tasks::blocking;
 
 /// How long the cluster may take to store the new address of a member. After that the member goes back.
@@ -31,19 +32,20 @@ impl Core {
     /// Moves this member to another address, if it can listen there.
     pub(super) async fn begin_readdress(
         &self,
-        address: Address,
+        to: Advertised,
+        on_refusal: OnRefusal,
         span: Span,
         answer: oneshot::Sender<Result<(), InitError>>,
     ) {
         let shared = self.shared.clone();
-        let (node, tcp) = match shared.begin_address(address).await {
+        let (node, tcp) = match shared.begin_address(&to).await {
             Ok(Some(begun)) => begun,
             Ok(None) => return drop(answer.send(Ok(()))),
             Err(e) => return drop(answer.send(Err(e))),
         };
         // Not in the task, so that no removal and no rebuild begins at the same time.
         shared.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
-        let readdress = async move { drop(answer.send(shared.readdress(&node, address, tcp).await)) };
+        let readdress = async move { drop(answer.send(shared.readdress(&node, to, on_refusal, tcp).await)) };
         self.shared.changes.spawn("readdress", readdress.instrument(span));
     }
 }
@@ -82,31 +84,32 @@ impl CoreShared {
         Err(StartError::AddressGone { address, own, state_dir: self.state.dir().path().to_owned() })
     }
 
-    /// Listens on the new address. `None` if the member already has that address.
-    async fn begin_address(&self, address: Address) -> Result<Option<(Arc<Node>, TcpListener)>, InitError> {
-        let node = self.state.node()?;
-        if node.address == address {
+    /// Listens on the new address, unless the member's listener is in the way. `None` if nothing changes.
+    async fn begin_address(&self, to: &Advertised) -> Result<Option<(Arc<Node>, Option<TcpListener>)>, InitError> {
+        let (node, settings) = (self.state.node()?, self.state.settings());
+        if advertised(&node) == *to {
             return Ok(None);
         }
-        let trusted = node.trust.current();
-        if let Some(other) = trusted.iter().find(|other| other.name != node.name && other.address == address) {
-            return Err(InitError::AddressTaken { address, taken: format!("it belongs to the member {}", other.name) });
+        let address = settings.listens_on(to.address);
+        if address == settings.listens_on(node.address) {
+            return Ok(Some((node, None)));
         }
         let tcp = listener::bind(address.socket_addr()).await;
-        Ok(Some((node, tcp.map_err(|source| InitError::Listen { address, source })?)))
+        Ok(Some((node, Some(tcp.map_err(|source| InitError::Listen { address, source })?))))
     }
 
-    /// Restarts this member at another address. If the cluster refuses the address, the member goes back to the old
-    /// one.
+    /// Restarts this member at another address.
     async fn readdress(
         self: &Arc<Self>,
         node: &Arc<Node>,
-        address: Address,
-        tcp: TcpListener,
+        to: Advertised,
+        on_refusal: OnRefusal,
+        tcp: Option<TcpListener>,
     ) -> Result<(), InitError> {
-        let before = node.address;
+        let (before, address) = (node.address, to.address);
         tracing::info!(%before, %address, "moving this member to another address");
-        let refused = match self.go_on_at(node, address, Some(tcp)).await {
+        let refused = match self.go_on_at(node, to, tcp).await {
+            Ok(_) if on_refusal == OnRefusal::Retry => return Ok(()),
             Ok(node) => match node.config.has_told_address(TELL_TIMEOUT).await {
                 Ok(()) => return Ok(()),
                 Err(reason) => reason,
@@ -114,7 +117,7 @@ impl CoreShared {
             Err(e) => Chain(&e).to_string(),
         };
         tracing::warn!(%before, %address, reason = refused, "reverting this member to its old address");
-        if let Err(e) = self.go_on_at(node, before, None).await {
+        if let Err(e) = self.go_on_at(node, advertised(node), None).await {
             self.give_up(Fatal::new("cannot revert this member to its old address").caused_by(e)).await;
         }
         let message = format!("the member keeps its address {before} and cannot move to {address}: {refused}");
@@ -125,10 +128,10 @@ impl CoreShared {
     async fn go_on_at(
         self: &Arc<Self>,
         node: &Arc<Node>,
-        address: Address,
+        Advertised { address, host }: Advertised,
         tcp: Option<TcpListener>,
     ) -> Result<Arc<Node>, StartError> {
-        let config = MemberConfig { address, ..node.config.current() };
+        let config = MemberConfig { address, host, ..node.config.current() };
         let (cluster, trusted) = (node.certificates.cluster.current(), (*node.trust.current()).clone());
         let running = self.running.lock().await.as_ref().map(|running| running.node.clone());
         if let Some(running) = running {
@@ -141,6 +144,10 @@ impl CoreShared {
         self.be_member(StoredMember { config, cluster, trusted }, tcp).await?;
         self.state.node().map_err(|_| StartError::Stopped)
     }
+}
+
+fn advertised(node: &Node) -> Advertised {
+    Advertised { address: node.address, host: node.config.current().host }
 }
 
 /// The address of this machine from which packets to another member would leave. Sends nothing.
@@ -159,7 +166,8 @@ pub(super) fn address_gone(address: &SocketAddr, present: Option<&SocketAddr>, s
     format!(
         "cannot listen on {address}: this machine no longer has the address {ip}. If its address has changed \
          permanently, run `microctl --state-dir {dir} cluster readdress {new}` and start the daemon again, which \
-         notifies the other members. To leave the cluster instead, run `microctl --state-dir {dir} reset`"
+         notifies the other members. With a DNS name instead of the IP address, it follows later changes by itself. To \
+         leave the cluster instead, run `microctl --state-dir {dir} reset`"
     )
 }
 

@@ -125,6 +125,8 @@ impl CoreShared {
             id: welcome.member_id,
             name: damaged.name,
             address: damaged.address,
+            // The present one stays.
+            host: None,
             config: Default::default(),
             secret,
             cluster_cert: welcome.cluster_cert,
@@ -200,7 +202,7 @@ impl Damaged {
             if is_unknown && was_removed(&self.peers, self.cluster, self.others.iter().copied()).await {
                 return Err(InitError::Gone);
             }
-            tokio::time::sleep(pause).await;
+            tokio::join!(tokio::time::sleep(pause), self.peers.search_others(&self.name));
             pause = (pause * 2).min(ASK_PAUSE.1);
         }
         Err(InitError::NotNow(NotNow::ShuttingDown))

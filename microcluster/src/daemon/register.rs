@@ -16,6 +16,7 @@ use self::bootstrap_file::BootstrapFile;
 use self::requests::Requests;
 use super::StartError;
 use crate::cluster::fleet::registrations::Approved;
+use crate::cluster::host::Advertised;
 use crate::config::Unattended;
 use crate::error::Chain;
 use crate::s3::printable_path;
@@ -149,7 +150,14 @@ async fn plan(state: &State) -> Result<Plan, JoinError> {
 
 async fn bootstrap(state: &State, file: BootstrapFile) -> Result<(), JoinError> {
     tracing::info!(name = %file.name, address = %file.address, "bootstrapping a new cluster");
-    Ok(state.initialise(file.into_request()).await?)
+    let advertised = Advertised::of(&file.address, state.settings().listen, None).await.map_err(InitError::from)?;
+    let initialised = state.initialise(file.into_request(advertised)).await;
+    if let Err(error @ InitError::FormerCluster { .. }) = &initialised {
+        tracing::error!(%error, "not bootstrapping a second cluster");
+        // Permanently, because the calls stop when the operator removes the member, before it can join again.
+        return note_member(state).await;
+    }
+    Ok(initialised?)
 }
 
 /// Asks the cluster until this machine is approved, and joins.
@@ -181,11 +189,13 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
         let request = InitRequest {
             name,
             address: requests.own_address(port)?,
+            host: None,
             config: InitConfig::default(),
             token: Some(JoinToken::decode(token.expose())?),
             certificate_names: Vec::new(),
             owner: None,
             failure_domain: None,
+            is_unattended: false,
         };
         return Ok(state.initialise(request).await?);
     }

@@ -10,11 +10,12 @@ use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::certificates::load_or_make_server;
+use super::former_cluster::FormerCluster;
 use super::member::Identity;
 use super::product_parts::ProductParts;
 use super::rebuild::Damaged;
 use super::servers::{Servers, check_plain_http, keep_certificates};
-use super::{COMMANDS_MAX, Core, CoreShared, Handle, Product, StartError, register};
+use super::{COMMANDS_MAX, Core, CoreShared, Handle, Product, StartError, own_host, own_identity, register};
 use crate::api::{Api, Description, ListenerKind};
 use crate::audit::AuditLog;
 use crate::backup::{Backups, Restores};
@@ -28,7 +29,7 @@ use crate::extension::{self, Described};
 use crate::health::Health;
 use crate::hooks::Runner;
 use crate::jobs::{self, Job, Progress};
-use crate::listener::{self, Listener, group_id, raise_files_max};
+use crate::listener::{self, Listener, Proxies, group_id, raise_files_max};
 use crate::memory::give_back_after_work;
 use crate::presence::Memory;
 use crate::recovery::{self, RestoreError, TakeError};
@@ -71,7 +72,7 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
         restart_hooks,
         failure_domain,
         jobs,
-        checks,
+        mut checks,
         measurements,
         health_listen,
         audit_log,
@@ -93,6 +94,9 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
     values.insert(Arc::new(Progress::default()));
     let presence_groups = jobs.iter().filter_map(Job::presence_group).map(str::to_owned);
     values.insert(Arc::new(Memory::new(presence_groups)));
+    values.insert(Arc::new(Proxies::parse(&settings.proxies).map_err(|reason| StartError::Description { reason })?));
+    let former_cluster = Arc::new(FormerCluster::default());
+    checks.extend(settings.unattended.bootstrap.is_some().then(|| former_cluster.clone().check()));
     values.insert(Arc::new(Health::new(checks).map_err(|reason| StartError::Description { reason })?));
     values.insert(Arc::new(Measurements(measurements)));
     let described = extension::check(&servers, pre_init_listen.as_deref());
@@ -126,6 +130,7 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
         running: Mutex::new(None),
         pre_init: Mutex::new(None),
         is_rebuilding: AtomicBool::new(false),
+        former_cluster,
         product: ProductParts {
             routes,
             hooks: Runner::new(hooks, state.settings().hook_timeout),
@@ -218,7 +223,11 @@ impl CoreShared {
                 let shared = self.clone();
                 self.changes.spawn("join", async move { shared.resume_join(*record).await });
             }
-            Stored::Member(stored) => self.be_member(*stored, None).await?,
+            Stored::Member(mut stored) => {
+                own_identity::check_not_running(&self.state, &stored).await?;
+                own_host::resolve_at_start(&self.state, &mut stored.config).await?;
+                self.be_member(*stored, None).await?;
+            }
         }
         Ok(())
     }
@@ -318,9 +327,10 @@ fn load(path: &Path) -> Result<(StateDir, KeyPair, Stored), StartError> {
     })?;
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let stored = find(&dir)?;
-    let server = match stored {
+    let server = match &stored {
+        Stored::Member(member) => own_identity::load_certificate(&dir, member)?,
         // Not generated again, because the other members know this one by its certificate.
-        Stored::Member(_) | Stored::Joiner(_) => {
+        Stored::Joiner(_) => {
             let path = dir.key_pair("server").certificate;
             let missing = || StartError::Content { path, reason: "it and its key are missing".into() };
             tls::load(&dir, "server")?.ok_or_else(missing)?
@@ -394,6 +404,7 @@ mod tests {
             id: 2,
             name: "c2".parse().unwrap(),
             address: "127.0.0.1:9002".parse().unwrap(),
+            host: None,
             config: Default::default(),
             secret: "s".into(),
             cluster_cert: "c".into(),

@@ -76,7 +76,7 @@ impl Progress {
 pub(super) async fn ask(node: &Node, member: NodeId) -> Option<Running> {
     let status = node.db.status();
     let peer = status.nodes.get(&member)?;
-    let client = node.peers.client(peer.address.parse().ok()?).timeout(ANSWER_TIMEOUT).notification();
+    let client = node.peers.client_of_peer(peer)?.timeout(ANSWER_TIMEOUT).notification();
     tokio::select! {
         answer = client.query::<Running>(Method::GET, ROUTE, ()) => answer.ok(),
         () = node.db.gone(member, &peer.address, SILENCE) => None,

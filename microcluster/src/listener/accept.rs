@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use super::busy_poll::BusyPoll;
 use super::connection_slots::{Class, ConnectionSlots, Slot};
 use super::eviction::EvictingPool;
 use super::movable::Movable;
+use super::proxy_protocol::Proxies;
 use super::running::Running;
 use super::serve::Server;
 use super::spare_files::SpareFiles;
@@ -64,8 +66,8 @@ pub(super) async fn tls_loop(listener: TcpListener, acceptor: TlsAcceptor, kind:
         tasks.spawn("TLS connection", async move {
             #[cfg(feature = "test-util")]
             let listening = tcp.local_addr().ok();
-            let stream = match handshake(acceptor, tcp, &evicted, &server).await {
-                Ok(stream) => stream,
+            let (stream, address) = match handshake(acceptor, tcp, address, &evicted, &server).await {
+                Ok(accepted) => accepted,
                 Err(e) => return tracing::debug!(peer = %address, error = %e, "a TLS handshake failed"),
             };
             drop(lease);
@@ -157,17 +159,23 @@ async fn accept_with_spare(listener: &UnixListener, spare: &mut SpareFiles) -> i
     Ok(accepted?.0)
 }
 
+/// Also returns the address of the client, which differs from `peer` behind a proxy.
 async fn handshake(
     acceptor: TlsAcceptor,
-    tcp: TcpStream,
+    mut tcp: TcpStream,
+    peer: SocketAddr,
     evicted: &CancellationToken,
     server: &Server,
-) -> io::Result<TlsStream<Movable<TcpStream>>> {
+) -> io::Result<(TlsStream<Movable<TcpStream>>, SocketAddr)> {
     tcp.set_nodelay(true)?;
+    let accepted = async move {
+        let client = server.api.shared::<Proxies>().unwrap_or_default().client_of(&mut tcp, peer).await?;
+        io::Result::Ok((acceptor.accept(Movable::new(tcp)).await?, client))
+    };
     tokio::select! {
         () = server.tasks.stopping() => Err(io::ErrorKind::ConnectionAborted.into()),
         () = evicted.cancelled() => Err(io::Error::other("a newer connection needs the slot")),
-        done = tokio::time::timeout(server.limits.handshake, acceptor.accept(Movable::new(tcp))) => {
+        done = tokio::time::timeout(server.limits.handshake, accepted) => {
             done.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         }
     }

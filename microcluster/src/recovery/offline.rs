@@ -1,12 +1,17 @@
 //! Offline repairs to the state directory of a stopped daemon: reset and address change.
 
+use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use microcluster_client::{Address, Name, ResetRequest};
+use microcluster_client::{Address, HostAddress, Name, ResetRequest};
 
 use super::{MembersError, RecoverError, finish, local, member_config, restore};
 use crate::state_dir::{StateDir, failed};
+
+/// Timeout of the check whether another member still listens at its address.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of a reset.
 #[derive(Clone, Debug)]
@@ -58,8 +63,8 @@ pub(crate) fn reset(path: &Path, request: ResetRequest) -> Result<Forgotten, Rec
     Ok(Forgotten { name, kept: Some(place).filter(|_| has_database && !request.delete_data) })
 }
 
-/// Gives a member another cluster address. It tells the cluster when it starts.
-pub(crate) fn readdress(path: &Path, address: Address) -> Result<Readdressed, RecoverError> {
+/// Gives a member another cluster address. When it starts, it resolves a DNS name and tells the cluster.
+pub(crate) fn readdress(path: &Path, to: HostAddress) -> Result<Readdressed, RecoverError> {
     let dir = hold(path)?;
     let not_member = |reason: &str| RecoverError::NotMember { path: path.to_owned(), reason: reason.to_owned() };
     if dir.is_resetting() {
@@ -71,12 +76,21 @@ pub(crate) fn readdress(path: &Path, address: Address) -> Result<Readdressed, Re
         return Err(not_member("it was still joining; run `microctl reset`, and join with a new token"));
     }
     let mut config = member_config(dir.path())?;
+    let before = config.address;
+    let Some(address) = to.address() else {
+        config.host = Some(to);
+        dir.write_daemon_config(&config)?;
+        return Ok(Readdressed { name: config.name, before, is_running: false });
+    };
     // This only finds duplicates, so it is skipped if the database cannot be read.
     let members = local(dir.path()).map(|known| known.members).unwrap_or_default();
-    if let Some(other) = members.into_iter().find(|other| other.name != config.name && other.address == address) {
+    if let Some(other) = members.into_iter().find(|other| other.name != config.name && other.address == address)
+        // The address of a stopped member is free, as when two members swap theirs.
+        && TcpStream::connect_timeout(&address.socket_addr(), PROBE_TIMEOUT).is_ok()
+    {
         return Err(MembersError::AddressTwice { one: other.name, other: config.name, address }.into());
     }
-    let before = std::mem::replace(&mut config.address, address);
+    (config.address, config.host) = (address, None);
     dir.write_daemon_config(&config)?;
     Ok(Readdressed { name: config.name, before, is_running: false })
 }

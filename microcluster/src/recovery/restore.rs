@@ -61,6 +61,7 @@ fn lost_config(dir: &StateDir) -> Result<Option<MemberConfig>, RestoreError> {
     let is_member = rows.len() > 1 || outline.vote.is_some_and(|vote| vote.leader_id.term > 1);
     let row = rows.into_iter().find(|row| row.has_certificate(local) && !row.role.is_joining());
     Ok(row.filter(|_| is_member).map(|row| MemberConfig {
+        host: row.host,
         failure_domain: row.failure_domain,
         ..MemberConfig::new(row.id, row.identity.name, row.identity.address)
     }))

@@ -119,6 +119,7 @@ fn replace_database(
     }
     let rows = draft.read(members::all)?;
     let local_row = own_row(&rows, &config.name, fingerprint)?;
+    config.host.take_if(|_| local_row.identity.address != config.address);
     (config.id, config.address) = (local_row.id, local_row.identity.address);
     let own_log = outline.as_ref().map_or_else(LogPosition::default, LogPosition::of);
     if own_log > meta.log_before {

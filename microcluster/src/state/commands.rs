@@ -1,13 +1,15 @@
 //! Commands that change the daemon's lifecycle: bootstrap, join, reset, address change and shutdown.
 
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
-use microcluster_client::{Address, CertificateName, InitConfig, Name, TlsError};
+use microcluster_client::{Address, CertificateName, HostAddress, InitConfig, Name, TlsError};
 use tokio::sync::oneshot;
 use tracing::Span;
 
 use super::{NotNow, State};
+use crate::cluster::host::{Advertised, HostError};
 use crate::cluster::{ConfigError, HookError, Owner};
 use crate::db::{self, NodeId};
 use crate::state_dir::FileError;
@@ -33,7 +35,8 @@ pub(crate) enum Command {
     },
     /// Change the address of this member.
     SetAddress {
-        address: Address,
+        to: Advertised,
+        on_refusal: OnRefusal,
         /// The span of the HTTP request.
         span: Span,
         answer: oneshot::Sender<Result<(), InitError>>,
@@ -51,11 +54,22 @@ pub(crate) enum Command {
     Shutdown,
 }
 
+/// What a member does if the cluster does not record its new address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OnRefusal {
+    /// It goes back to the old one, because an operator may have mistyped.
+    Revert,
+    /// It keeps announcing the new one, because its DNS name has changed.
+    Retry,
+}
+
 /// A complete request for a bootstrap or a join.
 #[derive(Clone, Debug)]
 pub(crate) struct InitRequest {
     pub name: Name,
     pub address: Address,
+    /// The DNS name that `address` was resolved from.
+    pub host: Option<HostAddress>,
     pub config: InitConfig,
     /// `None` for a bootstrap.
     pub token: Option<JoinToken>,
@@ -65,6 +79,8 @@ pub(crate) struct InitRequest {
     pub owner: Option<Owner>,
     /// The failure domain of the new member, if it is not the one that the product gives.
     pub failure_domain: Option<u64>,
+    /// The request comes from a bootstrap file, so no operator has decided that a new cluster is needed now.
+    pub is_unattended: bool,
 }
 
 /// What a daemon is about to be, as its hooks see it before a bootstrap or a join.
@@ -91,9 +107,9 @@ impl State {
     }
 
     /// Changes the address of this member.
-    pub(crate) async fn set_address(&self, address: Address) -> Result<(), InitError> {
+    pub(crate) async fn set_address(&self, to: Advertised, on_refusal: OnRefusal) -> Result<(), InitError> {
         let (answer, wait) = oneshot::channel();
-        self.send(Command::SetAddress { address, span: Span::current(), answer }).await?;
+        self.send(Command::SetAddress { to, on_refusal, span: Span::current(), answer }).await?;
         wait.await.unwrap_or(Err(InitError::NotNow(NotNow::ShuttingDown)))
     }
 
@@ -145,6 +161,14 @@ pub(crate) enum InitError {
     Token(#[from] TokenError),
     #[error(transparent)]
     Address(#[from] microcluster_client::AddressError),
+    #[error(transparent)]
+    Host(#[from] HostError),
+    #[error(
+        "a member at {caller} is calling this address, so this machine belongs to a cluster and has lost its state. \
+         On another member, run `microctl cluster remove {name} --force` and `microctl tokens add {name}`; then join \
+         with `microctl init`"
+    )]
+    FormerCluster { name: Name, caller: IpAddr },
     #[error("cannot listen on {address}: {source}{}", listen_hint(source))]
     Listen { address: Address, source: io::Error },
     #[error("the cluster address cannot be {address}: {taken}")]

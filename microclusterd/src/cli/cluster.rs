@@ -9,10 +9,9 @@ mod verify;
 
 use clap::{Args, Subcommand};
 use microcluster::{RaftMember, Readdressed};
-use microcluster_client::{Address, Fingerprint, Member, MemberReport, MemberStatus, Name};
+use microcluster_client::{Fingerprint, HostAddress, Member, MemberReport, MemberStatus, Name};
 
 use super::Context;
-use super::init::cluster_address;
 pub(super) use labels::{pair as label_pair, text as labels_text};
 
 use super::output::{Field, Listing, Look, Output, note, print, tell};
@@ -57,14 +56,14 @@ const READDRESS_ABOUT: &str = "\
 Change this member's cluster address; also works while the daemon is stopped
 
 Run this command on the machine whose address has changed or will change. A running member moves to the new address, \
-and reverts if the cluster cannot reach it there. A stopped member announces its new address when it starts. If the \
-addresses of all members change, stop them all and use `microctl cluster edit`.";
+and reverts if the cluster cannot reach it there. A stopped member announces its new address when it starts. With a \
+DNS name, the member follows later changes of its IP address by itself, even if all members move at the same time.";
 
 #[derive(Debug, Args)]
 pub struct Readdress {
-    /// New address at which the other members reach this one, as IP:PORT
-    #[arg(value_parser = cluster_address)]
-    address: Address,
+    /// New address at which the other members reach this one, as IP:PORT or HOST:PORT
+    #[arg(value_parser = HostAddress::cluster)]
+    address: HostAddress,
 }
 
 #[derive(Debug, Args)]
@@ -110,8 +109,8 @@ impl Command {
         let client = &context.client()?;
         match self {
             Command::Readdress(Readdress { address }) => {
-                let moved = context.app()?.readdress(address).await?;
-                print(&readdressed(&moved, address))
+                let moved = context.app()?.readdress_to_host(address.clone()).await?;
+                print(&readdressed(&moved, &address))
             }
             Command::Edit => edit::run(&context.app()?).await,
             Command::List(List { local: true, output, .. }) => list_local(context, output).await,
@@ -162,7 +161,7 @@ impl Command {
     }
 }
 
-fn readdressed(Readdressed { name, before, is_running, .. }: &Readdressed, address: Address) -> String {
+fn readdressed(Readdressed { name, before, is_running, .. }: &Readdressed, address: &HostAddress) -> String {
     match is_running {
         true => format!("{name} has moved from {before} to {address}, and the cluster knows the new address.\n"),
         false => {
@@ -196,10 +195,12 @@ fn local_listing(members: &[RaftMember]) -> Listing {
     listing
 }
 
-/// The columns for labels and votes are there only if they say something, so that scripts find the others.
+/// The columns for DNS names, labels and votes are there only if they say something, so that scripts find the others.
 fn listing(members: &[MemberReport], shows_labels: bool) -> Listing {
     let shows_votes = members.iter().any(|report| report.never_votes);
-    let further = [(shows_votes, "VOTES"), (shows_labels, "LABELS")].into_iter().filter(|(shown, _)| *shown);
+    let shows_hosts = members.iter().any(|report| report.host.is_some());
+    let further = [(shows_votes, "VOTES"), (shows_labels, "LABELS"), (shows_hosts, "HOST")];
+    let further = further.into_iter().filter(|(shown, _)| *shown);
     let columns = ["NAME", "ADDRESS", "ROLE", "FINGERPRINT", "STATUS"].into_iter().chain(further.map(|(_, name)| name));
     let mut listing = Listing::new(columns).wrapping(&[3]);
     for report in members {
@@ -213,6 +214,7 @@ fn listing(members: &[MemberReport], shows_labels: bool) -> Listing {
         ];
         row.extend(shows_votes.then(|| Field::new(if report.never_votes { "never" } else { "" })));
         row.extend(shows_labels.then(|| Field::new(labels::text(&report.labels))));
+        row.extend(shows_hosts.then(|| Field::new(report.host.as_ref().map_or("", HostAddress::as_str))));
         listing.row(row);
     }
     listing
@@ -230,6 +232,9 @@ fn details(report: &MemberReport) -> Listing {
     let mut row = |name: &str, value: Field| listing.row([Field::new(name), value]);
     row("name", Field::new(member.name.as_str()));
     row("address", Field::new(member.address.to_string()));
+    if let Some(host) = &report.host {
+        row("host", Field::new(host.as_str()));
+    }
     row("role", Field::new(member.role.as_str()));
     if report.never_votes {
         row("votes", Field::new("never"));

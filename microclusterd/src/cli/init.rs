@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 use microcluster_client::{
     Address, BackupDescription, BootstrapOptions, CertificateName, Client, ClusterName, ClusterSettingsUpdate,
-    ControlRequest, Error, InitConfig, Name, Secret, ServerTrust, TokenRequest,
+    ControlRequest, Error, HostAddress, InitConfig, Name, Secret, ServerTrust, TokenRequest,
 };
 
 use tokio::task::JoinSet;
@@ -30,6 +30,7 @@ const TOKEN_LIFETIME: Duration = Duration::from_secs(3 * 3600);
 #[command(after_help = "\
 Examples:
   microctl init c1 10.0.0.1:9000 --bootstrap --cluster-name production
+  microctl init c1 c1.db.example:9000 --bootstrap
   microctl init c1 10.0.0.1:9000 --bootstrap --cert-names db.example,10.0.0.2,10.0.0.3
   microctl init c1 10.0.0.1:9000 --bootstrap --restore backup.tar.gz --keep users,members
   microctl init c1 10.0.0.1:9000 --bootstrap --restore s3://backups/production --at \"2026-12-24 10:05\"
@@ -40,9 +41,11 @@ The exit code is 3 if the daemon is already this member, so that scripts can tre
 pub struct Arguments {
     /// Name of this member in the cluster
     name: Name,
-    /// Address at which the other members reach this one, as IP:PORT
-    #[arg(value_parser = cluster_address)]
-    address: Address,
+    /// Address at which the other members reach this one, as IP:PORT or HOST:PORT
+    ///
+    /// A member with a DNS name follows it whenever its IP address changes.
+    #[arg(value_parser = HostAddress::cluster)]
+    address: HostAddress,
     #[command(flatten)]
     how: Box<How>,
     /// Name of the new cluster, such as production; shown by `status`, the console and the `sql` prompt
@@ -138,23 +141,24 @@ impl Arguments {
         }
         let owner = owner.as_deref().map(read).transpose()?.unwrap_or_default();
         let config = config.into_iter().flat_map(|settings| settings.0).collect::<InitConfig>();
-        let member = (name.clone(), address);
+        let member = (name.clone(), address.clone());
         let (doing, done, request) = match how.token.or(from_file) {
             None => (
                 format!("{name} is bootstrapping a new cluster at {address}"),
                 format!("{name} has bootstrapped a new cluster at {address}"),
-                ControlRequest::bootstrap(name, address),
+                ControlRequest { bootstrap: true, ..ControlRequest::default() },
             ),
             Some(token) => (
                 format!("{name} at {address} is joining the cluster"),
                 format!("{name} at {address} has joined the cluster"),
-                ControlRequest::join(name, address, token),
+                ControlRequest { join_token: token, ..ControlRequest::default() },
             ),
         };
         tell(&format!("{doing} …"));
-        let request = request.with_config(config);
+        let request = ControlRequest { name: Some(name), address: address.address(), config, ..request };
         let mut options = BootstrapOptions::default().certificate_names(cert_names).owner(owner);
         options.failure_domain = failure_domain;
+        options.host = request.address.is_none().then_some(address);
         let call = client.bootstrap(&request, &options);
         tokio::pin!(call);
         let mut waited = Duration::ZERO;
@@ -184,14 +188,15 @@ impl Arguments {
 }
 
 /// The error of a daemon that is this member already, or of one that has not become it.
-async fn failure(client: &Client, (name, address): (Name, Address), error: Error) -> anyhow::Error {
-    let is_conflict = matches!(error, Error::Status { code: 409, .. });
-    match client.status().await {
-        Ok(status) if is_conflict && status.name == name.as_str() && status.address == Some(address) => {
-            AlreadyMember(error).into()
-        }
-        _ => error.into(),
-    }
+async fn failure(client: &Client, (name, address): (Name, HostAddress), error: Error) -> anyhow::Error {
+    let is_member = error.code() == Some(409)
+        && match (client.status().await, address.address()) {
+            (Ok(status), _) if status.name != name.as_str() => false,
+            (Ok(status), Some(address)) => status.address == Some(address),
+            (Ok(_), None) => client.cluster_member_report(&name).await.is_ok_and(|own| own.host == Some(address)),
+            (Err(_), _) => false,
+        };
+    if is_member { AlreadyMember(error).into() } else { error.into() }
 }
 
 /// A file whose tables a new cluster begins with.
@@ -264,10 +269,6 @@ impl Restored {
         }
         Ok(())
     }
-}
-
-pub(super) fn cluster_address(text: &str) -> Result<Address, microcluster_client::AddressError> {
-    text.parse::<Address>()?.cluster()
 }
 
 fn secret(text: &str) -> Result<Secret, String> {

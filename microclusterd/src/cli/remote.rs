@@ -3,6 +3,7 @@
 //! Each remote has a directory under `~/.config/microcluster/remotes` that holds its credential: a private key that
 //! never leaves the machine, or OpenID Connect tokens.
 
+mod endpoints;
 mod issued;
 mod oauth;
 mod sign_in;
@@ -12,14 +13,16 @@ use std::fs::{self, DirBuilder};
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use clap::{ArgGroup, Args, Subcommand};
 use microcluster::NewFile;
 use microcluster_client::{
-    Address, Client, Fingerprint, Identity, Invitation, Name, Secret, ServerTrust, Timestamp, TlsError, UserRequest,
-    client_config,
+    Address, Client, Fingerprint, HostAddress, Identity, Invitation, Name, PinnedVerifier, Secret, ServerTrust,
+    Timestamp, TlsError, UserRequest, client_config, client_config_with_verifier,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -28,6 +31,7 @@ use super::certificates::read;
 use super::failure::Usage;
 use super::output::{Field, Listing, Look, Output, print, tell};
 use super::secret_file;
+use endpoints::Endpoints;
 use sign_in::Way;
 use tokens::{Account, Tokens};
 
@@ -43,6 +47,8 @@ const ATTEMPTS_MAX: usize = 3;
 const MEMBER_SERVER_NAME: &str = "member.microcluster";
 /// How long a member may take to tell of a certificate.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a finished command waits for the members' current addresses.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -51,7 +57,7 @@ pub enum Command {
 Examples:
   microctl remote add prod INVITATION
   microctl remote add prod --invitation-file invitation.txt
-  microctl remote add prod 10.0.0.1:9000 --issuer
+  microctl remote add prod db.example.org:9000 --issuer
   microctl remote add prod 10.0.0.1:9000 --owner owner.pem --key owner.key
   microctl --remote prod cluster list")]
     Add(Add),
@@ -70,7 +76,7 @@ Examples:
 pub struct Add {
     /// Local name for the cluster
     name: Name,
-    /// Invitation from `microctl users add`; with --issuer or --owner, the address of a member instead
+    /// Invitation from `microctl users add`; with --issuer or --owner, the HOST:PORT of a member or load balancer
     #[arg(value_name = "INVITATION", required_unless_present = "invitation_file")]
     target: Option<String>,
     /// Read the invitation from this file, or from standard input for `-`, which keeps it out of the process list
@@ -121,7 +127,8 @@ pub(super) struct Remote {
     #[serde(skip)]
     dir: PathBuf,
     user: String,
-    addresses: Vec<Address>,
+    #[serde(flatten)]
+    endpoints: Endpoints,
     /// The certificate of the cluster.
     fingerprint: Fingerprint,
     /// The members' own certificates. They prove a new certificate of the cluster.
@@ -183,7 +190,7 @@ impl Add {
         }
         let invitation = match (&self.owner, &self.key) {
             (Some(owner), Some(key)) => self.invitation_of_owner(&Identity::new(read(owner)?, read(key)?)).await?,
-            _ if self.target().parse::<Address>().is_ok() => {
+            _ if self.target().parse::<HostAddress>().is_ok() => {
                 return Err(Usage::new(
                     "an address needs --owner and --key, or --issuer; otherwise pass an invitation",
                 )
@@ -196,7 +203,7 @@ impl Add {
         let mut remote = Remote {
             dir: dir.clone(),
             user: invitation.user.to_string(),
-            addresses: invitation.addresses.clone(),
+            endpoints: Endpoints::of(&invitation),
             fingerprint: invitation.fingerprint,
             members: Vec::new(),
             expires_at: Timestamp::ZERO,
@@ -206,7 +213,7 @@ impl Add {
         };
         // Stored first, because an invitation is accepted once.
         remote.store()?;
-        let accepted = accept(&remote.client()?, &invitation).await;
+        let accepted = async { accept(&remote.client()?, &invitation).await }.await;
         match accepted {
             Ok(expires_at) => remote.expires_at = expires_at,
             Err(error) => {
@@ -230,21 +237,23 @@ impl Add {
     /// Has the first admin invite itself, so that the key of the owner need not stay on this machine.
     async fn invitation_of_owner(&self, owner: &Identity) -> anyhow::Result<Invitation> {
         let (address, shown) = self.confirmed_cluster().await?;
-        let client = Client::tls(address, Some(owner), &ServerTrust::Pinned(shown))?;
+        let client = Client::any_as(Endpoints::at(address.clone()).resolve()?, owner, &ServerTrust::Pinned(shown))?;
         let request = UserRequest::invitation(OWNER.parse()?).groups([ADMINS.parse()?]);
-        Ok(client.add_user(&request).await?.expose().parse()?)
+        let mut invitation: Invitation = client.add_user(&request).await?.expose().parse()?;
+        invitation.load_balancers = vec![address];
+        Ok(invitation)
     }
 
     /// The address of the member, and the certificate of the cluster once the user has confirmed it.
-    async fn confirmed_cluster(&self) -> anyhow::Result<(Address, Fingerprint)> {
-        let address = self.target().parse::<Address>().map_err(|e| Usage::new(e.to_string()))?;
-        let shown = shown_certificate(address).await?;
+    async fn confirmed_cluster(&self) -> anyhow::Result<(HostAddress, Fingerprint)> {
+        let address = HostAddress::cluster(self.target()).map_err(|e| Usage::new(e.to_string()))?;
+        let shown = shown_certificate(&address).await?;
         match self.fingerprint {
             Some(expected) if expected == shown => {}
             Some(_) => {
                 bail!("the server at {address} presented the certificate {shown}: it is not the expected cluster")
             }
-            None => confirm(address, shown)?,
+            None => confirm(&address, shown)?,
         }
         Ok((address, shown))
     }
@@ -265,10 +274,10 @@ impl Remote {
 
     /// A client that tries one address after the other.
     pub fn client(&self) -> anyhow::Result<Client> {
-        let trust = ServerTrust::Pinned(self.fingerprint);
+        let (addresses, trust) = (self.endpoints.resolve()?, ServerTrust::Pinned(self.fingerprint));
         Ok(match self.proof()? {
-            Proof::Certificate(identity) => Client::any_as(&self.addresses, &identity, &trust)?,
-            Proof::Token(token) => Client::any(&self.addresses, &trust)?.renewed_bearer(token),
+            Proof::Certificate(identity) => Client::any_as(addresses, &identity, &trust)?,
+            Proof::Token(token) => Client::any(addresses, &trust)?.renewed_bearer(token),
         })
     }
 
@@ -279,12 +288,18 @@ impl Remote {
         }
     }
 
-    /// Asks each member for its own certificate. A member that does not answer is left out.
+    /// Updates the members' addresses, and asks each member for its own certificate. A member that does not answer is
+    /// left out.
     async fn learn_members(&mut self) {
+        if let Ok(client) = self.client()
+            && let Ok(caller) = client.timeout(ANSWER_TIMEOUT).who_am_i().await
+        {
+            self.endpoints.follow(&caller.members);
+        }
         let Ok(proof) = self.proof() else { return };
         let trust = ServerTrust::Pinned(self.fingerprint);
         let mut members = Vec::new();
-        for address in &self.addresses {
+        for address in self.endpoints.members() {
             if let Ok(client) = proof.client(|identity| Ok(Client::tls(*address, identity, &trust)?))
                 && let Ok(fingerprint) = certificate(&client.timeout(ANSWER_TIMEOUT), "server").await
             {
@@ -294,10 +309,29 @@ impl Remote {
         self.members = members;
     }
 
-    /// The cluster's certificate, as a member with this certificate of its own says.
-    async fn ask_member(&self, address: Address, pinned: Fingerprint) -> anyhow::Result<Fingerprint> {
-        let client = self.proof()?.client(|identity| member_client(address, pinned, identity))?;
+    /// The cluster's certificate, as the server at this address says. It must be one of the known members, which may
+    /// have moved.
+    async fn ask_member(&self, address: Address) -> anyhow::Result<Fingerprint> {
+        let known: Vec<Fingerprint> = self.members.iter().map(|(_, certificate)| *certificate).collect();
+        let verifier = PinnedVerifier::with_check(move |presented| match known.contains(&presented) {
+            true => Ok(()),
+            false => Err(io::Error::other("its certificate is not that of a known member")),
+        });
+        let client = self.proof()?.client(|identity| {
+            let config = client_config_with_verifier(identity, Arc::new(verifier))?;
+            Ok(Client::tls_with_name(address, MEMBER_SERVER_NAME.try_into()?, config))
+        })?;
         certificate(&client.timeout(ANSWER_TIMEOUT), "cluster").await
+    }
+
+    /// Stores the members' current addresses.
+    async fn follow_members(self) -> anyhow::Result<()> {
+        let members = self.client()?.who_am_i().await?.members;
+        // Read again, because another command may have changed or removed the remote meanwhile.
+        let mut remote = Remote::read(&self.dir)?;
+        let before = remote.endpoints.clone();
+        remote.endpoints.follow(&members);
+        if remote.endpoints == before { Ok(()) } else { remote.store() }
     }
 
     fn read(dir: &Path) -> anyhow::Result<Remote> {
@@ -320,8 +354,8 @@ impl Remote {
     }
 
     fn public(&self, name: &Name) -> Listed {
-        let Remote { user, addresses, fingerprint, .. } = self;
-        let (user, addresses) = (user.clone(), addresses.clone());
+        let Remote { user, endpoints, fingerprint, .. } = self;
+        let (user, addresses) = (user.clone(), endpoints.all());
         let expires_at = Tokens::read(&self.dir).map_or(self.expires_at, |tokens| tokens.expires_at);
         let expires_at = Timestamp::from_unix_seconds(expires_at.unix_seconds()).unwrap_or(expires_at);
         Listed { name: name.clone(), user, addresses, fingerprint: *fingerprint, expires_at }
@@ -335,6 +369,21 @@ impl Proof {
             Proof::Certificate(identity) => connect(Some(identity)),
             Proof::Token(token) => Ok(connect(None)?.renewed_bearer(token.clone())),
         }
+    }
+}
+
+/// Runs a command. If its target is a remote cluster, this updates the stored addresses of the members meanwhile.
+pub(super) async fn following<T>(dir: Option<&Path>, command: impl Future<Output = T>) -> T {
+    let Some(Ok(remote)) = Remote::at(dir) else { return command.await };
+    // The command itself reports a cluster that cannot be reached.
+    let (mut command, mut follow) = (pin!(command), pin!(remote.follow_members()));
+    tokio::select! {
+        biased;
+        done = &mut command => {
+            tokio::time::timeout(FOLLOW_TIMEOUT, follow).await.ok();
+            done
+        }
+        _ = &mut follow => command.await,
     }
 }
 
@@ -363,8 +412,8 @@ pub(super) fn member_client(
 async fn renew(dir: &Path) -> anyhow::Result<()> {
     let mut remote = Remote::read(dir)?;
     let mut failed = None;
-    for (address, pinned) in &remote.members {
-        match remote.ask_member(*address, *pinned).await {
+    for address in remote.endpoints.resolve()? {
+        match remote.ask_member(address).await {
             Ok(fingerprint) => {
                 remote.fingerprint = fingerprint;
                 remote.learn_members().await;
@@ -391,7 +440,7 @@ async fn certificate(client: &Client, name: &str) -> anyhow::Result<Fingerprint>
 struct Listed {
     name: Name,
     user: String,
-    addresses: Vec<Address>,
+    addresses: Vec<HostAddress>,
     fingerprint: Fingerprint,
     expires_at: Timestamp,
 }
@@ -418,19 +467,22 @@ async fn accept(client: &Client, invitation: &Invitation) -> anyhow::Result<Time
 }
 
 /// The certificate that a server shows.
-async fn shown_certificate(address: Address) -> anyhow::Result<Fingerprint> {
+async fn shown_certificate(address: &HostAddress) -> anyhow::Result<Fingerprint> {
     let nothing = ServerTrust::Pinned(Fingerprint::of_der(b""));
-    match Client::tls(address, None, &nothing)?.status().await {
-        Err(microcluster_client::Error::Tls { source: TlsError::WrongCertificate { presented, .. }, .. }) => {
-            Ok(presented)
+    let mut failure = None;
+    for resolved in Endpoints::at(address.clone()).resolve()? {
+        match Client::tls(resolved, None, &nothing)?.status().await {
+            Err(microcluster_client::Error::Tls { source: TlsError::WrongCertificate { presented, .. }, .. }) => {
+                return Ok(presented);
+            }
+            // No certificate has this fingerprint, so the call cannot succeed.
+            other => failure = other.err(),
         }
-        Err(e) => Err(e.into()),
-        // No certificate has this fingerprint.
-        Ok(_) => bail!("the server at {address} presented no certificate"),
     }
+    Err(failure.map_or_else(|| anyhow!("the server at {address} presented no certificate"), Into::into))
 }
 
-fn confirm(address: Address, shown: Fingerprint) -> anyhow::Result<()> {
+fn confirm(address: &HostAddress, shown: Fingerprint) -> anyhow::Result<()> {
     if !io::stdin().is_terminal() {
         let question = format!(
             "the cluster at {address} presented the certificate {shown}; if that is the fingerprint of cluster.crt on \

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use microcluster_client::{Client, CredentialRecord, Name, Secret, UserRecord, UserRequest};
+use microcluster_client::{Client, CredentialRecord, HostAddress, Invitation, Name, Secret, UserRecord, UserRequest};
 
 use super::duration::parse_duration;
 use super::output::{Field, Listing, Look, Output, note, print, tell};
@@ -15,7 +15,7 @@ use super::output::{Field, Listing, Look, Output, note, print, tell};
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Print an invitation for a new or existing user; it can be accepted once, within a day
-    Add(Add),
+    Add(Invite),
     /// Create and print a bearer token for a new or existing user
     Token(Add),
     /// List the users and their credentials
@@ -43,6 +43,15 @@ pub struct Add {
 }
 
 #[derive(Debug, Args)]
+pub struct Invite {
+    #[command(flatten)]
+    user: Add,
+    /// Load balancer or other stable address of the cluster, as HOST:PORT; the user tries it before the members
+    #[arg(short, long, value_name = "ADDRESS", value_delimiter = ',')]
+    address: Vec<HostAddress>,
+}
+
+#[derive(Debug, Args)]
 pub struct Remove {
     /// Name of the user
     name: Name,
@@ -59,10 +68,12 @@ pub struct Revoke {
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
-            Command::Add(add) => {
+            Command::Add(Invite { user: add, address }) => {
                 let name = add.name.clone();
                 let invitation = add.send(client, UserRequest::invitation).await?;
-                print(&format!("{}\n", invitation.expose()))?;
+                let mut invitation: Invitation = invitation.expose().parse()?;
+                invitation.load_balancers = address;
+                print(&format!("{}\n", invitation.encode().expose()))?;
                 tell(&format!(
                     "to accept it, {name} runs this on their machine: microctl remote add CLUSTER INVITATION"
                 ));

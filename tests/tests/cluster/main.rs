@@ -1,6 +1,7 @@
 //! Tests on clusters of real daemons: writes and reads, crashes and restarts, joins and removals.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod addresses;
 mod backup;
 mod black_hole;
 mod bootstrap;
@@ -23,6 +24,7 @@ mod join_crash;
 mod join_many;
 mod kills;
 mod memory;
+mod mistakes;
 mod pending;
 mod preload;
 mod reached;

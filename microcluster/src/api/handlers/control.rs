@@ -5,6 +5,7 @@ use microcluster_client::{BootstrapOptions, ControlRequest, Empty};
 use crate::api::envelope::{Answer, EMPTY};
 use crate::api::extract::BothBodies;
 use crate::cluster::Owner;
+use crate::cluster::host::Advertised;
 use crate::error::Error;
 use crate::state::{InitError, InitRequest, Lifecycle, State};
 use crate::token::JoinToken;
@@ -12,11 +13,20 @@ use crate::token::JoinToken;
 /// POST `/core/control`: bootstrap or join.
 pub(in crate::api) async fn daemon_initialise(
     state: State,
-    BothBodies(request, options): BothBodies<ControlRequest, BootstrapOptions>,
+    BothBodies(mut request, mut options): BothBodies<ControlRequest, BootstrapOptions>,
 ) -> Result<Answer<Empty>, Error> {
     if let Lifecycle::Member(node) = state.lifecycle() {
         let (name, address) = (node.name.clone(), node.address);
         return Err(InitError::AlreadyInitialised { name, address }.into());
+    }
+    if let Some(host) = &options.host {
+        if request.address.is_some() {
+            return Err(Error::bad_request(
+                "address and host are both given; give the one that the members should use",
+            ));
+        }
+        let advertised = Advertised::of(host, state.settings().listen, None).await.map_err(InitError::from)?;
+        (request.address, options.host) = (Some(advertised.address), advertised.host);
     }
     let request = parse(request, options)?;
     let joins = request.token.is_some();
@@ -70,8 +80,9 @@ fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitReque
     let name = request.name.ok_or_else(|| missing("name"))?;
     let address = request.address.ok_or_else(|| missing("address"))?;
     let address = address.cluster().map_err(InitError::from)?;
-    let (config, failure_domain) = (request.config, options.failure_domain);
-    Ok(InitRequest { name, address, config, token, certificate_names, owner, failure_domain })
+    let (config, host, failure_domain) = (request.config, options.host, options.failure_domain);
+    let is_unattended = false;
+    Ok(InitRequest { name, address, host, config, token, certificate_names, owner, failure_domain, is_unattended })
 }
 
 #[cfg(test)]

@@ -42,7 +42,10 @@ pub(in crate::api) async fn ready_show(state: State) -> Result<Answer<Empty>, Er
         Lifecycle::LeftBehind { .. } => Err(NotNow::LeftBehind.into()),
         _ if !state.is_started() => Err(NotNow::Starting.into()),
         Lifecycle::Uninitialised => Ok(EMPTY),
-        Lifecycle::Member(node) if node.has_quorum().await => Ok(EMPTY),
+        Lifecycle::Member(node) if node.has_quorum().await => {
+            node.check_address_recorded().await.map_err(|reason| Error::unavailable(reason).retry_after(1))?;
+            Ok(EMPTY)
+        }
         Lifecycle::Member(_) => {
             Err(Error::unavailable("the cluster has no quorum: too few members can be reached").retry_after(1))
         }

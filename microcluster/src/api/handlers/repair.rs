@@ -1,14 +1,15 @@
 //! Repair handlers: reset a daemon's cluster state, and change a member's address.
 
 use axum::Extension;
-use microcluster_client::{AddressRequest, Empty, ResetRequest};
+use microcluster_client::{Empty, HostRequest, ResetRequest};
 
 use crate::api::context::RequestContext;
 use crate::api::envelope::{Answer, EMPTY};
 use crate::api::extract::{Body, PathName};
-use crate::cluster::{Move, MoveError, Moved, Node};
+use crate::cluster::host::Advertised;
+use crate::cluster::{DUPLICATE, Move, MoveError, Moved, Node};
 use crate::error::Error;
-use crate::state::{InitError, Lifecycle, State};
+use crate::state::{InitError, Lifecycle, OnRefusal, State};
 use crate::tasks::blocking;
 
 /// POST `/core/control/reset`: this daemon forgets its cluster, without asking the other members. It answers before the
@@ -60,10 +61,10 @@ async fn check_not_needed(node: &Node) -> Result<(), Error> {
 /// POST `/core/control/address`: this member gets another cluster address.
 pub(in crate::api) async fn address_set(
     state: State,
-    Body(AddressRequest { address }): Body<AddressRequest>,
+    Body(HostRequest { address, .. }): Body<HostRequest>,
 ) -> Result<Answer<Empty>, Error> {
-    let address = address.cluster().map_err(InitError::from)?;
-    state.set_address(address).await?;
+    let advertised = Advertised::of(&address, state.settings().listen, Some(state.node()?.address)).await;
+    state.set_address(advertised.map_err(InitError::from)?, OnRefusal::Revert).await?;
     Ok(EMPTY)
 }
 
@@ -84,7 +85,8 @@ impl From<MoveError> for Error {
         match error {
             MoveError::NotItself { .. } => Error::forbidden(message),
             MoveError::Address(_) => Error::bad_request(message),
-            MoveError::Taken { .. } | MoveError::Unreachable { .. } => Error::conflict(message),
+            MoveError::Unreachable { .. } => Error::conflict(message),
+            MoveError::Duplicate { .. } => Error::new(DUPLICATE, message),
             MoveError::Database { source, .. } => source.into(),
         }
     }

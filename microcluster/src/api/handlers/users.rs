@@ -48,6 +48,7 @@ pub(in crate::api) async fn caller_show(
         caller.sql = Some(SqlPermissions::default().read(all()).write(all()).schema(all()));
     }
     caller.warning = context.user.as_ref().and_then(|credential| credential.warning).map(str::to_owned);
+    caller.members = context.state.node().map(|node| node.contact_addresses()).unwrap_or_default();
     caller.expires_at = context.user.map(|credential| credential.expires_at);
     Ok(Answer(caller))
 }

@@ -12,8 +12,9 @@ pub(super) fn routes() -> Vec<Route> {
             .phase(Phase::Always)
             .body_max(CONTROL_BODY_MAX)
             .details(
-                "Set either `bootstrap` or `join_token`, along with the new member's name and cluster address. The \
-                 daemon responds once it is a member. After an error it is not a member and can be initialised again.",
+                "Set either `bootstrap` or `join_token`, along with the new member's name and its `address` or `host`. \
+                 The daemon responds once it is a member. After an error it is not a member and can be initialised \
+                 again.",
             )
             .fails(
                 400,
@@ -53,7 +54,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "The daemon responds once the cluster has recorded the new address. The member's connections are \
                  closed during the change.",
             )
-            .fails(400, "Other members cannot connect to such an address, or this machine does not have it.")
+            .fails(400, "The address is invalid or does not resolve, or this machine does not have it.")
             .fails(
                 409,
                 "The address is in use, or the cluster cannot reach the member there. The member keeps its old \

@@ -18,7 +18,7 @@ use crate::cluster::node::Node;
 use crate::cluster::{members, schema};
 use crate::db::{self, Consistency};
 use crate::error::Chain;
-use crate::state_dir::{FileError, StateDir, read_file, remove_file, sync_directory};
+use crate::state_dir::{FileError, SERVER_TRUSTED, StateDir, read_file, remove_file, sync_directory};
 use crate::tasks::{TaskLost, Tasks, blocking};
 use crate::tls::{Certificate, Generate, KeyPair, KeyPairError, PairError, SharedPair, check, install};
 
@@ -110,6 +110,18 @@ impl Node {
         self.change_to(new).await.inspect_err(|_| self.certificates.next_due.notify_one())
     }
 
+    /// Keeps a copy of the pair that the cluster knows, for the case that a tool overwrites `server.crt`.
+    pub async fn back_up_own_certificate(&self) {
+        let (dir, pair) = (self.dir.clone(), self.certificates.server.current());
+        if !self.trust.is_trusted(&pair.fingerprint()) {
+            return;
+        }
+        let copy = move || install(&dir, SERVER_TRUSTED, &SharedPair::own(pair), false);
+        if let Ok(Err(error)) = blocking("copy of the certificate", copy).await {
+            tracing::warn!(error = %Chain(&error), "cannot keep a copy of this member's certificate");
+        }
+    }
+
     async fn renew_if_due(&self) -> Result<(), RenewalError> {
         let _renewing = self.certificates.renewing.lock().await;
         let rows = self.db.read(Consistency::Local, members::all).await?;
@@ -149,6 +161,7 @@ impl Node {
         blocking("server certificate", move || install(&dir, SERVER, &next, false)).await??;
         self.peers.identify_as(new.pair.identity())?;
         self.certificates.server.set(new.pair);
+        self.back_up_own_certificate().await;
         let dir = self.dir.clone();
         blocking("next certificate", move || remove_next(&dir)).await??;
         tracing::info!(fingerprint = %certificate.fingerprint, "this member has a new certificate");

@@ -143,7 +143,12 @@ impl Node {
         self.refresh_ticket_key().await?;
         let fingerprint = Fingerprint::of_pem(&certificate).map_err(db::Error::other)?;
         let addresses = match request.addresses.is_empty() {
-            true => self.member_addresses().await?.into_iter().map(HostAddress::from).collect(),
+            true => {
+                let trusted = self.trust.current();
+                let by_name = |address| trusted.at(address).and_then(|member| member.host.clone());
+                let stable = |address| by_name(address).unwrap_or_else(|| HostAddress::from(address));
+                self.member_addresses().await?.into_iter().map(stable).collect()
+            }
             false => request.addresses,
         };
         tracing::info!(ticket = %request.name, approve = request.approve, "a ticket was created");

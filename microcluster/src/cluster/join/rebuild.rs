@@ -113,6 +113,9 @@ impl Node {
             members::delete(tx, row.id, row.role)?;
             let new = members::insert(tx, &NewMember::rebuilding(row, db::level_in(tx)?, token_id))?;
             row.marks.store(tx, new)?;
+            if row.host.is_some() {
+                members::set_host(tx, new, row.host.as_ref())?;
+            }
             if let Some(replaced) = &row.replaced_certificate {
                 members::set_certificates(tx, new, &row.identity.certificate, Some(replaced))?;
             }

@@ -43,7 +43,9 @@ impl Node {
             };
             let clock = clocks.get(&row.id).map(|difference| difference.ahead_ms);
             let (row_id, Marks { labels, never_votes, .. }) = (row.id, row.marks.clone());
+            let host = row.host.clone();
             let mut report = MemberReport::from(row.public(&raft, status));
+            report.host = host;
             (report.clock_ahead_ms, report.labels, report.never_votes) = (clock, labels, never_votes);
             report.disk_hangs = hanging.contains(report.member.name.as_str());
             report.reaches_others = report.member.status == MemberStatus::Unreachable && self.has_heard_from(row_id);

@@ -129,7 +129,10 @@ impl Node {
         let known = self.trust.current();
         let learned = members.into_iter().filter_map(|member| {
             let Member { name, address, certificate, role, .. } = member;
-            let member = TrustedMember::new(MemberLocal { name, address, certificate }).ok()?;
+            let mut member = TrustedMember::new(MemberLocal { name, address, certificate }).ok()?;
+            if let Some(before) = known.get(&member.fingerprint) {
+                (member.id, member.host) = (before.id, before.host.clone());
+            }
             Some(if role == Role::Pending { member.joiner() } else { member })
         });
         let all: TrustSet = known.certificates().cloned().chain(learned).collect();

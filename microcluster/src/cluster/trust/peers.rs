@@ -1,6 +1,9 @@
 //! Connections to the other members: pooled HTTP clients, and the streams that Raft runs on.
+//!
+//! A member is identified by its certificate. Its recorded address is only where it is expected, unless [`Locations`]
+//! has found it elsewhere.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -22,10 +25,11 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::locations::Locations;
 use crate::db::recovery::RecoveryMark;
-use crate::db::{NotTrusted, PROTOCOL, PeerConnector, PeerStream, RecoveryGeneration};
+use crate::db::{NodeId, NotTrusted, PROTOCOL, Peer, PeerConnector, PeerStream, RecoveryGeneration};
 use crate::tls::MEMBER_SERVER_NAME;
-use crate::trust::{Trust, TrustSet};
+use crate::trust::{Trust, TrustSet, TrustedMember};
 
 /// The path that upgrades a connection for Raft.
 const RAFT_PATH: &str = "/core/internal/database";
@@ -34,26 +38,32 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Opens connections to other members as this member. Clones share their connections.
 #[derive(Clone, Debug)]
-pub(crate) struct Peers(Arc<Mutex<Shared>>);
+pub(crate) struct Peers {
+    shared: Arc<Mutex<Shared>>,
+    pub(super) trust: Trust,
+    pub locations: Arc<Locations>,
+}
 
 #[derive(Debug)]
 struct Shared {
     identity: Identity,
-    verifier: Arc<PinnedVerifier>,
     /// The server name for which members show their own certificates.
     name: ServerName<'static>,
     config: rustls::ClientConfig,
-    clients: HashMap<Address, Client>,
+    /// By the member that the server has to be, if that is known.
+    clients: HashMap<(Option<Name>, Address), Client>,
     /// The recovery that this member's database stems from.
     era: Arc<RecoveryGeneration>,
-    /// Members with a new address, by the address that the member table still has.
-    moved: HashMap<Address, (Name, Address)>,
 }
 
-/// The server at the address of a member does not have the certificate of a trusted member.
+/// The server at the address of a member does not have that member's certificate.
 #[derive(Debug, thiserror::Error)]
-#[error("the server has the certificate {0}, which belongs to no member")]
-struct NoMember(Fingerprint);
+enum WrongServer {
+    #[error("the server has the certificate {0}, which belongs to no member")]
+    NoMember(Fingerprint),
+    #[error("the server is the member {found}, not {wanted}")]
+    OtherMember { found: Name, wanted: Name },
+}
 
 impl Peers {
     /// The header with the recovery that the sender's database stems from. Members of earlier versions neither send nor
@@ -62,28 +72,17 @@ impl Peers {
 
     /// Connects with the certificate in `identity`, and accepts servers with the certificate of a trusted member.
     pub fn new(identity: &Identity, trust: Trust) -> Result<Peers, TlsError> {
-        let verifier = Arc::new(PinnedVerifier::with_check(move |presented| {
-            if trust.is_trusted(&presented) { Ok(()) } else { Err(NoMember(presented)) }
-        }));
-        let config = client_config_with_verifier(Some(identity), verifier.clone())?;
+        let config = client_config_with_verifier(Some(identity), verifier(&trust, None))?;
         let name =
             ServerName::try_from(MEMBER_SERVER_NAME).map_err(|_| TlsError::Name { name: MEMBER_SERVER_NAME.into() })?;
-        let shared = Shared {
-            identity: identity.clone(),
-            verifier,
-            name,
-            config,
-            clients: HashMap::new(),
-            era: Arc::default(),
-            moved: HashMap::new(),
-        };
-        Ok(Peers(Arc::new(Mutex::new(shared))))
+        let shared = Shared { identity: identity.clone(), name, config, clients: HashMap::new(), era: Arc::default() };
+        Ok(Peers { shared: Arc::new(Mutex::new(shared)), trust, locations: Arc::default() })
     }
 
     /// Connects with another certificate from now on. The other members close the Raft connections of the old one.
     pub fn identify_as(&self, identity: Identity) -> Result<(), TlsError> {
-        let mut shared = self.0.lock();
-        shared.config = client_config_with_verifier(Some(&identity), shared.verifier.clone())?;
+        let mut shared = self.shared.lock();
+        shared.config = client_config_with_verifier(Some(&identity), verifier(&self.trust, None))?;
         shared.identity = identity;
         shared.clients.clear();
         Ok(())
@@ -91,12 +90,12 @@ impl Peers {
 
     /// Sets the recovery that this member's database stems from, for all further requests.
     pub fn stem_from(&self, era: Arc<RecoveryGeneration>) {
-        self.0.lock().era = era;
+        self.shared.lock().era = era;
     }
 
     /// The recovery that this member's database stems from, if known.
     pub fn recovery(&self) -> Option<RecoveryMark> {
-        self.0.lock().era.own()
+        self.shared.lock().era.own()
     }
 
     /// Sets the header [`Peers::RECOVERY`] of a request to another member.
@@ -107,30 +106,67 @@ impl Peers {
         }
     }
 
-    /// A client of the member at that address.
+    /// A client of the member whose row has that address.
     pub fn client(&self, address: Address) -> Client {
+        match self.trust.current().at(address) {
+            Some(member) => self.client_of(&member.name, address),
+            None => self.client_at(None, address),
+        }
+    }
+
+    /// A client of a member, which is at the `recorded` address unless it was found elsewhere.
+    pub fn client_of(&self, member: &Name, recorded: Address) -> Client {
+        self.client_at(Some(member), self.locations.address(member, recorded))
+    }
+
+    /// A client of the member with the Raft membership's entry `peer`.
+    pub fn client_of_peer(&self, peer: &Peer) -> Option<Client> {
+        Some(self.client_of(&peer.name.parse().ok()?, peer.address.parse().ok()?))
+    }
+
+    /// A client of the server at exactly this address, which must be `member`, or else any member.
+    pub fn client_at(&self, member: Option<&Name>, address: Address) -> Client {
         let (client, recovery) = {
-            let mut shared = self.0.lock();
-            let address = shared.present_address(address);
+            let mut shared = self.shared.lock();
             let Shared { name, config, clients, era, .. } = &mut *shared;
-            let new = || Client::tls_with_name(address, name.clone(), config.clone());
-            (clients.entry(address).or_insert_with(new).clone(), era.own())
+            let new = || Client::tls_with_name(address, name.clone(), self.accepting(config, member));
+            (clients.entry((member.cloned(), address)).or_insert_with(new).clone(), era.own())
         };
         marked(client, recovery)
     }
 
-    /// A client of the server at that address, which must show the cluster's certificate.
+    /// A client of the member whose row has that address. The server must show the cluster's certificate.
     pub fn pinned_client(&self, address: Address, cluster: Fingerprint) -> Result<Client, Error> {
-        let identity = self.0.lock().identity.clone();
+        let identity = self.shared.lock().identity.clone();
+        let trusted = self.trust.current();
+        let address = trusted.at(address).map_or(address, |member| self.locations.address(&member.name, address));
         let client = Client::tls(address, Some(&identity), &ServerTrust::Pinned(cluster))?;
         Ok(marked(client, self.recovery()))
     }
 
-    /// A new connection to the member at that address, for HTTP/1.1.
-    pub async fn stream(&self, address: Address) -> io::Result<TlsStream<TcpStream>> {
-        let (mut config, name, address) = {
-            let shared = self.0.lock();
-            (shared.config.clone(), shared.name.clone(), shared.present_address(address))
+    /// A new connection to a member, for HTTP/1.1.
+    pub async fn stream(&self, member: &Name, recorded: Address) -> io::Result<TlsStream<TcpStream>> {
+        self.dial(Some(member), self.locations.address(member, recorded)).await
+    }
+
+    /// The member that listens at exactly this address.
+    pub async fn identify(&self, address: Address, timeout: Duration) -> io::Result<Name> {
+        let tls = in_time(address, timeout, self.dial(None, address)).await?;
+        self.member_behind(&tls).ok_or_else(|| io::Error::other("the server is no longer a member"))
+    }
+
+    /// Closes the connections to former members and former addresses.
+    pub fn retain(&self, members: &TrustSet) {
+        self.locations.retain(members);
+        let current = |member: &TrustedMember| self.locations.address(&member.name, member.address);
+        let used: HashSet<Address> = members.iter().map(current).collect();
+        self.shared.lock().clients.retain(|(_, address), _| used.contains(address));
+    }
+
+    async fn dial(&self, member: Option<&Name>, address: Address) -> io::Result<TlsStream<TcpStream>> {
+        let (mut config, name) = {
+            let shared = self.shared.lock();
+            (self.accepting(&shared.config, member), shared.name.clone())
         };
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         let opened = async {
@@ -138,45 +174,78 @@ impl Peers {
             tcp.set_nodelay(true)?;
             TlsConnector::from(Arc::new(config)).connect(name, tcp).await.map_err(readable)
         };
-        in_time(&address.to_string(), opened).await
+        in_time(address, CONNECT_TIMEOUT, opened).await
     }
 
-    /// Connects to a member at its new address as long as the member table has the old one.
-    pub fn divert(&self, name: &Name, before: Address, now: Address) {
-        self.0.lock().moved.insert(before, (name.clone(), now));
+    fn accepting(&self, config: &rustls::ClientConfig, member: Option<&Name>) -> rustls::ClientConfig {
+        let mut config = config.clone();
+        config.dangerous().set_certificate_verifier(verifier(&self.trust, member.cloned()));
+        config
     }
 
-    /// Closes the connections to former members, and forgets new addresses that the member table has now.
-    pub fn retain(&self, members: &TrustSet) {
-        let mut shared = self.0.lock();
-        shared
-            .moved
-            .retain(|before, (name, _)| members.iter().any(|member| member.name == *name && member.address == *before));
-        let moved: Vec<Address> = shared.moved.values().map(|(_, now)| *now).collect();
-        shared
-            .clients
-            .retain(|address, _| moved.contains(address) || members.iter().any(|member| member.address == *address));
+    fn member_behind(&self, tls: &TlsStream<TcpStream>) -> Option<Name> {
+        let certificate = Fingerprint::of_der(tls.get_ref().1.peer_certificates()?.first()?);
+        self.trust.current().get(&certificate).map(|member| member.name.clone())
     }
-}
 
-impl Shared {
-    /// The present address of the member that the member table has at this address.
-    fn present_address(&self, address: Address) -> Address {
-        self.moved.get(&address).map_or(address, |(_, now)| *now)
+    /// Opens a connection for Raft. It accepts any member, because Raft's greeting reports a wrong node precisely.
+    async fn open_for_raft(self, member: Option<Name>, recorded: String) -> io::Result<PeerStream> {
+        let recorded: Address = recorded.parse().map_err(|e| invalid(&e))?;
+        let address = member.as_ref().map_or(recorded, |member| self.locations.address(member, recorded));
+        let mut attempt = Attempt { locations: &self.locations, missing: member };
+        let opened = async {
+            let tls = self.dial(None, address).await?;
+            match self.member_behind(&tls) {
+                Some(found) if attempt.missing.as_ref().is_some_and(|wanted| *wanted != found) => {
+                    self.locations.suspect(&found, Some(address));
+                }
+                _ => attempt.missing = None,
+            }
+            upgrade(tls, &address.to_string()).await
+        };
+        in_time(address, CONNECT_TIMEOUT, opened).await
     }
 }
 
 impl PeerConnector for Peers {
     fn connect(&self, address: String) -> Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send>> {
-        let peers = self.clone();
-        Box::pin(async move {
-            let opened = async {
-                let parsed: Address = address.parse().map_err(|e| invalid(&e))?;
-                upgrade(peers.stream(parsed).await?, &address).await
-            };
-            in_time(&address, opened).await
-        })
+        Box::pin(self.clone().open_for_raft(None, address))
     }
+
+    fn connect_node(
+        &self,
+        id: NodeId,
+        address: String,
+    ) -> Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send>> {
+        let member = self.trust.current().iter().find(|member| member.id == Some(id)).map(|member| member.name.clone());
+        Box::pin(self.clone().open_for_raft(member, address))
+    }
+}
+
+/// Starts a search for a member unless the connection reaches it. It is a guard, because Raft cancels slow attempts.
+struct Attempt<'a> {
+    locations: &'a Locations,
+    missing: Option<Name>,
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        if let Some(member) = &self.missing {
+            self.locations.suspect(member, None);
+        }
+    }
+}
+
+/// Accepts the certificates of the member `wanted`, or else of any member.
+fn verifier(trust: &Trust, wanted: Option<Name>) -> Arc<PinnedVerifier> {
+    let trust = trust.clone();
+    Arc::new(PinnedVerifier::with_check(move |presented| match (trust.current().get(&presented), &wanted) {
+        (None, _) => Err(WrongServer::NoMember(presented)),
+        (Some(found), Some(wanted)) if found.name != *wanted => {
+            Err(WrongServer::OtherMember { found: found.name.clone(), wanted: wanted.clone() })
+        }
+        (Some(_), _) => Ok(()),
+    }))
 }
 
 /// Adds the header [`Peers::RECOVERY`] to all requests of a client.
@@ -192,9 +261,9 @@ fn to_header(recovery: RecoveryMark) -> HeaderValue {
     HeaderValue::try_from(recovery.to_string()).unwrap_or(HeaderValue::from_static(""))
 }
 
-async fn in_time<T>(address: &str, opened: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn in_time<T>(address: Address, timeout: Duration, opened: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("{address} does not respond"));
-    tokio::time::timeout(CONNECT_TIMEOUT, opened).await.map_err(late)?
+    tokio::time::timeout(timeout, opened).await.map_err(late)?
 }
 
 fn invalid(e: &dyn std::fmt::Display) -> io::Error {

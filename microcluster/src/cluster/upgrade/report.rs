@@ -34,6 +34,7 @@ impl Node {
         let member = |row| member(&view, row, &target, statuses.get(&row.id), leader == Some(row.id));
         let mut report = report(&view.cluster, &target, view.rows.iter().map(member).collect());
         let has_started = statuses.get(&self.id).is_some_and(|status| status.ready);
+        let is_settled = is_settled && self.check_address_recorded().await.is_ok();
         report.is_settled = is_settled && (has_started || matches!(standing, Standing::Waits(_)));
         report.error = standing.due().and_then(|waits| waits.error.take());
         Ok(report)
@@ -45,7 +46,7 @@ fn member(view: &View, row: &MemberRow, target: &Level, status: Option<&ServerSt
     member.version = status.map(|status| status.version.clone());
     (member.answers, member.serves) = (status.is_some(), status.is_some_and(|status| status.ready));
     (member.votes, member.leads) = (view.voters.contains(&row.id), leads);
-    member.is_upgraded = !row.level().is_behind(target);
+    member.is_upgraded = !row.level().delays(target, &view.cluster);
     member.is_left_out = match view.absent.get(&row.id) {
         Some(Absence::LeftBehind) => true,
         Some(Absence::Named | Absence::Silent) => !member.answers,

@@ -1,9 +1,10 @@
 //! The bootstrap file, which describes a new cluster.
 
-use microcluster_client::{Address, CertificateName, InitConfig, Name};
-use serde::Deserialize;
+use microcluster_client::{CertificateName, HostAddress, InitConfig, Name};
+use serde::{Deserialize, Deserializer};
 
 use crate::cluster::Owner;
+use crate::cluster::host::Advertised;
 use crate::state::InitRequest;
 
 /// What `microctl init --bootstrap` takes as arguments.
@@ -11,7 +12,8 @@ use crate::state::InitRequest;
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct BootstrapFile {
     pub name: Name,
-    pub address: Address,
+    #[serde(deserialize_with = "cluster_address")]
+    pub address: HostAddress,
     /// The certificate of the first admin, PEM.
     #[serde(default)]
     owner: Option<String>,
@@ -30,16 +32,21 @@ impl BootstrapFile {
     /// Parses the YAML. The error says what is wrong.
     pub fn parse(text: &str) -> Result<BootstrapFile, String> {
         let mut file: BootstrapFile = serde_norway::from_str(text).map_err(|e| e.to_string())?;
-        file.address = file.address.cluster().map_err(|e| e.to_string())?;
         file.parsed_owner = file.owner.as_deref().map(Owner::parse).transpose().map_err(|e| e.to_string())?;
         Ok(file)
     }
 
-    pub fn into_request(self) -> InitRequest {
-        let BootstrapFile { name, address, config, failure_domain, .. } = self;
+    /// The request for a bootstrap, once the file's address is resolved.
+    pub fn into_request(self, Advertised { address, host }: Advertised) -> InitRequest {
+        let BootstrapFile { name, config, failure_domain, .. } = self;
         let (certificate_names, owner) = (self.cert_names, self.parsed_owner);
-        InitRequest { name, address, config, token: None, certificate_names, owner, failure_domain }
+        let (token, is_unattended) = (None, true);
+        InitRequest { name, address, host, config, token, certificate_names, owner, failure_domain, is_unattended }
     }
+}
+
+fn cluster_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<HostAddress, D::Error> {
+    HostAddress::cluster(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
 }
 
 #[cfg(test)]
@@ -53,7 +60,9 @@ mod tests {
         let owner = KeyPair::generate(&Generate { name: "owner", addresses: &[] }).unwrap().certificate.pem;
         let indented = owner.replace('\n', "\n  ");
         let text = format!("name: c1\naddress: 10.0.0.1:9443\ncert-names: [db.example]\nowner: |\n  {indented}\n");
-        let request = BootstrapFile::parse(&text).unwrap().into_request();
+        let file = BootstrapFile::parse(&text).unwrap();
+        let advertised = Advertised { address: file.address.address().unwrap(), host: None };
+        let request = file.into_request(advertised);
         assert!(request.token.is_none() && request.owner.is_some() && request.certificate_names.len() == 1);
         for (wrong, named) in [
             ("address: 10.0.0.1:9443", "name"),

@@ -61,4 +61,9 @@ pub trait PeerConnector: Send + Sync + 'static {
     /// If the member cannot be reached, is not the expected one, or refuses the upgrade. In the last two cases the
     /// error contains [`NotTrusted`].
     fn connect(&self, address: String) -> Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send>>;
+
+    /// Like [`connect`](Self::connect), for the node `id`. If the node has moved, this connects to its new address.
+    fn connect_node(&self, _id: u64, address: String) -> Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send>> {
+        self.connect(address)
+    }
 }

@@ -60,7 +60,10 @@ async fn ask(client: &Client, wait: Option<Duration>) -> anyhow::Result<UpgradeR
         let reason = match client.upgrade_report().await {
             Ok(report) if wait.is_none() || report.is_settled || report.error.is_some() => return Ok(report),
             Ok(_) => {
-                anyhow!("the application has not started, or the migrations are not applied yet; see the daemon's log")
+                anyhow!(
+                    "the application has not started, or the migrations or this member's new address are not applied \
+                     yet; see the daemon's log"
+                )
             }
             Err(Error::Status { code: 404, .. }) => {
                 bail!("this daemon's version does not support this command; run it on an upgraded member")

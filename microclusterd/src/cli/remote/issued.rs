@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use microcluster_client::{Address, Client, Fingerprint, Issuer, Name, Secret, ServerTrust, Timestamp};
+use microcluster_client::{Client, Fingerprint, HostAddress, Issuer, Name, Secret, ServerTrust, Timestamp};
 
 use super::Remote;
+use super::endpoints::Endpoints;
 use super::sign_in::Way;
 use super::tokens::Account;
 use crate::cli::failure::Usage;
@@ -17,17 +18,18 @@ const TOKEN_BYTES_MAX: usize = 60 << 10;
 /// Adds the cluster that has this certificate.
 pub(super) async fn add(
     dir: &Path,
-    (address, fingerprint): (Address, Fingerprint),
+    (address, fingerprint): (HostAddress, Fingerprint),
     name: Option<&Name>,
     ca_file: Option<PathBuf>,
     way: &Way,
 ) -> anyhow::Result<()> {
-    let issuer = chosen_issuer(&Client::tls(address, None, &ServerTrust::Pinned(fingerprint))?, name).await?;
+    let endpoints = Endpoints::at(address);
+    let issuer = chosen_issuer(&Client::any(endpoints.resolve()?, &ServerTrust::Pinned(fingerprint))?, name).await?;
     let ca_file = ca_file.map(std::path::absolute).transpose()?;
     let remote = Remote {
         dir: dir.to_owned(),
         user: String::new(),
-        addresses: vec![address],
+        endpoints,
         fingerprint,
         members: Vec::new(),
         expires_at: Timestamp::ZERO,
@@ -43,7 +45,7 @@ pub(super) async fn login(mut remote: Remote, way: &Way) -> anyhow::Result<()> {
     let Some(account) = &mut remote.account else {
         bail!("this remote cluster uses a client certificate, so there is no need to sign in");
     };
-    let client = Client::any(&remote.addresses, &ServerTrust::Pinned(remote.fingerprint))?;
+    let client = Client::any(remote.endpoints.resolve()?, &ServerTrust::Pinned(remote.fingerprint))?;
     // The operator may have changed the client, its secret or the scopes.
     if let Some(current) = client.issuers().await?.into_iter().find(|issuer| issuer.url == account.issuer.url) {
         account.issuer = current;
@@ -54,10 +56,11 @@ pub(super) async fn login(mut remote: Remote, way: &Way) -> anyhow::Result<()> {
     }
     let client = client.bearer(tokens.id_token.clone());
     let user = client.who_am_i().await.context("the issuer signed you in, but the cluster did not accept the token")?;
-    // Users outside of the groups of the Core API know only the member that they were given.
-    let members = client.cluster_members().await.unwrap_or_default();
-    let others = members.iter().map(|member| member.address).filter(|other| !remote.addresses.contains(other));
-    remote.addresses.extend(others.collect::<Vec<_>>());
+    if user.members.is_empty() {
+        // Before 0.1.4, only users in the groups of the Core API can learn the members.
+        let members = client.cluster_members().await.unwrap_or_default();
+        remote.endpoints.follow(&members.iter().map(|member| member.address.into()).collect::<Vec<_>>());
+    }
     remote.user.clone_from(&user.name);
     remote.store()?;
     tokens.store(&remote.dir)?;

@@ -336,7 +336,7 @@ async fn connect(
     watch: impl FnOnce(PeerStream) -> PeerStream,
 ) -> io::Result<(Frames, WriteHalf<PeerStream>)> {
     let greeted = async {
-        let stream = watch(connector.connect(address.to_owned()).await?);
+        let stream = watch(connector.connect_node(id, address.to_owned()).await?);
         let (reader, mut writer) = tokio::io::split(stream);
         let mut frames = FramedRead::new(reader, message::frames());
         let mut hello = Vec::new();

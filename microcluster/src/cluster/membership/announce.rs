@@ -1,0 +1,304 @@
+//! Announces this member's address until the cluster has recorded it, and then records its DNS name.
+//!
+//! The announcement goes to all other members: each needs the address, and one of them leads. Their responses say where
+//! they see the others, so a member that reaches any one member finds the rest.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use http::Method;
+use microcluster_client::{Error, Name};
+
+use super::readdress::{DUPLICATE, Move, Moved};
+use crate::cluster::members::{self, MemberRow};
+use crate::cluster::node::Node;
+use crate::cluster::schema;
+use crate::db::{self, Consistency};
+use crate::error::{Chain, Fatal};
+use crate::tasks::Tasks;
+use crate::trust::TrustSet;
+
+/// How long a member waits for contact with a leader before it sends its address. An election takes less.
+const QUIET: Duration = Duration::from_secs(2);
+/// The first and the longest pause between two attempts.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
+/// The shortest pause between two attempts, when there is news.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// Timeout of the request. The leader changes the membership before it answers.
+const TELL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause before the next attempt to record the DNS name.
+const HOST_PAUSE: Duration = Duration::from_secs(1);
+
+/// Why the cluster does not have this member's address yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct NotTold {
+    pub reason: String,
+    /// A retry does not help until something else changes.
+    pub is_refused: bool,
+}
+
+/// Keeps this member's address recorded until the tasks are stopped. Fails if another daemon runs as this member.
+pub(crate) async fn keep_address(node: Arc<Node>, tasks: Tasks) -> Result<(), Fatal> {
+    let kept = async {
+        loop {
+            if let Err(fatal) = node.announce().await {
+                break fatal;
+            }
+            node.config.address_told();
+            let record_host = async {
+                while !matches!(node.record_host().await, Ok(true)) {
+                    tokio::time::sleep(HOST_PAUSE).await;
+                }
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                () = record_host => {}
+                () = node.loses_address() => {}
+            }
+        }
+    };
+    tokio::select! {
+        () = tasks.stopping() => Ok(()),
+        fatal = kept => Err(fatal),
+    }
+}
+
+impl Node {
+    /// Fails with the reason while the local replica has another address or DNS name for this member. Until then, the
+    /// restart of another member could leave the two unable to find each other.
+    pub async fn check_address_recorded(&self) -> Result<(), String> {
+        let Ok(Some(row)) = self.own_row().await else { return Ok(()) };
+        if !self.is_recorded(&row, self.address) {
+            let reason = self.config.why_address_not_told().map(|reason| format!(": {reason}")).unwrap_or_default();
+            return Err(format!("the cluster has not recorded this member's address {} yet{reason}", self.address));
+        }
+        if row.host != self.config.current().host && self.db.has_version(schema::hosts_version()) {
+            return Err("the cluster has not recorded this member's DNS name yet".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Returns when the cluster has this member's address.
+    async fn announce(&self) -> Result<(), Fatal> {
+        let (mut changes, mut pause) = (self.db.changes(), PAUSE.0);
+        loop {
+            changes.mark_unchanged();
+            let news = self.news();
+            match self.own_row().await {
+                Ok(Some(row)) if self.is_recorded(&row, self.address) && self.is_confirmed().await => return Ok(()),
+                // This replica does not have the joiner's row yet.
+                Ok(None) => {
+                    let _ = tokio::time::timeout(PAUSE.1, changes.changed()).await;
+                    continue;
+                }
+                // Also with the right address, because the replica may be older than the last change.
+                Ok(Some(_)) | Err(_) => {}
+            }
+            if pause == PAUSE.0 {
+                // The others may have moved too, and a connection to a vacated address takes long to fail.
+                self.trust.current().iter().for_each(|member| self.peers.locations.suspect(&member.name, None));
+            }
+            let leads = self.db.status().is_leader();
+            if leads {
+                self.note_outcome(self.move_leader().await);
+            }
+            let attempt = async {
+                if !leads {
+                    self.note_outcome(self.send_address().await?);
+                }
+                tokio::time::sleep(pause).await;
+                Ok::<(), Fatal>(())
+            };
+            tokio::select! {
+                attempted = attempt => attempted?,
+                () = news => tokio::time::sleep(PAUSE_MIN).await,
+            }
+            pause = (pause * 2).min(PAUSE.1);
+        }
+    }
+
+    /// Completes when a new attempt may go differently than one that starts now.
+    fn news(&self) -> impl Future<Output = ()> + use<> {
+        let (mut trusted, mut found, mut raft) =
+            (self.trust.watch(), self.peers.locations.watch(), self.db.status_watch());
+        let before = self.db.status();
+        async move {
+            let has_changed = |now: &db::Status| (now.leader, now.has_quorum) != (before.leader, before.has_quorum);
+            tokio::select! {
+                _ = trusted.changed() => {}
+                _ = found.changed() => {}
+                () = async { drop(raft.wait_for(has_changed).await) } => {}
+            }
+        }
+    }
+
+    fn note_outcome(&self, outcome: Result<(), NotTold>) {
+        if let Err(not_told) = outcome
+            && self.config.address_not_told(&not_told)
+        {
+            let (address, reason) = (self.address, not_told.reason);
+            tracing::warn!(%address, reason, "the cluster does not have this member's address yet; trying again");
+        }
+    }
+
+    /// Completes when this member's row has another address, as after an exchange that it was not asked about.
+    async fn loses_address(&self) {
+        tokio::time::sleep(PAUSE.0).await;
+        let is_lost =
+            |trusted: &Arc<TrustSet>| trusted.named(&self.name).is_some_and(|own| own.address != self.address);
+        // The sender lives as long as this does.
+        drop(self.trust.watch().wait_for(is_lost).await);
+    }
+
+    /// This member's row in the local replica. `None` until the replica has it as a member.
+    async fn own_row(&self) -> Result<Option<MemberRow>, db::Error> {
+        let rows = self.db.read(Consistency::Local, members::all).await?;
+        Ok(rows.into_iter().find(|row| row.id == self.id && !row.role.is_joining()))
+    }
+
+    /// Whether this member has contact with its leader, and its address is still right after all committed entries.
+    async fn is_confirmed(&self) -> bool {
+        let mut status = self.db.status_watch();
+        let has_leader = status.wait_for(|status| status.has_quorum);
+        if !matches!(tokio::time::timeout(QUIET, has_leader).await, Ok(Ok(_))) {
+            return false;
+        }
+        let current = async {
+            self.db.linearize().await.is_ok()
+                && matches!(self.own_row().await, Ok(Some(row)) if self.is_recorded(&row, self.address))
+        };
+        tokio::time::timeout(TELL_TIMEOUT, current).await.unwrap_or(false)
+    }
+
+    /// Writes this member's DNS name into its row. Returns false while the table has no column for it.
+    async fn record_host(&self) -> Result<bool, db::Error> {
+        let (id, host) = (self.id, self.config.current().host);
+        if self.own_row().await?.is_none_or(|row| row.host == host) {
+            return Ok(true);
+        }
+        if !self.db.has_version(schema::hosts_version()) {
+            return Ok(false);
+        }
+        self.db.transaction(move |tx| members::set_host(tx, id, host.as_ref())).await?;
+        Ok(true)
+    }
+
+    /// Records the address of this member while it leads.
+    async fn move_leader(&self) -> Result<(), NotTold> {
+        let is_contested = self.trust.current().at(self.address).is_some_and(|member| member.name != self.name);
+        if is_contested
+            && let Ok(owner) = self.peers.identify(self.address, QUIET).await
+            && owner != self.name
+        {
+            return Err(NotTold { reason: format!("{owner} is listening at {}", self.address), is_refused: true });
+        }
+        let moved = self.move_member(self.id, self.address).await;
+        moved.map_err(|e| NotTold { reason: Chain(&e).to_string(), is_refused: false })
+    }
+
+    /// Sends this member's address to all other members. The outer error means that this daemon is a duplicate.
+    async fn send_address(&self) -> Result<Result<(), NotTold>, Fatal> {
+        let (trusted, path) = (self.trust.current(), format!("/core/internal/cluster/{}/address", self.name));
+        let others = trusted.members().filter(|member| member.name != self.name);
+        let request = Move { member_id: self.id, address: self.address };
+        let mut calls: FuturesUnordered<_> = others
+            .map(|member| {
+                let client = self.peers.client_of(&member.name, member.address).timeout(TELL_TIMEOUT);
+                let path = path.as_str();
+                async move { (&member.name, client.query::<Moved>(Method::PUT, path, request).await) }
+            })
+            .collect();
+        let (locations, mut answers) = (&self.peers.locations, Vec::new());
+        while let Some((name, mut answer)) = calls.next().await {
+            match &mut answer {
+                Ok(Moved { members, .. }) => {
+                    for (other, address) in std::mem::take(members) {
+                        if trusted
+                            .named(&other)
+                            .is_some_and(|known| locations.address(&other, known.address) != address)
+                        {
+                            locations.suspect(&other, Some(address));
+                        }
+                    }
+                }
+                Err(Error::Status { code, message, .. }) if *code == DUPLICATE => {
+                    return Err(Fatal::new(message.clone()));
+                }
+                Err(Error::Status { .. }) => {}
+                Err(_) => locations.suspect(name, None),
+            }
+            tracing::debug!(member = %name, ?answer, "sent the address of this member");
+            answers.push((name.clone(), answer));
+        }
+        let is_done = answers.iter().any(|(_, answer)| matches!(answer, Ok(Moved { is_done: true, .. })));
+        Ok(if is_done { Ok(()) } else { Err(outcome(&answers)) })
+    }
+}
+
+/// Why no leader has recorded the address.
+fn outcome(answers: &[(Name, Result<Moved, Error>)]) -> NotTold {
+    let mut unreachable = Vec::new();
+    for (name, answer) in answers {
+        match answer {
+            // Its version has no such path.
+            Err(Error::Status { code: 404 | 405, .. }) => {
+                let reason = format!(
+                    "{name} runs a version that does not support changing a member's address; upgrade it, or give \
+                     this member its former address again"
+                );
+                return NotTold { reason, is_refused: true };
+            }
+            Err(Error::Status { code, message, .. }) if *code < 500 => {
+                return NotTold { reason: message.clone(), is_refused: true };
+            }
+            Err(e) => unreachable.push(format!("{name}: {}", Chain(e))),
+            Ok(_) => {}
+        }
+    }
+    let reason = match (answers.len(), unreachable.len()) {
+        (all, failed) if all == failed => format!(
+            "no other member can be notified ({}); if they have no DNS names and all of their addresses have changed, \
+             stop them and use `microctl cluster edit`",
+            unreachable.join("; ")
+        ),
+        _ => "the cluster currently has no leader".to_owned(),
+    };
+    NotTold { reason, is_refused: false }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn status(code: u16, message: &str) -> Error {
+        Error::Status { code, message: message.to_owned(), retry_after: None }
+    }
+
+    fn reason_for(answers: [Result<Moved, Error>; 2]) -> (String, bool) {
+        let names = ["c1", "c2"].map(|name| name.parse().unwrap());
+        let NotTold { reason, is_refused } = outcome(&names.into_iter().zip(answers).collect::<Vec<_>>());
+        (reason, is_refused)
+    }
+
+    #[test]
+    fn the_reason_names_the_remedy() {
+        let noted = || Ok(Moved::default());
+        let (reason, is_refused) = reason_for([noted(), Err(status(404, "there is no such path"))]);
+        assert!(
+            is_refused && reason.contains("c2 runs a version that does not support") && reason.contains("upgrade it"),
+            "{reason}"
+        );
+        let (reason, is_refused) = reason_for([Err(status(409, "the address belongs to c9")), noted()]);
+        assert_eq!((reason.as_str(), is_refused), ("the address belongs to c9", true));
+        let (reason, is_refused) = reason_for([noted(), noted()]);
+        assert!(!is_refused && reason.contains("no leader"), "{reason}");
+        let (reason, is_refused) = reason_for([Err(status(503, "stops")), noted()]);
+        assert!(!is_refused && reason.contains("no leader"), "{reason}");
+        let (reason, _) = reason_for([Err(status(503, "stops")), Err(status(503, "starts"))]);
+        assert!(reason.contains("c1: stops") && reason.contains("cluster edit"), "{reason}");
+        assert!(outcome(&[]).reason.contains("no other member"), "a single member soon leads");
+    }
+}
