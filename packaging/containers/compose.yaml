@@ -1,0 +1,32 @@
+# Three members with Docker Compose. doc/containers.md has the commands that form the cluster.
+name: microcluster
+
+x-member: &member
+  image: ${IMAGE:-localhost/microclusterd:0.1.4}
+  restart: unless-stopped
+  stop_grace_period: 30s
+  environment:
+    MICROCLUSTERD_LISTEN: 0.0.0.0:9000
+  # Passes when it is safe to restart the next member, also while this one waits for the others to be upgraded.
+  healthcheck:
+    test: [CMD, microctl, cluster, upgrade, --wait, 4s]
+    interval: 5s
+    timeout: 10s
+    start_period: 1m
+
+# Each service is reachable under its name.
+services:
+  c1:
+    <<: *member
+    volumes: [c1:/state]
+  c2:
+    <<: *member
+    volumes: [c2:/state]
+  c3:
+    <<: *member
+    volumes: [c3:/state]
+
+volumes:
+  c1:
+  c2:
+  c3:
