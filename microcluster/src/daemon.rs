@@ -312,7 +312,7 @@ async fn hand_over(node: &Node) {
     if !status.is_leader() || status.voters.len() < 2 {
         return;
     }
-    match tokio::time::timeout(TRANSFER_TIMEOUT, node.hand_over()).await {
+    match tokio::time::timeout(node.db.extend_timeout(TRANSFER_TIMEOUT), node.hand_over()).await {
         Ok(Ok(())) => {}
         Ok(Err(e)) => tracing::warn!(error = %e, "cannot transfer leadership"),
         Err(_) => tracing::warn!("the leadership transfer timed out"),

@@ -34,7 +34,7 @@ pub use entry::{Counter, Error, Named, NodeId, Parameters, Params, Peer, QueryRe
 pub(crate) use entry::{KeyReused, Permissions, Restoration};
 pub(crate) use raft::{
     Attempt, LeaderCall, LogHold, NoAnswer, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
-    RecoveryGeneration, SilenceTimeout, Timings, call_leader,
+    RecoveryGeneration, SilenceTimeout, Timings, Unfit, call_leader,
 };
 pub use raft::{RaftState, Status, WriteTimeouts};
 pub(crate) use replay::{Replay, ReplayError};

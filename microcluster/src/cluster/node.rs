@@ -152,7 +152,7 @@ impl Node {
         if !status.has_quorum || status.is_leader() {
             return status.has_quorum;
         }
-        matches!(tokio::time::timeout(LINEARIZE_TIMEOUT, self.db.linearize()).await, Ok(Ok(())))
+        matches!(tokio::time::timeout(self.db.extend_timeout(LINEARIZE_TIMEOUT), self.db.linearize()).await, Ok(Ok(())))
     }
 
     /// A client of a member. For this member it uses the address to listen on, because the cluster address may not work

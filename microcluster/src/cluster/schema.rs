@@ -21,6 +21,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     WRITE_LOCK,
     SQL_PERMISSIONS,
     HOSTS,
+    PROBES,
 ];
 
 /// The lowest version of these tables with which a member serves: that of the last release. So all code that needs a
@@ -310,6 +311,12 @@ pub(super) fn hosts_version() -> u64 {
     version_of(HOSTS)
 }
 
+/// [`Level::PROBES`](crate::db::Level::PROBES) changes no table. It records that all members know probes and the
+/// preferred failure domain.
+const PROBES: &str = "
+-- Probes between voters.
+";
+
 /// The version from which on a member can renew its own certificate.
 pub(super) fn renewals_version() -> u64 {
     version_of(RENEWALS)
@@ -379,6 +386,11 @@ mod tests {
     #[test]
     fn the_level_of_the_write_lock_is_its_update() {
         assert_eq!(version_of(WRITE_LOCK), Level::WRITE_LOCK);
+    }
+
+    #[test]
+    fn the_level_of_probes_is_its_update() {
+        assert_eq!(version_of(PROBES), Level::PROBES);
     }
 
     #[test]

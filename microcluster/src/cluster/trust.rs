@@ -66,7 +66,9 @@ impl Node {
         self.refresh_trust().await?;
         if self.trust.trusted_as(certificate) == Some(TrustedAs::Joiner) {
             let late = |_| Err(db::Error::NoQuorum { detail: "cannot read the member table now".to_owned() });
-            let reached = tokio::time::timeout(LINEARIZE_TIMEOUT, self.db.linearize()).await.unwrap_or_else(late);
+            let reached = tokio::time::timeout(self.db.extend_timeout(LINEARIZE_TIMEOUT), self.db.linearize())
+                .await
+                .unwrap_or_else(late);
             self.refresh_trust().await?;
             if self.trust.trusted_as(certificate) == Some(TrustedAs::Joiner) {
                 // The joiner may be a member already, so a failed read is an error.

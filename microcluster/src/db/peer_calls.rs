@@ -211,6 +211,7 @@ async fn run(service: &Service, caller: &Caller, followed: Option<&Mutex<Option<
             Reply::ReadIndex(service.consensus.read_index.for_follower(follower).await)
         }
         Call::Ping => Reply::Pong(Pong { node_id: service.node_id, applied_index: *service.shared.applied.borrow() }),
+        Call::Probe => Reply::Probe(service.consensus.link_report()),
         Call::Room => Reply::HasRoom(*service.shared.room.borrow() == DiskRoom::Enough),
         Call::Clock => Reply::Clock(now_ms()),
         Call::Digest(index) => Reply::Digest(service.shared.digest(index)),

@@ -1,8 +1,10 @@
 //! Raft consensus, built on openraft. Only this module holds the openraft handle; higher layers use [`Consensus`].
 //!
-//! `elections`, `hand_over`, `leading_log` and `network::direct_replication` add what openraft 0.9 lacks. They can be
-//! removed once openraft has PreVote, leadership transfer, and replication in parallel with the leader's fsync.
+//! `elections`, `check_quorum`, `hand_over`, `leading_log` and `network::direct_replication` add what openraft 0.9
+//! lacks: PreVote, CheckQuorum, leadership transfer, and replication in parallel with the leader's fsync.
 
+mod check_quorum;
+mod connectivity;
 mod consensus;
 mod elections;
 mod group_commit;
@@ -14,11 +16,16 @@ pub(crate) mod log_retention;
 mod membership;
 pub(crate) mod network;
 mod options;
+mod placement;
 mod read_index;
 mod status;
+mod timeouts;
 
+#[cfg(test)]
+pub(crate) use consensus::APPEND_ENTRIES_MAX;
 pub(crate) use consensus::{Consensus, Start};
 pub(crate) use group_commit::GroupCommit;
+pub(crate) use hand_over::{Successor, Unfit};
 pub(crate) use leader_call::{Attempt, LeaderCall, NoAnswer, call_leader};
 pub(crate) use log_retention::LogHold;
 #[cfg(test)]
@@ -33,6 +40,8 @@ pub use options::WriteTimeouts;
 pub(crate) use options::{Options, Timings};
 pub(crate) use read_index::{ReadIndex, is_majority};
 pub use status::{RaftState, Status};
+#[cfg(test)]
+pub(crate) use timeouts::Timeouts;
 
 use crate::db::entry::TypeConfig;
 

@@ -189,7 +189,7 @@ impl Keeper {
         let Some(held) = &mut self.held else { return CONFIRM };
         if held.confirmed.elapsed() >= CONFIRM {
             let begun = Instant::now();
-            match tokio::time::timeout(CONFIRM_TIMEOUT, self.node.db.linearize()).await {
+            match tokio::time::timeout(self.node.db.extend_timeout(CONFIRM_TIMEOUT), self.node.db.linearize()).await {
                 Ok(Ok(())) => held.confirmed = begun,
                 _ => {
                     self.end().await;

@@ -75,7 +75,7 @@ impl Node {
     /// Tells the other members of a new one, so that they trust it before it connects. A member that does not answer
     /// finds it in the log, or asks when it sees the unknown certificate.
     pub async fn introduce(&self, member: &MemberLocal) {
-        self.introduce_within(member, INTRODUCE_TIMEOUT).await;
+        self.introduce_within(member, self.db.extend_timeout(INTRODUCE_TIMEOUT)).await;
     }
 
     pub async fn introduce_within(&self, member: &MemberLocal, timeout: Duration) {
@@ -106,7 +106,10 @@ impl Node {
         if learned.is_empty() {
             return true;
         }
-        if !matches!(tokio::time::timeout(CATCH_UP_TIMEOUT, self.db.linearize()).await, Ok(Ok(()))) {
+        if !matches!(
+            tokio::time::timeout(self.db.extend_timeout(CATCH_UP_TIMEOUT), self.db.linearize()).await,
+            Ok(Ok(()))
+        ) {
             return false;
         }
         let mut current = self.trust_keeper.learned.lock();

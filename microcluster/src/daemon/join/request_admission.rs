@@ -18,8 +18,8 @@ use crate::token::JoinToken;
 
 /// How long one member may take to answer. It may have to wait for a leader.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long one member may take to show that it is up.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long one member may take to show that it is up. Connecting and the request take three round trips.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for that before the next member is tried at the same time.
 const NEXT_PROBE_AFTER: Duration = Duration::from_millis(50);
 /// How long to retry while the cluster is unavailable.

@@ -3,9 +3,11 @@
 //! [`Consensus`]: crate::db::raft::Consensus
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::db::Database;
 use crate::db::entry::{Error, NodeId, Peer};
+use crate::db::raft::{Successor, Unfit};
 
 impl Database {
     /// Adds a learner, and returns when it has the log.
@@ -35,12 +37,32 @@ impl Database {
 
     /// Hands the lead to another voter, before this member leaves or stops.
     pub(crate) async fn transfer_leadership(&self) -> Result<(), Error> {
-        self.inner.consensus.hand_over(&BTreeSet::new()).await
+        self.transfer_leadership_to(&BTreeSet::new()).await
     }
 
     /// Hands the lead to one of the `preferred` voters if possible.
     pub(crate) async fn transfer_leadership_to(&self, preferred: &BTreeSet<NodeId>) -> Result<(), Error> {
-        self.inner.consensus.hand_over(preferred).await
+        self.inner.consensus.hand_over(Successor::Preferably(preferred)).await.map(drop)
+    }
+
+    /// Checks that the voter `id` could take over from this leader.
+    pub(crate) async fn check_successor(&self, id: NodeId) -> Result<(), Unfit> {
+        self.inner.consensus.check_successor(id).await
+    }
+
+    /// Asks only the voter `id` to take over, and returns the new leader.
+    pub(crate) async fn make_leader(&self, id: NodeId) -> Result<NodeId, Error> {
+        self.inner.consensus.hand_over(Successor::OneOf(&BTreeSet::from([id]))).await
+    }
+
+    /// Sets the members that should lead if they can. Empty for no preference.
+    pub(crate) fn prefer_leaders(&self, members: BTreeSet<NodeId>) {
+        self.inner.consensus.prefer_leaders(members);
+    }
+
+    /// Extends a timeout for a LAN by the distance to the leader and its quorum.
+    pub(crate) fn extend_timeout(&self, timeout: Duration) -> Duration {
+        self.inner.consensus.timeouts.extend(timeout)
     }
 
     /// Sets whether this member leaves the lead to other voters if possible.

@@ -81,7 +81,7 @@ impl Database {
             async move { Consensus::start(start, &tasks, &cancelled).await }
         });
         let started = started.await.unwrap_or_else(|| Err("the daemon is shutting down".to_owned()));
-        let consensus = Arc::new(started.map_err(OpenError::Raft)?);
+        let consensus = started.map_err(OpenError::Raft)?;
 
         let (sequencer, task) =
             Sequencer::new(Arc::clone(&consensus), Arc::clone(&shared), Arc::clone(&writer), cancelled.clone());

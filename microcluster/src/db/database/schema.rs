@@ -339,7 +339,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn knows_the_version_of_the_clusters_own_tables() {
-        let cluster = crate::db::tests::kit::Cluster::new(1).await;
+        let cluster = crate::db::tests::kit::Cluster::at_level(1, Level::WRITE_LOCK).await;
         let db = cluster.db(1);
         assert!(db.has_version(Level::WRITE_LOCK) && !db.has_version(Level::WRITE_LOCK + 1));
         let from = db.read(Consistency::Local, level).await.unwrap();

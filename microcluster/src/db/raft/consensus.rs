@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::connectivity::Connectivity;
 use super::elections::Elections;
 use super::leadership::Leadership;
 use super::leading_log::LeadingLog;
@@ -23,10 +24,15 @@ use super::network::{
 use super::options::Timings;
 use super::read_index::{Quorum, ReadIndex, is_majority};
 use super::status::{self, Status};
+use super::timeouts::Timeouts;
 use super::{AppendRequest, Raft, log_retention};
 use crate::db::entry::{Command, Error, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, Vote};
 use crate::db::log::LogStore;
 use crate::db::state::{Shared, StateMachine};
+
+/// The most entries in one call. A follower gets one call per round trip, so this bounds the rate of entries that a
+/// distant follower can keep up with.
+pub(crate) const APPEND_ENTRIES_MAX: u64 = 512;
 
 /// This member's Raft node.
 pub(crate) struct Consensus {
@@ -44,10 +50,14 @@ pub(crate) struct Consensus {
     /// would roll that member's transaction back.
     pub turn: tokio::sync::Mutex<()>,
     pub timings: Timings,
+    pub timeouts: Arc<Timeouts>,
     pub(super) raft: Raft,
     pub(super) elections: Arc<Elections>,
-    log: LogStore,
-    shared: Arc<Shared>,
+    pub(super) connectivity: Connectivity,
+    /// Held during a leadership transfer.
+    pub(super) transfer: tokio::sync::Mutex<()>,
+    pub(super) log: LogStore,
+    pub(super) shared: Arc<Shared>,
     replication: Arc<DirectReplication>,
     /// Applies backpressure while the state machine cannot keep up with the log.
     backlog: Backlog,
@@ -65,7 +75,11 @@ pub(crate) struct Start {
 /// Startup and shutdown.
 impl Consensus {
     /// Starts Raft. Its tasks are tracked by `tasks`, and stop when `cancelled` fires.
-    pub async fn start(start: Start, tasks: &TaskTracker, cancelled: &CancellationToken) -> Result<Consensus, String> {
+    pub async fn start(
+        start: Start,
+        tasks: &TaskTracker,
+        cancelled: &CancellationToken,
+    ) -> Result<Arc<Consensus>, String> {
         let Start { node_id, log, state_machine, connector, timings } = start;
         let shared = Arc::clone(state_machine.shared());
         log.follow(shared.applied.subscribe());
@@ -88,12 +102,19 @@ impl Consensus {
         let raft = raft.map_err(|error| error.to_string())?;
 
         let leadership = Arc::new(Leadership::default());
-        let first_status = Status::from_metrics(&raft.metrics().borrow(), timings.quorum(), &leadership.contact);
+        let (timeouts, stop) = (Arc::new(Timeouts::new(timings.clone())), || cancelled.clone());
+        let first_status =
+            Status::from_metrics(&raft.metrics().borrow(), timeouts.quorum(), &peers, &leadership.contact);
         let (status_sender, status_watch) = watch::channel(first_status);
-        let (quorum_time, stop) = (timings.quorum(), || cancelled.clone());
-        tasks.spawn(status::watch_metrics(raft.clone(), status_sender, quorum_time, Arc::clone(&leadership), stop()));
-        let quorum =
-            Quorum { node_id, raft: raft.clone(), log: log.clone(), peers: peers.clone(), shared: shared.clone() };
+        let quorum = Quorum {
+            node_id,
+            raft: raft.clone(),
+            log: log.clone(),
+            peers: Arc::clone(&peers),
+            shared: Arc::clone(&shared),
+            timeouts: Arc::clone(&timeouts),
+        };
+        tasks.spawn(status::watch_metrics(quorum.clone(), status_sender, Arc::clone(&leadership), stop()));
         let (read_index, confirm_reads) = ReadIndex::new(quorum.clone(), Arc::clone(&leadership), stop());
         tasks.spawn(confirm_reads);
         let held = log_retention::HeldEntries::new(shared.room.subscribe());
@@ -108,7 +129,7 @@ impl Consensus {
         let elections = Arc::new(Elections::new(quorum, Arc::clone(&leadership), &timings));
         let timer = Arc::clone(&elections);
         tasks.spawn(stop().run_until_cancelled_owned(async move { timer.run().await }));
-        let consensus = Consensus {
+        let consensus = Arc::new(Consensus {
             node_id,
             peers,
             generation,
@@ -121,11 +142,17 @@ impl Consensus {
             raft,
             backlog: Backlog::new(timings.heartbeat),
             timings,
+            timeouts,
             elections,
+            connectivity: Connectivity::default(),
+            transfer: tokio::sync::Mutex::default(),
             log,
             shared,
             replication,
-        };
+        });
+        let (checking, placing) = (Arc::clone(&consensus), Arc::clone(&consensus));
+        tasks.spawn(stop().run_until_cancelled_owned(async move { checking.check_quorum().await }));
+        tasks.spawn(stop().run_until_cancelled_owned(async move { placing.probe_and_place().await }));
         tasks.spawn(stop().run_until_cancelled_owned(consensus.heartbeats_beside_the_disk()));
         Ok(consensus)
     }
@@ -169,7 +196,12 @@ impl Consensus {
 /// Local operations.
 impl Consensus {
     pub fn status(&self) -> Status {
-        Status::from_metrics(&self.raft.metrics().borrow(), self.timings.quorum(), &self.leadership.contact)
+        Status::from_metrics(
+            &self.raft.metrics().borrow(),
+            self.timeouts.quorum(),
+            &self.peers,
+            &self.leadership.contact,
+        )
     }
 
     pub fn term(&self) -> u64 {
@@ -210,6 +242,11 @@ impl Consensus {
     /// Sets whether this member prefers other voters to become the leader.
     pub fn stand_back(&self, stands_back: bool) {
         self.elections.stand_back(stands_back);
+    }
+
+    /// Sets the members that should lead if they can.
+    pub fn prefer_leaders(&self, members: BTreeSet<NodeId>) {
+        *self.leadership.preferred.lock() = members;
     }
 
     /// Purges the first log entries, so that a node with an empty log gets a snapshot instead of replaying the log.
@@ -314,12 +351,12 @@ fn raft_config(timings: &Timings) -> Result<Config, String> {
     Config {
         cluster_name: "microcluster".to_owned(),
         heartbeat_interval: millis(timings.heartbeat),
-        // The lease, and how long openraft waits for votes. As long as possible, because votes are synced first.
+        // The lease on a LAN, and how long openraft waits for votes that `Elections` has not collected.
         election_timeout_min: millis(timings.election.1).saturating_sub(1),
         election_timeout_max: millis(timings.election.1),
         // `Elections` starts the elections.
         enable_elect: false,
-        max_payload_entries: 64,
+        max_payload_entries: APPEND_ENTRIES_MAX,
         // `log_retention` shortens the log by its bytes, not by its entries.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,

@@ -5,11 +5,12 @@
 //!   becomes a candidate in a new term only if a majority would. A partitioned voter therefore does not increase the
 //!   term, and does not depose the leader when it reconnects.
 //! - **A closed connection** from the leader means that its process has exited. The voters then skip the random delay
-//!   and campaign in node id order. A candidate still needs a majority, and gets no votes during the lease.
+//!   and campaign in node id order, preferred voters first. A candidate still needs a majority, and gets no votes
+//!   during the lease.
 //! - **Slow disks.** A vote counts only once it is durable, and openraft waits at most one lease for it. The candidate
-//!   therefore collects the votes itself first, for up to [`VOTE_TIMEOUT`]; openraft then gets the same responses
-//!   immediately. After voting, a voter starts no election until the result is due, which takes longer if its disk is
-//!   slow. Of two candidates, the one with the smaller vote yields.
+//!   therefore collects the votes itself first, for up to [`VOTE_TIMEOUT`], and passes the responses on to openraft.
+//!   The same holds for distant voters. After voting, a voter starts no election until the result is due, which
+//!   takes longer if its disk is slow. Of two candidates, the one with the smaller vote yields.
 //! - **Failed elections.** If openraft still gets no majority, this member reverts to follower once a majority would
 //!   vote for it, and starts over.
 //! - **Upgrades.** A member that is waiting for an upgrade delays its elections by [`UPGRADE_DELAY`], because as leader
@@ -34,6 +35,8 @@ use super::leadership::Leadership;
 use super::network::{Call, Peers, Reply};
 use super::options::Timings;
 use super::read_index::{Quorum, is_majority};
+use super::status::quorum_age;
+use super::timeouts::Timeouts;
 use crate::db::entry::{LogId, NOBODY, NodeId, Peer, Vote};
 use crate::db::log::LogStore;
 use crate::db::raft::Raft;
@@ -55,14 +58,11 @@ pub(crate) struct Elections {
     peers: Arc<Peers>,
     shared: Arc<Shared>,
     leadership: Arc<Leadership>,
-    /// How long after a leader's last message this member refuses its vote.
-    lease: Duration,
-    /// The bounds of the random time that a voter waits after the lease.
-    pause: (Duration, Duration),
+    timeouts: Arc<Timeouts>,
+    /// How long a voter on a LAN may take to respond to a PreVote.
+    pre_vote_timeout: Duration,
     /// How much later the lease of another voter may end: that voter may have got one heartbeat more.
     margin: Duration,
-    /// The delay between the elections of one voter and the next, after the leader's process is gone.
-    turn: Duration,
     /// Whether this member waits for an upgrade, and leaves the lead to other members if possible.
     stands_back: AtomicBool,
     vote: Mutex<OwnVote>,
@@ -71,18 +71,33 @@ pub(crate) struct Elections {
 impl Elections {
     /// Replaces openraft's own election timer, which must be off.
     pub fn new(quorum: Quorum, leadership: Arc<Leadership>, timings: &Timings) -> Elections {
-        let Quorum { node_id, raft, log, peers, shared } = quorum;
+        let Quorum { node_id, raft, log, peers, shared, timeouts } = quorum;
         let (vote, since) = (raft.metrics().borrow().vote, Instant::now());
         let vote = Mutex::new(OwnVote { vote, since, candidacy: None, grants: 0, vote_time_max: Duration::ZERO });
-        let (lease, pause) = (timings.election.1, timings.election);
-        let (margin, turn) = (timings.heartbeat / 2, timings.heartbeat * 3 / 2);
+        let (pre_vote_timeout, margin) = (timings.election.0, timings.heartbeat / 2);
         let stands_back = AtomicBool::new(false);
-        Elections { node_id, raft, log, peers, shared, leadership, lease, pause, margin, turn, stands_back, vote }
+        Elections {
+            node_id,
+            raft,
+            log,
+            peers,
+            shared,
+            leadership,
+            timeouts,
+            pre_vote_timeout,
+            margin,
+            stands_back,
+            vote,
+        }
     }
 
     /// Sets whether this member leaves the lead to other members if possible.
     pub fn stand_back(&self, stands_back: bool) {
         self.stands_back.store(stands_back, Ordering::Relaxed);
+    }
+
+    pub fn stands_back(&self) -> bool {
+        self.stands_back.load(Ordering::Relaxed)
     }
 
     /// Starts an election whenever there is no leader, until Raft shuts down.
@@ -122,9 +137,10 @@ impl Elections {
             let now = metrics.borrow();
             (now.vote == vote, now.membership_config.membership().voter_ids().collect::<Vec<_>>())
         };
-        let position = position(&voters, leader, self.node_id);
+        let position = position(&voters, leader, &self.leadership.preferred.lock(), self.node_id);
         let Some((position, last)) = position.zip(self.leadership.contact.last()).filter(|_| follows) else { return };
-        let turn = last + self.lease + self.margin + self.turn * position + self.upgrade_delay();
+        let first_turn = last + self.timeouts.leader_lease() + self.margin;
+        let turn = first_turn + self.timeouts.election_turn() * position + self.upgrade_delay();
         tokio::select! {
             biased;
             // Another member is a candidate.
@@ -144,8 +160,8 @@ impl Elections {
         let leads = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow();
-            let answered = metrics.millis_since_quorum_ack.map(Duration::from_millis);
-            metrics.state == ServerState::Leader && answered.is_some_and(|since| since <= self.lease)
+            metrics.state == ServerState::Leader
+                && quorum_age(&metrics, &self.peers).is_some_and(|age| age <= self.timeouts.leader_lease())
         };
         !leads && self.vote.lock().is_free() && self.lease_ends() <= now && last >= self.log.ends().1
     }
@@ -168,7 +184,7 @@ impl Elections {
         let begun = Instant::now();
         let response = self.raft.vote(request).await?;
         if response.vote_granted && !is_synced {
-            self.note_vote_time(begun.elapsed());
+            self.note_vote_time(begun.elapsed() + self.timeouts.round_trip() / 2);
         }
         Ok(response)
     }
@@ -264,7 +280,8 @@ impl Elections {
     async fn would_be_elected(&self) -> bool {
         let last = self.log.ends().1;
         self.has_majority(|id, peer| async move {
-            let answer = timeout(self.pause.0, self.peers.call(id, &peer.address, Call::PreVote(last))).await;
+            let patience = self.peers.extend(id, self.pre_vote_timeout);
+            let answer = timeout(patience, self.peers.call(id, &peer.address, Call::PreVote(last))).await;
             // A member of an earlier version does not know the call.
             matches!(answer, Ok(Ok(Reply::WouldVote(true) | Reply::Failed(_))))
         })
@@ -272,7 +289,7 @@ impl Elections {
     }
 
     /// Whether a majority gives `vote`, which is of the term after this member's `own`. These votes do not count yet,
-    /// because this member has not synced its own. But openraft, which asks for them again, gets them without a sync.
+    /// because this member has not synced its own. They are kept for openraft, which asks for them again.
     /// Also true if a voter has a greater vote, because openraft has to learn that vote.
     async fn is_voted_for(&self, present_vote: Vote, vote: Vote) -> bool {
         let (last, last_contact, later) = (self.log.ends().1, self.leadership.contact.last(), Notify::new());
@@ -281,8 +298,12 @@ impl Elections {
             async move {
                 loop {
                     let begun = Instant::now();
-                    let call = Call::Vote(VoteRequest::new(vote, last));
+                    let request = VoteRequest::new(vote, last);
+                    let call = Call::Vote(request.clone());
                     let Ok(Reply::Vote(answer)) = self.peers.call(id, &peer.address, call).await else { return false };
+                    if answer.vote_granted || answer.vote > vote {
+                        self.peers.link(id).keep_ballot(request, answer.clone());
+                    }
                     if answer.vote_granted {
                         self.note_vote_time(begun.elapsed());
                         return true;
@@ -341,7 +362,7 @@ impl Elections {
     async fn due(&self, tried: Option<Instant>) {
         let pause = match tried {
             None if self.is_only_voter() => None,
-            _ => Some(rand::random_range(self.pause.0..self.pause.1)),
+            _ => Some(rand::random_range(self.timeouts.election_delay())),
         };
         loop {
             let due = pause.map_or_else(
@@ -359,17 +380,17 @@ impl Elections {
     }
 
     fn upgrade_delay(&self) -> Duration {
-        if self.stands_back.load(Ordering::Relaxed) { UPGRADE_DELAY } else { Duration::ZERO }
+        if self.stands_back() { UPGRADE_DELAY + self.timeouts.round_trip() * 6 } else { Duration::ZERO }
     }
 
     /// How long to wait at least for the result of this member's vote. A candidate that has failed waits twice as long,
     /// so that other voters go first.
     fn min_wait(&self) -> Duration {
-        let state = *self.vote.lock();
+        let (state, lease) = (*self.vote.lock(), self.timeouts.leader_lease());
         match state.vote.leader_id.voted_for() {
             _ if state.has_no_candidate() => Duration::ZERO,
-            Some(id) if id == self.node_id => self.lease.max(state.result_timeout() * 2),
-            _ => self.lease.max(state.result_timeout()),
+            Some(id) if id == self.node_id => lease.max(state.result_timeout() * 2),
+            _ => lease.max(state.result_timeout()),
         }
     }
 
@@ -381,8 +402,8 @@ impl Elections {
     fn lease_ends(&self) -> Instant {
         let OwnVote { vote, since, .. } = *self.vote.lock();
         match self.leadership.contact.last() {
-            Some(last_contact) if last_contact > since => last_contact + self.lease,
-            _ if vote.is_committed() => since + self.lease,
+            Some(last_contact) if last_contact > since => last_contact + self.timeouts.leader_lease(),
+            _ if vote.is_committed() => since + self.timeouts.leader_lease(),
             _ => since,
         }
     }
@@ -477,9 +498,9 @@ impl Drop for Grant<'_> {
 }
 
 /// The position of a node among the voters without the leader, counted from 0.
-fn position(voters: &[NodeId], leader: Option<NodeId>, node_id: NodeId) -> Option<u32> {
+fn position(voters: &[NodeId], leader: Option<NodeId>, preferred: &BTreeSet<NodeId>, node_id: NodeId) -> Option<u32> {
     let mut left: Vec<NodeId> = voters.iter().copied().filter(|id| Some(*id) != leader).collect();
-    left.sort_unstable();
+    left.sort_unstable_by_key(|id| (!preferred.contains(id), *id));
     left.iter().position(|id| *id == node_id).and_then(|position| u32::try_from(position).ok())
 }
 

@@ -1,16 +1,43 @@
 //! Leadership transfer. openraft 0.9 does not implement it, so the leader stops sending until its lease expires, and
-//! then asks the voter with the most recent log to start an election.
+//! then asks the best successor to start an election.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::{Call, Consensus, Raft, Reply, Status};
+use futures_util::StreamExt;
+use tokio::time::{sleep, timeout};
+
+use super::{Call, Consensus, Raft, Status};
 use crate::db::entry::{Error, NodeId};
 
 /// How long one attempt to hand over the lead may take, and how many there are: the successor may lose its election.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_500);
 const TRANSFER_ROUNDS: u32 = 2;
+/// Round-trip times are compared in steps of this size, because smaller differences are noise.
+const ROUND_TRIP_STEP_MS: u128 = 10;
+
+/// The voters that may take over.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Successor<'a> {
+    /// Any voter, but one of these if it has as much of the log as the others.
+    Preferably(&'a BTreeSet<NodeId>),
+    OneOf(&'a BTreeSet<NodeId>),
+}
+
+/// Why a voter should not become the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unfit {
+    #[error("the leader cannot reach it")]
+    Unreachable,
+    #[error("it is not connected to a majority of the voters in both directions")]
+    NoMajority,
+    #[error("it is waiting for an upgrade, its disk is full, or its database is being rebuilt")]
+    Impaired,
+    #[error("it is still catching up with the log")]
+    Behind,
+}
 
 /// While this guard lives, the leader sends no heartbeats and takes no writes or reads, so that its lease ends. The
 /// other members keep their requests until the next leader is known.
@@ -35,12 +62,11 @@ impl Drop for Silent<'_> {
 }
 
 impl Consensus {
-    /// Hands the lead to another voter, and returns when that voter leads. The successor is one of the `preferred`
-    /// voters if it has as much of the log as the others.
+    /// Transfers leadership, and returns the new leader. That is not the chosen successor if it loses its election.
     ///
     /// # Errors
     /// [`Error::NotLeader`] unless this member leads; [`Error::NoQuorum`] if no other voter took over.
-    pub async fn hand_over(&self, preferred: &BTreeSet<NodeId>) -> Result<(), Error> {
+    pub async fn hand_over(&self, successor: Successor<'_>) -> Result<NodeId, Error> {
         let status = self.status();
         if !status.is_leader() {
             return Err(Error::NotLeader { leader: status.leader_peer().cloned() });
@@ -49,59 +75,117 @@ impl Consensus {
         if status.voters.iter().eq([&status.node_id]) {
             return Err(no_successor("there is no other voter to transfer leadership to"));
         }
-        let raft = &self.raft;
+        let _transfer = self.transfer.lock().await;
+        let other_leader = |status: &Status| status.leader.filter(|leader| *leader != self.node_id);
+        if let Some(leader) = other_leader(&self.status()) {
+            return Ok(leader);
+        }
         // Lets a short transaction commit first, and keeps new ones from starting.
-        let _turn = tokio::time::timeout(self.timings.lease(), self.turn.lock()).await;
+        let _turn = timeout(self.timeouts.write_lock(), self.turn.lock()).await;
         // Until the end, even if this future is dropped before.
-        let _silent = Silent::begin(raft, &self.leadership.handing_over);
+        let _silent = Silent::begin(&self.raft, &self.leadership.handing_over);
         let mut changes = self.status_watch.clone();
         for _ in 0..TRANSFER_ROUNDS {
             // Entries in flight renew the lease, so wait for them first.
             self.drained().await;
-            let lease = tokio::time::sleep(self.timings.election.1);
-            let ((), answering) = tokio::join!(lease, self.answering(self.timings.election.1));
-            let status = self.status();
-            let replication = raft.metrics().borrow().replication.clone().unwrap_or_default();
-            let others = status.voters.iter().filter(|id| **id != status.node_id);
-            let matched = |id: &NodeId| replication.get(id).copied().flatten().map(|log_id| log_id.index);
-            let most = answering.iter().map(matched).max().flatten();
-            let best = others.max_by_key(|id| {
-                // A voter that does not answer may have the newest log, but cannot be asked.
-                (answering.contains(id), preferred.contains(id) && matched(id) >= most, matched(id))
-            });
-            let Some((id, peer)) = best.and_then(|id| Some((*id, status.nodes.get(id)?))) else { break };
+            // openraft's lease, which does not depend on the round-trip time.
+            let ((), reachable) = tokio::join!(sleep(self.timings.election.1), self.survey(successor));
+            // A new leader cannot announce itself to a member that it cannot connect to.
+            let reports = reachable.keys().filter_map(|id| self.connectivity.report_of(*id));
+            let later = reports.filter(|report| report.term > status.term);
+            if let Some(leader) = later.filter_map(|report| report.leader).find(|id| *id != self.node_id) {
+                return Ok(leader);
+            }
+            let now = self.status();
+            let chosen = self.choose(successor, &now, &reachable);
+            let Some((id, peer)) = chosen.and_then(|id| Some((id, now.nodes.get(&id)?))) else { break };
             let ask = async {
                 // The voter of the last attempt may be about to lead.
-                if status.is_leader()
+                if now.is_leader()
                     && let Err(error) = self.peers.call(id, &peer.address, Call::Campaign).await
                 {
                     tracing::debug!(%error, "cannot ask the successor to start an election");
                 }
-                let other_leads = |status: &Status| status.leader.is_some_and(|leader| leader != status.node_id);
-                changes.wait_for(other_leads).await.map(|_| ())
+                other_leader(&*changes.wait_for(|status| other_leader(status).is_some()).await.ok()?)
             };
-            if matches!(tokio::time::timeout(TRANSFER_TIMEOUT, ask).await, Ok(Ok(()))) {
-                return Ok(());
+            if let Ok(Some(leader)) = timeout(self.peers.extend(id, TRANSFER_TIMEOUT), ask).await {
+                return Ok(leader);
             }
         }
         Err(no_successor("no other voter took over in time"))
     }
 
-    /// The other voters that answer within `time`.
-    async fn answering(&self, time: Duration) -> BTreeSet<NodeId> {
-        let status = self.status();
-        let others = status.nodes.iter().filter(|(id, _)| status.voters.contains(id) && **id != status.node_id);
-        let pings = others.map(|(id, peer)| async move {
-            let reply = tokio::time::timeout(time, self.peers.call(*id, &peer.address, Call::Ping)).await;
-            matches!(reply, Ok(Ok(Reply::Pong(_)))).then_some(*id)
+    /// Checks, without pausing writes, that the voter `id` could take over from this leader.
+    pub async fn check_successor(&self, id: NodeId) -> Result<(), Unfit> {
+        let peer = self.status().nodes.remove(&id).ok_or(Unfit::Unreachable)?;
+        self.probe(id, &peer.address).await.ok_or(Unfit::Unreachable)?;
+        match self.connectivity.report_of(id) {
+            Some(report) if report.quorum_round_trip.is_none() => Err(Unfit::NoMajority),
+            Some(report) if !report.is_fit => Err(Unfit::Impaired),
+            _ if !self.catches_up(&BTreeSet::from([id])).await => Err(Unfit::Behind),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether one of `voters` soon has the log as it is now.
+    pub(super) async fn catches_up(&self, voters: &BTreeSet<NodeId>) -> bool {
+        let mut metrics = self.raft.metrics();
+        let last = metrics.borrow().last_log_index;
+        let has_log = metrics.wait_for(|now| {
+            let mut followers = now.replication.iter().flatten();
+            followers.any(|(id, matched)| voters.contains(id) && matched.map(|log_id| log_id.index) >= last)
         });
-        futures_util::future::join_all(pings).await.into_iter().flatten().collect()
+        let patience = voters.iter().map(|id| self.peers.extend(*id, self.timings.election.1)).max();
+        matches!(timeout(patience.unwrap_or_default(), has_log).await, Ok(Ok(_)))
+    }
+
+    /// The response times of the voters that respond before they would start an election of their own.
+    async fn survey(&self, successor: Successor<'_>) -> BTreeMap<NodeId, Duration> {
+        let mut reachable = BTreeMap::new();
+        let surveyed = async {
+            let mut probes = self.probe_all();
+            while let Some((id, response_time)) = probes.next().await {
+                reachable.extend(response_time.map(|time| (id, time)));
+            }
+        };
+        let replicated = async {
+            if let Successor::OneOf(voters) = successor {
+                self.catches_up(voters).await;
+            }
+        };
+        let _ = timeout(self.timeouts.leader_lease(), async { tokio::join!(surveyed, replicated) }).await;
+        reachable
+    }
+
+    /// The best successor: one that can win the election, is wanted, can serve, and has the fastest quorum.
+    fn choose(
+        &self,
+        successor: Successor<'_>,
+        status: &Status,
+        reachable: &BTreeMap<NodeId, Duration>,
+    ) -> Option<NodeId> {
+        let (stored, preferred) = (self.stored_by_followers(), self.leadership.preferred.lock().clone());
+        let most = reachable.keys().map(|id| stored.get(id)).max().flatten();
+        // A voter that does not respond may have the newest log, but cannot be asked.
+        let can_win = |id: &NodeId| reachable.contains_key(id) && stored.get(id) >= most;
+        let (Successor::Preferably(wanted) | Successor::OneOf(wanted)) = successor;
+        let is_allowed =
+            |id: &NodeId| matches!(successor, Successor::Preferably(_)) || wanted.contains(id) && can_win(id);
+        let steps = |time: Duration| Reverse(time.as_millis() / ROUND_TRIP_STEP_MS);
+        status.voters.iter().copied().filter(|id| *id != self.node_id && is_allowed(id)).max_by_key(|id| {
+            // Members of earlier versions send no report. Their distance from this member stands in for it.
+            let (report, response_time) = (self.connectivity.report_of(*id), reachable.get(id).copied());
+            let is_fit = report.as_ref().is_none_or(|report| report.is_fit);
+            let quorum = report.map_or(response_time, |report| report.quorum_round_trip);
+            let serves = (quorum.is_some(), is_fit, preferred.contains(id));
+            (can_win(id), wanted.contains(id), serves, quorum.map(steps), response_time.map(steps), stored.get(id))
+        })
     }
 
     /// Waits until the whole log is committed and applied, for at most the length of the lease.
     async fn drained(&self) {
         let mut metrics = self.raft.metrics();
         let all_applied = metrics.wait_for(|now| now.last_applied.map(|log_id| log_id.index) >= now.last_log_index);
-        tokio::time::timeout(self.timings.election.1, all_applied).await.map(|_| ()).ok();
+        timeout(self.timeouts.leader_lease(), all_applied).await.map(|_| ()).ok();
     }
 }

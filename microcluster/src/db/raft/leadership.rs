@@ -1,12 +1,13 @@
 //! Tracks what this member knows about the leader, in addition to openraft's metrics.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use crate::db::entry::Vote;
+use crate::db::entry::{NodeId, Vote};
 
 /// After this much silence, the leader's next message wakes the tasks that wait for it.
 pub(crate) const SILENCE: Duration = Duration::from_millis(200);
@@ -19,6 +20,8 @@ pub(crate) struct Leadership {
     pub agreed: watch::Sender<Option<Vote>>,
     /// Whether this member hands the lead over. Then it takes no requests, because they would renew the leader's lease.
     pub handing_over: AtomicBool,
+    /// The members that should lead if they can. Empty without a preference.
+    pub preferred: Mutex<BTreeSet<NodeId>>,
     /// How often the quorum was asked for linearizable reads.
     pub read_rounds: AtomicU64,
     /// How often this member became a candidate.
@@ -31,6 +34,7 @@ impl Default for Leadership {
             contact: LeaderContact::default(),
             agreed: watch::Sender::new(None),
             handing_over: AtomicBool::new(false),
+            preferred: Mutex::default(),
             read_rounds: AtomicU64::new(0),
             candidacies: AtomicU64::new(0),
         }

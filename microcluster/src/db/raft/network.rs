@@ -5,6 +5,7 @@ mod backlog;
 mod client;
 pub(crate) mod connection;
 mod direct_replication;
+mod link;
 pub(crate) mod message;
 mod peer_silence;
 mod raft_network;
@@ -25,11 +26,11 @@ pub(super) use backlog::Backlog;
 #[cfg(test)]
 pub(crate) use backlog::ENTRIES_MAX as BACKLOG_ENTRIES_MAX;
 pub(crate) use client::{AtAddress, CallError, CallSlot, Peers, Route};
-pub(super) use direct_replication::{DirectReplication, OpenCall};
+pub(super) use direct_replication::{DirectReplication, OpenCall, SYNC_MAX};
 pub use message::Pong;
 #[cfg(feature = "bench")]
 pub(crate) use message::put_call;
-pub(crate) use message::{Call, Follower, Reply};
+pub(crate) use message::{Call, Follower, LinkReport, Reply};
 pub(crate) use peer_silence::SilenceTimeout;
 pub(super) use raft_network::NetworkFactory;
 pub(crate) use recovery_generation::RecoveryGeneration;

@@ -26,7 +26,7 @@ pub struct Options {
     pub runtime: tokio::runtime::Handle,
 }
 
-/// Raft timings. The defaults assume a network latency of a few milliseconds.
+/// Raft timings for a LAN. `Timeouts` extends them by the measured round-trip time.
 #[derive(Debug, Clone)]
 pub struct Timings {
     /// How often a leader sends heartbeats. Also how long a follower may take to store the entries of one call.
@@ -107,17 +107,5 @@ impl Default for Timings {
             read: Duration::from_secs(30),
             writes: WriteTimeouts::default(),
         }
-    }
-}
-
-impl Timings {
-    /// How long the leader keeps the write lock for a member that does not renew its lease.
-    pub(crate) fn lease(&self) -> Duration {
-        self.election.1 * 5 / 2
-    }
-
-    /// How long a leader reports a quorum without an answer from a majority.
-    pub(crate) fn quorum(&self) -> Duration {
-        self.election.1 * 3
     }
 }

@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::leadership::Leadership;
 use super::network::{Call, Follower, Peers, Reply};
+use super::timeouts::Timeouts;
 use crate::db::entry::{NodeId, Peer, SubmitError, Vote};
 use crate::db::log::LogStore;
 use crate::db::raft::Raft;
@@ -121,7 +122,7 @@ async fn run(
             received = waiting.recv_many(&mut round, WAITING_MAX) => if received == 0 { return },
         }
         leadership.read_rounds.fetch_add(1, Ordering::Relaxed);
-        let result = tokio::time::timeout(CONFIRM_TIMEOUT, quorum.confirm()).await;
+        let result = tokio::time::timeout(quorum.timeouts.extend(CONFIRM_TIMEOUT), quorum.confirm()).await;
         let result = result.unwrap_or(Err(SubmitError::NoQuorum));
         for answer in round.drain(..) {
             let _ = answer.send(result.clone());
@@ -137,6 +138,7 @@ pub(crate) struct Quorum {
     pub log: LogStore,
     pub peers: Arc<Peers>,
     pub shared: Arc<Shared>,
+    pub timeouts: Arc<Timeouts>,
 }
 
 /// The leader at the beginning of a round.

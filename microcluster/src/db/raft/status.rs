@@ -9,8 +9,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::leadership::{LeaderContact, Leadership};
+use super::network::Peers;
+use super::read_index::Quorum;
 use crate::db::entry::{NodeId, Peer};
-use crate::db::raft::Raft;
 
 /// The Raft state of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,11 +75,11 @@ impl Status {
     /// - A member has no quorum after `quorum_timeout` without an answer from a majority or a message from its leader.
     ///   A learner's openraft names the same leader for ever.
     /// - A later leader that has sent a message leads, even if Raft's task does not know it yet because it waits for
-    ///   the
-    ///   disk.
+    ///   the disk.
     pub(crate) fn from_metrics(
         metrics: &RaftMetrics<NodeId, Peer>,
         quorum_timeout: Duration,
+        peers: &Peers,
         heard: &LeaderContact,
     ) -> Status {
         let membership = metrics.membership_config.membership();
@@ -98,11 +99,8 @@ impl Status {
             }
             None => (state, metrics.current_leader, metrics.current_term),
         };
-        let alone = membership.voter_ids().eq([metrics.id]);
-        let has_quorum = match (state, metrics.millis_since_quorum_ack) {
-            (RaftState::Leader, _) if alone => true,
-            (RaftState::Leader, Some(millis)) => Duration::from_millis(millis) <= quorum_timeout,
-            (RaftState::Leader, None) => false,
+        let has_quorum = match state {
+            RaftState::Leader => quorum_age(metrics, peers).is_some_and(|age| age <= quorum_timeout),
             _ => current_leader.is_some() && heard.is_within(quorum_timeout),
         };
         // Without messages from it, the leader may no longer lead.
@@ -123,6 +121,19 @@ impl Status {
     }
 }
 
+/// On the leader: the time since a majority last accepted it. openraft's own figure ignores late responses.
+pub(super) fn quorum_age(metrics: &RaftMetrics<NodeId, Peer>, peers: &Peers) -> Option<Duration> {
+    let age = |id: &NodeId| match *id == metrics.id {
+        true => Some(Duration::ZERO),
+        false => peers.link(*id).acknowledged_at().map(|at| at.elapsed()),
+    };
+    metrics.membership_config.membership().get_joint_config().iter().try_fold(Duration::ZERO, |oldest, voters| {
+        let mut ages: Vec<Duration> = voters.iter().filter_map(age).collect();
+        ages.sort_unstable();
+        Some(oldest.max(*ages.get(voters.len() / 2)?))
+    })
+}
+
 /// How often the quorum is checked while there is none. Only a new message of the leader causes a notification.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -130,13 +141,16 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
 /// When to check the quorum again. Its loss causes no notification, but cannot come before the last answer or the
-/// leader's last message is older than `quorum_timeout`. `acked` is the age of a majority's last answer, at the last
-/// check and now: if it is unchanged, Raft's task waits for the disk.
-fn next_check(status: &Status, acked: [Option<u64>; 2], quorum_timeout: Duration, heard: &LeaderContact) -> Duration {
-    let since = match (status.state, acked) {
+/// leader's last message is older than `quorum_timeout`.
+fn next_check(
+    status: &Status,
+    quorum_age: Option<Duration>,
+    quorum_timeout: Duration,
+    heard: &LeaderContact,
+) -> Duration {
+    let since = match status.state {
         _ if !status.has_quorum => return CHECK_INTERVAL,
-        (RaftState::Leader, [before, now]) if before == now => return CHECK_INTERVAL,
-        (RaftState::Leader, [_, now]) => now.map(Duration::from_millis),
+        RaftState::Leader => quorum_age,
         _ => heard.last().map(|last| last.elapsed()),
     };
     quorum_timeout.checked_sub(since.unwrap_or_default()).map_or(CHECK_INTERVAL, |left| left.max(CHECK_INTERVAL_MIN))
@@ -145,15 +159,14 @@ fn next_check(status: &Status, acked: [Option<u64>; 2], quorum_timeout: Duration
 /// Keeps `status` up to date until cancelled. Notifies the receivers of changes of the leader, the members and the
 /// quorum. Indices alone would wake them at each write, so [`crate::db::Database::status`] reads these itself.
 pub(crate) async fn watch_metrics(
-    raft: Raft,
+    quorum: Quorum,
     status: watch::Sender<Status>,
-    quorum_timeout: Duration,
     leadership: Arc<Leadership>,
     cancelled: CancellationToken,
 ) {
+    let Quorum { raft, peers, timeouts, .. } = quorum;
     let mut metrics = raft.metrics();
     let mut server_metrics = raft.server_metrics();
-    let mut acked = None;
     loop {
         // openraft publishes a change here first, and in `metrics` a moment later.
         let server = server_metrics.borrow_and_update().clone();
@@ -163,10 +176,9 @@ pub(crate) async fn watch_metrics(
         });
         let _ = tokio::time::timeout(CHECK_INTERVAL, caught_up).await.map(|_| ());
         let (now, next_check) = {
-            let metrics = metrics.borrow();
-            let now = Status::from_metrics(&metrics, quorum_timeout, &leadership.contact);
-            let acked_before = std::mem::replace(&mut acked, metrics.millis_since_quorum_ack);
-            let after = next_check(&now, [acked_before, acked], quorum_timeout, &leadership.contact);
+            let (metrics, quorum_timeout) = (metrics.borrow(), timeouts.quorum());
+            let now = Status::from_metrics(&metrics, quorum_timeout, &peers, &leadership.contact);
+            let after = next_check(&now, quorum_age(&metrics, &peers), quorum_timeout, &leadership.contact);
             (now, after)
         };
         let stopped = now.is_shut_down();

@@ -56,6 +56,10 @@ impl Level {
     /// plain writes before it logs them.
     pub const WRITE_LOCK: u64 = 13;
 
+    /// From this value of [`Level::internal`] on, members respond to probes with a report of their links, and the
+    /// leader follows the preferred failure domain.
+    pub const PROBES: u64 = 16;
+
     /// The version of SQLite in the first release, and of all members and clusters that name no version.
     pub const FIRST_SQLITE: u64 = 3_054_001;
 

@@ -8,7 +8,7 @@ use futures_util::{FutureExt, StreamExt};
 use super::count;
 use super::kit::{Cluster, address, until};
 use crate::db::entry::{Batch, Body, Request, RequestId, Scope, Submission, SubmitError, Terms};
-use crate::db::raft::{BACKLOG_ENTRIES_MAX, Call, CallError, Reply};
+use crate::db::raft::{APPEND_ENTRIES_MAX, BACKLOG_ENTRIES_MAX, Call, CallError, Reply};
 use crate::db::{Consistency, Error, Level, QueryResult, Statement, Value, Verdict};
 
 /// A query without an end.
@@ -210,7 +210,7 @@ async fn slow_member_is_held_back() -> bool {
     let db = cluster.db(leader);
     db.execute("CREATE TABLE t(a)", ()).await.unwrap();
     let slow = cluster.db(leader % 3 + 1);
-    let (term, writes) = (db.status().term, BACKLOG_ENTRIES_MAX + 300);
+    let (term, writes) = (db.status().term, BACKLOG_ENTRIES_MAX + APPEND_ENTRIES_MAX + 50);
     let is_undisturbed = || db.status().term == term;
     let entered = slow.inner.shared.gate.enter_as_writer();
     for a in 0..writes.cast_signed() {
@@ -227,7 +227,7 @@ async fn slow_member_is_held_back() -> bool {
     };
     until("the member has what may wait", || async { behind() >= BACKLOG_ENTRIES_MAX }).await;
     // The entries of one message are accepted together.
-    assert!(behind() <= BACKLOG_ENTRIES_MAX + 64 + 3, "{} entries wait", behind());
+    assert!(behind() <= BACKLOG_ENTRIES_MAX + APPEND_ENTRIES_MAX + 3, "{} entries wait", behind());
     db.execute("INSERT INTO t VALUES (-1)", ()).await.unwrap();
     drop(entered);
     cluster.wait_same().await;

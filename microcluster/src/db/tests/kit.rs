@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 
+use super::links::Links;
 use crate::db::{
     Consistency, Database, Level, NodeId, OpenError, Options, Peer, PeerConnector, PeerStream, Timings, Verdict,
     WriteTimeouts,
@@ -30,6 +31,8 @@ struct Net {
     rate: Mutex<Option<u32>>,
     /// Whether a byte of the next large transfer over a new pipe is changed.
     flaw: Arc<AtomicBool>,
+    /// The simulated network that all pipes go through, if any.
+    links: Option<Arc<Links>>,
 }
 
 struct Connector {
@@ -41,12 +44,19 @@ impl PeerConnector for Connector {
     fn connect(&self, address: String) -> Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send>> {
         let (net, from) = (Arc::clone(&self.net), self.from.clone());
         Box::pin(async move {
+            let ends = (id(&from), id(&address));
+            if let Some(links) = &net.links {
+                links.handshake(ends.0, ends.1).await;
+            }
             let target = net.up.lock().get(&address).cloned();
             let target = target.ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionRefused))?;
             let (ours, mut theirs) = tokio::io::duplex(1 << 20);
             let rate = *net.rate.lock();
             if rate.is_some() || net.flaw.load(Ordering::SeqCst) {
                 theirs = poor(theirs, rate, &net.flaw);
+            }
+            if let Some(links) = &net.links {
+                theirs = links.carry(ends.0, ends.1, theirs);
             }
             let cut = tokio_util::sync::CancellationToken::new();
             {
@@ -111,6 +121,10 @@ pub fn address(id: NodeId) -> String {
     format!("127.0.0.1:{id}")
 }
 
+fn id(address: &str) -> NodeId {
+    address.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or_default()
+}
+
 pub fn peer(id: NodeId) -> Peer {
     Peer { name: format!("c{id}"), address: address(id) }
 }
@@ -143,12 +157,21 @@ impl Cluster {
     }
 
     pub async fn new(size: u64) -> Cluster {
-        Cluster::at_level(size, Level::WRITE_LOCK).await
+        Cluster::at_level(size, Level::PROBES).await
     }
 
     /// A cluster whose own tables have this version.
     pub async fn at_level(size: u64, level: u64) -> Cluster {
-        let mut cluster = Cluster { net: Arc::default(), dirs: BTreeMap::new(), level };
+        Cluster::form(size, level, Net::default()).await
+    }
+
+    /// A cluster on a simulated network.
+    pub(super) async fn on(size: u64, links: &Arc<Links>) -> Cluster {
+        Cluster::form(size, Level::PROBES, Net { links: Some(Arc::clone(links)), ..Net::default() }).await
+    }
+
+    async fn form(size: u64, level: u64, net: Net) -> Cluster {
+        let mut cluster = Cluster { net: Arc::new(net), dirs: BTreeMap::new(), level };
         for id in 1..=size {
             cluster.dirs.insert(id, tempfile::tempdir().unwrap());
             cluster.start(id).await;
@@ -296,8 +319,10 @@ impl Cluster {
             let leader = leaders.first().copied().flatten();
             leader.filter(|id| leaders.len() == 1 && self.db(*id).status().is_leader())
         };
-        until("the members agree on a leader", || async { agreed().is_some() }).await;
-        agreed().unwrap()
+        let leader = Mutex::new(None);
+        let agrees = || std::future::ready(agreed().map(|id| leader.lock().replace(id)).is_some());
+        until("the members agree on a leader", agrees).await;
+        leader.into_inner().unwrap()
     }
 
     pub async fn wait_applied(&self, id: NodeId, index: u64) {

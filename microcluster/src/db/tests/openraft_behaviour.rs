@@ -29,10 +29,10 @@ async fn a_leader_counts_itself_only_after_its_own_flush() {
     }
 }
 
-/// While a large entry is in flight, `raft_network` answers that the follower has the earlier ones. Without that, the
-/// leader would see no answer from a majority.
+/// While a large entry is in flight, openraft gives up the call and repeats it, and `raft_network` sends a heartbeat
+/// each time. Without that, the leader would see no answer from a majority.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partial_success_renews_the_clock_of_the_quorum() {
+async fn a_repeated_call_renews_the_quorum() {
     let cluster = Cluster::new(2).await;
     let db = cluster.db(cluster.leader().await);
     db.execute("CREATE TABLE t(a)", ()).await.unwrap();
@@ -40,17 +40,17 @@ async fn a_partial_success_renews_the_clock_of_the_quorum() {
     cluster.throttle(bytes / 4);
     let begun = Instant::now();
     let mut write = std::pin::pin!(db.execute("INSERT INTO t VALUES (?1)", [vec![7_u8; bytes as usize]]));
-    let mut longest = 0;
+    let mut had_quorum = true;
     loop {
         tokio::select! {
             written = &mut write => break assert_eq!(written.unwrap(), 1),
             () = tokio::time::sleep(Duration::from_millis(10)) => {}
         }
-        longest = longest.max(db.inner.consensus.openraft().metrics().borrow().millis_since_quorum_ack.unwrap());
+        had_quorum &= db.status().has_quorum;
     }
     let took = begun.elapsed();
     assert!(took >= 2 * DELAY, "the entry was on its way for {took:?} only");
-    assert!(Duration::from_millis(longest) < DELAY, "the clock of the quorum showed {longest} ms within {took:?}");
+    assert!(had_quorum, "the leader lost its quorum within {took:?}");
 }
 
 /// The sequencer asks Raft's own loop where its term begins. The answer has to include all earlier proposals.

@@ -253,6 +253,11 @@ impl Forwarder {
         self.sequencer.lease_time()
     }
 
+    /// Extends a timeout for a LAN by the distance to the leader and its quorum.
+    pub fn extend(&self, timeout: Duration) -> Duration {
+        self.sequencer.extend(timeout)
+    }
+
     pub fn is_compared(&self) -> bool {
         self.read_index.is_compared() || self.status.borrow().is_leader()
     }

@@ -93,7 +93,12 @@ impl Sequencer {
 
     /// How long a lease lasts without a renewal.
     pub fn lease_time(&self) -> Duration {
-        self.consensus.timings.lease()
+        self.consensus.timeouts.write_lock()
+    }
+
+    /// Extends a timeout for a LAN by the distance to the leader and its quorum.
+    pub fn extend(&self, timeout: Duration) -> Duration {
+        self.consensus.timeouts.extend(timeout)
     }
 
     async fn acquire(&self, timeout: Duration, closed: Option<&CancellationToken>) -> Result<LockReply, SubmitError> {

@@ -224,7 +224,7 @@ impl Transactions {
         let applied = *self.shared.applied.borrow();
         let is_stuck = applied == self.stuck_at.load(Ordering::Relaxed);
         if !is_stuck
-            && !self.has_applied(answered, OWN_WRITES_TIMEOUT).await
+            && !self.has_applied(answered, self.forwarder.extend(OWN_WRITES_TIMEOUT)).await
             && *self.shared.applied.borrow() == applied
         {
             self.stuck_at.store(applied, Ordering::Relaxed);

@@ -7,8 +7,9 @@ use crate::db::tests::kit::{Cluster, until};
 
 #[test]
 fn each_voter_but_the_leader_has_a_position() {
-    let of = |node_id| position(&[3, 1, 7], Some(3), node_id);
+    let of = |node_id| position(&[3, 1, 7], Some(3), &BTreeSet::new(), node_id);
     assert_eq!([1, 7, 3, 4].map(of), [Some(0), Some(1), None, None]);
+    assert_eq!(position(&[3, 1, 7], Some(3), &BTreeSet::from([3, 7]), 7), Some(0), "a preferred voter goes first");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::connection::{self, Connection, Frames, Pending};
+use super::link::Link;
 use super::message::{Call, Reply};
 use super::peer_silence::{PeerSilence, SilenceTimeout};
 use super::recovery_generation::RecoveryGeneration;
@@ -23,6 +24,8 @@ use crate::db::entry::NodeId;
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// How often [`Peers::gone`] pings a peer.
 const PING_INTERVAL: Duration = Duration::from_millis(100);
+/// The round trips that a timeout allows for. Connecting takes this many: TCP, TLS, the upgrade and the greeting.
+pub(super) const ROUND_TRIPS: u32 = 4;
 /// How many calls may wait for one connection.
 const CALLS_MAX: usize = 1_024;
 /// Calls of more bytes are large.
@@ -88,6 +91,7 @@ pub(crate) struct Peers {
     connector: Arc<dyn PeerConnector>,
     generation: Arc<RecoveryGeneration>,
     peers: Mutex<HashMap<NodeId, Peer>>,
+    links: Mutex<HashMap<NodeId, Arc<Link>>>,
     /// Runs the connections, whichever task makes the first call.
     runtime: Handle,
 }
@@ -134,7 +138,19 @@ pub(crate) struct CallSlot {
 
 impl Peers {
     pub fn new(connector: Arc<dyn PeerConnector>, generation: Arc<RecoveryGeneration>) -> Peers {
-        Peers { connector, generation, peers: Mutex::new(HashMap::new()), runtime: Handle::current() }
+        Peers { connector, generation, peers: Mutex::default(), links: Mutex::default(), runtime: Handle::current() }
+    }
+
+    /// What is known from the responses of node `id`.
+    pub fn link(&self, id: NodeId) -> Arc<Link> {
+        Arc::clone(self.links.lock().entry(id).or_default())
+    }
+
+    /// Extends the LAN timeout of a call to node `id` by its distance. A node that has never responded is assumed to be
+    /// as far away as the most distant one.
+    pub fn extend(&self, id: NodeId, timeout: Duration) -> Duration {
+        let most_distant = || self.links.lock().values().filter_map(|link| link.round_trip()).max();
+        timeout + self.link(id).round_trip().or_else(most_distant).unwrap_or_default() * ROUND_TRIPS
     }
 
     /// Sends `call` to node `id` at `address` and waits for its reply. Bound it with a timeout.
@@ -157,7 +173,8 @@ impl Peers {
         let mut receiver = self.start(id, address, call)?;
         let (_, silence) = self.peer(id, address, Route::Prompt);
         // Moves while the peer sends other messages.
-        let deadline = |now| silence.deadline(timeout, begun, now).min(begun + ANSWER_MAX);
+        let deadline =
+            |now| silence.deadline(timeout, begun, now).min(begun + ANSWER_MAX) + self.extend(id, Duration::ZERO);
         loop {
             match tokio::time::timeout_at(deadline(Instant::now()).into(), &mut receiver).await {
                 Ok(Ok(reply)) => return reply,
@@ -188,9 +205,9 @@ impl Peers {
         }
     }
 
-    /// Whether the peer has had an unanswered call for `limit`.
+    /// Whether the peer has had an unanswered call for `limit`, extended by its distance.
     pub fn is_silent(&self, id: NodeId, address: &str, limit: Duration) -> bool {
-        self.peer(id, address, Route::Prompt).1.is_silent(limit, Instant::now())
+        self.peer(id, address, Route::Prompt).1.is_silent(self.extend(id, limit), Instant::now())
     }
 
     /// Waits for a slot for a call by `route` to node `id` at `address`. Bound it with a timeout.
@@ -240,8 +257,16 @@ impl Peers {
             let (connector, generation, silence) =
                 (Arc::clone(&self.connector), Arc::clone(&self.generation), Arc::clone(&silence));
             let (is_bulk, prompt) = (prompt.is_some(), prompt.map_or(&queue, |prompt| &prompt.queue).downgrade());
-            let connection =
-                Connection { connector, generation, id, address: address.to_owned(), silence, prompt, is_bulk };
+            let connection = Connection {
+                connector,
+                generation,
+                id,
+                address: address.to_owned(),
+                silence,
+                link: self.link(id),
+                prompt,
+                is_bulk,
+            };
             Calls { queue, _task: AbortOnDropHandle::new(self.runtime.spawn(connection.run(receiver))) }
         };
         let prompt = calls(None);

@@ -14,7 +14,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::codec::FramedRead;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::client::{AtAddress, CallError, OtherNode, OtherRecovery};
+use super::client::{AtAddress, CallError, OtherNode, OtherRecovery, ROUND_TRIPS};
+use super::link::Link;
 use super::message::{self, BATCH_DELAY, Call, Frame, Hello, MessageError, Reply, VERSION, Welcome, kind};
 use super::peer_silence::PeerSilence;
 use super::recovery_generation::RecoveryGeneration;
@@ -23,8 +24,11 @@ use crate::aligned_timers;
 use crate::db::entry::NodeId;
 use crate::db::raft::group_commit::GroupCommit;
 
-/// How long connecting, TLS and the greeting may take.
+/// How long connecting, TLS and the greeting may take on a LAN. Short, because TCP retries a lost handshake slowly.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// The same if the round-trip time is unknown, and for one in [`ATTEMPTS_PER_LONG`] attempts in case it has grown.
+const CONNECT_TIMEOUT_LONG: Duration = Duration::from_secs(4);
+const ATTEMPTS_PER_LONG: u32 = 5;
 /// How long a peer with an open call may be silent before its connection is closed.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// How often this is checked.
@@ -50,7 +54,14 @@ pub(super) struct Pending {
 pub(crate) type Frames = FramedRead<ReadHalf<PeerStream>, tokio_util::codec::LengthDelimitedCodec>;
 
 /// The calls that wait for a reply; `None` once the connection is broken.
-type InFlight = Arc<Mutex<Option<HashMap<u64, oneshot::Sender<Result<Reply, CallError>>>>>>;
+type InFlight = Arc<Mutex<Option<HashMap<u64, Sent>>>>;
+
+/// A call that waits for its reply.
+struct Sent {
+    reply: oneshot::Sender<Result<Reply, CallError>>,
+    /// When it was sent, if it measures the round-trip time.
+    at: Option<Instant>,
+}
 
 /// How many requests of this member's clients were answered since the last batch was sent, and when the last answer
 /// came.
@@ -63,6 +74,7 @@ pub(super) struct Connection {
     pub id: NodeId,
     pub address: String,
     pub silence: Arc<PeerSilence>,
+    pub link: Arc<Link>,
     /// The queue of the connection for small calls, which may be this one.
     pub prompt: mpsc::WeakSender<Pending>,
     /// Whether this is the connection for large calls.
@@ -73,15 +85,18 @@ impl Connection {
     /// Connects for the first call, and again for the next call after the connection broke. Ends with the queue of
     /// calls.
     pub async fn run(self, mut calls: mpsc::Receiver<Pending>) {
-        let Connection { connector, generation, id, address, silence, is_bulk, .. } = &self;
-        let mut is_lost = false;
+        let Connection { connector, generation, id, address, silence, link, is_bulk, .. } = &self;
+        let (mut is_lost, mut timeouts) = (false, 0);
         while let Some(first) = calls.recv().await {
             let progress = Arc::new(Mutex::new(Instant::now()));
             let watch = |stream| -> PeerStream {
                 Box::new(ProgressStream { stream, progress: Arc::clone(&progress), counts_writes: *is_bulk })
             };
-            match connect(&**connector, generation, *id, address, watch).await {
-                Ok((frames, writer)) => {
+            let timeout = connect_timeout(link.round_trip(), timeouts);
+            match connect(&**connector, generation, *id, address, timeout, watch).await {
+                Ok((frames, writer, greeted_at)) => {
+                    timeouts = 0;
+                    link.note_round_trip(greeted_at, Instant::now());
                     silence.note_message();
                     if std::mem::take(&mut is_lost) {
                         tracing::warn!(peer = id, %address, "the peer is reachable again");
@@ -91,6 +106,7 @@ impl Connection {
                     tracing::debug!(peer = id, %address, is_bulk, %reason, "disconnected");
                 }
                 Err(error) => {
+                    timeouts += u32::from(error.kind() == io::ErrorKind::TimedOut);
                     // Logged once, not with each retry.
                     if !*is_bulk && !std::mem::replace(&mut is_lost, true) {
                         tracing::warn!(peer = id, %address, %error, "the peer is unreachable");
@@ -120,7 +136,8 @@ impl Connection {
         // A task reads the replies meanwhile: if both sides only wrote, they would wait for each other.
         let mut stalled = std::pin::pin!(self.detect_stall(&in_flight, progress));
         let answers = Answers::default();
-        let reading = read_replies(frames, Arc::clone(&in_flight), Arc::clone(&answers), Arc::clone(&self.silence));
+        let (silence, link) = (Arc::clone(&self.silence), Arc::clone(&self.link));
+        let reading = read_replies(frames, Arc::clone(&in_flight), Arc::clone(&answers), silence, link);
         let mut reading = AbortOnDropHandle::new(tokio::spawn(reading));
         let mut number = 0;
         let mut buffer = Vec::new();
@@ -182,7 +199,7 @@ impl Connection {
             buffer.shrink_to(WRITE_BYTES);
         };
         let waiting = in_flight.lock().take().unwrap_or_default();
-        for reply in waiting.into_values() {
+        for Sent { reply, .. } in waiting.into_values() {
             let reason = Arc::clone(&reason);
             let _ = reply.send(Err(CallError::Broken { address: self.address.clone(), reason }));
         }
@@ -230,7 +247,16 @@ pub(super) async fn dedicated(
     id: NodeId,
     address: &str,
 ) -> io::Result<(Frames, WriteHalf<PeerStream>)> {
-    connect(connector, generation, id, address, std::convert::identity).await
+    let (frames, writer, _) =
+        connect(connector, generation, id, address, CONNECT_TIMEOUT_LONG, std::convert::identity).await?;
+    Ok((frames, writer))
+}
+
+/// The timeout of an attempt to connect, after this many `timeouts` in a row.
+fn connect_timeout(round_trip: Option<Duration>, timeouts: u32) -> Duration {
+    let short = CONNECT_TIMEOUT + round_trip.unwrap_or_default() * ROUND_TRIPS;
+    let is_long = (timeouts + u32::from(round_trip.is_some())).is_multiple_of(ATTEMPTS_PER_LONG);
+    if is_long { short.max(CONNECT_TIMEOUT_LONG) } else { short }
 }
 
 fn note_progress(progress: &Mutex<Instant>) {
@@ -255,7 +281,8 @@ fn enqueue(buffer: &mut Vec<u8>, number: &mut u64, pending: Pending, in_flight: 
         return;
     }
     if let Some(waiting) = in_flight.lock().as_mut() {
-        waiting.insert(*number, pending.reply);
+        let at = matches!(pending.call, Call::Ping | Call::Probe).then(Instant::now);
+        waiting.insert(*number, Sent { reply: pending.reply, at });
     }
 }
 
@@ -268,6 +295,7 @@ async fn read_replies(
     in_flight: InFlight,
     answers: Answers,
     silence: Arc<PeerSilence>,
+    link: Arc<Link>,
 ) -> Arc<str> {
     loop {
         let frame = match next_frame(&mut frames).await {
@@ -285,8 +313,14 @@ async fn read_replies(
             let mut answers = answers.lock();
             *answers = Some((answers.map_or(0, |(count, _)| count) + 1, Instant::now()));
         }
-        if let Some(waiting) = waiting {
-            let _ = waiting.send(Ok(reply));
+        if let Reply::Append(response) = &reply {
+            link.note_append(response);
+        }
+        if let Some(sent) = waiting {
+            if let Some(sent_at) = sent.at {
+                link.note_round_trip(sent_at, Instant::now());
+            }
+            let _ = sent.reply.send(Ok(reply));
         }
     }
 }
@@ -328,13 +362,15 @@ impl AsyncWrite for ProgressStream {
     }
 }
 
+/// Also returns when the greeting was sent, which takes one round trip.
 async fn connect(
     connector: &dyn PeerConnector,
     generation: &RecoveryGeneration,
     id: NodeId,
     address: &str,
+    timeout: Duration,
     watch: impl FnOnce(PeerStream) -> PeerStream,
-) -> io::Result<(Frames, WriteHalf<PeerStream>)> {
+) -> io::Result<(Frames, WriteHalf<PeerStream>, Instant)> {
     let greeted = async {
         let stream = watch(connector.connect_node(id, address.to_owned()).await?);
         let (reader, mut writer) = tokio::io::split(stream);
@@ -343,10 +379,11 @@ async fn connect(
         let recovery = generation.own();
         message::put_frame(&mut hello, kind::HELLO, 0, &Hello { version: VERSION, to: id, recovery })
             .map_err(io::Error::other)?;
+        let greeted_at = Instant::now();
         writer.write_all(&hello).await?;
         writer.flush().await?;
         match next_frame(&mut frames).await?.decode().map_err(io::Error::other)? {
-            Welcome::Accepted { .. } => Ok((frames, writer)),
+            Welcome::Accepted { .. } => Ok((frames, writer, greeted_at)),
             Welcome::WrongVersion { version } => Err(io::Error::other(format!(
                 "it uses version {version} of the member protocol, but this member uses version {VERSION}: upgrade \
                  the older one"
@@ -361,9 +398,9 @@ async fn connect(
             Welcome::WrongNode { node_id } => Err(io::Error::other(OtherNode { found: node_id, wanted: id })),
         }
     };
-    tokio::time::timeout(CONNECT_TIMEOUT, greeted).await.unwrap_or_else(|_| {
-        Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {CONNECT_TIMEOUT:?}")))
-    })
+    tokio::time::timeout(timeout, greeted)
+        .await
+        .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {timeout:.1?}"))))
 }
 
 /// The next frame; the end of the stream is an error.

@@ -33,7 +33,7 @@ use crate::db::log::LogStore;
 use crate::db::raft::leading_log::Queued;
 
 /// How long a sync may take before the leader sends no more heartbeats.
-const SYNC_MAX: Duration = Duration::from_secs(5);
+pub(crate) const SYNC_MAX: Duration = Duration::from_secs(5);
 /// How long after an answer a member may want to read what it wrote. Its own log may be the last to have that.
 const READ_AFTER_WRITE_MAX: Duration = Duration::from_millis(20);
 

@@ -1,6 +1,7 @@
 //! The wire format of the peer protocol: length-delimited frames with a kind, a call number and a body. Entries use the
 //! same encoding as in the log.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -84,6 +85,8 @@ pub(crate) enum Call {
     Activity,
     /// Cancel the statement or transaction with this id, if it runs there.
     Cancel(u32),
+    /// Send your [`LinkReport`]. Members make this call only from [`Level::PROBES`](crate::db::Level::PROBES) on.
+    Probe,
 }
 
 impl Call {
@@ -106,7 +109,8 @@ impl Call {
             | Call::Clock
             | Call::Room
             | Call::Activity
-            | Call::Cancel(_) => 0,
+            | Call::Cancel(_)
+            | Call::Probe => 0,
         }
     }
 }
@@ -157,6 +161,20 @@ pub struct Pong {
     pub applied_index: u64,
 }
 
+/// The response to [`Call::Probe`]: how well a member could lead.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LinkReport {
+    /// The voters that have not responded to its last probe.
+    pub unreachable: BTreeSet<NodeId>,
+    /// The round-trip time to its nearest majority; `None` unless it is connected to a majority in both directions.
+    pub quorum_round_trip: Option<Duration>,
+    /// False while it waits for an upgrade, its disk is full, or its state is corrupt.
+    pub is_fit: bool,
+    pub term: u64,
+    /// The leader of that term, if known.
+    pub leader: Option<NodeId>,
+}
+
 /// The answer to a [`Call`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
@@ -182,6 +200,7 @@ pub(crate) enum Reply {
     Activity(Vec<Running>),
     /// Whether the member had something to cancel.
     Cancelled(bool),
+    Probe(LinkReport),
 }
 
 impl Reply {
@@ -216,6 +235,7 @@ pub(crate) mod kind {
     pub const LOCK: u8 = 19;
     pub const ACTIVITY: u8 = 20;
     pub const CANCEL: u8 = 21;
+    pub const PROBE: u8 = 22;
     pub const REPLY: u8 = 128;
 }
 
@@ -280,6 +300,7 @@ impl Frame {
             kind::LOCK => Call::Lock(self.decode()?),
             kind::ACTIVITY => Call::Activity,
             kind::CANCEL => Call::Cancel(self.decode()?),
+            kind::PROBE => Call::Probe,
             kind::DIGEST => Call::Digest(self.decode()?),
             kind::CONDEMN => Call::Condemn(self.decode()?),
             unknown => return Err(MessageError::Kind(unknown)),
@@ -326,6 +347,7 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Lock(call) => put_frame(buffer, kind::LOCK, number, call),
         Call::Activity => put_frame(buffer, kind::ACTIVITY, number, &()),
         Call::Cancel(id) => put_frame(buffer, kind::CANCEL, number, id),
+        Call::Probe => put_frame(buffer, kind::PROBE, number, &()),
         Call::Digest(index) => put_frame(buffer, kind::DIGEST, number, index),
         Call::Condemn(reason) => put_frame(buffer, kind::CONDEMN, number, reason),
     }

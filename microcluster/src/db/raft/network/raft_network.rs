@@ -15,8 +15,9 @@ use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{AnyError, OptionalSend};
 
-use super::client::{CallError, Peers, ReplyReceiver};
+use super::client::{CallError, Peers};
 use super::direct_replication::{DirectReplication, Joined, Lane};
+use super::link::Link;
 use super::message::{Call, Reply};
 use super::snapshot::{self, SendError, SnapshotTransfers};
 use crate::db::entry::{LogId, NodeId, Peer, Snapshot, StorageError, StorageIOError, TypeConfig, Vote};
@@ -55,6 +56,7 @@ pub(crate) struct Network {
     target: NodeId,
     peer: Peer,
     lane: Arc<Lane>,
+    link: Arc<Link>,
     /// How many snapshots have failed since the last success.
     failures: u32,
 }
@@ -87,6 +89,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
             dir: self.dir.clone(),
             target,
             lane: self.replication.lane(Arc::clone(&self.peers), target, node.address.clone()),
+            link: self.peers.link(target),
             peer: node.clone(),
             failures: 0,
         }
@@ -113,8 +116,8 @@ impl Network {
             }
             let empty = AppendEntriesRequest { vote, prev_log_id: None, leader_commit: None, entries: Vec::new() };
             // Without an answer, the next heartbeat follows. A failure of the snapshot shows in its own call.
-            let reply = tokio::time::timeout(self.heartbeat, self.call(Call::Append(empty))).await;
-            if let Ok(Ok(Reply::Append(AppendEntriesResponse::HigherVote(higher)))) = reply {
+            let _ = tokio::time::timeout(self.heartbeat, self.call(Call::Append(empty))).await;
+            if let Some(higher) = self.link.vote_above(vote) {
                 return higher;
             }
         }
@@ -149,25 +152,6 @@ fn appended(reply: Reply) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
     }
 }
 
-/// A partial answer while the entries are on their way: after `pause`, the member follows and has `previous`. It shows
-/// openraft that the leader has a quorum.
-async fn partial_answer(
-    commit_reply: Option<&mut ReplyReceiver>,
-    previous: Option<LogId>,
-    pause: Duration,
-) -> AppendEntriesResponse<NodeId> {
-    let paused = tokio::time::sleep(pause);
-    let Some(commit_reply) = commit_reply else { return std::future::pending().await };
-    match commit_reply.await {
-        Ok(Ok(Reply::Append(AppendEntriesResponse::Success))) => {
-            paused.await;
-            AppendEntriesResponse::PartialSuccess(previous)
-        }
-        Ok(Ok(Reply::Append(AppendEntriesResponse::HigherVote(vote)))) => AppendEntriesResponse::HigherVote(vote),
-        _ => std::future::pending().await,
-    }
-}
-
 fn unexpected(reply: &Reply) -> RpcError {
     RPCError::Network(NetworkError::new(&AnyError::error(format!("unexpected reply: {reply:?}"))))
 }
@@ -179,6 +163,10 @@ impl RaftNetwork<TypeConfig> for Network {
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
         let (vote, previous) = (rpc.vote, rpc.prev_log_id);
+        // From a response that came too late for openraft.
+        if let Some(higher) = self.link.vote_above(vote) {
+            return Ok(AppendEntriesResponse::HigherVote(higher));
+        }
         // Before a message with this commit index is sent.
         self.visible.fetch_max(rpc.leader_commit.map_or(0, |committed| committed.index), Ordering::AcqRel);
         if rpc.entries.is_empty() {
@@ -191,14 +179,7 @@ impl RaftNetwork<TypeConfig> for Network {
             return Err(RPCError::Network(NetworkError::new(&AnyError::error("no entries to send"))));
         };
         let (last, is_all) = (joined.last, joined.is_all);
-        // openraft does not accept a partial success without any entry.
-        let heard = joined.commit_reply.as_mut().filter(|_| previous.is_some());
-        let partial = partial_answer(heard, previous, self.heartbeat * 3 / 4);
-        let result = tokio::select! {
-            biased;
-            result = &mut joined.reply => result,
-            partial = partial => return Ok(partial),
-        };
+        let result = (&mut joined.reply).await;
         if let Some(Joined { commit_reply: Some(reply), .. }) = waiting.joined.take() {
             self.lane.keep_reply(reply);
         }
@@ -213,6 +194,9 @@ impl RaftNetwork<TypeConfig> for Network {
     }
 
     async fn vote(&mut self, rpc: VoteRequest<NodeId>, _option: RPCOption) -> Result<VoteResponse<NodeId>, RpcError> {
+        if let Some(response) = self.link.take_ballot(&rpc) {
+            return Ok(response);
+        }
         match self.call(Call::Vote(rpc)).await? {
             Reply::Vote(response) => Ok(response),
             reply => Err(unexpected(&reply)),
@@ -359,6 +343,7 @@ mod tests {
         let mut network = network(Busy, dir.path()).await;
         let id = |index| LogId::new(openraft::CommittedLeaderId::new(7, 1), index);
         let entry = Entry { log_id: id(5), payload: openraft::EntryPayload::Blank };
+        let link = Arc::clone(&network.link);
         let mut append = async |limit| {
             let (prev_log_id, entries) = (Some(id(4)), vec![entry.clone()]);
             let request = AppendEntriesRequest { vote: LEADER, prev_log_id, entries, leader_commit: None };
@@ -366,9 +351,13 @@ mod tests {
             // openraft limits the time in the same way.
             tokio::time::timeout(limit, sent).await
         };
-        append(Duration::from_millis(100)).await.unwrap_err();
-        let answer = append(Duration::from_secs(10)).await.unwrap().unwrap();
-        assert!(matches!(answer, AppendEntriesResponse::PartialSuccess(has) if has == Some(id(4))), "{answer:?}");
+        for _ in 0..3_000 {
+            append(Duration::from_millis(20)).await.unwrap_err();
+            if link.acknowledged_at().is_some() {
+                break;
+            }
+        }
+        assert!(link.acknowledged_at().is_some());
     }
 
     async fn network(connector: impl PeerConnector, dir: &std::path::Path) -> Network {

@@ -221,7 +221,7 @@ impl Turns {
                 _ = status.wait_for(|status| !status.is_leader()) => return None,
                 _ = checks.tick() => {}
             }
-            if queue.expire_lease(consensus.timings.lease()) {
+            if queue.expire_lease(consensus.timeouts.write_lock()) {
                 tracing::warn!(
                     "the member that holds the write lock has not renewed it; its transactions are rolled back"
                 );

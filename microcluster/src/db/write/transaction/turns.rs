@@ -69,7 +69,8 @@ impl Transactions {
 
     /// Returns whether this member was too far behind to use the lock.
     async fn use_lock(&self, lock: &Lock, group: &Arc<Group>) -> bool {
-        if !self.forwarder.is_compared() || !self.has_applied(lock.grant.index, CATCH_UP_TIMEOUT).await {
+        let patience = self.forwarder.extend(CATCH_UP_TIMEOUT);
+        if !self.forwarder.is_compared() || !self.has_applied(lock.grant.index, patience).await {
             self.forwarder.release(lock).await;
             return true;
         }
