@@ -192,6 +192,15 @@ impl Client {
         self.with_hook_timeout().empty(Method::DELETE, &path, ()).await
     }
 
+    /// Transfers leadership to the voter `name`, and returns when it leads.
+    ///
+    /// # Errors
+    /// See [`Error`]; 404 when no member has this name, 409 when it is not a voter or is outside the preferred failure
+    /// domain, 503 when it cannot lead now.
+    pub async fn transfer_leadership(&self, name: &Name) -> Result<(), Error> {
+        self.empty(Method::PUT, &format!("/core/1.0/leader/{name}"), ()).await
+    }
+
     /// Returns the cluster-wide settings.
     ///
     /// # Errors

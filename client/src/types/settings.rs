@@ -21,6 +21,9 @@ pub struct ClusterSettings {
     /// omitted, if upgrades wait indefinitely.
     #[serde(skip_serializing_if = "is_zero")]
     pub upgrade_without_after_seconds: u64,
+    /// The failure domain whose voters lead whenever one of them can. 0, and omitted, if there is no preference.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub leader_domain: u64,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -53,6 +56,9 @@ pub struct ClusterSettingsUpdate {
     /// indefinitely.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade_without_after_seconds: Option<u64>,
+    /// The failure domain whose voters lead whenever one of them can; 0 for no preference.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leader_domain: Option<u64>,
 }
 
 impl ClusterSettingsUpdate {
@@ -82,6 +88,13 @@ impl ClusterSettingsUpdate {
     #[must_use]
     pub fn upgrade_without_after_seconds(mut self, seconds: u64) -> Self {
         self.upgrade_without_after_seconds = Some(seconds);
+        self
+    }
+
+    /// Sets the failure domain whose voters lead whenever one of them can; 0 for no preference.
+    #[must_use]
+    pub fn leader_domain(mut self, domain: u64) -> Self {
+        self.leader_domain = Some(domain);
         self
     }
 }

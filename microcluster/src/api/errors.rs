@@ -11,8 +11,8 @@ use crate::cluster::join::rebuild::ReadmitError;
 use crate::cluster::join::tokens::{AddError, RevokeError};
 use crate::cluster::settings::SettingsError;
 use crate::cluster::{
-    AdmitError, ConfigError, ConfirmError, GrantError, HeartbeatError, HookError, InstallError, LeaveOutError,
-    MarkError, RegisterError, RemoveError, RenewalError, TicketError, UserError,
+    AdmitError, ConfigError, ConfirmError, GrantError, HeartbeatError, HookError, InstallError, LeaderError,
+    LeaveOutError, MarkError, RegisterError, RemoveError, RenewalError, TicketError, UserError,
 };
 use crate::db;
 use crate::error::Error;
@@ -220,9 +220,21 @@ impl From<LeaveOutError> for Error {
 impl From<SettingsError> for Error {
     fn from(error: SettingsError) -> Error {
         match error {
-            SettingsError::Voters { .. } => Error::bad_request(error.to_string()),
+            SettingsError::Voters { .. } | SettingsError::EmptyDomain { .. } => Error::bad_request(error.to_string()),
             SettingsError::Upgrading => Error::unavailable(error.to_string()),
             SettingsError::Database(source) => source.into(),
+        }
+    }
+}
+
+impl From<LeaderError> for Error {
+    fn from(error: LeaderError) -> Error {
+        let message = error.to_string();
+        match error {
+            LeaderError::NotFound { .. } => Error::not_found(message),
+            LeaderError::NotVoter { .. } | LeaderError::OtherDomain { .. } => Error::conflict(message),
+            LeaderError::Unfit { .. } | LeaderError::Lost { .. } => Error::unavailable(message),
+            LeaderError::Database(source) => source.into(),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Cluster-wide settings: the number of voters and stand-bys, and how long an upgrade waits for an
-//! unresponsive member.
+//! Cluster-wide settings: the number of voters and stand-bys, the leader's failure domain, and how long an upgrade
+//! waits for an unresponsive member.
 //!
 //! Bootstrap initialises the settings from the first member's flags. In a cluster created by an earlier
 //! version, the leader initialises them from its own flags after the upgrade. The flags have no effect
@@ -15,11 +15,12 @@ use rusqlite::Connection;
 use crate::cluster::members;
 use crate::cluster::node::Node;
 use crate::config::{RoleCounts, RoleFlags};
-use crate::db::{self, Consistency, Transaction};
+use crate::db::{self, Consistency, Level, Transaction};
 
 const VOTERS: &str = "voters";
 const STAND_BYS: &str = "stand_bys";
 const UPGRADE_WITHOUT_AFTER: &str = "upgrade_without_after_seconds";
+const LEADER_DOMAIN: &str = "leader_domain";
 const INSERT: &str = "INSERT INTO core_cluster_settings (name, value) VALUES (?1, ?2) ON CONFLICT (name) DO NOTHING";
 pub(super) const DELETE: &str = "DELETE FROM core_cluster_settings WHERE name = ?1";
 pub(super) const PUT: &str = "INSERT INTO core_cluster_settings (name, value) VALUES (?1, ?2) \
@@ -36,6 +37,11 @@ pub(crate) enum SettingsError {
          those that do not"
     )]
     Upgrading,
+    #[error(
+        "no member is in failure domain {domain}; give the members of that site this `failure_domain` in their daemon \
+         configuration first"
+    )]
+    EmptyDomain { domain: u64 },
     #[error("cannot read or change the cluster settings")]
     Database(#[from] db::Error),
 }
@@ -92,6 +98,11 @@ pub(super) fn upgrade_without_after(rows: &BTreeMap<String, String>) -> Option<D
     rows.get(UPGRADE_WITHOUT_AFTER)?.parse().ok().filter(|seconds| *seconds > 0).map(Duration::from_secs)
 }
 
+/// The failure domain in which the leader should be; 0 for any.
+pub(super) fn leader_domain(rows: &BTreeMap<String, String>) -> u64 {
+    rows.get(LEADER_DOMAIN).and_then(|domain| domain.parse().ok()).unwrap_or_default()
+}
+
 /// How many members vote and stand by: the settings of the cluster, else this daemon's flags.
 pub(super) fn role_counts(db: &Connection, flags: RoleFlags) -> rusqlite::Result<RoleCounts> {
     Ok(stored(db)?.unwrap_or_default().or(flags))
@@ -132,16 +143,25 @@ impl Node {
         if let Some(voters) = update.voters.filter(|voters| voters % 2 == 0) {
             return Err(SettingsError::Voters { voters });
         }
-        if self.db.read(Consistency::Linearizable, stored).await?.is_none() {
+        let has_table = self.db.read(Consistency::Linearizable, stored).await?.is_some();
+        if !has_table || update.leader_domain.is_some() && !self.db.has_version(Level::PROBES) {
             return Err(SettingsError::Upgrading);
+        }
+        if let Some(domain @ 1..) = update.leader_domain
+            && !self.rows().await?.iter().any(|row| row.failure_domain == domain)
+        {
+            return Err(SettingsError::EmptyDomain { domain });
         }
         let flags = self.changes.role_flags;
         let changed = self.db.transaction(move |tx| {
             set_first(tx, flags.counts())?;
             let seconds = update.upgrade_without_after_seconds;
-            for (name, value) in
-                [(VOTERS, update.voters), (STAND_BYS, update.stand_bys), (UPGRADE_WITHOUT_AFTER, seconds)]
-            {
+            for (name, value) in [
+                (VOTERS, update.voters),
+                (STAND_BYS, update.stand_bys),
+                (UPGRADE_WITHOUT_AFTER, seconds),
+                (LEADER_DOMAIN, update.leader_domain),
+            ] {
                 if let Some(value) = value {
                     tx.execute(PUT, (name, value.to_string()))?;
                 }
@@ -150,8 +170,14 @@ impl Node {
             Ok(public(rows.into_iter().collect(), flags))
         });
         let settings = changed.await?;
-        let ClusterSettings { voters, stand_bys, upgrade_without_after_seconds, .. } = settings;
-        tracing::info!(voters, stand_bys, upgrade_without_after_seconds, "the cluster settings were changed");
+        let ClusterSettings { voters, stand_bys, upgrade_without_after_seconds, leader_domain, .. } = settings;
+        tracing::info!(
+            voters,
+            stand_bys,
+            upgrade_without_after_seconds,
+            leader_domain,
+            "the cluster settings were changed"
+        );
         self.nudge();
         Ok(settings)
     }
@@ -209,6 +235,7 @@ impl Node {
 fn public(rows: BTreeMap<String, String>, flags: RoleFlags) -> ClusterSettings {
     let mut settings = ClusterSettings::default();
     settings.upgrade_without_after_seconds = upgrade_without_after(&rows).unwrap_or_default().as_secs();
+    settings.leader_domain = leader_domain(&rows);
     let counts = Stored::from_rows(rows).or(flags);
     (settings.voters, settings.stand_bys) = (counts.voters as u64, counts.stand_bys as u64);
     settings

@@ -2,6 +2,7 @@
 
 mod edit;
 mod labels;
+mod leader;
 mod machines;
 mod settings;
 mod upgrade;
@@ -27,7 +28,9 @@ pub enum Command {
     Verify(Output),
     /// Give all members the data of one member, when `cluster verify` finds no majority
     Repair(verify::Repair),
-    /// Show or change cluster settings: name, number of voters and stand-bys, and upgrade timeout
+    /// Show the leader, or transfer leadership to a voter
+    Leader(leader::Arguments),
+    /// Show or change cluster settings: name, number of voters and stand-bys, leader's domain, and upgrade timeout
     Settings(settings::Arguments),
     /// Show the progress of a rolling upgrade, the next member to upgrade, and any blockers
     Upgrade(upgrade::Arguments),
@@ -136,6 +139,7 @@ impl Command {
                 }
                 Ok(())
             }
+            Command::Leader(arguments) => arguments.run(client).await,
             Command::Settings(arguments) => arguments.run(client).await,
             Command::Upgrade(arguments) => arguments.run(client).await,
             Command::Label(arguments) => arguments.run(client).await,

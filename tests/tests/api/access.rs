@@ -38,6 +38,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("PATCH /core/1.0/cluster/nobody", r#"{"labels":{}}"#, [404, 404, 403, 403, 403, 503]),
     ("PUT /core/1.0/cluster/nobody/role", r#"{"never_votes":true}"#, [404, 404, 403, 403, 403, 503]),
     ("DELETE /core/1.0/cluster/nobody", "", [404, 404, 403, 403, 403, 503]),
+    ("PUT /core/1.0/leader/nobody", "", [404, 404, 403, 403, 403, 503]),
     ("GET /core/1.0/upgrade", "", [200, 200, 403, 403, 403, 503]),
     ("POST /core/1.0/upgrade", r#"{"without":["nobody"]}"#, [404, 404, 403, 403, 403, 503]),
     ("GET /core/1.0/settings", "", [200, 200, 403, 403, 403, 503]),

@@ -28,6 +28,7 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("PATCH /core/1.0/cluster/nobody", [404, 403, 404, 403, 401]),
     ("PUT /core/1.0/cluster/nobody/role", [404, 403, 403, 403, 401]),
     ("DELETE /core/1.0/cluster/nobody", [404, 403, 403, 403, 401]),
+    ("PUT /core/1.0/leader/nobody", [404, 403, 403, 403, 401]),
     ("GET /core/1.0/upgrade", [200, 200, 403, 403, 401]),
     ("POST /core/1.0/upgrade", [404, 403, 403, 403, 401]),
     ("GET /core/1.0/settings", [200, 200, 403, 403, 401]),

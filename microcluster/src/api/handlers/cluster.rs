@@ -92,6 +92,12 @@ pub(in crate::api) async fn member_remove(
     }
 }
 
+/// PUT `/core/1.0/leader/{name}`
+pub(in crate::api) async fn leader_set(state: State, PathName(name): PathName) -> Result<Answer<Empty>, Error> {
+    state.node()?.make_leader(name).await?;
+    Ok(EMPTY)
+}
+
 /// GET `/core/1.0/settings`
 pub(in crate::api) async fn settings_show(state: State) -> Result<Answer<ClusterSettings>, Error> {
     let node = state.node()?;

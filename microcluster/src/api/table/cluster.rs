@@ -9,6 +9,7 @@ use crate::api::handlers::{cluster, events};
 use crate::api::openapi::Success;
 use crate::api::routes::{Access, Route};
 use crate::cluster::schema;
+use crate::db::Level;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -88,13 +89,20 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(404, "There is no member of that name.")
             .fails(409, "It is the only member, or a majority of the remaining voters is unreachable.")
             .fails(503, "The member is unreachable and `force` is not set."),
+        put("/core/1.0/leader/{name}", "Transfer leadership to a voter", cluster::leader_set)
+            .leader()
+            .since(Level::PROBES)
+            .details("Returns when the member leads. Writes and linearizable reads wait during the transfer.")
+            .fails(404, "There is no member of that name.")
+            .fails(409, "The member is not a voter, or is outside the preferred failure domain.")
+            .fails(503, "The member is unreachable, is behind, or cannot serve as the leader now."),
         get("/core/1.0/settings", "Show the cluster settings", cluster::settings_show).groups(&[VIEWERS]).details(
-            "The target numbers of voters and stand-bys, which apply once the cluster has enough members. All \
-                 members share these settings.",
+            "The target numbers of voters and stand-bys, which apply once the cluster has enough members, and the \
+             preferred failure domain of the leader. All members share these settings.",
         ),
         patch("/core/1.0/settings", "Change the cluster settings", cluster::settings_change)
             .details("Omitted fields are unchanged. Returns the new settings. The leader reassigns roles immediately.")
-            .fails(400, "The number of voters is even.")
+            .fails(400, "The number of voters is even, or no member is in the failure domain `leader_domain`.")
             .fails(503, "Some members have not been upgraded to this version yet."),
         get("/core/1.0/upgrade", "Show the status of a rolling upgrade", cluster::upgrade_show)
             .reserved()

@@ -37,6 +37,7 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/1.0/cluster/{name}", "PATCH", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/cluster/{name}/role", "PUT", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/cluster/{name}", "DELETE", "ut", Access::Member, Phase::Member, Done::Leader),
+    ("/core/1.0/leader/{name}", "PUT", "ut", Access::Member, Phase::Member, Done::Leader),
     ("/core/1.0/settings", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/settings", "PATCH", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/1.0/upgrade", "GET", "ut", Access::Member, Phase::Member, Done::Here),

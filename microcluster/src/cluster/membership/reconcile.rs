@@ -73,6 +73,9 @@ pub(crate) async fn keep_reconciled(node: Arc<Node>, tasks: Tasks) {
         if let Err(e) = node.check_settings(&mut remarks).await {
             tracing::debug!(error = %e, "cannot check the cluster settings now");
         }
+        if let Err(e) = node.update_preferred_leaders().await {
+            tracing::debug!(error = %e, "cannot read the preferred failure domain now");
+        }
         if node.db.status().is_leader() {
             match node.reconcile(&mut pending_since).await {
                 // The next leader finishes the removal of this member.

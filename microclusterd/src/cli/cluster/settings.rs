@@ -28,6 +28,9 @@ pub struct Arguments {
     /// Number of stand-bys, which can replace a failed voter
     #[arg(long, value_name = "COUNT")]
     stand_bys: Option<u64>,
+    /// Keep the leader in this failure domain whenever one of its voters can lead; 0 for no preference
+    #[arg(long, value_name = "DOMAIN")]
+    leader_domain: Option<u64>,
     /// Continue an upgrade without a member that has been unreachable for this long, such as 1h; `never` always waits
     #[arg(long, value_name = "DURATION", value_parser = seconds_or_never)]
     upgrade_without_after: Option<u64>,
@@ -41,6 +44,7 @@ impl Arguments {
         update.name = self.name;
         (update.voters, update.stand_bys) = (self.voters.map(|count| count as u64), self.stand_bys);
         update.upgrade_without_after_seconds = self.upgrade_without_after;
+        update.leader_domain = self.leader_domain;
         let settings = if update == ClusterSettingsUpdate::default() {
             client.cluster_settings().await?
         } else {
@@ -49,6 +53,10 @@ impl Arguments {
         ensure!(
             self.name.is_none() || settings.name.is_some(),
             "this member's version does not support cluster names: upgrade it"
+        );
+        ensure!(
+            self.leader_domain.is_none_or(|domain| domain == settings.leader_domain),
+            "this member's version does not support a preferred failure domain: upgrade it"
         );
         print(&self.output.format.render(Look::of_stdout(), &settings, listing)?)
     }
@@ -61,6 +69,9 @@ fn listing(settings: &ClusterSettings) -> Listing {
     }
     listing.row([Field::new("voters"), Field::new(settings.voters.to_string())]);
     listing.row([Field::new("stand-bys"), Field::new(settings.stand_bys.to_string())]);
+    if let domain @ 1.. = settings.leader_domain {
+        listing.row([Field::new("leader-domain"), Field::new(domain.to_string())]);
+    }
     if let seconds @ 1.. = settings.upgrade_without_after_seconds {
         listing.row([Field::new("upgrade-without-after"), Field::new(format!("{seconds}s"))]);
     }
