@@ -103,8 +103,8 @@ impl TestCluster {
         self.running().next().expect("a running member")
     }
 
-    /// Waits until each running member lists exactly these names, all online, with three voters, or
-    /// fewer in a smaller cluster.
+    /// Waits until each running member lists exactly these names, all online, with three voters or as many as
+    /// its environment asks for, or fewer in a smaller cluster.
     pub async fn settled(&self, names: &[&str]) {
         for member in self.running() {
             let what = format!("{} sees the members {names:?}", member.name());
@@ -113,7 +113,7 @@ impl TestCluster {
                 let seen: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
                 let online = members.iter().all(|member| member.status == MemberStatus::Online);
                 let voters = members.iter().filter(|member| member.role == Role::Voter).count();
-                let is_so = seen == names && online && voters == names.len().min(3);
+                let is_so = seen == names && online && voters == names.len().min(member.voters());
                 is_so.then_some(()).ok_or_else(|| format!("{members:?}"))
             })
             .await;

@@ -112,6 +112,12 @@ impl Daemon {
         self.launcher = words;
     }
 
+    /// The number of voters that its environment asks for, or the default.
+    pub(crate) fn voters(&self) -> usize {
+        let asked = self.environment.iter().rfind(|(name, _)| name == "MICROCLUSTERD_VOTERS");
+        asked.map_or(3, |(_, count)| count.parse().expect("a number"))
+    }
+
     /// Starts a new daemon, which belongs to no cluster yet.
     pub async fn start(name: &str) -> Self {
         let mut daemon = Daemon::new(name);

@@ -9,6 +9,7 @@
 mod binaries;
 mod cluster;
 mod daemon;
+mod distance;
 #[cfg(doctest)]
 mod handbook;
 mod identity;
@@ -27,6 +28,7 @@ mod writers;
 pub use binaries::binary;
 pub use cluster::TestCluster;
 pub use daemon::Daemon;
+pub use distance::Distance;
 pub use identity::{Authority, self_signed, stranger};
 pub use ledger::Ledger;
 pub use microcluster::testing::{address_free, eventually};

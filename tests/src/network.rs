@@ -12,6 +12,10 @@ const PORT: u16 = 9000;
 /// The bridge of the connected hosts, and the bridge of the hosts that are set apart.
 const BRIDGES: [&str; 2] = ["together", "apart"];
 
+/// A gateway that does not exist, and the routing table that sends all packets there.
+const NOWHERE: (&str, &str) = ("10.66.0.254", "02:00:00:00:00:fe");
+const DROPPING_TABLE: &str = "66";
+
 /// Hosts that reach each other. Dropping this removes them.
 #[derive(Debug)]
 pub struct Network {
@@ -71,6 +75,8 @@ impl Network {
                     "permanent",
                 ])?;
             }
+            holder.ip(&["neigh", "add", NOWHERE.0, "lladdr", NOWHERE.1, "dev", "eth0", "nud", "permanent"])?;
+            holder.ip(&["route", "add", "default", "via", NOWHERE.0, "table", DROPPING_TABLE])?;
             network.hosts.push(holder);
         }
         Ok(network)
@@ -108,6 +114,26 @@ impl Network {
     pub fn set_apart(&self, hosts: &[usize]) {
         for host in hosts {
             self.middle.ip(&["link", "set", &cable(*host), "master", BRIDGES[1]]).expect("moving the cable");
+        }
+    }
+
+    /// Drops all packets from one host to another. Those in the opposite direction still arrive.
+    pub fn block_packets(&self, from: usize, to: usize) {
+        self.hosts[from].ip(&["rule", "add", "to", &ip(to), "table", DROPPING_TABLE]).expect("adding the rule");
+    }
+
+    /// Drops the packets from one host to the daemon's port on another, as a firewall does. Connections in the opposite
+    /// direction still work.
+    pub fn block_connections(&self, from: usize, to: usize) {
+        let (to, port) = (ip(to), PORT.to_string());
+        let rule = ["rule", "add", "to", &to, "ipproto", "tcp", "dport", &port, "table", DROPPING_TABLE];
+        self.hosts[from].ip(&rule).expect("adding the rule");
+    }
+
+    /// Undoes [`Network::block_packets`] and [`Network::block_connections`].
+    pub fn unblock_all(&self) {
+        for host in &self.hosts {
+            host.ip(&["rule", "flush", "table", DROPPING_TABLE]).expect("removing the rules");
         }
     }
 

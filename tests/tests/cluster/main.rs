@@ -23,6 +23,7 @@ mod join;
 mod join_crash;
 mod join_many;
 mod kills;
+mod leadership;
 mod memory;
 mod mistakes;
 mod pending;

@@ -1,4 +1,4 @@
-//! The test bed: three members, each on a host and a machine of its own.
+//! The test bed: three voters, or as many as `HISTORY_VOTERS` says, each on a host and a machine of its own.
 
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
@@ -52,10 +52,11 @@ impl Bed {
     /// Starts the cluster. `prepare` chooses the program and the arguments of each daemon, and gets a free address on
     /// its host.
     pub async fn start(mut prepare: impl FnMut(&mut Daemon, Address)) -> Bed {
-        let (network, library_dir) = (Network::new(MEMBERS).await, tempfile::tempdir().unwrap());
+        let voters = setting("HISTORY_VOTERS").map_or(MEMBERS, |count| count as usize);
+        let (network, library_dir) = (Network::new(voters).await, tempfile::tempdir().unwrap());
         let library = Machine::library(library_dir.path());
         let (mut daemons, mut machines) = (Vec::new(), Vec::new());
-        for host in 0..MEMBERS {
+        for host in 0..voters {
             let name = format!("c{}", host + 1);
             let (mut daemon, address) = match &network {
                 Some(network) => {
@@ -64,6 +65,7 @@ impl Bed {
                 }
                 None => (Daemon::new(&name), address_free()),
             };
+            daemon.environment("MICROCLUSTERD_VOTERS", &voters.to_string());
             prepare(&mut daemon, address);
             machines.push(Machine::new(&library, &mut daemon));
             daemons.push(daemon);

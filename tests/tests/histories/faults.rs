@@ -8,7 +8,7 @@ use microcluster_client::StatementKind;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use crate::bed::{Bed, MEMBERS};
+use crate::bed::Bed;
 use crate::machine::Setting;
 use crate::setting;
 
@@ -28,6 +28,12 @@ enum Fault {
     Restart,
     Suspend,
     CutOff,
+    /// The others cannot connect to the member, but its own connections work.
+    Firewall,
+    /// All packets to the member are lost, or all packets from it.
+    OneWay,
+    /// The member reaches only one other, and some random links fail in one direction.
+    PartialPartition,
     /// The clock stays wrong during the next faults, until another clock jumps.
     ClockJump,
     /// The clock keeps its speed during the next faults.
@@ -61,6 +67,22 @@ const ROUND: [(Fault, Victim); 14] = [
     (Fault::DiskFull, Victim::Any),
 ];
 
+/// Further faults of each round in a long run, and with five voters.
+const LONG_ROUND: [(Fault, Victim); 6] = [
+    (Fault::Firewall, Victim::Leader),
+    (Fault::Firewall, Victim::LockHolder),
+    (Fault::OneWay, Victim::Leader),
+    (Fault::OneWay, Victim::LockHolder),
+    (Fault::PartialPartition, Victim::Leader),
+    (Fault::PartialPartition, Victim::Any),
+];
+
+impl Fault {
+    fn needs_network(self) -> bool {
+        matches!(self, Fault::CutOff | Fault::Firewall | Fault::OneWay | Fault::PartialPartition)
+    }
+}
+
 impl Bed {
     /// Brings a round of faults in a random order, and more rounds until the clients have `HISTORY_ANSWERS` answers, or
     /// until `HISTORY_FAULTS` faults are over. Then ends the run. All members run at the end.
@@ -69,7 +91,11 @@ impl Bed {
         let faults_min = setting("HISTORY_FAULTS").unwrap_or_default();
         let mut counts = BTreeMap::<Fault, u64>::new();
         let (mut round, mut holders) = (ROUND.to_vec(), 0);
-        round.retain(|(fault, _)| *fault != Fault::CutOff || self.network.is_some());
+        let members = self.cluster.members.len();
+        if answers_min > 0 || faults_min > 0 || setting("HISTORY_VOTERS").is_some() {
+            round.extend(LONG_ROUND);
+        }
+        round.retain(|(fault, _)| !fault.needs_network() || self.network.is_some());
         while counts.is_empty() || self.run.answers() < answers_min || counts.values().sum::<u64>() < faults_min {
             round.shuffle(&mut self.random);
             for (fault, victim) in &round {
@@ -81,9 +107,9 @@ impl Bed {
                             holders += 1;
                             holder
                         }
-                        None => self.random.random_range(0..MEMBERS),
+                        None => self.random.random_range(0..members),
                     },
-                    Victim::Any => self.random.random_range(0..MEMBERS),
+                    Victim::Any => self.random.random_range(0..members),
                 };
                 self.bring(*fault, victim).await;
                 self.cluster.start_all().await;
@@ -124,6 +150,12 @@ impl Bed {
                 self.pause(0.3, 3.0).await;
                 self.network.as_ref().unwrap().heal(victim);
             }
+            Fault::Firewall | Fault::OneWay | Fault::PartialPartition => {
+                self.block_links(fault, victim);
+                // Long enough for the leader to step down or to transfer leadership, in most cases.
+                self.pause(1.0, 6.0).await;
+                self.network.as_ref().unwrap().unblock_all();
+            }
             Fault::ClockJump => {
                 let seconds = JUMPS_S.choose(&mut self.random).unwrap() * [1, -1].choose(&mut self.random).unwrap();
                 for (member, machine) in self.machines.iter().enumerate() {
@@ -139,6 +171,25 @@ impl Bed {
                 self.pause(0.2, 1.5).await;
                 self.machines[victim].set(Setting::DiskFull, 0);
                 writes_or_ends(&mut self.cluster.members[victim]).await;
+            }
+        }
+    }
+
+    fn block_links(&mut self, fault: Fault, victim: usize) {
+        let network = self.network.as_ref().unwrap();
+        let mut others: Vec<usize> = (0..network.hosts()).filter(|host| *host != victim).collect();
+        others.shuffle(&mut self.random);
+        match fault {
+            Fault::Firewall => others.iter().for_each(|other| network.block_connections(*other, victim)),
+            Fault::OneWay if self.random.random() => {
+                others.iter().for_each(|other| network.block_packets(*other, victim))
+            }
+            Fault::OneWay => others.iter().for_each(|other| network.block_packets(victim, *other)),
+            _ => {
+                others[1..].iter().for_each(|other| network.block_packets(victim, *other));
+                for pair in others.windows(2).filter(|_| self.random.random_bool(0.3)) {
+                    network.block_connections(pair[0], pair[1]);
+                }
             }
         }
     }

@@ -77,13 +77,13 @@ async fn pause_after(fault: Fault, cluster: &mut TestCluster, network: &Network,
 }
 
 /// The time until a member other than `failed` acknowledges a write.
-async fn seconds_until_a_write(cluster: &TestCluster, failed: usize) -> f64 {
+pub async fn seconds_until_a_write(cluster: &TestCluster, failed: usize) -> f64 {
     let (started, other) = (Instant::now(), &cluster.members[(failed + 1) % cluster.members.len()]);
     eventually("a write", async || other.try_sql("INSERT INTO items (value) VALUES ('after a fault')").await).await;
     started.elapsed().as_secs_f64()
 }
 
-async fn recover(cluster: &mut TestCluster) {
+pub async fn recover(cluster: &mut TestCluster) {
     cluster.start_all().await;
     cluster.settled(&["c1", "c2", "c3"]).await;
 }

@@ -3,6 +3,7 @@
 //! Each figure is the median of alternating rounds, so that changes in the machine's speed affect all alike.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod distance;
 mod etcd;
 mod faults;
 mod load;
@@ -56,6 +57,7 @@ enum Part {
     Failover,
     Holder,
     Overload,
+    Distance,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -91,6 +93,9 @@ async fn main() {
     }
     if runs(Part::Overload) {
         overload::overload(&versions(&arguments, "kvd")).await;
+    }
+    if runs(Part::Distance) {
+        distance::latency_and_failover(arguments.rounds).await;
     }
 }
 

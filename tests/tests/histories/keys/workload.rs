@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::history::{Action, Call, Change, History};
 use super::store::{Lines, PREFIX, Store};
-use crate::bed::{Bed, Load, MEMBERS};
+use crate::bed::{Bed, Load};
 use crate::clients::{Outcome, Session};
 
 const KEYS: usize = 12;
@@ -24,7 +24,7 @@ pub async fn record<S: Store>(bed: &mut Bed, members: &[Client]) -> History {
     let (run, load) = (bed.run.clone(), Load::chosen());
     let mut marker = Worker::new(run.session(0, members, &mut bed.random));
     let (first, last_version) = (marker.mark::<S>().await, Arc::new(AtomicU64::new(u64::MAX)));
-    let followers = run.clients(MEMBERS, members, &mut bed.random, |session| {
+    let followers = run.clients(members.len(), members, &mut bed.random, |session| {
         follow::<S>(session, first.clone(), last_version.clone())
     });
     let workers =
