@@ -1,8 +1,9 @@
 //! Runs one job on the job runner: scheduling, timeouts and recording the outcome.
 
+use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use microcluster_client::Timestamp;
@@ -24,6 +25,9 @@ pub(super) const GRACE: Duration = Duration::from_millis(500);
 /// The initial backoff, which doubles with each further failure, and its maximum.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// A job that is not periodic has recovered once it runs twice as long as its last failed run, within these bounds.
+const RECOVERY_MIN: Duration = Duration::from_secs(5);
+const RECOVERY_MAX: Duration = Duration::from_secs(60);
 /// The most bytes of an error that are kept.
 const ERROR_BYTES_MAX: usize = 1_000;
 
@@ -63,12 +67,19 @@ impl Runs {
     /// Returns `None` when the member has to stop the job.
     async fn repeat(&self) -> Option<()> {
         let mut record = self.retry(|| Record::read(&self.node.db, &self.job.name)).await?;
-        let mut failures = 0;
+        let (mut failures, mut last_run) = (0, Duration::ZERO);
         loop {
             self.progress.change(&self.job.name, |job| {
                 (job.running_since, job.failing_since) = (Some(now()), record.failing_since);
             });
-            let Ended { error, is_cut_off } = self.once(record.cut_off).await;
+            let (started_at, cut_off) = (Instant::now(), record.cut_off);
+            let mut is_record_stale = false;
+            let Ended { error, is_cut_off } = tokio::select! {
+                ended = self.once(cut_off) => ended,
+                never = self.recover(&record, last_run, &mut is_record_stale) => match never {},
+            };
+            last_run = started_at.elapsed();
+            record.failing_since = record.failing_since.filter(|_| !is_record_stale);
             if self.cancelled.is_cancelled() {
                 if is_cut_off {
                     tracing::warn!(job = &*self.job.name, "job did not return after cancellation and was dropped");
@@ -86,7 +97,7 @@ impl Runs {
                 (job.failing_since, job.error) = (next.failing_since, error.clone());
             });
             // Before the next run, which must not begin while a write of a dropped one can still be applied.
-            if next != record {
+            if next != record || is_record_stale {
                 self.retry(|| next.write(&self.node.db, self.generation, &self.job.name, error.as_deref())).await?;
             }
             record = next;
@@ -101,6 +112,19 @@ impl Runs {
                 self.unless_cancelled(std::future::pending::<()>()).await?;
             }
         }
+    }
+
+    /// Clears the failure of a job that keeps running, because such a run may never return. Sets `is_cleared` before it
+    /// writes, since the caller may drop it at any time.
+    async fn recover(&self, record: &Record, last_run: Duration, is_cleared: &mut bool) -> Infallible {
+        if record.failing_since.is_some() && !matches!(self.job.kind, Kind::Interval(_)) {
+            tokio::time::sleep(last_run.saturating_mul(2).clamp(RECOVERY_MIN, RECOVERY_MAX)).await;
+            *is_cleared = true;
+            self.progress.change(&self.job.name, |job| (job.failing_since, job.error) = (None, None));
+            tracing::info!(job = &*self.job.name, "a job has recovered");
+            self.retry(|| record.clear(&self.node.db, self.generation, &self.job.name)).await;
+        }
+        std::future::pending().await
     }
 
     /// Runs the job once.
@@ -204,6 +228,14 @@ impl Record {
         let since = self.failing_since.map(|time| time.to_string());
         let values = (job, self.cut_off.cast_signed(), since, error);
         db.fenced(fence_of_part(generation)).execute(sql, values).await.map(drop)
+    }
+
+    /// Clears the failure, unless a later one was recorded first. It never lowers `cut_off`, which fences writes.
+    async fn clear(&self, db: &Database, generation: u64, job: &str) -> Result<(), Error> {
+        let sql =
+            "UPDATE core_cluster_jobs SET failing_since = NULL, error = NULL WHERE name = ?1 AND failing_since = ?2";
+        let since = self.failing_since.map(|time| time.to_string());
+        db.fenced(fence_of_part(generation)).execute(sql, (job, since)).await.map(drop)
     }
 }
 

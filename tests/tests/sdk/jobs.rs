@@ -243,3 +243,26 @@ async fn a_daemon_with_two_jobs_of_one_name_does_not_start() {
     let refused = builder.start().await.map(drop).unwrap_err().to_string();
     assert!(refused.contains("duplicate job \"a\""), "{refused}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_task_that_keeps_running_after_a_failure_has_recovered() {
+    let has_failed = Arc::new(AtomicBool::new(false));
+    let fail_once = async |state: State| {
+        if !state.shared::<AtomicBool>().unwrap().swap(true, Ordering::Relaxed) {
+            return Err(microcluster::Error::internal("once"));
+        }
+        state.cancelled().await;
+        Ok(())
+    };
+    let cluster =
+        Cluster::start(1, move |builder| builder.shared(has_failed.clone()).leader_task("task", fail_once)).await;
+    let db = cluster.member(0).state().database().unwrap();
+    eventually("the failure is recorded and then cleared", async || {
+        let sql = "SELECT count(*) FROM core_cluster_jobs WHERE error IS NULL AND failing_since IS NULL";
+        let cleared: Option<i64> = db.query_row(Consistency::Local, sql, (), |row| row.get(0)).await.unwrap();
+        (cleared == Some(1)).then_some(()).ok_or("not yet")
+    })
+    .await;
+    let job = status(cluster.member(0), "task").await.unwrap();
+    assert!(job.running_since.is_some() && job.error.is_none() && job.failing_since.is_none(), "{job:?}");
+}
