@@ -15,6 +15,7 @@ use microcluster_client::{Fingerprint, HostAddress, Member, MemberReport, Member
 use super::Context;
 pub(super) use labels::{pair as label_pair, text as labels_text};
 
+use super::failure::about_member;
 use super::output::{Field, Listing, Look, Output, note, print, tell};
 use super::status;
 
@@ -148,16 +149,17 @@ impl Command {
             Command::Approve(arguments) => arguments.run(client).await,
             Command::Refuse(arguments) => arguments.run(client).await,
             Command::Show(Show { name, output }) => {
-                let member = client.cluster_member_report(&name).await?;
+                let member = client.cluster_member_report(&name).await.map_err(about_member(&name))?;
                 print(&output.format.render(Look::of_stdout(), &member, details)?)
             }
             Command::Verify(output) => verify::verify(client, output).await,
             Command::Repair(repair) => repair.run(client).await,
             Command::Remove(Remove { name, force, delete_data }) => {
-                match delete_data {
-                    true => client.remove_cluster_member_and_data(&name, force).await?,
-                    false => client.remove_cluster_member(&name, force).await?,
-                }
+                let removed = match delete_data {
+                    true => client.remove_cluster_member_and_data(&name, force).await,
+                    false => client.remove_cluster_member(&name, force).await,
+                };
+                removed.map_err(about_member(&name))?;
                 tell(&format!("{name} is no longer a member of the cluster"));
                 Ok(())
             }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use microcluster_client::{Error, NOT_INITIALIZED, Server, TlsError};
+use microcluster_client::{Error, NOT_INITIALIZED, Name, Server, TlsError};
 
 use super::output::{ClosedPipe, note};
 use super::program::named;
@@ -84,6 +84,16 @@ pub(super) fn advice(error: &Error) -> &'static str {
             "; run `microctl init` to bootstrap a cluster or to join one"
         }
         _ => "",
+    }
+}
+
+/// Rewords the 404 of a request about a member. The daemon calls it a "remote", which clients of the Go daemon expect,
+/// but in `microctl` a remote is a cluster.
+pub(super) fn about_member(name: &Name) -> impl FnOnce(Error) -> Error {
+    let message = format!("there is no member named {name}; `microctl cluster list` shows the members");
+    move |error| match error.code() {
+        Some(code @ 404) => Error::Status { code, message, retry_after: None },
+        _ => error,
     }
 }
 

@@ -122,7 +122,8 @@ fn frame(members: &[MemberReport], before: &BTreeMap<Name, Sample>, now: &BTreeM
         Some((name, sample)) => format!("leader {name}, term {:.0}", sample.term),
         None => "no leader".to_owned(),
     };
-    format!("{} members, {leads}, {}\n\n{}", members.len(), time.replace('T', " "), listing.compact(Look::of_stdout()))
+    let count = if members.len() == 1 { "1 member".to_owned() } else { format!("{} members", members.len()) };
+    format!("{count}, {leads}, {}\n\n{}", time.replace('T', " "), listing.compact(Look::of_stdout()))
 }
 
 fn milliseconds(time: f64) -> String {
@@ -172,6 +173,7 @@ mod tests {
                  process_cpu_seconds_total 100\nmicrocluster_log_sync_seconds_sum 50\nmicrocluster_log_sync_seconds_count 100\n";
             BTreeMap::from([("rack-17-node-3".parse().unwrap(), Sample::parse(text).scaled(factor))])
         };
+        assert!(frame(&members[..1], &sample(0.5), &sample(1.0)).starts_with("1 member, "));
         let text = frame(&members, &sample(0.5), &sample(1.0));
         assert!(text.lines().all(|line| line.len() <= 80), "{text}");
         assert!(text.contains("unreachable  -"), "{text}");

@@ -49,4 +49,8 @@ async fn microctl_sets_up_and_uses_a_cluster() {
     assert!(status.contains("c1"), "the leader is missing: {status}");
     microctl(&second, &["cluster", "remove", "c2"]).await.done();
     assert_eq!(first.member_names().await.unwrap(), ["c1"]);
+    for command in ["show", "remove"] {
+        let error = microctl(&first, &["cluster", command, "c2"]).await.failed();
+        assert!(error.starts_with("there is no member named c2"), "{error}");
+    }
 }
