@@ -2,6 +2,7 @@
 
 use microcluster_client::{Error, MemberStatus, Role, Timestamp, Verdict};
 
+use crate::status_invariant::Watchdog;
 use crate::{Daemon, Network, eventually};
 
 /// Daemons `c1`, `c2`, … that are one cluster.
@@ -36,6 +37,8 @@ impl TestCluster {
         let mut names: Vec<_> = cluster.members.iter().map(|member| member.name().as_str()).collect();
         names.sort_unstable();
         cluster.settled(&names).await;
+        let watchdog = Watchdog::new();
+        cluster.members.iter_mut().for_each(|member| member.watch(&watchdog));
         cluster
     }
 
@@ -47,7 +50,8 @@ impl TestCluster {
 
     /// Starts a new daemon and joins it to the cluster.
     pub async fn add(&mut self, name: &str) -> &Daemon {
-        let daemon = Daemon::start(name).await;
+        let mut daemon = Daemon::start(name).await;
+        self.members[0].watchdog.iter().for_each(|watchdog| daemon.watch(watchdog));
         let token = self.members[0].token(daemon.name()).await;
         daemon.join(&token).await.expect("the join");
         self.members.push(daemon);

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 
 use microcluster_client::{
     Address, Client, Consistency, ControlRequest, DaemonStatus, Error, Fingerprint, Identity, Member, NOT_INITIALIZED,
@@ -14,6 +15,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::binaries::binary;
+use crate::status_invariant::{Process, Watchdog};
 use crate::{DEADLINE, Network, address_free, eventually};
 
 /// How often the leader of a test cluster sends heartbeats.
@@ -37,6 +39,8 @@ pub struct Daemon {
     launcher: Vec<String>,
     environment: Vec<(String, String)>,
     process: Option<Child>,
+    /// Checks the status invariant of its cluster.
+    pub(crate) watchdog: Option<Arc<Watchdog>>,
 }
 
 impl Daemon {
@@ -55,6 +59,7 @@ impl Daemon {
             launcher: Vec::new(),
             environment: Vec::new(),
             process: None,
+            watchdog: None,
         }
     }
 
@@ -135,6 +140,35 @@ impl Daemon {
     pub fn spawn(&mut self) {
         assert!(self.process.is_none(), "{} runs already", self.name);
         self.process = Some(self.command().spawn().expect("the daemon"));
+        self.watchdog.clone().iter().for_each(|watchdog| self.watch(watchdog));
+    }
+
+    /// Includes the running process in the checks of a watchdog.
+    pub(crate) fn watch(&mut self, watchdog: &Arc<Watchdog>) {
+        watchdog.add(self.process_id(), Process { name: self.name.clone(), address: self.address, dir: self.dir() });
+        self.watchdog = Some(watchdog.clone());
+        // Simulated networks and preloaded libraries exist to inject faults.
+        if !self.launcher.is_empty() || self.environment.iter().any(|(name, _)| name == "LD_PRELOAD") {
+            self.expect_faults();
+        }
+    }
+
+    /// Checks from now on that no member of its cluster says "healthy" while writes fail. Killing or suspending a
+    /// daemon implies this, as do a simulated network and a preloaded library.
+    pub fn expect_faults(&self) {
+        self.watchdog.iter().for_each(Watchdog::start);
+    }
+
+    /// Returns a violation that those checks have found, which otherwise fails the test when a daemon is dropped.
+    #[must_use]
+    pub fn take_status_violation(&self) -> Option<String> {
+        self.watchdog.as_ref()?.take_violation()
+    }
+
+    fn take_process(&mut self) -> Option<Child> {
+        let process = self.process.take()?;
+        self.watchdog.iter().for_each(|watchdog| watchdog.remove(process.id()));
+        Some(process)
     }
 
     /// Starts the process, which must end with code 1, and returns what it has logged.
@@ -179,7 +213,8 @@ impl Daemon {
 
     /// Kills the process, as `kill -9` does.
     pub fn kill(&mut self) {
-        let mut process = self.process.take().expect("the process runs");
+        self.expect_faults();
+        let mut process = self.take_process().expect("the process runs");
         process.kill().expect("killing the process");
         process.wait().expect("waiting for the process");
     }
@@ -199,6 +234,7 @@ impl Daemon {
     /// Suspends the process until `Signal::CONT`. Waits until all threads are stopped, because
     /// after SIGSTOP a thread may run on and answer until it is next scheduled.
     pub async fn suspend(&self) {
+        self.expect_faults();
         self.signal(Signal::STOP);
         let tasks = format!("/proc/{}/task", self.process_id());
         eventually(&format!("{} is suspended", self.name), async || {
@@ -225,7 +261,7 @@ impl Daemon {
 
     /// Waits until the process has ended by itself, and checks that its control socket is gone.
     pub async fn ended(&mut self) -> ExitStatus {
-        let mut process = self.process.take().expect("the process runs");
+        let mut process = self.take_process().expect("the process runs");
         let what = format!("{} ends", self.name);
         let ended = eventually(&what, async || process.try_wait().expect("its status").ok_or("it still runs")).await;
         let socket = self.dir().join("control.socket");
@@ -236,8 +272,7 @@ impl Daemon {
     /// The exit status, if the process has ended without the test. The daemon can then start again.
     pub fn take_exit(&mut self) -> Option<ExitStatus> {
         let status = self.process.as_mut()?.try_wait().expect("its status")?;
-        self.process = None;
-        Some(status)
+        self.take_process().map(|_| status)
     }
 
     /// Whether the test has started the process and not ended it yet.
@@ -436,13 +471,15 @@ impl Daemon {
 
 impl Drop for Daemon {
     fn drop(&mut self) {
-        if let Some(mut process) = self.process.take() {
+        if let Some(mut process) = self.take_process() {
             // Fails only when the process has ended by itself.
             let _ = process.kill();
             let _ = process.wait();
         }
         if std::thread::panicking() {
             show_log(&self.name, &self.log_path());
+        } else if let Some(violation) = self.take_status_violation() {
+            panic!("{violation}");
         }
     }
 }

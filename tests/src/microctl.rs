@@ -6,7 +6,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
 use crate::binaries::binary;
-use crate::{DEADLINE, Daemon};
+use crate::{DEADLINE, Daemon, eventually};
 
 /// The result of a program that has ended.
 #[derive(Debug)]
@@ -55,6 +55,15 @@ pub fn microctl_command() -> Command {
 /// Runs `microctl` for a daemon and waits until it has ended.
 pub async fn microctl(daemon: &Daemon, arguments: &[&str]) -> Finished {
     microctl_with(daemon, arguments, "").await
+}
+
+/// Waits until `microctl status` prints this text, and returns its whole output.
+pub async fn status_says(daemon: &Daemon, text: &str) -> String {
+    eventually(&format!("the status of {} says: {text}", daemon.name()), async || {
+        let status = microctl(daemon, &["status"]).await;
+        if status.stdout.contains(text) { Ok(status.stdout) } else { Err(format!("{status:?}")) }
+    })
+    .await
 }
 
 /// Like [`microctl`], with this text on its standard input.
