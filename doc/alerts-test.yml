@@ -56,6 +56,25 @@ tests:
         alertname: MicroclusterDiskFull
       - eval_time: 15m
         alertname: MicroclusterCertificateEnds
+  # Two certificates for seven days: a new one, and one with a day left.
+  - interval: 1m
+    input_series:
+      - series: microcluster_certificate_start_timestamp_seconds{instance="new", certificate="server"}
+        values: 0x70
+      - series: microcluster_certificate_expiry_timestamp_seconds{instance="new", certificate="server"}
+        values: 604800x70
+      - series: microcluster_certificate_start_timestamp_seconds{instance="old", certificate="server"}
+        values: -514200x70
+      - series: microcluster_certificate_expiry_timestamp_seconds{instance="old", certificate="server"}
+        values: 90600x70
+    alert_rule_test:
+      - eval_time: 70m
+        alertname: MicroclusterCertificateEnds
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: old, certificate: server }
+            exp_annotations:
+              summary: The certificate server of old expires soon
+              description: "It expires in 1d 0h 0m 0s. See `microctl certificates --help`."
   # All members are down, or reject Prometheus: a failed scrape marks their series as stale.
   - interval: 30s
     input_series:

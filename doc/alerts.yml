@@ -80,7 +80,11 @@ groups:
           summary: The disk of {{ $labels.instance }} is almost full
           description: Free disk space. Below 64 MiB, the member rejects writes.
       - alert: MicroclusterCertificateEnds
-        expr: microcluster_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        # A short-lived certificate is due in the last quarter of its lifetime.
+        expr: >-
+          microcluster_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+          unless microcluster_certificate_expiry_timestamp_seconds - time()
+          >= (microcluster_certificate_expiry_timestamp_seconds - microcluster_certificate_start_timestamp_seconds) / 4
         for: 1h
         labels:
           severity: warning

@@ -3,6 +3,7 @@
 mod backup;
 mod certificates;
 mod core_api;
+mod diagnostics;
 mod events;
 mod fleet;
 mod follow;

@@ -19,6 +19,7 @@ mod handlers;
 mod meter;
 mod openapi;
 mod other_program;
+mod permitted;
 mod proxy;
 mod revocation;
 mod routes;

@@ -155,6 +155,8 @@ pub(crate) struct Settings {
     pub modules: BTreeMap<String, Option<u64>>,
     /// The backups that this member makes by itself.
     pub backups: Option<BackupSchedule>,
+    /// This member's values of the application's settings that must be equal on all members.
+    pub uniform: BTreeMap<String, String>,
 }
 
 impl Settings {
@@ -183,6 +185,7 @@ impl Settings {
             sqlite: u64::from(rusqlite::version_number().unsigned_abs()),
             modules: BTreeMap::new(),
             backups: None,
+            uniform: BTreeMap::new(),
         }
     }
 

@@ -44,6 +44,7 @@ pub(crate) use sql::{created_tables, tokens};
 pub use state::Watch;
 pub(crate) use state::activity;
 pub(crate) use state::authorizer::is_reserved;
+pub(crate) use state::damage::DIVERGENCE_NOTE;
 pub(crate) use state::operation::without_depth_limit;
 pub(crate) use state::restore::{PreparedFile, ProductFileError, SqlFileError, keep_product_tables, load_sql};
 pub(crate) use state::{Contents, DiskRoom, Level, ModuleVersions, SnapshotError, check_room, level};

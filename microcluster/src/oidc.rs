@@ -80,6 +80,13 @@ impl Issuers {
         join_all(self.0.iter().map(|issuer| issuer.keys.keep(dir))).await;
     }
 
+    /// The issuers' names, each with a digest of its rules. Equal on members that admit the same users.
+    pub(crate) fn summary(&self) -> String {
+        let mut issuers: Vec<String> = self.0.iter().map(|issuer| issuer.settings.summary()).collect();
+        issuers.sort();
+        issuers.join(" ")
+    }
+
     /// Why the last attempt to read the keys has failed, by the name of the issuer.
     pub(crate) fn failures(&self) -> BTreeMap<Name, String> {
         self.0.iter().filter_map(|issuer| Some((issuer.settings.name.clone(), issuer.keys.failure()?))).collect()

@@ -2,6 +2,7 @@
 
 mod commands;
 mod connect;
+mod cpu_profiler;
 mod issued;
 mod lifecycle;
 mod log_levels;
@@ -33,6 +34,7 @@ use crate::trust::TrustedMember;
 
 pub(crate) use commands::{Command, InitError, InitRequest, NewIdentity, OnRefusal, SetServerError};
 pub use connect::{Connect, MemberClient};
+pub(crate) use cpu_profiler::CpuProfiler;
 pub(crate) use lifecycle::{Lifecycle, NotNow};
 pub(crate) use log_levels::LogLevels;
 pub(crate) use measure::{Measurement, Measurements};

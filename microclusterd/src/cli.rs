@@ -6,6 +6,7 @@ mod certificates;
 mod cluster;
 mod console;
 mod context;
+mod debug;
 mod demo;
 mod duration;
 #[cfg(feature = "apiserver")]
@@ -46,6 +47,7 @@ use clap::{Parser, Subcommand};
 use crate::daemon::DemoDaemon;
 
 pub use context::Context;
+pub use debug::Arguments as DebugArchive;
 pub use duration::{DurationError, parse_duration};
 pub use failure::{AlreadyMember, Usage, block_on};
 pub use kubeconfig::Arguments as Kubeconfig;
@@ -72,6 +74,8 @@ enum MicroctlCommand {
     Daemon(Command),
     #[command(flatten)]
     Operator(OperatorCommand),
+    /// Write an archive for a bug report: every member's status, settings, metrics, events and Raft state
+    Debug(debug::Arguments),
     /// Run a local demo cluster in temporary directories, with a short guided tour
     Demo(demo::Arguments),
     /// Print a kubeconfig for the Kubernetes API server, with a new token that is valid for 30 days
@@ -205,6 +209,7 @@ pub fn main() -> ExitCode {
         MicroctlCommand::DemoDaemon(daemon) => daemon.main(),
         MicroctlCommand::Daemon(command) => block_on(async { command.run(&context).await }),
         MicroctlCommand::Operator(command) => block_on(async { command.run(&context).await }),
+        MicroctlCommand::Debug(arguments) => block_on(arguments.run(&context)),
         MicroctlCommand::Demo(arguments) => block_on(arguments.run()),
         MicroctlCommand::Kubeconfig(arguments) => block_on(async { arguments.run(&context).await }),
         #[cfg(feature = "apiserver")]

@@ -2,6 +2,8 @@
 
 mod environment;
 mod log;
+#[cfg(feature = "profiler")]
+mod profiler;
 #[cfg(feature = "apiserver")]
 mod reference;
 
@@ -177,6 +179,8 @@ impl Options {
 
     fn builder(self, state_dir: PathBuf) -> anyhow::Result<Builder> {
         let builder = self.with_backups(Daemon::builder(state_dir))?.write_timeouts(self.write_timeouts());
+        #[cfg(feature = "profiler")]
+        let builder = builder.cpu_profiler(profiler::sample);
         let Options { heartbeat, voters, stand_bys, listen, socket_group, pre_init_listen, allow_plain_http, .. } =
             self;
         let Options { health_listen, audit_log, requests, request_timeout, .. } = self;

@@ -56,6 +56,9 @@ pub enum EventKind {
     Backup,
     /// The application's data was restored from a backup.
     Restore,
+    /// A member had applied log entries that the leader lacks, because other members were restored from an older
+    /// copy. Acknowledged writes may be lost.
+    MemberDiverged,
     /// A kind that was added in a later version.
     #[serde(other)]
     Other,
@@ -88,6 +91,10 @@ impl fmt::Display for ClusterEvent {
             EventKind::MemberLeft => write!(f, "{member} was removed"),
             EventKind::MemberRole => write!(f, "{member} is now {detail}"),
             EventKind::MemberRebuilt => write!(f, "{member} has a new copy of the database"),
+            EventKind::MemberDiverged => write!(
+                f,
+                "{member} had writes that the cluster lost in a rollback ({detail}); they are in its database.damaged"
+            ),
             EventKind::MemberSilent => write!(f, "{member} is unresponsive"),
             EventKind::MemberBack => write!(f, "{member} is responding again"),
             EventKind::MemberHangs => write!(f, "{member} responds, but its disk is stalled"),

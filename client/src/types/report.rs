@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::activity::RunningStatement;
 use super::backup::BucketStatus;
 use super::daemon::DaemonStatus;
+use super::event::ClusterEvent;
 use super::jobs::JobStatus;
 use super::lenient;
 use super::timestamp::Timestamp;
@@ -58,6 +59,12 @@ pub struct DaemonReport {
     /// for users; admins find them under `/core/1.0/database/activity`.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub slow_writes: Vec<RunningStatement>,
+    /// When each of the `certificates` became valid, by name.
+    #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
+    pub certificates_valid_from: BTreeMap<String, Timestamp>,
+    /// The `member-diverged` events of the last day. Each means that acknowledged writes may be lost.
+    #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
+    pub divergences: Vec<ClusterEvent>,
 }
 
 /// The status of a member's scheduled backups.
@@ -135,6 +142,8 @@ impl DaemonReport {
             bucket: None,
             failed_issuers: BTreeMap::new(),
             slow_writes: Vec::new(),
+            certificates_valid_from: BTreeMap::new(),
+            divergences: Vec::new(),
         }
     }
 }

@@ -10,6 +10,7 @@ pub(super) mod control;
 pub(super) mod control_sql;
 pub(super) mod daemon;
 pub(super) mod database;
+pub(super) mod diagnostics;
 pub(super) mod events;
 pub(super) mod health;
 pub(super) mod internal;

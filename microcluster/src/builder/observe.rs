@@ -10,7 +10,7 @@ use super::Builder;
 use crate::error::Result;
 use crate::health::Check;
 use crate::metrics::Metrics;
-use crate::state::{LogLevels, Measurement, State};
+use crate::state::{CpuProfiler, LogLevels, Measurement, State};
 
 impl Builder {
     /// Adds a readiness check to `/readyz`, which load balancers poll. The daemon is not ready while any check fails.
@@ -100,6 +100,30 @@ impl Builder {
         change: impl Fn(Option<&str>) -> std::result::Result<String, String> + Send + Sync + 'static,
     ) -> Self {
         self.product.values.insert(Arc::new(LogLevels(Arc::new(change))));
+        self
+    }
+
+    /// Provides the profiler for `microctl debug --cpu-profile`. `sample` runs on a thread where it may block, and
+    /// never concurrently. It samples the process for the given time, and returns folded stacks (`a;b;c COUNT` on each
+    /// line) or the reason for a failure.
+    pub fn cpu_profiler(
+        mut self,
+        sample: impl Fn(Duration) -> std::result::Result<String, String> + Send + Sync + 'static,
+    ) -> Self {
+        self.product.values.insert(Arc::new(CpuProfiler { sample: Box::new(sample), turn: Arc::default() }));
+        self
+    }
+
+    /// Declares a setting that must be equal on all members. `microctl status` reports members whose values differ.
+    ///
+    /// ```
+    /// let daemon = microcluster::Daemon::builder("/var/lib/myapp").uniform_setting("--currency", "EUR");
+    /// ```
+    ///
+    /// Members that do not declare the setting are not compared, so a release can add one. Viewers see the value: pass
+    /// a digest of a secret, never the secret.
+    pub fn uniform_setting(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.product.settings.uniform.insert(name.into(), value.into());
         self
     }
 

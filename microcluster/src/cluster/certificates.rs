@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use http::Method;
-use microcluster_client::{self as client, Address, CertificateExpiry, CertificateName, Client, Secret};
+use microcluster_client::{self as client, Address, CertificateExpiry, CertificateName, Client, Secret, Timestamp};
 use rusqlite::{Connection, Row};
 use tokio::sync::Notify;
 
@@ -37,6 +37,8 @@ pub(crate) struct Certificates {
     server: CertificateCell,
     /// Held while this member renews its own certificate.
     renewing: tokio::sync::Mutex<()>,
+    /// Why the last attempt at a renewal failed.
+    renewal_error: parking_lot::Mutex<Option<String>>,
     /// Wakes the task that checks for this member's next certificate.
     pub next_due: Notify,
     /// The rows of the table that are installed here.
@@ -48,7 +50,26 @@ pub(crate) struct Certificates {
 impl Certificates {
     pub fn new(cluster: CertificateCell, server: CertificateCell) -> Certificates {
         let (renewing, installed) = (tokio::sync::Mutex::default(), tokio::sync::Mutex::default());
-        Certificates { cluster, server, renewing, next_due: Notify::new(), installed, changed: Notify::new() }
+        let (next_due, changed, renewal_error) = (Notify::new(), Notify::new(), parking_lot::Mutex::default());
+        Certificates { cluster, server, renewing, renewal_error, next_due, installed, changed }
+    }
+
+    /// Why this member cannot switch to its next certificate.
+    pub fn renewal_error(&self) -> Option<String> {
+        self.renewal_error.lock().clone()
+    }
+}
+
+/// The validity period of a named certificate.
+pub(crate) struct Validity {
+    pub expiry: CertificateExpiry,
+    pub valid_from: Timestamp,
+}
+
+impl Validity {
+    pub fn of(name: &str, certificate: &Certificate) -> Validity {
+        let expiry = CertificateExpiry { name: name.to_owned(), expires_at: certificate.expires_at };
+        Validity { expiry, valid_from: certificate.valid_from }
     }
 }
 
@@ -203,29 +224,26 @@ impl Node {
         self.install_certificates().await
     }
 
-    /// The expiry dates of the shared certificates, and of those that only this member has for additional servers.
-    pub async fn expiry(&self) -> Vec<CertificateExpiry> {
-        let mut expiry = vec![CertificateExpiry {
-            name: CLUSTER.into(),
-            expires_at: self.certificates.cluster.current().certificate.expires_at,
-        }];
+    /// The validity of all certificates that this member uses: the cluster's, its own, and those of additional servers.
+    pub async fn validities(&self) -> Vec<Validity> {
+        let own = [(CLUSTER, &self.certificates.cluster), (SERVER, &self.certificates.server)];
+        let mut all = Vec::from(own.map(|(name, cell)| Validity::of(name, &cell.current().certificate)));
         {
             let installed = self.certificates.installed.lock().await;
             let additional = installed.iter().filter(|row| row.name != CLUSTER);
-            expiry.extend(additional.filter_map(|row| {
-                let expires_at = Certificate::parse(&row.certificate).ok()?.expires_at;
-                Some(CertificateExpiry { name: row.name.clone(), expires_at })
-            }));
+            all.extend(
+                additional.filter_map(|row| Some(Validity::of(&row.name, &Certificate::parse(&row.certificate).ok()?))),
+            );
         }
         let dir = self.dir.clone();
         // Without unreadable files, whose errors the additional servers report.
-        let local = blocking("local certificates", move || local_expiry(&dir)).await.unwrap_or_default();
+        let local = blocking("local certificates", move || local_validities(&dir)).await.unwrap_or_default();
         for certificate in local {
-            if !expiry.iter().any(|shared| shared.name == certificate.name) {
-                expiry.push(certificate);
+            if !all.iter().any(|shared| shared.expiry.name == certificate.expiry.name) {
+                all.push(certificate);
             }
         }
-        expiry
+        all
     }
 
     /// The certificates of additional servers, for the answer to a joiner.
@@ -257,15 +275,15 @@ impl Node {
     }
 }
 
-/// The expiry dates of the certificates for additional servers in the state directory, by name.
-fn local_expiry(dir: &StateDir) -> Vec<CertificateExpiry> {
+/// The validity of the certificates for additional servers in the state directory, by name.
+fn local_validities(dir: &StateDir) -> Vec<Validity> {
     let mut names = dir.certificate_names().unwrap_or_default();
     names.sort();
-    let expiry = names.into_iter().filter_map(|name| {
+    let validities = names.into_iter().filter_map(|name| {
         let text = read_file(&dir.key_pair(&name).certificate).ok()??;
-        Some(CertificateExpiry { expires_at: Certificate::parse(&text).ok()?.expires_at, name })
+        Some(Validity::of(&name, &Certificate::parse(&text).ok()?))
     });
-    expiry.collect()
+    validities.collect()
 }
 
 const PUT: &str = "INSERT INTO core_certificates (name, certificate, key, authority) VALUES (?1, ?2, ?3, ?4) \

@@ -1,6 +1,8 @@
 //! Subscriptions to cluster events, and the events that no trigger writes: leader changes, unresponsive
 //! members and backups.
 
+mod divergence;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,10 +35,19 @@ impl Node {
 
     /// The newest events, oldest first.
     pub async fn newest_events(&self, count: u64) -> Result<Vec<ClusterEvent>, Error> {
+        self.read_events(Consistency::Linearizable, count).await
+    }
+
+    /// The newest events in the local replica, oldest first. Needs no quorum.
+    pub async fn local_events(&self) -> Result<Vec<ClusterEvent>, Error> {
+        self.read_events(Consistency::Local, LIST_MAX).await
+    }
+
+    async fn read_events(&self, consistency: Consistency, count: u64) -> Result<Vec<ClusterEvent>, Error> {
         self.check_events()?;
         let sql = format!("SELECT * FROM {TABLE} WHERE at IS NOT NULL ORDER BY number DESC LIMIT ?1");
         let count = count.min(LIST_MAX).cast_signed();
-        let mut newest = self.db.query(Consistency::Linearizable, &sql, (count,), events::read).await?;
+        let mut newest = self.db.query(consistency, &sql, (count,), events::read).await?;
         newest.reverse();
         Ok(newest)
     }
@@ -171,9 +182,10 @@ impl Node {
 pub(crate) async fn keep_events(node: Arc<Node>, tasks: Tasks) {
     let kept = async {
         node.has_begun_events().await?;
+        let written = async { tokio::join!(node.tell_of_lead(), node.record_divergence()).0 };
         tokio::select! {
             ended = node.events.run(&node.db) => ended,
-            ended = node.tell_of_lead() => ended,
+            ended = written => ended,
         }
     };
     tokio::select! {

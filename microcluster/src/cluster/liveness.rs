@@ -5,6 +5,7 @@ mod clocks;
 mod full_disk;
 mod hanging;
 mod heartbeat;
+mod probe;
 mod silence;
 mod status;
 
@@ -19,6 +20,7 @@ pub(crate) use self::clocks::{ClockDifference, keep_time};
 pub(crate) use self::full_disk::keep_room;
 use self::hanging::{Hanging, Progress};
 pub(crate) use self::heartbeat::{HeartbeatError, keep_heartbeat};
+use self::probe::TestWrite;
 use self::silence::SilentMembers;
 use super::members::MemberRow;
 use super::node::Node;
@@ -47,6 +49,8 @@ pub struct Liveness {
     wrong_clocks: Mutex<BTreeSet<NodeId>>,
     /// The roles in this leader's last heartbeat round.
     last_roles: Mutex<BTreeMap<Name, Role>>,
+    /// Locked while a test write is in flight.
+    test_write: tokio::sync::Mutex<TestWrite>,
     /// Wakes those that compare times after the time of the cluster was corrected.
     pub time_changed: Notify,
 }

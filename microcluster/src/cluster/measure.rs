@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use microcluster_client::{CertificateExpiry, Timestamp};
+use microcluster_client::Timestamp;
 
+use crate::cluster::certificates::Validity;
 use crate::cluster::join::tokens;
 use crate::cluster::members;
 use crate::cluster::node::Node;
@@ -18,8 +19,8 @@ impl Node {
         if let Err(error) = self.measure_tables(&status, into).await {
             tracing::warn!(%error, "cannot collect the member and token metrics");
         }
-        for CertificateExpiry { name, expires_at } in self.expiry().await {
-            measure_certificate(into, &name, expires_at);
+        for certificate in self.validities().await {
+            measure_certificate(into, &certificate);
         }
     }
 
@@ -107,10 +108,14 @@ impl Node {
     }
 }
 
-/// Adds when a certificate ends.
-pub(crate) fn measure_certificate(into: &Metrics, name: &str, expires_at: Timestamp) {
+/// Adds the validity period of a certificate.
+pub(crate) fn measure_certificate(into: &Metrics, Validity { expiry, valid_from }: &Validity) {
+    let gauge = |name: &str, help: &str, time: Timestamp| {
+        #[allow(clippy::cast_precision_loss)]
+        into.gauge(name, help).with("certificate", &expiry.name).set(time.unix_seconds() as f64);
+    };
     let help = "Expiry time of a certificate, in seconds since the Unix epoch";
-    let ends = into.gauge("microcluster_certificate_expiry_timestamp_seconds", help);
-    #[allow(clippy::cast_precision_loss)]
-    ends.with("certificate", name).set(expires_at.unix_seconds() as f64);
+    gauge("microcluster_certificate_expiry_timestamp_seconds", help, expiry.expires_at);
+    let help = "Time from which a certificate is valid, in seconds since the Unix epoch";
+    gauge("microcluster_certificate_start_timestamp_seconds", help, *valid_from);
 }

@@ -138,6 +138,11 @@ impl Node {
         Ok(public(rows.unwrap_or_default(), self.changes.role_flags))
     }
 
+    /// The settings in the local replica, which may be outdated.
+    pub async fn local_settings(&self) -> Result<ClusterSettings, db::Error> {
+        Ok(public(self.db.read(Consistency::Local, all).await?.unwrap_or_default(), self.changes.role_flags))
+    }
+
     /// Changes the settings of the cluster, and returns the new ones. The reconciler then changes the roles.
     pub async fn change_settings(&self, update: ClusterSettingsUpdate) -> Result<ClusterSettings, SettingsError> {
         if let Some(voters) = update.voters.filter(|voters| voters % 2 == 0) {

@@ -3,6 +3,7 @@
 mod activity;
 mod clock;
 mod copy;
+mod debug_state;
 mod declared_types;
 mod figures;
 mod log_piece;

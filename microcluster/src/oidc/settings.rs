@@ -93,6 +93,19 @@ impl IssuerSettings {
         self.audience.0.iter().chain(of_devices).any(|known| known == client_id)
     }
 
+    /// The name, and a digest of the fields that decide who is admitted to which groups. Members of different versions
+    /// compare it, so a new field may affect it only when that field is set.
+    pub fn summary(&self) -> String {
+        let sorted = |names: &Several<Name>| names.0.iter().map(Name::to_string).collect::<BTreeSet<_>>();
+        let [groups, users] = [&self.groups, &self.users]
+            .map(|map| map.iter().map(|(key, names)| (key.clone(), sorted(names))).collect::<BTreeMap<_, _>>());
+        let clients = [&self.audience, &self.authorized_parties].map(|ids| ids.0.iter().collect::<BTreeSet<_>>());
+        let rules = (&self.url, clients, &self.name_claim, &self.groups_claim, groups, users, &self.require);
+        // Strings and maps with string keys always have a JSON form.
+        let digest = microcluster_client::Fingerprint::of_der(&serde_json::to_vec(&rules).unwrap_or_default());
+        format!("{}:{:.8}", self.name, digest.to_string())
+    }
+
     fn check(&self) -> Result<(), &'static str> {
         if self.name.as_str().eq_ignore_ascii_case(RESERVED_NAME) {
             return Err("this name is reserved; choose another one");

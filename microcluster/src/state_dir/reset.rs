@@ -78,7 +78,7 @@ impl StateDir {
     /// Moves the database out of the reach of every reset. A damaged one is moved, too, because it may have data that
     /// only this member had.
     fn keep_databases(&self) -> Result<(), FileError> {
-        for database in [self.database(), self.path.join(DAMAGED)].iter().filter(|database| database.exists()) {
+        for database in [self.database(), self.damaged_database()].iter().filter(|database| database.exists()) {
             fs::rename(database, self.kept_database()).map_err(failed("rename", database))?;
             sync_directory(&self.path)?;
         }
@@ -109,10 +109,15 @@ impl StateDir {
         kept_database(&self.path)
     }
 
+    /// Where a rebuild leaves the damaged database.
+    pub fn damaged_database(&self) -> PathBuf {
+        self.path.join(DAMAGED)
+    }
+
     /// Moves a damaged database, if there is one, to `database.damaged`, where an operator can examine it. Replaces an
     /// earlier one.
     pub fn set_aside_damaged_database(&self) -> Result<(), FileError> {
-        let (database, aside) = (self.database(), self.path.join(DAMAGED));
+        let (database, aside) = (self.database(), self.damaged_database());
         if database.exists() {
             let has_log = fs::read_dir(database.join("log")).is_ok_and(|mut files| files.next().is_some());
             if aside.exists() && !has_log {

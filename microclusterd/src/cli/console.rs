@@ -9,6 +9,7 @@ mod files;
 mod live;
 mod objects;
 mod peer;
+mod session;
 mod sql;
 mod users;
 
@@ -142,6 +143,8 @@ fn open(door: &Door) {
 fn app(console: Arc<Console>, door: Arc<Door>) -> Router {
     let data = Router::new()
         .route("/live", get(live::live_show))
+        .route("/session", get(session::session_show))
+        .route("/machines/{fingerprint}", post(cluster::machine_approve).delete(cluster::machine_reject))
         .route("/members/{name}", delete(cluster::member_remove))
         .route("/tokens", post(cluster::token_add))
         .route("/tables", get(sql::tables_list))

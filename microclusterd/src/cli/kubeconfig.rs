@@ -105,10 +105,15 @@ fn plug_in(issuer: &Issuer) -> Value {
 /// Where clients reach the API server of a member.
 async fn address(client: &Client, member: Address) -> anyhow::Result<String> {
     let listens: Address = client.query(Method::GET, "/apiserver/1.0/address", ()).await?;
+    Ok(reachable_address(listens, member).to_string())
+}
+
+/// Where clients reach a server that `listens` on the machine of a member with this cluster address.
+pub(super) fn reachable_address(listens: Address, member: Address) -> std::net::SocketAddr {
     let listens = listens.socket_addr();
     // Every address of the machine: the other members reach it at this one.
     let ip = if listens.ip().is_unspecified() { member.socket_addr().ip() } else { listens.ip() };
-    Ok(std::net::SocketAddr::new(ip, listens.port()).to_string())
+    std::net::SocketAddr::new(ip, listens.port())
 }
 
 /// The file, with a context for each member. The first one is used.

@@ -130,7 +130,7 @@ pub(super) struct Remote {
     #[serde(flatten)]
     endpoints: Endpoints,
     /// The certificate of the cluster.
-    fingerprint: Fingerprint,
+    pub fingerprint: Fingerprint,
     /// The members' own certificates. They prove a new certificate of the cluster.
     #[serde(default)]
     members: Vec<(Address, Fingerprint)>,

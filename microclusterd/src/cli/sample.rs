@@ -10,7 +10,14 @@ use tokio::task::JoinSet;
 /// How long a member may take to tell its metrics.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The routes by which these commands look at a cluster. Their requests are not those of its clients.
-const OWN_ROUTES: [&str; 4] = ["/core/1.0/cluster", "/core/1.0/daemon/status", "/core/1.0/events", "/core/1.0/metrics"];
+const OWN_ROUTES: [&str; 6] = [
+    "/core/1.0/cluster",
+    "/core/1.0/daemon/probe",
+    "/core/1.0/daemon/status",
+    "/core/1.0/events",
+    "/core/1.0/metrics",
+    "/core/1.0/registrations",
+];
 
 /// The metrics of all members that answer.
 pub(super) async fn samples(client: &Client, members: &[MemberReport]) -> BTreeMap<Name, Sample> {
@@ -54,6 +61,8 @@ pub(super) struct Sample {
     pub credentials_ending: f64,
     /// When the member's own certificate ends, in seconds since 1970; 0 if it does not tell.
     pub server_certificate_ends: f64,
+    /// When it became valid; 0 if the member does not tell.
+    pub server_certificate_starts: f64,
 }
 
 /// The change of a member in a second.
@@ -82,6 +91,7 @@ impl Sample {
             let is_own = |labels: &str| OWN_ROUTES.iter().any(|route| labels.contains(&format!("route=\"{route}\"")));
             sum_of(name, &|labels| !is_own(labels))
         };
+        let of_server = |name| sum_of(name, &|labels| labels.contains("certificate=\"server\""));
         Sample {
             at: Instant::now(),
             is_leader: sum("microcluster_raft_is_leader") > 0.0 && sum("microcluster_raft_has_quorum") > 0.0,
@@ -100,9 +110,8 @@ impl Sample {
             backup_failed: sum("microcluster_backup_failed"),
             bucket_failed: sum("microcluster_bucket_failed"),
             credentials_ending: sum("microcluster_credentials_ending"),
-            server_certificate_ends: sum_of("microcluster_certificate_expiry_timestamp_seconds", &|labels| {
-                labels.contains("certificate=\"server\"")
-            }),
+            server_certificate_ends: of_server("microcluster_certificate_expiry_timestamp_seconds"),
+            server_certificate_starts: of_server("microcluster_certificate_start_timestamp_seconds"),
         }
     }
 

@@ -2,28 +2,24 @@
 
 mod details;
 pub(super) mod problems;
+pub(super) mod survey;
 
-use std::collections::BTreeMap;
 use std::process::exit;
-use std::time::Duration;
 
 use clap::Args;
-use microcluster_client::{Client, DaemonReport, Error, MemberReport, Name, Role, ServerStatus, Timestamp, UserRecord};
+use microcluster_client::{Client, Error, MemberReport, Role, ServerStatus, Timestamp};
 
-use self::problems::{Lookups, Problem};
+use self::details::Details;
+use self::problems::Problem;
+use self::survey::Survey;
 use super::failure::advice;
 use super::output::{Format, Look, print};
 use super::program::named;
-use super::sample::{Sample, samples};
 
 pub(super) use details::upgrade;
 
 /// Most problems of an answer, which has ten lines at most.
 const PROBLEMS_MAX: usize = 7;
-/// How long the list of users may take, which is only needed for their names.
-const USERS_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a member may take to ask the others whether they serve.
-const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -31,7 +27,7 @@ pub struct Arguments {
     /// responds
     #[arg(long)]
     check: bool,
-    /// Show this member's full status instead of the summary
+    /// Show this member's full status, and which members reach each other, instead of the summary
     #[arg(long)]
     details: bool,
     #[arg(short, long, value_enum, value_name = "FORMAT", hide_possible_values = true)]
@@ -44,16 +40,14 @@ impl Arguments {
         let format = self.format.or(self.details.then_some(Format::Table));
         let (text, is_fine) = match client.daemon_report().await {
             Ok(report) => {
-                let members = client.cluster_report().await.unwrap_or_default();
-                let samples = samples(client, &members).await;
-                let lookups =
-                    Lookups { ending: ending(client, &samples).await, none_serves: none_serves(client, &report).await };
-                let problems = problems::of(&report, &members, &samples, &lookups, Timestamp::now());
+                let (survey, now) = (Survey::take(client, report).await, Timestamp::now());
+                let problems = problems::of(&survey, now);
                 let text = match format {
                     Some(format) => {
-                        format.render(Look::of_stdout(), &report, |report| details::member(report, Timestamp::now()))?
+                        let details = Details::new(&survey, &problems);
+                        format.render(Look::of_stdout(), &details, |details| details.listing(now))?
                     }
-                    None => named(&verdict(&report, &members, &problems)),
+                    None => named(&verdict(&survey, &problems)),
                 };
                 (text, problems.is_empty())
             }
@@ -81,35 +75,15 @@ impl Arguments {
     }
 }
 
-/// The users whose access ends soon. None if the caller may not know the users.
-async fn ending(client: &Client, samples: &BTreeMap<Name, Sample>) -> Vec<Name> {
-    if !samples.values().any(|sample| sample.credentials_ending > 0.0) {
-        return Vec::new();
-    }
-    let users = client.timeout(USERS_TIMEOUT).users().await.unwrap_or_default();
-    let now = Timestamp::now();
-    // Credentials that have ended are not in the list.
-    let ends = |user: &UserRecord| user.credentials.is_empty() || !user.ending(now).is_empty();
-    users.into_iter().filter(ends).map(|user| user.name).collect()
-}
-
-/// Whether this member waits for an upgrade, and so do all others that answer.
-pub(super) async fn none_serves(client: &Client, report: &DaemonReport) -> bool {
-    if report.upgrade.is_none() || !report.status.quorum {
-        return false;
-    }
-    let upgrade = client.timeout(UPGRADE_TIMEOUT).upgrade_report().await;
-    upgrade.is_ok_and(|upgrade| upgrade.members.iter().all(|member| !member.serves))
-}
-
 /// The state of the cluster in one sentence.
 pub(super) fn headline(problems: &[Problem]) -> &'static str {
     // The worst is the first.
     match problems.first() {
         None => "The cluster is healthy.",
         Some(Problem::NoQuorum { .. }) => "The cluster has no quorum and cannot accept writes:",
-        Some(Problem::NotReached { .. }) => "This member has no quorum and cannot accept writes:",
+        Some(Problem::NotReached { .. } | Problem::CutOff) => "This member has no quorum and cannot accept writes:",
         Some(Problem::NoRoom { .. }) => "The cluster is out of disk space and cannot accept writes:",
+        Some(Problem::NoWrites { .. }) => "The cluster is not accepting writes:",
         Some(Problem::NoneServes) => "No member can serve requests until the upgrade completes:",
         Some(Problem::SlowWrite { .. } | Problem::SlowApply { .. }) => "A slow write is delaying other writes:",
         Some(_) => "The cluster is available but needs attention:",
@@ -117,7 +91,8 @@ pub(super) fn headline(problems: &[Problem]) -> &'static str {
 }
 
 /// The answer for a member, in ten lines at most.
-fn verdict(report: &DaemonReport, members: &[MemberReport], problems: &[Problem]) -> String {
+pub(super) fn verdict(survey: &Survey, problems: &[Problem]) -> String {
+    let Survey { report, members, .. } = survey;
     let status = &report.status;
     let mut lines = vec![headline(problems).to_owned()];
     // A reason may have several lines.
@@ -155,23 +130,8 @@ mod tests {
 
     /// What c1 answers as the leader with a quorum, while the three voters have these statuses.
     fn answer(statuses: [&str; 3]) -> String {
-        let report: DaemonReport = serde_json::from_value(serde_json::json!({
-            "name": "c1", "address": "10.0.0.1:9000", "version": "1.0.0", "ready": true, "role": "voter",
-            "leader": {"name": "c1", "address": "10.0.0.1:9000"}, "quorum": true, "members": 3,
-            "database": {"state": "leader", "term": 1, "last_log_index": 1, "applied_index": 1},
-        }))
-        .unwrap();
-        let member = |(number, status): (u32, &str)| {
-            serde_json::json!({"name": format!("c{number}"), "address": "10.0.0.1:9000", "certificate": "",
-                "role": "voter", "status": status, "schema_internal_version": 1, "schema_external_version": 1,
-                "last_heartbeat": "2026-01-31T12:00:00Z"})
-        };
-        let members: Vec<MemberReport> = serde_json::from_value((1..).zip(statuses).map(member).collect()).unwrap();
-        verdict(
-            &report,
-            &members,
-            &problems::of(&report, &members, &BTreeMap::new(), &Lookups::default(), Timestamp::now()),
-        )
+        let survey = Survey::example("c1", &statuses);
+        verdict(&survey, &problems::of(&survey, Timestamp::now()))
     }
 
     #[test]
@@ -188,15 +148,10 @@ mod tests {
 
     #[test]
     fn an_answer_has_ten_lines_at_most() {
-        let report: DaemonReport = serde_json::from_value(serde_json::json!({
-            "name": "k1", "address": "10.0.0.1:9000", "version": "1.0.0", "ready": true, "role": "voter",
-            "leader": null, "quorum": true, "members": 3,
-            "database": {"state": "follower", "term": 1, "last_log_index": 1, "applied_index": 1},
-        }))
-        .unwrap();
+        let survey = Survey::example("c1", &["ONLINE"]);
         let fails = |number: usize| Problem::Job { name: format!("job{number}"), reason: "first\nsecond".to_owned() };
         for (count, lines) in [(0, 2), (7, 9), (8, 10), (50, 10)] {
-            let answer = verdict(&report, &[], &(0..count).map(fails).collect::<Vec<_>>());
+            let answer = verdict(&survey, &(0..count).map(fails).collect::<Vec<_>>());
             assert_eq!(answer.lines().count(), lines, "{answer}");
         }
     }

@@ -47,10 +47,11 @@ pub fn main() -> ExitCode {
         let builder = builder.version(env!("CARGO_PKG_VERSION"));
         match apiserver {
             Some(address) => {
-                let api = match kinds {
-                    Some(KindSet::Kubernetes) => ApiServer::new().kubernetes_kinds(),
-                    None => ApiServer::new(),
+                let (api, kinds) = match kinds {
+                    Some(KindSet::Kubernetes) => (ApiServer::new().kubernetes_kinds(), "kubernetes"),
+                    None => (ApiServer::new(), "none"),
                 };
+                let builder = builder.uniform_setting("--kinds", kinds);
                 builder.module(api.listen(address.to_string()).audit_policy(audit_policy.unwrap_or_default()))
             }
             // The cluster may have the tables from a time with the option.

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use cluster_tests::{DEADLINE, Daemon, TestCluster, eventually, microctl, microctl_command};
+use cluster_tests::{DEADLINE, Daemon, TestCluster, address_free, eventually, finished, microctl, microctl_command};
+use microcluster_client::TicketRequest;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -261,4 +262,44 @@ async fn during_an_upgrade_all_members_are_online_and_one_that_serves_is_asked()
     };
     console.shows("three members in an upgrade, through another member", goes_on).await;
     console.done("POST", "query", json!({"text": "SELECT 1"})).await;
+}
+
+#[tokio::test]
+async fn a_viewer_is_offered_only_what_it_may_do_and_an_admin_approves_a_machine() {
+    let (mut daemon, files) = (Daemon::new("c1"), tempfile::tempdir().unwrap());
+    daemon.arguments(["--apiserver", &address_free().to_string()]);
+    let cluster = TestCluster::of(vec![daemon]).await;
+    let invitation = microctl(cluster.any(), &["users", "add", "vera", "-g", "viewers"]).await.done();
+    let mut add = microctl_command();
+    finished(add.env("XDG_CONFIG_HOME", files.path()).args(["remote", "add", "db", invitation.trim()])).await.done();
+    let viewer = Console::at(&files.path().join("microcluster/remotes/db")).await;
+    let admin = Console::open(cluster.any()).await;
+
+    for (console, user, may) in [(&viewer, json!("vera"), false), (&admin, Value::Null, true)] {
+        let session = console.done("GET", "session", Value::Null).await;
+        assert_eq!(session["user"], user);
+        assert!(session["may"].as_object().unwrap().values().all(|value| *value == may), "{session}");
+    }
+
+    // The viewer's objects come from the API server, and the admin's from the database.
+    let kinds = viewer.done("GET", "objects", Value::Null).await;
+    assert!(kinds.as_array().unwrap().iter().any(|kind| kind["resource"] == "namespaces"), "{kinds}");
+    for path in ["objects/namespaces", "objects/namespaces/default"] {
+        assert_eq!(viewer.done("GET", path, Value::Null).await, admin.done("GET", path, Value::Null).await);
+    }
+    let secrets = viewer.ask("GET", "objects/secrets", &Value::Null).await;
+    assert!(secrets.code != 200 && secrets.body.contains("forbidden"), "{}", secrets.body);
+
+    let ticket = cluster.any().client().add_ticket(&TicketRequest::new("image".parse().unwrap())).await.unwrap();
+    let (mut machine, file) = (Daemon::new("machine"), files.path().join("ticket"));
+    std::fs::write(&file, ticket.expose()).unwrap();
+    let (port, api) = (machine.address().port().to_string(), address_free().to_string());
+    machine.arguments(["--register", file.to_str().unwrap(), "--register-port", &port, "--apiserver", &api]);
+    machine.spawn();
+    viewer.shows("the machine waits", |news| news["cluster"]["machines"][0]["state"] == "waiting").await;
+    let path = format!("machines/{}", cluster.any().client().registrations().await.unwrap()[0].fingerprint);
+    assert_eq!(viewer.ask("POST", &path, &json!({"name": "c2"})).await.code, 403);
+    admin.done("POST", &path, json!({"name": "c2"})).await;
+    let is_pinged = |news: &Value| news["cluster"]["members"][0]["links"]["c2"]["time"].is_string();
+    viewer.shows("the new member is pinged", is_pinged).await;
 }

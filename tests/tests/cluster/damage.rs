@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use cluster_tests::{Daemon, TestCluster, Writers, eventually};
+use cluster_tests::{Daemon, TestCluster, Writers, eventually, microctl, status_says};
 use microcluster_client::Verdict;
 use serde_json::json;
 use tempfile::TempDir;
@@ -171,6 +171,9 @@ async fn a_member_with_different_entries_is_rebuilt_before_it_answers_reads() {
         assert!(!log.contains("panicked"), "{log}");
         assert!(last.dir().join("database.damaged").exists(), "its own entries are deleted");
         cluster.settled(&["c1", "c2", "c3"]).await;
+        status_says(&cluster.members[0], "The lost writes are in database.damaged on c3.").await;
+        let events = microctl(&cluster.members[0], &["events"]).await.done();
+        assert_eq!(events.matches("c3 had writes that the cluster lost in a rollback").count(), 1, "{events}");
         cluster.all_same(3).await;
     }
 }

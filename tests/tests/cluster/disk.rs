@@ -15,6 +15,7 @@ const RESERVE: &str = "40000000";
 
 /// Sets how much room the daemon finds on its disk; `None` for the true number.
 fn set_free(daemon: &Daemon, bytes: Option<&str>) {
+    daemon.expect_faults();
     let file = daemon.dir().join("database/free-bytes");
     match bytes {
         Some(bytes) => fs::write(file, bytes).unwrap(),

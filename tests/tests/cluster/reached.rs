@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use cluster_tests::{Daemon, Network, TestCluster, address_free, eventually, microctl};
+use cluster_tests::{Daemon, Network, TestCluster, address_free, microctl, status_says};
 use microcluster_client::Address;
 use tokio::io::copy_bidirectional;
 use tokio::net::TcpStream;
@@ -154,15 +154,8 @@ async fn a_member_is_told_that_the_others_cannot_reach_it() {
     daemon.spawn();
     let (daemon, other) = (&cluster.members[index], &cluster.members[(index + 1) % 3]);
     let names: Vec<String> = [1, 2].map(|step| cluster.members[(index + step) % 3].name().to_string()).into();
-    let until_said = async |asked: &Daemon, sentence: &str| {
-        eventually(&format!("{} says: {sentence}", asked.name()), async || {
-            let status = microctl(asked, &["status"]).await;
-            if status.stdout.contains(sentence) { Ok(()) } else { Err(format!("{status:?}")) }
-        })
-        .await;
-    };
-    until_said(daemon, &format!("cannot reach this member at {}", daemon.address())).await;
-    until_said(other, &format!("{} can reach this member but is unreachable", daemon.name())).await;
+    status_says(daemon, &format!("cannot reach this member at {}", daemon.address())).await;
+    status_says(other, &format!("{} can reach this member but is unreachable", daemon.name())).await;
     let status = microctl(daemon, &["status"]).await.done();
     assert!(names.iter().all(|name| status.contains(name)), "{status}");
     assert!(daemon.log().contains("readdress"), "the log has the way out");

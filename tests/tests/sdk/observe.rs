@@ -193,3 +193,13 @@ async fn a_busy_daemon_refuses_more_requests_and_stays_controllable() {
     assert_eq!(members.unwrap().len(), 1);
     cluster.member_mut(0).stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_profiler_of_the_application_gets_the_requested_time() {
+    let profiler = |time: Duration| Ok(format!("main;work {}\n", time.as_secs()));
+    let cluster = Cluster::start(1, move |builder| builder.cpu_profiler(profiler)).await;
+    let client = cluster.member(0).client();
+    let profile = async |seconds| client.cpu_profile(Duration::from_secs(seconds)).await;
+    assert_eq!(profile(7).await.unwrap(), "main;work 7\n");
+    assert_eq!(profile(61).await.unwrap_err().code(), Some(400));
+}

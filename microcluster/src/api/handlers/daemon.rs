@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use microcluster_client::{
-    CertificateExpiry, ClosedServer, DaemonConfig, DaemonConfigUpdate, DaemonReport, DaemonStatus, DatabaseStatus,
-    Empty, Leader, Name, ServerConfig, ServerStatus, UpgradeStatus,
+    ClosedServer, DaemonConfig, DaemonConfigUpdate, DaemonReport, DaemonStatus, DatabaseStatus, Empty, Leader, Name,
+    ServerConfig, ServerStatus, UpgradeStatus,
 };
 
 use super::activity::slow_writes;
@@ -106,9 +106,7 @@ pub(in crate::api) async fn status_show(state: State, caller: Caller) -> Result<
     let leader = raft
         .leader_peer()
         .and_then(|peer| Some(Leader { name: peer.name.parse().ok()?, address: peer.address.parse().ok()? }));
-    let mut certificates = node.expiry().await;
-    let expires_at = state.server_certificate().current().certificate.expires_at;
-    certificates.insert(1, CertificateExpiry { name: "server".into(), expires_at });
+    let validities = node.validities().await;
     let mut report = DaemonReport::new(DaemonStatus {
         name: node.name.clone(),
         address: node.address,
@@ -124,8 +122,11 @@ pub(in crate::api) async fn status_show(state: State, caller: Caller) -> Result<
             applied_index: raft.applied_index,
         },
         members,
-        certificates,
+        certificates: validities.iter().map(|validity| validity.expiry.clone()).collect(),
     });
+    report.certificates_valid_from =
+        validities.into_iter().map(|validity| (validity.expiry.name, validity.valid_from)).collect();
+    report.divergences = node.divergences().await?;
     report.sqlite = Some(rusqlite::version().to_owned());
     report.upgrade = node.is_current().err().map(UpgradeStatus::from);
     report.coming_upgrade = node.upgrades.coming().map(UpgradeStatus::from);

@@ -4,6 +4,7 @@ use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 
 use crate::backup::{Backups, Shipping};
+use crate::cluster::certificates::Validity;
 use crate::cluster::measure_certificate;
 use crate::error::Error;
 use crate::health::Health;
@@ -40,8 +41,8 @@ pub(crate) async fn metrics_show(state: State) -> Result<Response, Error> {
     if let Some(backups) = state.shared::<Backups>() {
         backups.measure(&state, &core);
     }
-    let server = state.server_certificate().current().certificate.expires_at;
-    measure_certificate(&core, "server", server);
+    // A daemon has this certificate before it is a member.
+    measure_certificate(&core, &Validity::of("server", &state.server_certificate().current().certificate));
     if let Some(measurements) = state.shared::<Measurements>() {
         measurements.run(&state, &product).await;
     }

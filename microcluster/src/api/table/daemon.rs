@@ -2,7 +2,7 @@
 
 use super::row::{get, patch, put};
 use crate::api::groups::VIEWERS;
-use crate::api::handlers::{daemon, log, metrics};
+use crate::api::handlers::{daemon, diagnostics, log, metrics};
 use crate::api::openapi::{self, Success};
 use crate::api::routes::{Access, EVERYWHERE, Phase, Route};
 
@@ -82,6 +82,28 @@ pub(super) fn routes() -> Vec<Route> {
                 "Returns its role, the leader, whether there is a quorum, the state of its database replica, and when \
                  its certificates expire.",
             ),
+        get("/core/1.0/daemon/probe", "Test a write and the links to other members", diagnostics::probe_run)
+.reserved()
+            .groups(&[VIEWERS])
+            .target()
+            .details(
+                "The member sends a write without effect through the leader, unless one succeeded in the last five \
+                 seconds, and pings its peers. Failures are part of the response.",
+            ),
+        get("/core/1.0/daemon/debug", "Show the member's internal state", diagnostics::debug_show).reserved().target().details(
+            "Returns its Raft state, settings and latest events for a bug report, even without a quorum. The format is \
+             not stable.",
+        ),
+        get("/core/1.0/daemon/profile", "Profile the daemon's CPU usage", diagnostics::profile_run)
+.reserved()
+            .phase(Phase::Always)
+            .target()
+            .details("Samples all threads, and responds when the time is over.")
+            .query("seconds", "How long to sample: 1 to 60. Default: 10.")
+            .answers(Success::Text("text/plain", "Folded stacks: one line for each stack, with its sample count."))
+            .fails(400, "`seconds` is out of range.")
+            .fails(404, "The daemon has no profiler.")
+            .fails(409, "Another profile is running."),
         get("/core/1.0/daemon/log", "Show the daemon's log levels", log::log_levels_show)
             .phase(Phase::Always)
             .target()

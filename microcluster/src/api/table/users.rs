@@ -6,6 +6,7 @@ use super::CONTROL_BODY_MAX;
 use super::row::{delete, get, post, put};
 use crate::api::handlers::{sql_grants, users};
 use crate::api::openapi::Success;
+use crate::api::permitted;
 use crate::api::routes::{Access, Phase, Route};
 use crate::cluster::schema;
 
@@ -19,6 +20,9 @@ pub(super) fn routes() -> Vec<Route> {
             "Returns the name and groups with which this member authenticated the caller, and the caller's SQL \
                  permissions.",
         ),
+        get("/core/1.0/whoami/routes", "List the routes that the caller may use", permitted::routes_list)
+            .all_users()
+            .details("Returns the permitted routes of this reference, each as `METHOD PATH`."),
         get("/core/1.0/users", "List the users", users::users_list)
             .reserved()
             .since(schema::users_version())

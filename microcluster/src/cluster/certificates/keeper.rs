@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use microcluster_client::{CertificateExpiry, Timestamp};
 
+use super::Validity;
 use crate::cluster::node::Node;
 use crate::error::Chain;
 use crate::tasks::Tasks;
@@ -15,8 +16,6 @@ const PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// How often the expiry dates are checked.
 const DATES_INTERVAL: Duration = Duration::from_secs(12 * 3600);
-/// How long before the expiry the warnings begin.
-const EXPIRY_WARNING: Duration = Duration::from_secs(30 * SECONDS_PER_DAY);
 const SECONDS_PER_DAY: u64 = 86_400;
 
 /// Why a certificate needs a warning.
@@ -47,36 +46,28 @@ async fn follow(node: &Node) {
             () = tokio::time::sleep(RETRY_PAUSE), if installed.is_err() => {}
             changed = changes.changed() => if changed.is_err() { return },
             () = node.certificates.changed.notified() => dates.reset_immediately(),
-            _ = dates.tick() => {
-                let expires_at = node.certificates.server.current().certificate.expires_at;
-                let server = CertificateExpiry { name: "server".into(), expires_at };
-                let others = node.expiry().await;
-                others.iter().chain([&server]).for_each(|certificate| warn(certificate, node.now()));
-            }
+            _ = dates.tick() => node.validities().await.iter().for_each(|certificate| warn(certificate, node.now())),
         }
     }
 }
 
 /// Logs a warning if a certificate has expired or expires soon, with the remedy.
-fn warn(certificate: &CertificateExpiry, now: Timestamp) {
-    let CertificateExpiry { name, expires_at } = certificate;
+fn warn(certificate: &Validity, now: Timestamp) {
+    let CertificateExpiry { name, expires_at } = &certificate.expiry;
     let remedy = match name.as_str() {
         "server" => "the members still accept it from each other; replace it with `microctl certificates set server`",
         _ => "replace it with `microctl certificates set`",
     };
-    match expiry(*expires_at, now) {
+    match expiry(certificate, now) {
         Some(Expiry::Over) => tracing::error!(name, %expires_at, "a certificate has expired; {remedy}"),
         Some(Expiry::Soon { days }) => tracing::warn!(name, %expires_at, days, "a certificate expires soon; {remedy}"),
         None => {}
     }
 }
 
-fn expiry(expires_at: Timestamp, now: Timestamp) -> Option<Expiry> {
-    match expires_at.since(now) {
-        None => Some(Expiry::Over),
-        Some(left) if left < EXPIRY_WARNING => Some(Expiry::Soon { days: left.as_secs() / SECONDS_PER_DAY }),
-        Some(_) => None,
-    }
+fn expiry(Validity { expiry, valid_from }: &Validity, now: Timestamp) -> Option<Expiry> {
+    let soon = |left: Duration| Expiry::Soon { days: left.as_secs() / SECONDS_PER_DAY };
+    expiry.is_due(Some(*valid_from), now).then(|| expiry.expires_at.since(now).map_or(Expiry::Over, soon))
 }
 
 #[cfg(test)]
@@ -84,11 +75,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warnings_begin_a_month_before_the_expiry() {
-        let now = Timestamp::from_unix_seconds(1_900_000_000).unwrap_or_default();
-        let after = |days: u64| now.checked_add(Duration::from_secs(days * SECONDS_PER_DAY)).unwrap_or_default();
-        assert_eq!(expiry(after(31), now), None);
-        assert_eq!(expiry(after(29), now), Some(Expiry::Soon { days: 29 }));
-        assert_eq!(expiry(after(0), after(1)), Some(Expiry::Over));
+    fn warnings_begin_a_month_or_a_quarter_of_the_lifetime_before_the_expiry() {
+        let day = |number: i64| Timestamp::from_unix_seconds(1_900_000_000 + number * 86_400).unwrap_or_default();
+        let warning = |from, until| {
+            let certificate = CertificateExpiry { name: "server".into(), expires_at: day(until) };
+            expiry(&Validity { expiry: certificate, valid_from: day(from) }, day(0))
+        };
+        assert_eq!(warning(-365, 31), None);
+        assert_eq!(warning(-365, 29), Some(Expiry::Soon { days: 29 }));
+        assert_eq!(warning(0, 7), None);
+        assert_eq!(warning(-5, 2), None);
+        assert_eq!(warning(-6, 1), Some(Expiry::Soon { days: 1 }));
+        assert_eq!(warning(-7, -1), Some(Expiry::Over));
     }
 }

@@ -32,6 +32,8 @@ const RENEWAL_AHEAD: Duration = Duration::from_secs(60 * 86_400);
 const INTERVAL: Duration = Duration::from_secs(3600);
 /// The backoff before retrying a renewal that a database error interrupted.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// How often a rejected pair is read again, so that the status clears soon after the operator has fixed or removed it.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long another member may take to store the new certificate.
 const TELL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the old certificate stays trusted for requests that are under way.
@@ -71,14 +73,21 @@ pub(crate) async fn keep_own_certificate(node: Arc<Node>, tasks: Tasks) {
         loop {
             node.is_usable().await;
             let pause = match node.renew_if_due().await {
-                Ok(()) => INTERVAL,
+                Ok(()) => {
+                    *node.certificates.renewal_error.lock() = None;
+                    INTERVAL
+                }
                 Err(RenewalError::Database(error)) => {
                     tracing::debug!(%error, "cannot continue the renewal of this member's certificate now");
                     RETRY_PAUSE
                 }
                 Err(error) => {
-                    tracing::error!(error = %Chain(&error), "cannot renew this member's certificate");
-                    INTERVAL
+                    let error = Chain(&error).to_string();
+                    // Some reasons include the current time, so only the first one is logged.
+                    if node.certificates.renewal_error.lock().replace(error.clone()).is_none() {
+                        tracing::error!(%error, "cannot renew this member's certificate");
+                    }
+                    RECHECK_INTERVAL
                 }
             };
             tokio::time::timeout(pause, node.certificates.next_due.notified()).await.ok();

@@ -15,6 +15,7 @@ use std::time::Duration;
 use super::Service;
 use crate::db::entry::{LogId, Vote};
 use crate::db::raft::AppendRequest;
+use crate::db::state::damage;
 
 /// How long to delay the answer that the logs differ, because the leader asks again at once.
 const HOLD: Duration = Duration::from_millis(50);
@@ -79,6 +80,11 @@ impl Service {
             Compared::Unknown => {}
             Compared::Different(differs) => {
                 if self.shared.damage.borrow().is_none() {
+                    let last = committed.unwrap_or(differs.local);
+                    let detail = format!("up to log entry {} of term {}", last.index, last.leader_id.term);
+                    if let Err(error) = damage::note_divergence(&self.dir, &detail) {
+                        tracing::error!(%error, "cannot record that this member's log has diverged");
+                    }
                     self.condemn(&differs.to_string());
                 }
                 tokio::time::sleep(HOLD).await;

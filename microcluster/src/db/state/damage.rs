@@ -11,6 +11,9 @@ use crate::db::entry::{LogId, NodeId, Vote, is_corruption};
 /// A file in the database folder with the reason why the database must not be used any more. Removed with the folder.
 const MARKER: &str = "condemned";
 
+/// A file in the folder of a database that has applied entries which the leader lacks. It describes them.
+pub(crate) const DIVERGENCE_NOTE: &str = "diverged";
+
 /// The ends of a member's log and of its state.
 pub(crate) struct Standing {
     pub vote: Option<Vote>,
@@ -51,6 +54,13 @@ pub(crate) fn condemn(dir: &Path, node_id: NodeId, reason: &str) -> io::Result<(
     fs::write(&path, format!("{node_id} {reason}"))?;
     fs::File::open(&path)?.sync_all()?;
     state_file::sync_dir(dir)
+}
+
+/// Leaves a note for the member that replaces this database. The caller syncs `dir`, by condemning the database.
+pub(crate) fn note_divergence(dir: &Path, detail: &str) -> io::Result<()> {
+    let path = dir.join(DIVERGENCE_NOTE);
+    fs::write(&path, detail)?;
+    fs::File::open(&path)?.sync_all()
 }
 
 /// The reason why the database of this node in `dir` must not be used; `None` if it may be used. Ignores the reason of

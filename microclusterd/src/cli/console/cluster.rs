@@ -1,15 +1,16 @@
-//! Console handlers that add and remove members.
+//! Console handlers that add and remove members, and decide on waiting machines.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster::axum::Json;
 use microcluster::axum::extract::{Path, Query, State};
-use microcluster_client::{Name, Secret, TokenRequest};
+use microcluster_client::{Approval, Name, Secret, TokenRequest};
 use serde::{Deserialize, Serialize};
 
 use super::Console;
 use super::answer::Answer;
+use crate::cli::failure::about_member;
 use crate::cli::program::named;
 
 /// How long a new machine may take to join.
@@ -27,7 +28,8 @@ pub(super) async fn member_remove(
     Path(name): Path<String>,
     Query(removal): Query<Removal>,
 ) -> Answer<()> {
-    console.client().remove_cluster_member(&name.parse()?, removal.force).await?;
+    let name = name.parse()?;
+    console.client().remove_cluster_member(&name, removal.force).await.map_err(about_member(&name))?;
     Ok(Json(()))
 }
 
@@ -57,4 +59,21 @@ pub(super) async fn token_add(
     };
     let command = named(&format!("microctl --state-dir DIR init {name} IP:PORT --token {}", token.expose()));
     Ok(Json(Command { command: command.into() }))
+}
+
+/// POST `/machines/{fingerprint}`: without a name, the cluster chooses one.
+pub(super) async fn machine_approve(
+    State(console): State<Arc<Console>>,
+    Path(machine): Path<String>,
+    Json(NewMember { name }): Json<NewMember>,
+) -> Answer<()> {
+    let approval = if name.is_empty() { Approval::default() } else { Approval::named(name.parse()?) };
+    console.client().approve(&machine.parse()?, &approval).await?;
+    Ok(Json(()))
+}
+
+/// DELETE `/machines/{fingerprint}`
+pub(super) async fn machine_reject(State(console): State<Arc<Console>>, Path(machine): Path<String>) -> Answer<()> {
+    console.client().refuse(&machine.parse()?).await?;
+    Ok(Json(()))
 }

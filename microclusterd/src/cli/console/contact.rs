@@ -8,7 +8,10 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::credential::Credential;
+use crate::cli::kubeconfig::reachable_address;
 
+/// The name of the API server among the additional servers.
+const API_SERVER: &str = "apiserver";
 /// How long a member may take to tell of the cluster.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -66,6 +69,21 @@ impl Contact {
             *self.members.lock() = view.members.iter().map(|report| report.member.clone()).collect();
         }
         view
+    }
+
+    /// Whether the console acts for the user of `--remote`.
+    pub fn is_remote(&self) -> bool {
+        matches!(self.credential, Credential::Remote { .. })
+    }
+
+    /// A client of the current member's API server. `None` if it has none, or if the console is not remote.
+    pub async fn api_server(&self) -> anyhow::Result<Option<Client>> {
+        let client = self.client().timeout(ANSWER_TIMEOUT);
+        let (servers, member) = tokio::try_join!(client.daemon_servers(), client.status())?;
+        let listens = servers.into_iter().find(|(name, _)| name.as_str() == API_SERVER);
+        let Some(((_, server), member)) = listens.zip(member.address) else { return Ok(None) };
+        let client = self.credential.server_client(reachable_address(server.address, member).into())?;
+        Ok(client.map(|client| client.timeout(ANSWER_TIMEOUT)))
     }
 
     /// Keeps the credential valid; never returns.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use microcluster_client::{Client, Fingerprint, Identity, Member, Name, Secret, UserRequest};
+use microcluster_client::{Address, Client, Fingerprint, Identity, Member, Name, Secret, ServerTrust, UserRequest};
 use parking_lot::Mutex;
 
 use crate::cli::context::Context;
@@ -20,7 +20,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) enum Credential {
     /// The certificate or the token of the user of `--remote`.
-    Remote(Proof),
+    Remote { proof: Proof, cluster: Fingerprint },
     /// The key of the member in this state directory.
     Member(PathBuf),
     /// The tokens of an admin that the console makes for itself. Users in the group of the control socket have all
@@ -31,7 +31,8 @@ pub(super) enum Credential {
 impl Credential {
     pub fn of(context: &Context) -> anyhow::Result<Credential> {
         if let Some(remote) = Remote::at(context.state_dir.as_deref()) {
-            return Ok(Credential::Remote(remote?.proof()?));
+            let remote = remote?;
+            return Ok(Credential::Remote { proof: remote.proof()?, cluster: remote.fingerprint });
         }
         if let Some(dir) = context.local_dir().filter(|dir| member_identity(dir).is_ok()) {
             return Ok(Credential::Member(dir));
@@ -46,12 +47,18 @@ impl Credential {
             member_client(member.address, Fingerprint::of_pem(&member.certificate)?, identity)
         };
         match self {
-            Credential::Remote(proof) => proof.client(client),
+            Credential::Remote { proof, .. } => proof.client(client),
             Credential::Member(dir) => client(Some(&member_identity(dir)?)),
             Credential::Temporary { token, .. } => {
                 Ok(client(None)?.bearer(token.lock().clone().context("the console has no token yet")?))
             }
         }
+    }
+
+    /// For a remote user, a client of an additional server that presents the cluster certificate.
+    pub fn server_client(&self, address: Address) -> anyhow::Result<Option<Client>> {
+        let Credential::Remote { proof, cluster } = self else { return Ok(None) };
+        proof.client(|identity| Ok(Client::tls(address, identity, &ServerTrust::Pinned(*cluster))?)).map(Some)
     }
 
     /// Keeps a temporary credential valid; never returns. `client` gives a client of a member that answers.

@@ -8,8 +8,8 @@ use std::time::Duration;
 use microcluster::axum::Json;
 use microcluster::axum::extract::{Query, State};
 use microcluster_client::{
-    BackupStatus, BucketStatus, Client, ClusterEvent, ClusterName, DaemonReport, Error, JobStatus, MemberReport, Name,
-    Timestamp,
+    BackupStatus, BucketStatus, Client, ClusterEvent, ClusterName, Error, JobStatus, MemberReport, Name, ProbeResult,
+    RegistrationRecord, Timestamp,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -19,9 +19,10 @@ use super::answer::Answer;
 use super::contact::{Contact, View};
 use crate::cli::failure::one_line;
 use crate::cli::program::named;
-use crate::cli::sample::{Rates, Sample, samples};
-use crate::cli::status::problems::{self, Lookups, Problem};
-use crate::cli::status::{headline, none_serves};
+use crate::cli::sample::{Rates, Sample};
+use crate::cli::status::headline;
+use crate::cli::status::problems::{self, Problem};
+use crate::cli::status::survey::{Survey, round_trip};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Most moments in the graphs: ten minutes.
@@ -57,6 +58,8 @@ struct Cluster {
     takes_writes: bool,
     problems: Vec<String>,
     members: Vec<Member>,
+    /// The machines that have registered, and are not members yet.
+    machines: Vec<RegistrationRecord>,
     jobs: BTreeMap<String, JobStatus>,
     backups: Backups,
 }
@@ -83,6 +86,23 @@ struct Member {
     processor: Option<f64>,
     memory: Option<f64>,
     disk_free: Option<f64>,
+    /// Its test write; none if it was not probed.
+    write: Option<Probed>,
+    links: BTreeMap<Name, Probed>,
+}
+
+/// The result of a test write or a ping.
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Probed {
+    Time(String),
+    Error(String),
+}
+
+impl Probed {
+    fn of(result: &ProbeResult) -> Probed {
+        round_trip(result).map_or_else(|error| Probed::Error(error.to_owned()), Probed::Time)
+    }
 }
 
 /// The rates of all members in the time before a moment.
@@ -142,9 +162,10 @@ impl Live {
             match contact.look().await {
                 Ok(View { report, members }) => {
                     let client = contact.client();
-                    let now = samples(&client, &members).await;
-                    let lookups = Lookups { none_serves: none_serves(&client, &report).await, ..Lookups::default() };
-                    self.0.lock().note(&report, members, now, &lookups);
+                    // An error means that there is no quorum, which the survey reports.
+                    let machines = async { client.timeout(INTERVAL).registrations().await.unwrap_or_default() };
+                    let (survey, machines) = tokio::join!(Survey::among(&client, report, members), machines);
+                    self.0.lock().note(survey, machines);
                 }
                 Err(error) => self.0.lock().note_error(one_line(&error.into())),
             }
@@ -181,13 +202,9 @@ impl Live {
 }
 
 impl Seen {
-    fn note(
-        &mut self,
-        report: &DaemonReport,
-        members: Vec<MemberReport>,
-        now: BTreeMap<Name, Sample>,
-        lookups: &Lookups,
-    ) {
+    fn note(&mut self, survey: Survey, machines: Vec<RegistrationRecord>) {
+        let problems = problems::of(&survey, Timestamp::now());
+        let Survey { report, members, samples: now, probes, .. } = survey;
         let newest = now.values().map(|sample| sample.last_index).fold(0.0, f64::max);
         let lag = |sample: &Sample| newest - sample.applied_index;
         let figures = now.iter().filter_map(|(name, sample)| {
@@ -196,9 +213,9 @@ impl Seen {
         });
         let figures = figures.collect();
         self.push(figures);
-        let problems = problems::of(report, &members, &now, lookups, Timestamp::now());
         let member = |MemberReport { member, labels, .. }: MemberReport| {
-            let sample = now.get(&member.name);
+            let (sample, probe) = (now.get(&member.name), probes.get(&member.name));
+            let links = probe.into_iter().flat_map(|probe| &probe.links);
             Member {
                 address: member.address.to_string(),
                 role: member.role.as_str(),
@@ -210,6 +227,8 @@ impl Seen {
                 processor: sample.zip(self.samples.get(&member.name)).map(|(now, before)| now.since(before).processor),
                 memory: sample.map(|sample| sample.memory),
                 disk_free: sample.map(|sample| sample.disk_free),
+                write: probe.map(|probe| Probed::of(&probe.write)),
+                links: links.map(|(peer, link)| (peer.clone(), Probed::of(link))).collect(),
                 name: member.name,
             }
         };
@@ -222,6 +241,7 @@ impl Seen {
             takes_writes: !problems.iter().any(Problem::stops_writes),
             problems: problems.iter().map(sentence).collect(),
             members: members.into_iter().map(member).collect(),
+            machines,
             jobs: report.jobs.clone(),
             backups: Backups {
                 bucket: report.bucket.clone(),

@@ -1,51 +1,72 @@
-//! Console handlers for Kubernetes objects. They read directly from the replicated database, so they need neither the
-//! API server's address nor a credential for it.
+//! Console handlers for Kubernetes objects. An admin's console reads them from the database, so it needs no connection
+//! to the API server. Other users ask the API server, which applies their roles.
+
+mod api_server;
+mod database;
 
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use microcluster::axum::Json;
 use microcluster::axum::extract::{Path, Query, State};
-use microcluster_client::SqlRequest;
+use microcluster_client::Client;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Console;
 use super::answer::Answer;
-use super::sql::rows;
+use super::session::Caller;
 
 /// Most objects of a list.
 const OBJECTS_MAX: i64 = 1_000;
-const HAS_OBJECTS: &str = "SELECT count(*) FROM sqlite_schema WHERE name = 'apiserver_objects'";
-/// The kinds of the product come before those that every API server has.
-const KINDS: &str = "SELECT resource, count(*) FROM apiserver_objects GROUP BY resource \
-     ORDER BY resource GLOB '*.k8s.io' \
-         OR resource IN ('configmaps', 'events', 'namespaces', 'secrets', 'serviceaccounts'), \
-     count(*) DESC, resource";
-const LIST: &str = "SELECT namespace, name, json_extract(body, '$.metadata.creationTimestamp'), deleting \
-     FROM apiserver_objects WHERE resource = ?1 ORDER BY namespace, name LIMIT ?2";
-const ONE: &str = "SELECT body, version FROM apiserver_objects WHERE resource = ?1 AND namespace = ?2 AND name = ?3";
+/// The kinds of the core group that every API server has.
+const CORE_KINDS: [&str; 5] = ["configmaps", "events", "namespaces", "secrets", "serviceaccounts"];
 /// Where kubectl keeps a copy of the object.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// What these objects hold is not shown.
 const SECRETS: &str = "secrets";
 
+/// Where the objects come from.
+enum Source {
+    Database(Client),
+    ApiServer(Client),
+}
+
+impl Source {
+    /// `None` if the user can reach no objects.
+    async fn of(console: &Console) -> anyhow::Result<Option<Source>> {
+        let client = console.client();
+        if Caller::of(&client).await?.is_unrestricted() {
+            return Ok(Some(Source::Database(client)));
+        }
+        Ok(console.contact.api_server().await?.map(Source::ApiServer))
+    }
+
+    async fn required(console: &Console) -> anyhow::Result<Source> {
+        Source::of(console).await?.context("this member has no API server")
+    }
+}
+
 #[derive(Serialize)]
 pub(super) struct Kind {
     /// The plural name, with the group.
-    resource: Value,
-    count: Value,
+    resource: String,
+    /// None if the API server does not count that far.
+    count: Option<u64>,
 }
 
-/// GET `/objects`: the kinds that have objects. Without an API server there are none.
+/// GET `/objects`: the kinds that have objects which the user may list, the application's first.
 pub(super) async fn kinds_list(State(console): State<Arc<Console>>) -> Answer<Vec<Kind>> {
-    let has_objects = rows(&console.client(), SqlRequest::new(HAS_OBJECTS)).await?;
-    if has_objects != [[json!(1)]] {
-        return Ok(Json(Vec::new()));
-    }
-    let kinds = rows(&console.client(), SqlRequest::new(KINDS)).await?;
-    let kind = |row: Vec<Value>| <[Value; 2]>::try_from(row).ok().map(|[resource, count]| Kind { resource, count });
-    Ok(Json(kinds.into_iter().filter_map(kind).collect()))
+    let mut kinds = match Source::of(&console).await? {
+        Some(Source::Database(client)) => database::kinds(&client).await?,
+        Some(Source::ApiServer(client)) => api_server::kinds(&client).await?,
+        None => Vec::new(),
+    };
+    kinds.sort_by_cached_key(|Kind { resource, count }| {
+        let is_built_in = resource.ends_with(".k8s.io") || CORE_KINDS.contains(&resource.as_str());
+        (is_built_in, std::cmp::Reverse(count.unwrap_or(u64::MAX)), resource.clone())
+    });
+    Ok(Json(kinds))
 }
 
 #[derive(Serialize)]
@@ -61,12 +82,10 @@ pub(super) async fn objects_list(
     State(console): State<Arc<Console>>,
     Path(resource): Path<String>,
 ) -> Answer<Vec<Listed>> {
-    let request = SqlRequest::new(LIST).with_parameters(vec![resource.into(), OBJECTS_MAX.into()]);
-    let listed = |row: Vec<Value>| {
-        let [namespace, name, created, deleting] = <[Value; 4]>::try_from(row).ok()?;
-        Some(Listed { namespace, name, created, is_deleting: deleting == 1 })
-    };
-    Ok(Json(rows(&console.client(), request).await?.into_iter().filter_map(listed).collect()))
+    Ok(Json(match Source::required(&console).await? {
+        Source::Database(client) => database::list(&client, &resource).await?,
+        Source::ApiServer(client) => api_server::list(&client, &resource).await?,
+    }))
 }
 
 #[derive(Deserialize)]
@@ -81,21 +100,18 @@ pub(super) async fn object_show(
     Path((resource, name)): Path<(String, String)>,
     Query(Place { namespace }): Query<Place>,
 ) -> Answer<String> {
-    let is_secret = resource == SECRETS;
-    let parameters = vec![resource.into(), namespace.into(), name.clone().into()];
-    let objects = rows(&console.client(), SqlRequest::new(ONE).with_parameters(parameters)).await?;
-    let row = objects.into_iter().next().with_context(|| format!("{name} was deleted"))?;
-    let body = row.first().and_then(Value::as_str).unwrap_or_default();
-    let mut object: Value = serde_json::from_str(body).context("cannot parse the object")?;
-    if let (Some(metadata), Some(version)) = (object["metadata"].as_object_mut(), row.get(1)) {
-        metadata.insert("resourceVersion".into(), version.to_string().into());
+    let mut object = match Source::required(&console).await? {
+        Source::Database(client) => database::object(&client, &resource, &namespace, &name).await?,
+        Source::ApiServer(client) => api_server::object(&client, &resource, &namespace, &name).await?,
+    };
+    if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         // Kept for programs, and as long as the object itself.
         metadata.remove("managedFields");
         if let Some(annotations) = metadata.get_mut("annotations").and_then(Value::as_object_mut) {
             annotations.remove(LAST_APPLIED);
         }
     }
-    if is_secret {
+    if resource == SECRETS {
         hide(&mut object);
     }
     Ok(Json(serde_norway::to_string(&object)?))
@@ -111,6 +127,8 @@ fn hide(object: &mut Value) {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

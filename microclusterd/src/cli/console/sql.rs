@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use super::Console;
 use super::answer::Answer;
+use super::session::Caller;
 
 /// Most rows of a result that the page gets.
 const ROWS_MAX: usize = 1_000;
@@ -39,6 +40,8 @@ const OTHER_VERBS: [&str; 18] = [
     "UPDATE",
     "VACUUM",
 ];
+/// The only pragmas that the daemon lets a client set.
+const WRITABLE_PRAGMAS: [&str; 2] = ["application_id", "user_version"];
 const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*' \
      ORDER BY name";
 
@@ -50,11 +53,12 @@ pub(super) struct Tables {
 
 /// GET `/tables`
 pub(super) async fn tables_list(State(console): State<Arc<Console>>) -> Answer<Tables> {
-    let rows = rows(&console.client(), SqlRequest::new(TABLES)).await?;
+    let client = console.client();
+    let (caller, rows) = (Caller::of(&client).await?, rows(&client, SqlRequest::new(TABLES)).await?);
     let names = rows.into_iter().flatten().filter_map(|name| name.as_str().map(str::to_owned));
     let is_own = |name: &String| OF_THE_CLUSTER.iter().any(|prefix| name.starts_with(prefix));
-    let (cluster, product) = names.partition(is_own);
-    Ok(Json(Tables { product, cluster }))
+    let (cluster, product) = names.filter(|name| caller.may_read(name)).partition(is_own);
+    Ok(Json(Tables { product, cluster: if caller.is_unrestricted() { cluster } else { Vec::new() } }))
 }
 
 #[derive(Deserialize)]
@@ -117,7 +121,10 @@ fn may_write(statement: &str) -> bool {
     let is = |word: &str, known: &[&str]| known.iter().any(|known| word.eq_ignore_ascii_case(known));
     match words.next() {
         Some(word) if is(word, &["SELECT", "VALUES", "EXPLAIN"]) => false,
-        Some(word) if is(word, &["PRAGMA"]) => statement.contains('='),
+        Some(word) if is(word, &["PRAGMA"]) => {
+            // `PRAGMA name(value)` sets a value, as `PRAGMA name = value` does.
+            statement.contains('=') || statement.contains('(') && words.any(|word| is(word, &WRITABLE_PRAGMAS))
+        }
         Some(word) if is(word, &["WITH"]) => words.any(|word| is(word, &["INSERT", "UPDATE", "DELETE", "REPLACE"])),
         Some(word) => is(word, &OTHER_VERBS),
         None => true,
@@ -158,6 +165,9 @@ mod tests {
         let writes =
             ["DELETE FROM t", "WITH a AS (SELECT 1) DELETE FROM t", "PRAGMA user_version = 3", "DROP TABLE t", "BEGIN"];
         assert!(writes.into_iter().all(may_write));
+        let calls = ["PRAGMA user_version(7)", "pragma main.\"USER_VERSION\" (7)", "PRAGMA /* a */ application_id(1)"];
+        assert!(calls.into_iter().all(may_write));
+        assert!(!may_write("PRAGMA user_version"));
     }
 
     #[test]

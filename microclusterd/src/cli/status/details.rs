@@ -1,13 +1,16 @@
 //! The detailed member status for `microctl status --details` and `-f`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use microcluster_client::{DaemonReport, Error, JobStatus, Name, ServerStatus, Timestamp, UpgradeStatus};
+use microcluster_client::{DaemonReport, Error, JobStatus, MemberProbe, Name, ServerStatus, Timestamp, UpgradeStatus};
+use serde::Serialize;
 
+use super::problems::Problem;
+use super::survey::{Survey, round_trip};
 use crate::cli::output::{Field, Listing};
+use crate::cli::program::named;
 
-/// A certificate that expires sooner is shown in red.
-pub(super) const EXPIRY_WARNING_DAYS: u64 = 30;
 /// A run of a job that takes longer is shown.
 const LONG_RUN: Duration = Duration::from_secs(60);
 
@@ -20,7 +23,52 @@ pub(in crate::cli) fn upgrade(upgrade: &UpgradeStatus) -> String {
     }
 }
 
-pub(super) fn member(report: &DaemonReport, now: Timestamp) -> Listing {
+/// The contacted member's report, and the evidence from all members.
+#[derive(Serialize)]
+pub(super) struct Details<'a> {
+    #[serde(flatten)]
+    report: &'a DaemonReport,
+    probes: &'a BTreeMap<Name, MemberProbe>,
+    problems: Vec<String>,
+}
+
+impl<'a> Details<'a> {
+    pub fn new(survey: &'a Survey, problems: &[Problem]) -> Self {
+        let problems = problems.iter().map(|problem| named(&problem.to_string())).collect();
+        Details { report: &survey.report, probes: &survey.probes, problems }
+    }
+
+    pub fn listing(&self, now: Timestamp) -> Listing {
+        let mut listing = member(self.report, now);
+        let mut row = |name: String, value: Field| listing.row([Field::new(name), value]);
+        for (name, probe) in self.probes {
+            let write = round_trip(&probe.write);
+            row(
+                format!("write via {name}"),
+                write.map_or_else(|error| Field::bad(format!("failed: {error}")), Field::new),
+            );
+        }
+        for (name, probe) in self.probes.iter().filter(|(_, probe)| !probe.links.is_empty()) {
+            row(format!("ping from {name}"), links(probe));
+        }
+        for problem in &self.problems {
+            row("problem".to_owned(), Field::bad(problem.as_str()));
+        }
+        listing
+    }
+}
+
+/// The round-trip time to each peer. A list stays readable in a fleet, where a matrix would not.
+fn links(probe: &MemberProbe) -> Field {
+    let times = probe.links.iter().map(|(peer, link)| match round_trip(link) {
+        Ok(time) => format!("{peer} {time}"),
+        Err(_) => format!("{peer} UNREACHABLE"),
+    });
+    let text = times.collect::<Vec<_>>().join(", ");
+    if probe.links.values().any(|link| link.error.is_some()) { Field::bad(text) } else { Field::new(text) }
+}
+
+fn member(report: &DaemonReport, now: Timestamp) -> Listing {
     let status = &report.status;
     let mut listing = Listing::new(["FIELD", "VALUE"]);
     let mut row = |name: &str, value: Field| listing.row([Field::new(name), value]);
@@ -64,7 +112,7 @@ pub(super) fn member(report: &DaemonReport, now: Timestamp) -> Listing {
             Some(days) => format!("expires {} ({days} days)", certificate.expires_at),
             None => format!("has expired {}", certificate.expires_at),
         };
-        let soon = days.is_none_or(|days| days < EXPIRY_WARNING_DAYS);
+        let soon = certificate.is_due(report.certificates_valid_from.get(&certificate.name).copied(), now);
         let value = if soon { Field::bad(text) } else { Field::new(text) };
         row(&format!("{} certificate", certificate.name), value);
     }

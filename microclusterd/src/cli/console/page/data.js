@@ -1,6 +1,8 @@
 // The Data page: tables and SQL queries.
 import { confirm, inspect } from "./dialog.js";
 import { ask, button, counted, el, failure, note, short } from "./dom.js";
+import { search } from "./search.js";
+import { session } from "./session.js";
 
 const PAGE = 100;
 /** A cell shows the beginning of a longer value. */
@@ -25,13 +27,15 @@ export async function open(content) {
     el("div", { class: "columns" },
       el("section", { class: "tables", "aria-label": "Tables" },
         el("h2", {}, "Tables"),
+        search("Search tables", ".tables li"),
         tables.product.length ? choices(tables.product) : note("The application has no tables."),
-        el("details", {}, el("summary", {}, "System tables"), choices(tables.cluster))),
+        tables.cluster.length > 0 && el("details", {}, el("summary", {}, "System tables"), choices(tables.cluster))),
       el("section", { "aria-label": "Query" },
         el("label", { for: "query" }, "Query"),
         text,
         el("div", { class: "run" },
-          button("Run", () => start(text.value), "primary"), note("Ctrl-Enter. Writes need confirmation.")),
+          button("Run", () => start(text.value), "primary"),
+          note(session.may.write_sql ? "Ctrl-Enter. Writes need confirmation." : "Ctrl-Enter. You can only read.")),
         results)));
 }
 
@@ -49,6 +53,7 @@ async function run(query, results, start) {
       done(outcome.done);
       return;
     }
+    if (!session.may.write_sql) throw new Error("Nothing has run: your SQL permissions allow only reads.");
     results.replaceChildren(note("Nothing has run yet."));
     const count = outcome.asks.statements;
     confirm({

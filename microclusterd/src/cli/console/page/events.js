@@ -1,9 +1,11 @@
 // The Events page.
 import { el, note, time } from "./dom.js";
+import { search } from "./search.js";
 
 const KINDS = {
   "leader": "accent",
   "member-silent": "bad",
+  "member-diverged": "bad",
   "member-left": "warning",
   "member-back": "good",
   "member-joined": "good",
@@ -11,7 +13,8 @@ const KINDS = {
 
 export function live({ events }) {
   const hint = "Newest first. Heartbeats detect when a member goes down or returns, so those events lag by seconds.";
-  return [el("h1", {}, "Events"), note(hint), list(events)];
+  const heading = el("div", { class: "heading" }, el("h1", {}, "Events"), search("Search events", ".events li"));
+  return [heading, note(hint), list(events)];
 }
 
 /** Events, the newest first. */

@@ -1,5 +1,6 @@
 // The Jobs page.
 import { el, note, table, time } from "./dom.js";
+import { search } from "./search.js";
 
 export function live({ cluster, error: silence }) {
   const jobs = Object.entries(cluster?.jobs ?? {});
@@ -12,7 +13,7 @@ export function live({ cluster, error: silence }) {
   };
   const row = ([name, job]) => [name, job.member ?? "–", state(job), job.ended_at ? time(job.ended_at) : "–"];
   return [
-    el("h1", {}, "Jobs"),
+    el("div", { class: "heading" }, el("h1", {}, "Jobs"), search("Search jobs")),
     note("Each job runs on one member. A failed job is retried automatically."),
     jobs.length ? table(["Job", "Member", "State", "Last finished"], jobs.map(row))
       : note("This application has no jobs."),

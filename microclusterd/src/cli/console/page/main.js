@@ -1,16 +1,23 @@
 // Polls for updates every second, and shows the page that the URL fragment selects.
 import * as backups from "./backups.js";
 import * as data from "./data.js";
-import { ask, failure, show } from "./dom.js";
+import { ask, el, failure, note, show } from "./dom.js";
 import * as events from "./events.js";
 import * as jobs from "./jobs.js";
 import * as members from "./members.js";
 import * as objects from "./objects.js";
 import * as overview from "./overview.js";
+import { applySearch, enableSearch } from "./search.js";
+import { refreshSession, session, signedInAs } from "./session.js";
 import * as users from "./users.js";
 
 // A page has `live(seen, redraw)`, which returns its nodes for each look, or `open(content)`, which fills it once.
 const pages = { overview, members, events, data, jobs, backups, users, objects };
+// The permission that a page needs, and how to get it.
+const GUARDED = {
+  data: ["read_sql", "You have no SQL permissions. An admin can grant them."],
+  users: ["manage_users", "Only admins can see and manage users."],
+};
 const INTERVAL = 1000;
 const MOMENTS_MAX = 300;
 const EVENTS_MAX = 200;
@@ -28,6 +35,15 @@ function redraw() {
   const isStale = seen.error && page !== overview;
   const warning = isStale ? [failure(new Error(`No member responds, so this page is stale: ${seen.error}`))] : [];
   show(content, warning, page.live(seen, redraw));
+  applySearch(content);
+}
+
+const isOffered = (name) => !GUARDED[name] || session.may[GUARDED[name][0]];
+
+async function showSession() {
+  await refreshSession();
+  document.querySelector("#user").textContent = signedInAs();
+  for (const name of Object.keys(GUARDED)) document.querySelector(`nav [href='#${name}']`).hidden = !isOffered(name);
 }
 
 async function navigate() {
@@ -39,6 +55,14 @@ async function navigate() {
   document.querySelector("nav [aria-current]").scrollIntoView({ block: "nearest", inline: "center" });
   content.replaceChildren();
   redraw();
+  await showSession();
+  if (current() !== name) return;
+  redraw();
+  if (session.isKnown && !isOffered(name)) {
+    const heading = document.querySelector("nav [aria-current]").textContent;
+    content.replaceChildren(el("h1", {}, heading), note(GUARDED[name][1]));
+    return;
+  }
   try {
     await pages[name].open?.(content);
   } catch (error) {
@@ -77,6 +101,7 @@ async function look() {
 async function run() {
   // A page that nobody sees asks again when it is seen.
   if (!document.hidden) await look();
+  if (!document.hidden && !session.isKnown) await showSession();
   setTimeout(run, INTERVAL);
 }
 
@@ -90,6 +115,7 @@ document.querySelector(".skip").addEventListener("click", (event) => {
   event.preventDefault();
   content.focus();
 });
+enableSearch(content);
 run();
 navigate();
 // Without an API server, and without the right to read its objects, there is no such page.

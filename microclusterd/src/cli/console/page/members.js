@@ -2,12 +2,17 @@
 import { colour } from "./chart.js";
 import { checkbox, confirm, field, reveal } from "./dialog.js";
 import { ask, button, bytes, el, short, table } from "./dom.js";
+import { links } from "./links.js";
+import { machines } from "./machines.js";
+import { search } from "./search.js";
+import { session } from "./session.js";
 
 const COLUMNS = ["Member", "Role", "Status", { title: "Lag", number: true }, { title: "CPU", number: true },
-  { title: "Memory", number: true }, { title: "Free disk", number: true }, "Address", ""];
+  { title: "Memory", number: true }, { title: "Free disk", number: true }, "Address"];
 
 export function live({ cluster, error }) {
   if (!cluster) return [];
+  const { add_members, remove_members } = session.may;
   const row = (member, index) => {
     const { name, role, status, is_online, leads, lag, processor, memory, disk_free, address, labels } = member;
     const state = status === "ONLINE" ? "good" : is_online ? "warning" : "bad";
@@ -22,12 +27,15 @@ export function live({ cluster, error }) {
       known(memory, bytes),
       known(disk_free, bytes),
       address,
-      button("Remove…", () => remove(name, cluster.name), "quiet"),
+      ...(remove_members ? [button("Remove…", () => remove(name, cluster.name), "quiet")] : []),
     ];
   };
   return [
-    el("div", { class: "heading" }, el("h1", {}, "Members"), button("Add a member…", add, "primary")),
-    table(COLUMNS, cluster.members.map(row)),
+    el("div", { class: "heading" }, el("h1", {}, "Members"), search("Search members"),
+      Boolean(add_members) && button("Add a member…", add, "primary")),
+    table(remove_members ? [...COLUMNS, ""] : COLUMNS, cluster.members.map(row)),
+    ...machines(cluster.machines, label),
+    ...(error ? [] : [links(cluster.members)]),
   ];
 }
 

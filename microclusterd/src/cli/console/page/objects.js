@@ -1,6 +1,7 @@
 // The Objects page: a read-only view of Kubernetes objects.
 import { inspect } from "./dialog.js";
 import { ask, button, el, note, table, time } from "./dom.js";
+import { search } from "./search.js";
 
 export async function open(content) {
   const kinds = await ask("objects");
@@ -12,12 +13,13 @@ export async function open(content) {
   };
   const choice = ({ resource, count }) => el("li", {}, el("button",
     { type: "button", "aria-pressed": "false", onclick: (event) => choose(resource, count, event.currentTarget) },
-    el("span", {}, breakable(resource)), el("span", {}, count)));
+    el("span", {}, breakable(resource)), el("span", {}, count ?? "1000+")));
   content.replaceChildren(
     el("h1", {}, "Objects"),
     el("div", { class: "columns" },
       el("section", { class: "tables", "aria-label": "Kinds" },
-        el("h2", {}, "Kinds"), kinds.length ? el("ul", {}, kinds.map(choice)) : note("There is no API server.")),
+        el("h2", {}, "Kinds"), search("Search kinds", ".tables li"),
+        kinds.length ? el("ul", {}, kinds.map(choice)) : note("There are no objects that you may list.")),
       list));
   content.querySelector(".tables button")?.click();
 }
@@ -38,6 +40,7 @@ async function objects(resource, count) {
     namespace || "–",
     created ? time(created) : "–",
   ];
-  const rest = found.length < count ? [note(`The first ${found.length} of ${count}; kubectl lists all.`)] : [];
-  return [el("h2", {}, breakable(resource)), ...rest, table(["Name", "Namespace", "Created"], found.map(row))];
+  const rest = found.length < (count ?? Infinity) ? [note(`The first ${found.length}; kubectl lists all.`)] : [];
+  const heading = el("div", { class: "heading" }, el("h2", {}, breakable(resource)), search("Search objects"));
+  return [heading, ...rest, table(["Name", "Namespace", "Created"], found.map(row))];
 }

@@ -2,6 +2,7 @@
 import { chart } from "./chart.js";
 import { el, short, tile, verdict } from "./dom.js";
 import { list } from "./events.js";
+import { waitingNotice } from "./machines.js";
 
 const EVENTS = 6;
 
@@ -22,6 +23,7 @@ export function live(seen, redraw) {
   return [
     error ? verdict("No response:", [error], "bad")
       : verdict(headline, problems, problems.length === 0 ? "good" : takes_writes ? "warning" : "bad"),
+    ...waitingNotice(cluster.machines),
     el("dl", { class: "tiles" },
       tile("Members online", error ? "–" : `${online} of ${members.length}`),
       tile("Leader", error ? "–" : leader?.name ?? "none"),

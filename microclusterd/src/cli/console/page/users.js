@@ -1,6 +1,7 @@
 // The Users page: users and their credentials.
 import { checkbox, confirm, field, reveal } from "./dialog.js";
 import { ask, button, day, el, note, table } from "./dom.js";
+import { search } from "./search.js";
 
 export async function open(content) {
   const users = await ask("users");
@@ -15,7 +16,8 @@ export async function open(content) {
     button("Remove…", () => remove(name, again), "quiet"),
   ];
   content.replaceChildren(
-    el("div", { class: "heading" }, el("h1", {}, "Users"), button("Add a user…", () => add(again), "primary")),
+    el("div", { class: "heading" }, el("h1", {}, "Users"), search("Search users"),
+      button("Add a user…", () => add(again), "primary")),
     note("People and services that access this cluster remotely."),
     users.length ? table(["User", "Groups", "Credentials", ""], users.map(row)) : note("There are no users yet."));
 }

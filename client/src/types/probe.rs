@@ -1,0 +1,53 @@
+//! The evidence that a member gathers for a health report: a test write, and pings of its peers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Name;
+
+/// The response of `/core/1.0/daemon/probe`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MemberProbe {
+    /// A write without effect that the member sent through the leader and then applied, at most five seconds ago.
+    pub write: ProbeResult,
+    /// Pings of the other members, by name. In a cluster of more than nine, a non-voter pings only the voters.
+    pub links: BTreeMap<Name, ProbeResult>,
+    /// The member's values of the settings that must be equal on all members.
+    pub settings: BTreeMap<String, String>,
+    /// Why the member cannot switch to its next certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub renewal_error: Option<String>,
+}
+
+/// The result of a test write or a ping.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ProbeResult {
+    /// The round-trip time in microseconds. Omitted after a failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub round_trip_us: Option<u64>,
+    /// Why it failed. Omitted after a success.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+impl ProbeResult {
+    /// Creates the result of a probe that succeeded.
+    #[must_use]
+    pub fn succeeded(round_trip: Duration) -> Self {
+        ProbeResult { round_trip_us: Some(round_trip.as_micros().try_into().unwrap_or(u64::MAX)), error: None }
+    }
+
+    /// Creates the result of a probe that failed.
+    #[must_use]
+    pub fn failed(error: impl Into<String>) -> Self {
+        ProbeResult { round_trip_us: None, error: Some(error.into()) }
+    }
+}

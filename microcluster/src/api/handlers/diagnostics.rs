@@ -1,0 +1,88 @@
+//! Handlers that gather evidence for health reports and bug reports.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::response::{IntoResponse, Response};
+use http::StatusCode;
+use microcluster_client::MemberProbe;
+use serde_json::{Value, json};
+
+use crate::api::envelope::Answer;
+use crate::api::extract::Flags;
+use crate::error::Error;
+use crate::oidc::Issuers;
+use crate::state::{CpuProfiler, State};
+use crate::tasks::blocking;
+
+const PROFILE_SECONDS_DEFAULT: u64 = 10;
+const PROFILE_SECONDS_MAX: u64 = 60;
+
+/// GET `/core/1.0/daemon/probe`
+pub(in crate::api) async fn probe_run(state: State) -> Result<Answer<MemberProbe>, Error> {
+    let node = state.node()?;
+    let (write, links) = tokio::join!(node.probe_write(), node.probe_links());
+    let mut probe = MemberProbe::default();
+    (probe.write, probe.links) = (write, links?);
+    (probe.settings, probe.renewal_error) = (uniform_settings(&state), node.certificates.renewal_error());
+    Ok(Answer(probe))
+}
+
+/// The settings that must be equal on all members. The S3 backups compare theirs continuously.
+fn uniform_settings(state: &State) -> BTreeMap<String, String> {
+    let issuers = state.shared::<Issuers>().map(|issuers| issuers.summary()).filter(|summary| !summary.is_empty());
+    let mut settings = state.settings().uniform.clone();
+    settings.insert("--issuers".to_owned(), issuers.unwrap_or_else(|| "none".to_owned()));
+    settings
+}
+
+/// GET `/core/1.0/daemon/debug`: needs no quorum. Each field is named here, so that no secret is added by accident.
+pub(in crate::api) async fn debug_show(state: State) -> Result<Answer<BTreeMap<String, Value>>, Error> {
+    let (node, settings) = (state.node()?, state.settings());
+    let text = |duration: Duration| format!("{duration:?}");
+    let settings = json!({
+        "version": settings.version,
+        "microcluster_version": env!("CARGO_PKG_VERSION"),
+        "architecture": std::env::consts::ARCH,
+        "cpus": std::thread::available_parallelism().ok(),
+        "listen": settings.listen,
+        "heartbeat_interval": text(settings.heartbeat_interval),
+        "verify_interval": text(settings.verify_interval),
+        "drain_timeout": text(settings.drain_timeout),
+        "hook_timeout": text(settings.hook_timeout),
+        "request_timeout": settings.request_timeout.map(text),
+        "requests_max": settings.requests_max,
+        "allow_plain_http": settings.allow_plain_http,
+        "backup_interval": settings.backups.as_ref().map(|schedule| text(schedule.interval)),
+        "modules": settings.modules,
+        "uniform": uniform_settings(&state),
+    });
+    let or_error = |result: Result<Value, Error>| result.unwrap_or_else(|error| json!({"error": error.to_string()}));
+    let cluster_settings = node.local_settings().await.map(|settings| json!(settings)).map_err(Error::from);
+    let events = node.local_events().await.map(|events| json!(events));
+    let parts = [
+        ("raft", node.db.debug_state().await),
+        ("settings", settings),
+        ("cluster_settings", or_error(cluster_settings)),
+        ("events", or_error(events)),
+    ];
+    Ok(Answer(parts.into_iter().map(|(name, part)| (name.to_owned(), part)).collect()))
+}
+
+/// GET `/core/1.0/daemon/profile`
+pub(in crate::api) async fn profile_run(state: State, flags: Flags) -> Result<Response, Error> {
+    let seconds = flags.number("seconds")?.unwrap_or(PROFILE_SECONDS_DEFAULT);
+    if !(1..=PROFILE_SECONDS_MAX).contains(&seconds) {
+        return Err(Error::bad_request(format!("a CPU profile takes 1 to {PROFILE_SECONDS_MAX} seconds")));
+    }
+    let missing = "this daemon has no CPU profiler; build it with the feature `profiler` of microclusterd";
+    let profiler = state.shared::<CpuProfiler>().ok_or_else(|| Error::not_found(missing))?;
+    let busy = |_| Error::new(StatusCode::CONFLICT, "another CPU profile is running; retry when it has finished");
+    let turn = profiler.turn.clone().try_lock_owned().map_err(busy)?;
+    let stacks = blocking("CPU profile", move || {
+        let _turn = turn;
+        (profiler.sample)(Duration::from_secs(seconds))
+    });
+    let stacks = stacks.await.map_err(|lost| Error::internal(lost.to_string()))?;
+    Ok(stacks.map_err(|reason| Error::unavailable(format!("cannot profile the daemon: {reason}")))?.into_response())
+}

@@ -1,0 +1,18 @@
+// Who is signed in, and what the cluster says that they may do. Pages offer nothing else.
+import { ask } from "./dom.js";
+
+/** `may` is empty until the cluster has responded. */
+export const session = { isKnown: false, user: null, groups: [], may: {} };
+
+/** Asks again, because an admin can change permissions. While no member responds, the last response stays. */
+export async function refreshSession() {
+  const current = await ask("session").catch(() => null);
+  if (current) Object.assign(session, current, { isKnown: true });
+}
+
+/** The user's name and groups, for the header. */
+export function signedInAs() {
+  if (!session.isKnown) return "";
+  if (session.user === null) return "Local admin";
+  return `${session.user} (${session.groups.join(", ")})`;
+}

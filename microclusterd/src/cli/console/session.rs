@@ -1,0 +1,93 @@
+//! Who is signed in to the console, and what the daemon says that they may do.
+
+use std::sync::Arc;
+
+use microcluster::axum::Json;
+use microcluster::axum::extract::State;
+use microcluster::axum::http::Method;
+use microcluster_client::{Client, Error, TablePattern, WhoAmI};
+use serde::Serialize;
+
+use super::Console;
+use super::answer::Answer;
+
+#[derive(Serialize)]
+pub(super) struct Session {
+    /// None on a member's own machine, where the control socket grants everything.
+    user: Option<String>,
+    groups: Vec<String>,
+    may: Permissions,
+}
+
+/// What the page offers.
+#[derive(Serialize)]
+struct Permissions {
+    add_members: bool,
+    remove_members: bool,
+    approve_machines: bool,
+    manage_users: bool,
+    read_sql: bool,
+    write_sql: bool,
+}
+
+/// The daemon's description of the caller.
+pub(super) struct Caller(WhoAmI);
+
+/// GET `/session`
+pub(super) async fn session_show(State(console): State<Arc<Console>>) -> Answer<Session> {
+    let client = console.client();
+    let (caller, routes) = tokio::try_join!(Caller::of(&client), permitted_routes(&client))?;
+    let may =
+        |route: &str| routes.as_ref().map_or(caller.is_admin_before_0_1_4(), |all| all.iter().any(|r| r == route));
+    let may = Permissions {
+        add_members: may("POST /core/1.0/tokens"),
+        remove_members: may("DELETE /core/1.0/cluster/{name}"),
+        approve_machines: may("POST /core/1.0/registrations/{fingerprint}"),
+        manage_users: may("POST /core/1.0/users"),
+        read_sql: caller.is_unrestricted() || caller.patterns().next().is_some(),
+        write_sql: caller.is_unrestricted()
+            || caller.0.sql.as_ref().is_some_and(|sql| !sql.write.is_empty() || !sql.schema.is_empty()),
+    };
+    let is_remote = console.contact.is_remote();
+    let (user, groups) = if is_remote { (Some(caller.0.name), caller.0.groups) } else { (None, Vec::new()) };
+    Ok(Json(Session { user, groups, may }))
+}
+
+/// `None` from a daemon before 0.1.4.
+async fn permitted_routes(client: &Client) -> Result<Option<Vec<String>>, Error> {
+    match client.query(Method::GET, "/core/1.0/whoami/routes", ()).await {
+        Err(error) if error.code() == Some(404) => Ok(None),
+        routes => routes.map(Some),
+    }
+}
+
+impl Caller {
+    pub async fn of(client: &Client) -> Result<Caller, Error> {
+        client.who_am_i().await.map(Caller)
+    }
+
+    /// Whether the caller's SQL can use all tables, including those of the cluster.
+    pub fn is_unrestricted(&self) -> bool {
+        self.0.sql_unrestricted || self.0.sql.is_none() && self.is_admin_before_0_1_4()
+    }
+
+    /// Whether one of the caller's SQL permissions names this table of the application.
+    pub fn may_read(&self, table: &str) -> bool {
+        let table = table.to_ascii_lowercase();
+        let covers = |pattern: &TablePattern| {
+            let pattern = pattern.as_str().to_ascii_lowercase();
+            pattern.strip_suffix('*').map_or(pattern == table, |prefix| table.starts_with(prefix))
+        };
+        self.is_unrestricted() || self.patterns().any(covers)
+    }
+
+    fn patterns(&self) -> impl Iterator<Item = &TablePattern> {
+        self.0.sql.iter().flat_map(|sql| sql.patterns())
+    }
+
+    /// Those versions do not report permissions. Of their callers, members and the control socket have no group, and a
+    /// user without a group cannot open the console.
+    fn is_admin_before_0_1_4(&self) -> bool {
+        self.0.groups.is_empty() || self.0.groups.iter().any(|group| group == "admins")
+    }
+}

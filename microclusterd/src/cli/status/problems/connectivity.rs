@@ -1,0 +1,133 @@
+//! Problems with the quorum, and with members that cannot reach each other.
+
+use microcluster_client::{MemberReport, MemberStatus, Name, Role, RunningStatement, StatementKind};
+
+use super::Problem;
+use crate::cli::status::survey::Survey;
+
+/// Whether the contacted member has a quorum. For a moment after its loss, only the list of members shows it.
+pub(super) fn has_quorum(survey: &Survey) -> bool {
+    let status = &survey.report.status;
+    let leads = |name: &Name| status.leader.as_ref().is_some_and(|leader| leader.name == *name);
+    let is_leader_affected = leads(&status.name) || unreachable(survey).any(|report| leads(&report.member.name));
+    status.quorum && !(lacks_majority(survey) && is_leader_affected)
+}
+
+/// Why the contacted member has no quorum.
+pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
+    let (report, mut problems) = (&survey.report, Vec::new());
+    let is_not_reached = !report.not_reached_by.is_empty();
+    if is_not_reached {
+        let (by, address) = (list(&report.not_reached_by), report.status.address.to_string());
+        problems.push(Problem::NotReached { by, address });
+    }
+    // A member that applies for long cannot complete the read that proves its quorum.
+    let is_applying =
+        |write: &RunningStatement| write.kind == StatementKind::Apply && write.member == report.status.name.as_str();
+    let is_only_busy = !lacks_majority(survey) && report.slow_writes.iter().any(is_applying);
+    if !has_quorum(survey) && !is_only_busy && (!is_not_reached || unreachable(survey).next().is_some()) {
+        let names = unreachable(survey).map(|report| &report.member.name);
+        let (running, down): (Vec<&Name>, Vec<&Name>) = names.partition(|name| is_reached(survey, name));
+        let others_write =
+            survey.probes.iter().any(|(name, probe)| *name != report.status.name && probe.write.error.is_none());
+        let is_cut_off = others_write && !running.is_empty();
+        problems.push(if is_cut_off { Problem::CutOff } else { Problem::NoQuorum { silent: list(down) } });
+    }
+    problems
+}
+
+/// Why a member is not reached by all others. Suggests its removal only if the leader has just failed to reach it, and
+/// no other member reaches it.
+pub(super) fn of_member(survey: &Survey, report: &MemberReport, is_upgrading: bool) -> Option<Problem> {
+    let (contact, name) = (&survey.report.status.name, &report.member.name);
+    let mut failing: Vec<&Name> = pings(survey, name).filter(|(_, is_up)| !is_up).map(|(from, _)| from).collect();
+    let is_unreachable = report.member.status == MemberStatus::Unreachable;
+    if is_unreachable && !failing.contains(&contact) {
+        failing.insert(0, contact);
+    }
+    let is_leader_failing = survey.report.status.leader.as_ref().is_some_and(|leader| failing.contains(&&leader.name));
+    let member = name.to_string();
+    match report.member.status {
+        MemberStatus::NotTrusted => Some(Problem::NotTrusted { member }),
+        MemberStatus::NotFound => Some(Problem::OtherDaemon { member }),
+        _ if failing.is_empty() || name == contact && !survey.report.not_reached_by.is_empty() => None,
+        _ if !is_unreachable || is_reached(survey, name) => Some(Problem::Link { from: list(failing), to: member }),
+        _ if report.reaches_others => Some(Problem::OneWay { member }),
+        // The member may be restarting, and `cluster upgrade --without` needs no removal.
+        _ if is_upgrading => Some(Problem::SilentInUpgrade { member }),
+        _ if !has_quorum(survey) => None,
+        _ if is_leader_failing => Some(Problem::Silent { member }),
+        _ => Some(Problem::SilentHere { member }),
+    }
+}
+
+/// Names, separated by commas.
+pub(super) fn list<'a>(names: impl IntoIterator<Item = &'a Name>) -> String {
+    names.into_iter().map(Name::as_str).collect::<Vec<_>>().join(", ")
+}
+
+fn unreachable(survey: &Survey) -> impl Iterator<Item = &MemberReport> {
+    survey.members.iter().filter(|report| report.member.status == MemberStatus::Unreachable)
+}
+
+fn lacks_majority(survey: &Survey) -> bool {
+    let votes = |report: &&MemberReport| report.member.role == Role::Voter;
+    let missing = unreachable(survey).filter(votes).count();
+    missing > 0 && 2 * missing >= survey.members.iter().filter(votes).count()
+}
+
+/// The members that have pinged `to`, and whether it responded.
+fn pings<'a>(survey: &'a Survey, to: &'a Name) -> impl Iterator<Item = (&'a Name, bool)> {
+    survey.probes.iter().filter_map(move |(from, probe)| Some((from, probe.links.get(to)?.error.is_none())))
+}
+
+fn is_reached(survey: &Survey, name: &Name) -> bool {
+    pings(survey, name).any(|(_, is_up)| is_up)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use microcluster_client::{ProbeResult, Timestamp};
+
+    use super::*;
+    use crate::cli::status::problems;
+
+    fn set_link(survey: &mut Survey, from: &str, to: &str, is_up: bool) {
+        let result = if is_up { ProbeResult::default() } else { ProbeResult::failed("down") };
+        survey.probe_mut(from).links.insert(to.parse().unwrap(), result);
+    }
+
+    fn link(from: &str, to: &str) -> Problem {
+        Problem::Link { from: from.to_owned(), to: to.to_owned() }
+    }
+
+    #[test]
+    fn removal_is_advised_only_if_the_leader_does_not_reach_the_member() {
+        let mut survey = Survey::example("c2", &["ONLINE", "ONLINE", "UNREACHABLE"]);
+        let found = |survey: &Survey| problems::of(survey, Timestamp::now());
+        assert_eq!(found(&survey), [Problem::Silent { member: "c3".into() }]);
+        set_link(&mut survey, "c2", "c3", true);
+        assert_eq!(found(&survey), [link("c1", "c3")]);
+        // A leader before 0.1.4 reports no links.
+        survey.probe_mut("c2").links.clear();
+        assert_eq!(found(&survey), [Problem::SilentHere { member: "c3".into() }]);
+    }
+
+    #[test]
+    fn a_broken_link_between_two_other_members_is_reported() {
+        let mut survey = Survey::example("c1", &["ONLINE"; 3]);
+        assert_eq!(problems::of(&survey, Timestamp::now()), []);
+        set_link(&mut survey, "c2", "c3", false);
+        assert_eq!(problems::of(&survey, Timestamp::now()), [link("c2", "c3")]);
+    }
+
+    #[test]
+    fn a_member_that_only_lacks_its_link_to_the_leader_does_not_advise_to_start_it() {
+        let mut survey = Survey::example("c3", &["ONLINE", "ONLINE", "UNREACHABLE"]);
+        survey.report.status.quorum = false;
+        survey.probe_mut("c1").write = ProbeResult::failed("no leader");
+        set_link(&mut survey, "c2", "c3", true);
+        assert_eq!(problems::of(&survey, Timestamp::now()), [Problem::CutOff, link("c1", "c3")]);
+    }
+}

@@ -1,0 +1,122 @@
+//! Derives the list of problems from a survey, and orders it.
+
+use std::collections::BTreeMap;
+
+use microcluster_client::{Member, MemberReport, MemberStatus, Role, RunningStatement, StatementKind, Timestamp};
+
+use super::disks::{disk, has_room};
+use super::{Problem, backups, connectivity, expiry, probes};
+use crate::cli::status::details::upgrade;
+use crate::cli::status::survey::Survey;
+
+/// A cluster of so many members can survive the loss of one.
+const MEMBERS_SAFE: usize = 3;
+/// How many log entries this member may have to apply yet.
+const BACKLOG_MAX: u64 = 10_000;
+
+/// What is wrong now, the worst first.
+pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
+    let Survey { report, members, samples, .. } = survey;
+    let (status, has_quorum) = (&report.status, connectivity::has_quorum(survey));
+    let mut problems = connectivity::of_quorum(survey);
+    problems.extend(report.slow_writes.iter().map(slow_write));
+    if has_quorum && !has_room(members, samples) {
+        let full = samples.iter().filter(|(_, sample)| sample.disk_full > 0.0).map(|(name, _)| name.as_str());
+        problems.push(Problem::NoRoom { full: full.collect::<Vec<_>>().join(", ") });
+    }
+    if has_quorum && report.upgrade.is_some() {
+        problems.push(if survey.none_serves { Problem::NoneServes } else { Problem::Waits });
+    }
+    // An upgrade without old members and without an error is about to be applied.
+    let waits = report.upgrade.as_ref().or(report.coming_upgrade.as_ref());
+    let waits = waits.filter(|waits| waits.error.is_some() || !waits.members.is_empty());
+    let waits = waits.map(upgrade).or_else(|| upgrade_in(members));
+    // Without a quorum this member cannot know which of the others are upgraded.
+    let waits = waits.filter(|_| has_quorum);
+    if !problems.iter().any(Problem::stops_writes) {
+        problems.extend(probes::of_writes(survey, waits.is_some()));
+    }
+    let diverged = report.divergences.iter().filter_map(|event| event.member.clone());
+    problems.extend(diverged.map(|member| Problem::Diverged { member }));
+    for member in members {
+        if member.disk_hangs {
+            problems.push(Problem::DiskHangs { member: member.member.name.to_string() });
+        }
+        problems.extend(connectivity::of_member(survey, member, waits.is_some()));
+    }
+    let is_told = problems.iter().any(|problem| matches!(problem, Problem::NoRoom { .. }));
+    let disks = samples.iter().filter(|(_, sample)| !is_told || sample.disk_full == 0.0);
+    problems.extend(disks.filter_map(|(name, sample)| disk(name, sample)));
+    problems.extend(waits.map(|waits| Problem::Upgrade { waits }));
+    if has_quorum && !status.ready && report.upgrade.is_none() {
+        problems.push(Problem::NotStarted);
+    }
+    let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
+    let full = members.iter().filter(|member| member.member.role != Role::Pending).count();
+    if full >= MEMBERS_SAFE && voters < MEMBERS_SAFE {
+        problems.push(Problem::FewVoters { voters });
+    }
+    let entries = status.database.last_log_index.saturating_sub(status.database.applied_index);
+    if entries > BACKLOG_MAX {
+        problems.push(Problem::Behind { entries });
+    }
+    problems.extend(probes::of_settings(survey));
+    let failed = |all: &BTreeMap<String, String>| all.clone().into_iter();
+    problems.extend(failed(&report.failed_checks).map(|(name, reason)| Problem::Check { name, reason }));
+    let jobs = report.jobs.iter().filter_map(|(name, job)| Some((name.clone(), job.error.clone()?)));
+    problems.extend(jobs.map(|(name, reason)| Problem::Job { name, reason }));
+    problems.extend(expiry::of(survey, now));
+    problems.extend(backups::of(survey, now));
+    let issuers = report.failed_issuers.iter();
+    problems.extend(issuers.map(|(name, reason)| Problem::Issuer { name: name.to_string(), reason: reason.clone() }));
+    let closed = report.closed_servers.iter();
+    problems.extend(
+        closed.map(|(name, closed)| Problem::ClosedServer { name: name.to_string(), reason: closed.reason.clone() }),
+    );
+    let clocks = members.iter().filter(|member| member.clock_ahead_ms.is_some());
+    problems.extend(clocks.map(|member| Problem::Clock { member: member.member.name.to_string() }));
+    problems
+}
+
+/// What an upgrade waits for. A member with the old version knows that only from the list of members.
+fn upgrade_in(members: &[MemberReport]) -> Option<String> {
+    let members = members.iter().map(|report| &report.member);
+    let needs_upgrade = |member: &Member| member.status == MemberStatus::NeedsUpgrade;
+    let versions = |one: &Member| (one.schema_internal_version, one.schema_external_version, one.extensions.len());
+    let newest = members.clone().map(versions).max();
+    // The status of a silent member does not say whether it is old.
+    let old = members.clone().filter(|member| needs_upgrade(member) || Some(versions(member)) < newest);
+    let names: Vec<_> = old.map(|member| member.name.as_str()).collect();
+    members.clone().any(needs_upgrade).then(|| format!("waits for {}", names.join(", ")))
+}
+
+fn slow_write(write: &RunningStatement) -> Problem {
+    let mut what = format!("{} s on {}", write.elapsed_ms / 1_000, write.member);
+    // The statement is a client's text, and may contain terminal escapes.
+    let printable = |text: &str| text.replace(char::is_control, " ");
+    if !write.client.is_empty() {
+        what += &format!(" for {}", printable(&write.client));
+    }
+    if !write.sql.is_empty() {
+        what += &format!(" ({:.80})", printable(&write.sql));
+    }
+    match write.kind {
+        StatementKind::Apply => Problem::SlowApply { what },
+        _ => Problem::SlowWrite { what, id: write.id.clone() },
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_upgrade_also_waits_for_an_old_member_that_is_silent() {
+        let mut members = Survey::example("c1", &["UPGRADING", "UNREACHABLE", "NEEDS UPGRADE"]).members;
+        members[0].member.schema_external_version = 2;
+        assert_eq!(upgrade_in(&members).unwrap(), "waits for c2, c3");
+        members[1].member.schema_external_version = 2;
+        assert_eq!(upgrade_in(&members).unwrap(), "waits for c3");
+    }
+}

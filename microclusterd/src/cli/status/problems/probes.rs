@@ -1,0 +1,86 @@
+//! Problems that the members' probes reveal: failed test writes, and settings that differ.
+
+use std::collections::BTreeMap;
+
+use microcluster_client::{MemberReport, MemberStatus, Name};
+
+use super::Problem;
+use super::connectivity::list;
+use crate::cli::status::survey::Survey;
+
+/// The failed test writes, by reason. Leaves out members whose disk or upgrade is reported as the cause.
+pub(super) fn of_writes(survey: &Survey, is_upgrading: bool) -> Vec<Problem> {
+    if survey.members.is_empty() {
+        let (members, reason) = (survey.report.status.name.to_string(), "it cannot list the members".to_owned());
+        return vec![Problem::Unconfirmed { members, reason }];
+    }
+    let is_explained = |MemberReport { member, disk_hangs, .. }: &MemberReport| {
+        let is_disk_full = survey.samples.get(&member.name).is_some_and(|sample| sample.disk_full > 0.0);
+        *disk_hangs || is_disk_full || is_upgrading && member.status == MemberStatus::Upgrading
+    };
+    let mut failed: BTreeMap<&String, Vec<&Name>> = BTreeMap::new();
+    for MemberReport { member, .. } in survey.members.iter().filter(|report| !is_explained(report)) {
+        if let Some(reason) = survey.probes.get(&member.name).and_then(|probe| probe.write.error.as_ref()) {
+            failed.entry(reason).or_default().push(&member.name);
+        }
+    }
+    match failed.keys().next() {
+        Some(reason) if survey.probes.values().all(|probe| probe.write.error.is_some()) => {
+            vec![Problem::NoWrites { reason: (*reason).clone() }]
+        }
+        _ => failed
+            .into_iter()
+            .map(|(reason, names)| Problem::Unconfirmed { members: list(names), reason: reason.clone() })
+            .collect(),
+    }
+}
+
+/// The settings that must be equal and are not.
+pub(super) fn of_settings(survey: &Survey) -> Vec<Problem> {
+    let mut settings: BTreeMap<&String, BTreeMap<&String, Vec<&Name>>> = BTreeMap::new();
+    for (member, probe) in &survey.probes {
+        for (name, value) in &probe.settings {
+            settings.entry(name).or_default().entry(value).or_default().push(member);
+        }
+    }
+    let differing = settings.into_iter().filter(|(_, values)| values.len() > 1);
+    let problems = differing.map(|(name, values)| {
+        let values: Vec<_> = values.into_iter().map(|(value, names)| format!("{value} on {}", list(names))).collect();
+        Problem::Setting { name: name.clone(), values: values.join("; ") }
+    });
+    problems.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use microcluster_client::{ProbeResult, Timestamp};
+
+    use super::*;
+    use crate::cli::status::problems;
+
+    #[test]
+    fn a_cluster_is_healthy_only_if_every_member_has_confirmed_a_write() {
+        let mut survey = Survey::example("c1", &["ONLINE"; 3]);
+        let reason = "late".to_owned();
+        for name in ["c2", "c3"] {
+            survey.probe_mut(name).write = ProbeResult::failed(&reason);
+        }
+        let unconfirmed = Problem::Unconfirmed { members: "c2, c3".into(), reason: reason.clone() };
+        assert_eq!(problems::of(&survey, Timestamp::now()), [unconfirmed]);
+        survey.probe_mut("c1").write = ProbeResult::failed(&reason);
+        assert_eq!(problems::of(&survey, Timestamp::now()), [Problem::NoWrites { reason }]);
+        assert_ne!(problems::of(&Survey::example("c1", &[]), Timestamp::now()), [], "no evidence at all");
+    }
+
+    #[test]
+    fn settings_are_compared_among_the_members_that_declare_them() {
+        let mut survey = Survey::example("c1", &["ONLINE"; 4]);
+        for name in ["c1", "c2"] {
+            survey.probe_mut(name).settings.insert("--kinds".into(), "none".into());
+        }
+        assert_eq!(of_settings(&survey), []);
+        survey.probe_mut("c3").settings.insert("--kinds".into(), "kubernetes".into());
+        let values = "kubernetes on c3; none on c1, c2".to_owned();
+        assert_eq!(of_settings(&survey), [Problem::Setting { name: "--kinds".into(), values }]);
+    }
+}
