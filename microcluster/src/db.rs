@@ -26,8 +26,8 @@ pub mod bench;
 pub(crate) mod tests;
 
 pub(crate) use database::{
-    ClientKey, ClockOffset, CopyError, DatabaseCopy, DeclaredTypes, LogPiece, ModuleSchemas, PingError, RestoreError,
-    Restored, StateSize, Upgrade, level_in, written_rows,
+    ClockOffset, CopyError, DatabaseCopy, DeclaredTypes, LogPiece, ModuleSchemas, PingError, RestoreError, Restored,
+    SentKey, StateSize, Upgrade, level_in, written_rows,
 };
 pub use database::{Consistency, Database, OpenError, SchemaUpdate, Verdict, Verification, from_row};
 pub use entry::{Counter, Error, Named, NodeId, Parameters, Params, Peer, QueryResult, Statement, Value};

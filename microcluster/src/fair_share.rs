@@ -45,9 +45,17 @@ impl ClientKey {
     }
 }
 
-/// A pool of slots, of which each client may hold only a part. Clones share the pool.
+/// A concurrency limit that one client cannot exhaust: it gets at most 8/9 of the slots that the others leave. Clones
+/// share the slots.
+///
+/// ```
+/// let exports = microcluster::FairShare::new(90);
+/// let busy: Vec<_> = std::iter::from_fn(|| exports.try_take("alice")).collect();
+/// assert_eq!(busy.len(), 80);
+/// assert!(exports.try_take("bob").is_some());
+/// ```
 #[derive(Clone, Debug)]
-pub(crate) struct FairShare(Arc<Mutex<Usage>>);
+pub struct FairShare(Arc<Mutex<Usage>>);
 
 #[derive(Debug)]
 struct Usage {
@@ -57,7 +65,7 @@ struct Usage {
 
 /// A slot of a [`FairShare`]. Dropping it frees the slot.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub struct Share {
     pool: FairShare,
     pub(crate) client: ClientKey,
 }
@@ -70,6 +78,10 @@ impl FairShare {
     }
 
     /// Takes a slot, unless the pool is empty or `client` has its share.
+    pub fn try_take(&self, client: impl Hash) -> Option<Share> {
+        self.take(ClientKey::of(client))
+    }
+
     pub(crate) fn take(&self, client: ClientKey) -> Option<Share> {
         let mut usage = self.0.lock();
         if usage.held.get(&client).copied().unwrap_or(0) >= usage.free.saturating_mul(HELD_PER_FREE) {

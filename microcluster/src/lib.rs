@@ -138,6 +138,7 @@ pub use extension::{
     Path, Query, RequestHead, Resources, Response, Server, Shared, WebSocket, WebSocketUpgrade, action, feed, metrics,
     operation, service,
 };
+pub use fair_share::{FairShare, Share};
 pub use hooks::{Hooks, RoleStatus};
 pub use metrics::{Counter, Gauge, Histogram, Metrics};
 pub use microcluster_client as client;

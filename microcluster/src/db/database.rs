@@ -50,7 +50,7 @@ pub use open::OpenError;
 #[cfg(test)]
 pub(crate) use restore::RestoreFile;
 pub(crate) use restore::{RestoreError, Restored};
-pub(crate) use restricted::ClientKey;
+pub(crate) use restricted::SentKey;
 pub use rows::from_row;
 pub use schema::SchemaUpdate;
 pub(crate) use schema::{ModuleSchemas, Upgrade, level_in};

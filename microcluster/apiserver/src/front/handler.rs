@@ -27,6 +27,7 @@ use crate::verb::watch::watch;
 use crate::verb::write::admit::{Admitter, Configurations};
 use crate::verb::write::{self, Part, Patch, Target};
 use crate::who::admission::Admission;
+use crate::who::caller::Requester;
 use crate::who::invocation::{Invocation, ObjectAction};
 use crate::who::own_action::OwnAction;
 use crate::wire::answer::{Answer, Content, respond};
@@ -62,7 +63,7 @@ impl Service {
     }
 
     /// Does the work of a request that is no watch, if there is a place for it.
-    async fn limit<T>(&self, method: &Method, work: impl Future<Output = T>) -> Result<T> {
+    async fn limit<T>(&self, method: &Method, user: &str, work: impl Future<Output = T>) -> Result<T> {
         let time = self.limits.request_time;
         // Clients repeat a request after 504, also one that writes.
         let late = |_| match method.is_safe() {
@@ -72,7 +73,7 @@ impl Service {
                 time.as_secs_f64()
             )),
         };
-        self.places.hold(method, tokio::time::timeout(time, work)).await?.map_err(late)
+        self.places.hold(method, user, tokio::time::timeout(time, work)).await?.map_err(late)
     }
 
     /// Whether webhooks, policies, quotas and signed certificates are in force.
@@ -157,7 +158,8 @@ async fn answer(
         return request.answer(path, body).await;
     }
     request.parameters.check_timeout()?;
-    service.limit(&parts.method, request.answer(path, body)).await?
+    let user = parts.extensions.get::<Arc<Admission>>().map_or("", |admission| &admission.user.name);
+    service.limit(&parts.method, user, request.answer(path, body)).await?
 }
 
 /// Runs an action of the product on a path that is no object. The caller may use it.
@@ -166,7 +168,8 @@ pub(crate) async fn run(service: &Service, state: &State, action: OwnAction, par
         return action.next.run(http::Request::from_parts(parts, body)).await;
     }
     let (begun, method, headers) = (Instant::now(), parts.method.clone(), parts.headers.clone());
-    let answer = service.limit(&method, action.next.run(http::Request::from_parts(parts, body))).await;
+    let user = parts.extensions.get::<Requester>().map(|user| user.name.clone()).unwrap_or_default();
+    let answer = service.limit(&method, &user, action.next.run(http::Request::from_parts(parts, body))).await;
     let response = answer.unwrap_or_else(|failure| respond(Err(failure), Encoding::Json, &headers));
     let subject = Subject::new(&method, &Path::Unknown, false, |_| false);
     service.requests.note(state.metrics(), subject, response.status(), begun);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use microcluster::axum::http::Method;
 use microcluster::changes::Kept;
+use microcluster::{FairShare, Share};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::wire::failure::{Failure, Result};
@@ -55,42 +56,72 @@ pub(crate) struct Places {
     limits: Limits,
     reads: Arc<Semaphore>,
     writes: Arc<Semaphore>,
+    /// Keep one user from taking all places.
+    read_shares: FairShare,
+    write_shares: FairShare,
 }
 
 tokio::task_local! {
     /// The place of the request that this task answers.
-    static PLACE: Cell<Option<OwnedSemaphorePermit>>;
+    static PLACE: Cell<Option<(OwnedSemaphorePermit, Option<Share>)>>;
 }
 
 impl Places {
     pub fn new(limits: &Limits) -> Places {
         let most = |count: usize| count.min(Semaphore::MAX_PERMITS);
         let limits = Limits { reads: most(limits.reads), writes: most(limits.writes), ..*limits };
-        Places { limits, reads: Semaphore::new(limits.reads).into(), writes: Semaphore::new(limits.writes).into() }
+        Places {
+            limits,
+            reads: Semaphore::new(limits.reads).into(),
+            writes: Semaphore::new(limits.writes).into(),
+            read_shares: FairShare::new(limits.reads),
+            write_shares: FairShare::new(limits.writes),
+        }
     }
 
     /// How many requests read, and how many write.
     pub fn taken(&self) -> (usize, usize) {
-        let Places { limits, reads, writes } = self;
+        let Places { limits, reads, writes, .. } = self;
         (limits.reads - reads.available_permits(), limits.writes - writes.available_permits())
     }
 
     /// Takes a place for as long as the work on a request takes.
-    pub async fn hold<T>(&self, method: &Method, work: impl Future<Output = T>) -> Result<T> {
-        let (places, what) = if method.is_safe() { (&self.reads, "read") } else { (&self.writes, "write") };
-        let full = |_| Failure::too_many(format!("too many concurrent {what} requests; try again"));
-        let place = places.clone().try_acquire_owned().map_err(full)?;
-        Ok(PLACE.scope(Cell::new(Some(place)), work).await)
+    pub async fn hold<T>(&self, method: &Method, user: &str, work: impl Future<Output = T>) -> Result<T> {
+        let (places, shares, what) = match method.is_safe() {
+            true => (&self.reads, &self.read_shares, "read"),
+            false => (&self.writes, &self.write_shares, "write"),
+        };
+        let full = || Failure::too_many(format!("too many concurrent {what} requests; try again"));
+        let share = shares.try_take(user).ok_or_else(full)?;
+        let place = places.clone().try_acquire_owned().map_err(|_| full())?;
+        Ok(PLACE.scope(Cell::new(Some((place, Some(share)))), work).await)
     }
 }
 
 /// Frees the place of the request while it waits for another program, so that a slow webhook blocks no other requests.
 pub(crate) async fn without_place<T>(wait: impl Future<Output = T>) -> T {
-    let places = PLACE.try_with(Cell::take).ok().flatten().map(|place| place.semaphore().clone());
+    let places = PLACE.try_with(Cell::take).ok().flatten().map(|(place, _)| place.semaphore().clone());
     let result = wait.await;
     if let Some(places) = places {
-        let place = places.acquire_owned().await.ok();
+        let place = places.acquire_owned().await.ok().map(|place| (place, None));
         PLACE.with(|slot| slot.set(place));
     }
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_busy_user_leaves_places_for_others() {
+        let places = Places::new(&Limits { writes: 18, ..Limits::default() });
+        let request = || Box::pin(places.hold(&Method::POST, "busy", std::future::pending::<()>()));
+        let mut requests: Vec<_> = std::iter::repeat_with(request).take(18).collect();
+        requests.retain_mut(|request| request.now_or_never().is_none());
+        assert_eq!(places.taken(), (0, 16));
+        assert!(matches!(places.hold(&Method::POST, "quiet", async {}).now_or_never(), Some(Ok(()))));
+    }
 }

@@ -9,7 +9,7 @@ use crate::db::entry::{Body, ClientWrite, Error, IdempotencyKey, Permissions, Qu
 use crate::db::state::{NumberedWrite, Read, Reader, query};
 
 /// An idempotency key as a client has sent it.
-pub(crate) struct ClientKey<'a> {
+pub(crate) struct SentKey<'a> {
     /// Identifies the user. Keys of different owners are unrelated.
     pub owner: &'a str,
     pub name: &'a str,
@@ -56,7 +56,7 @@ impl Database {
     }
 
     /// Applies `body` unless its owner has sent `key` before. All members must know SQL permissions.
-    pub(super) async fn submit_keyed(&self, key: &ClientKey<'_>, body: Body) -> Result<Vec<QueryResult>, Error> {
+    pub(super) async fn submit_keyed(&self, key: &SentKey<'_>, body: Body) -> Result<Vec<QueryResult>, Error> {
         let shared = key.number.map(|number| NumberedWrite::new(key.name, number, &body)).transpose()?;
         let name = postcard::to_stdvec(&(key.owner, key.name, key.number.is_some())).map_err(Error::other)?;
         let statements = postcard::to_stdvec(&body).map_err(Error::other)?;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::{ClientKey, Consistency, Database, blocking};
+use super::{Consistency, Database, SentKey, blocking};
 use crate::db::entry::{Body, Error, QueryResult, Statement, Value, places};
 use crate::db::sql::tokens;
 use crate::db::state::operation::Operation;
@@ -92,7 +92,7 @@ impl Database {
     /// As [`Database::numbered`]; [`KeyReused`](crate::db::KeyReused) inside an [`Error::Other`].
     pub(crate) async fn keyed(
         &self,
-        key: &ClientKey<'_>,
+        key: &SentKey<'_>,
         texts: Vec<Statement>,
         is_piece: bool,
     ) -> Result<Vec<QueryResult>, Error> {

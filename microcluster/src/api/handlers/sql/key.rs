@@ -9,7 +9,7 @@ use crate::api::context::RequestContext;
 use crate::api::errors::of_given_sql;
 use crate::api::openapi::Describe;
 use crate::cluster::Node;
-use crate::db::{self, ClientKey, Database, KeyReused, Level, QueryResult, Statement};
+use crate::db::{self, Database, KeyReused, Level, QueryResult, SentKey, Statement};
 use crate::error::Error;
 
 const HEADER: &str = "idempotency-key";
@@ -52,7 +52,7 @@ impl IdempotencyKey {
         }
         let ran = match *number {
             number if node.has_sql_permissions() => {
-                database.keyed(&ClientKey { owner, name, number }, texts, is_piece).await
+                database.keyed(&SentKey { owner, name, number }, texts, is_piece).await
             }
             Some(number) if database.has_version(Level::BOUNDED) => {
                 database.numbered(name, number, texts, is_piece).await
