@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use kube::Api;
-use kube::api::DynamicObject;
+use kube::api::{DynamicObject, PostParams};
 use microcluster::State;
 use microcluster::db::Consistency;
 use microcluster_apiserver::Kube as _;
@@ -22,23 +22,44 @@ const PREFIX: &str = "sha256:";
 /// How long a file stays that no object names: the request that brings it may still be busy with the object.
 const UNUSED_SECONDS: i64 = 3600;
 
-/// Stores the files in an object, and leaves their names in it.
-pub(crate) async fn store<K: Kind>(state: &State, object: &mut Value) -> Result<()> {
-    for pointer in K::FILES {
-        let Some(Value::String(text)) = object.pointer_mut(pointer) else { continue };
-        if text.is_empty() || text.starts_with(PREFIX) {
-            continue;
+/// The files of a request, by name, before they are stored.
+pub(crate) struct Files(Vec<(String, Vec<u8>)>);
+
+impl Files {
+    /// Takes the files out of an object, and leaves their names in it.
+    pub fn take<K: Kind>(object: &mut Value) -> Result<Files> {
+        let mut files = Vec::new();
+        for pointer in K::FILES {
+            let Some(Value::String(text)) = object.pointer_mut(pointer) else { continue };
+            if text.is_empty() || text.starts_with(PREFIX) {
+                continue;
+            }
+            let content = BASE64_STANDARD.decode(&text);
+            let content =
+                content.map_err(|error| Failure::bad_request(format!("{pointer} is not valid base64: {error}")))?;
+            let digest = Sha256::digest(&content);
+            *text = digest.iter().fold(PREFIX.to_owned(), |name, byte| format!("{name}{byte:02x}"));
+            files.push((text.clone(), content));
         }
-        let content = BASE64_STANDARD.decode(&text);
-        let content =
-            content.map_err(|error| Failure::bad_request(format!("{pointer} is not valid base64: {error}")))?;
-        let digest = Sha256::digest(&content);
-        *text = digest.iter().fold(PREFIX.to_owned(), |name, byte| format!("{name}{byte:02x}"));
-        let sql = "INSERT INTO minik8s_files VALUES (?1, ?2, unixepoch())
-                   ON CONFLICT DO UPDATE SET used = excluded.used";
-        state.database()?.execute(sql, (text.as_str(), content)).await?;
+        Ok(Files(files))
     }
-    Ok(())
+
+    /// Stores the files and then writes their object, so that no reader finds the object without them. A dry run comes
+    /// first, so that a request which the API server rejects stores nothing.
+    pub async fn store_with<R>(self, state: &State, write: impl Fn(PostParams) -> R) -> Result<()>
+    where
+        R: Future<Output = Result<()>>,
+    {
+        if !self.0.is_empty() {
+            write(PostParams { dry_run: true, ..PostParams::default() }).await?;
+        }
+        for file in self.0 {
+            let sql = "INSERT INTO minik8s_files VALUES (?1, ?2, unixepoch())
+                       ON CONFLICT DO UPDATE SET used = excluded.used";
+            state.database()?.execute(sql, file).await?;
+        }
+        write(PostParams::default()).await
+    }
 }
 
 /// Puts the content of the files into an object, in place of their names.

@@ -7,6 +7,7 @@ use microcluster::client::Timestamp;
 use serde_json::json;
 
 use crate::answer::{Answer, Failure, Result};
+use crate::files::Files;
 use crate::form::{Body, empty, parse_status, show};
 use crate::kinds::{Job, JobFile, Kind, NODE_LABEL, Node, Pod};
 use crate::objects::{Objects, Place, can_be_name, typed};
@@ -65,16 +66,19 @@ pub(crate) async fn create<K: Kind>(objects: Objects, place: Place, body: Bytes)
     let mut object = DynamicObject::new(name, &ApiResource::erase::<K>(&()));
     object.data = empty::<K>();
     body.write_to::<K>(&mut object);
-    files::store::<K>(&objects.state, &mut object.data).await?;
-    objects.of::<K>(namespace).create(&PostParams::default(), &object).await?;
+    let files = Files::take::<K>(&mut object.data)?;
+    let (api, object) = (&objects.of::<K>(namespace), &object);
+    let create = |options: PostParams| async move { Ok(api.create(&options, object).await.map(drop)?) };
+    files.store_with(&objects.state, create).await?;
     Ok(Answer::Created(format!("created {} {name}", K::kind(&()))))
 }
 
 /// Changes an object, but not its status.
 pub(crate) async fn update<K: Kind>(objects: Objects, place: Place, body: Bytes) -> Result<Answer> {
     let mut body = Body::parse::<K>(&body)?;
-    files::store::<K>(&objects.state, &mut body.content).await?;
-    objects.change::<K>(&place, |object| body.write_to::<K>(object)).await?;
+    let files = Files::take::<K>(&mut body.content)?;
+    let edit = |object: &mut DynamicObject| body.write_to::<K>(object);
+    files.store_with(&objects.state, |options| objects.change::<K>(&place, options, edit)).await?;
     Ok(Answer::Changed(format!("changed {} {}", K::kind(&()), place.name)))
 }
 

@@ -61,12 +61,17 @@ impl Objects {
     }
 
     /// Updates an object atomically. After a conflict, `edit` runs again on the newer version.
-    pub async fn change<K: Kind>(&self, place: &Place, edit: impl Fn(&mut DynamicObject)) -> Result<()> {
+    pub async fn change<K: Kind>(
+        &self,
+        place: &Place,
+        options: PostParams,
+        edit: impl Fn(&mut DynamicObject),
+    ) -> Result<()> {
         let objects = self.of::<K>(place.namespace.as_deref());
         for _ in 0..ATTEMPTS_MAX {
             let mut object = objects.get(&place.name).await?;
             edit(&mut object);
-            match objects.replace(&object.name_any(), &PostParams::default(), &object).await {
+            match objects.replace(&object.name_any(), &options, &object).await {
                 Err(kube::Error::Api(status)) if status.code == 409 => {}
                 changed => return Ok(changed.map(drop)?),
             }

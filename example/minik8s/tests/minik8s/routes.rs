@@ -1,5 +1,7 @@
 //! Status codes and bodies of every route. The files in `routes/` list requests and their expected responses.
 
+use microcluster::client::{Client, ServerTrust, UserRequest};
+use microcluster::db::Consistency;
 use microcluster::testing::Cluster;
 use minik8s::Settings;
 use serde_json::{Value, json};
@@ -103,4 +105,26 @@ async fn a_file_can_have_megabytes() {
     assert_eq!(ask(&client, "POST", path, body).await.0, 201);
     assert_eq!(ask(&client, "GET", &format!("{path}/large"), "").await.1["data"]["userUploadFile"], file);
     assert_eq!(ask(&client, "POST", path, "x".repeat(13 << 20)).await.0, 413);
+}
+
+#[tokio::test]
+async fn a_rejected_request_stores_no_file() {
+    let cluster = Cluster::start(1, product(settings())).await;
+    let (member, path) = (cluster.member(0), "/apis/v1/namespaces/lab/jobfiles");
+    let token = member.client().add_user(&UserRequest::token("nobody".parse().unwrap())).await.unwrap();
+    let trust = ServerTrust::pinned_pem(&member.state().cluster_certificate().unwrap()).unwrap();
+    let (admin, nobody) = (member.client(), Client::tls(member.address(), None, &trust).unwrap().bearer(token));
+    let file = |content: &str| json!({"metadata": {"name": "f"}, "userUploadFile": content}).to_string();
+    assert_eq!(ask(&admin, "POST", path, file("AAAA")).await.0, 201);
+    for (client, method, path) in [
+        (&nobody, "POST", path.to_owned()),
+        (&nobody, "PUT", format!("{path}/f")),
+        (&admin, "POST", path.to_owned()),
+        (&admin, "PUT", format!("{path}/missing")),
+    ] {
+        assert!(ask(client, method, &path, file("BBBB")).await.0 >= 400, "{method} {path}");
+    }
+    let (database, sql) = (member.state().database().unwrap(), "SELECT count(*) FROM minik8s_files");
+    let count = database.query_row(Consistency::Linearizable, sql, (), |row| row.get::<_, i64>(0)).await.unwrap();
+    assert_eq!(count, Some(1));
 }
