@@ -85,7 +85,7 @@ pub use types::{
 pub use types::{
     Approval, Labels, MemberUpdate, RegistrationRecord, RegistrationState, RoleWish, TicketRecord, TicketRequest,
 };
-pub use types::{CredentialKind, CredentialRecord, InvitationRequest, SignedIn, UserRecord, UserRequest};
+pub use types::{CredentialKind, CredentialRecord, InvitationRequest, SignedIn, UserRecord, UserRemoval, UserRequest};
 pub use types::{MemberProbe, ProbeResult};
 pub use types::{RunningStatement, StatementKind};
 pub use types::{SqlGrant, SqlPermissions};

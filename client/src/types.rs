@@ -60,4 +60,4 @@ pub use sql_permissions::{SqlGrant, SqlPermissions};
 pub use tickets::{TicketRecord, TicketRequest};
 pub use timestamp::{Timestamp, TimestampError};
 pub use upgrade::{UpgradeMember, UpgradeReport, UpgradeRequest};
-pub use users::{CredentialKind, CredentialRecord, InvitationRequest, SignedIn, UserRecord, UserRequest};
+pub use users::{CredentialKind, CredentialRecord, InvitationRequest, SignedIn, UserRecord, UserRemoval, UserRequest};

@@ -44,6 +44,7 @@ pub(crate) use handlers::metrics::metrics_show;
 pub(crate) use openapi::tests as openapi_rules;
 pub use openapi::{Describe, IntoOperation};
 pub(crate) use openapi::{Description, Operation, Success, Types};
+pub use revocation::Revocation;
 pub(crate) use routes::Access as CoreAccess;
 pub(crate) use routes::{
     AccessCheck, BODY_MAX, Connection, ErrorForm, Handler, Head, ListenerKind, Owner, Peer, Phase, Route,

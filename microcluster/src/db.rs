@@ -49,7 +49,7 @@ pub(crate) use state::operation::without_depth_limit;
 pub(crate) use state::restore::{PreparedFile, ProductFileError, SqlFileError, keep_product_tables, load_sql};
 pub(crate) use state::{Contents, DiskRoom, Level, ModuleVersions, SnapshotError, check_room, level};
 pub use write::{AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, Transaction};
-pub(crate) use write::{Fence, with_client};
+pub(crate) use write::{Fence, RevocableWrites, with_client};
 
 #[doc(inline)]
 pub use crate::__params as params;

@@ -118,7 +118,7 @@ pub mod testing;
 #[cfg(all(doc, not(feature = "test-util")))]
 pub mod testing {}
 
-pub use api::{Caller, ClientAddress, Notification, OwnAuditLine};
+pub use api::{Caller, ClientAddress, Notification, OwnAuditLine, Revocation};
 pub use app::{App, AppError};
 pub use axum;
 #[doc(hidden)]

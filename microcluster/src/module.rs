@@ -5,6 +5,8 @@ mod jobs;
 use std::future::Future;
 use std::sync::Arc;
 
+use microcluster_client::Name;
+
 use crate::backup::Credentials;
 use crate::changes::{Feed, Histories, History};
 use crate::db::{Counter, SchemaUpdate};
@@ -14,7 +16,7 @@ use crate::health::Check;
 use crate::hooks::{Hooks, ProductHooks};
 use crate::jobs::Job;
 use crate::metrics::Metrics;
-use crate::state::{Measurement, SharedValues, State};
+use crate::state::{Measurement, SharedValues, State, UserCleanup};
 
 /// A reusable component of a daemon with its own schema, such as a library shared by several applications. Add it with
 /// [`Builder::module`](crate::Builder::module).
@@ -149,6 +151,29 @@ impl Module {
     pub fn access_query(mut self, sql: impl Into<String>) -> Module {
         self.credentials.access_queries.push(sql.into());
         self
+    }
+
+    /// Adds a function that withdraws the access which this module has granted to a user name, so that a later user of
+    /// that name does not inherit it. It runs on one member before the user is removed, and returns a description of
+    /// each grant for the operator. If it fails, the user stays, and the removal can be retried.
+    ///
+    /// ```
+    /// let module = microcluster::Module::new("shop")
+    ///     .schema(["CREATE TABLE shop_roles (user TEXT PRIMARY KEY, role TEXT NOT NULL) STRICT"])
+    ///     .on_user_removal(|state, user| async move {
+    ///         let sql = "DELETE FROM shop_roles WHERE user = ?1";
+    ///         let deleted = state.database()?.execute(sql, [user.as_str()]).await?;
+    ///         Ok(if deleted > 0 { vec!["role in the shop".to_owned()] } else { Vec::new() })
+    ///     });
+    /// # let _ = module;
+    /// ```
+    pub fn on_user_removal<F, R>(self, withdraw: F) -> Module
+    where
+        F: Fn(State, Name) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<Vec<String>>> + Send + 'static,
+    {
+        let cleanup = UserCleanup(Box::new(move |state, user| Box::pin(withdraw(state, user))));
+        self.part(Arc::new(cleanup)).take_parts::<UserCleanup>(|_| Ok(()))
     }
 
     /// Adds a server, like [`Builder::server`](crate::Builder::server). Server names must be unique within a daemon.

@@ -8,6 +8,7 @@ mod lifecycle;
 mod log_levels;
 mod measure;
 mod shared_values;
+mod user_removal;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +40,7 @@ pub(crate) use lifecycle::{Lifecycle, NotNow};
 pub(crate) use log_levels::LogLevels;
 pub(crate) use measure::{Measurement, Measurements};
 pub(crate) use shared_values::{PartError, SharedValues};
+pub(crate) use user_removal::UserCleanup;
 
 /// A handle to the running daemon. Handlers use it as an extractor, every hook receives it as its first argument, and
 /// tests get it from [`Handle::state`](crate::Handle::state). Cheap to clone.

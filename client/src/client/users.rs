@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use super::Client;
 use crate::{
     CredentialRecord, Empty, Error, InvitationRequest, Issuer, Name, Secret, SignedIn, SqlGrant, SqlPermissions,
-    UserRecord, UserRequest, WhoAmI,
+    UserRecord, UserRemoval, UserRequest, WhoAmI,
 };
 
 const SQL_GRANTS: &str = "/core/1.0/sql-grants";
@@ -70,12 +70,22 @@ impl Client {
         self.query(Method::POST, "/core/1.0/users", request).await
     }
 
-    /// Removes a user and all their credentials, and closes the user's open connections.
+    /// Removes a user with all their credentials and role bindings, and closes the user's open connections.
     ///
     /// # Errors
     /// See [`Error`]; 404 if there is no such user.
     pub async fn remove_user(&self, name: &Name) -> Result<(), Error> {
-        self.query::<Empty>(Method::DELETE, &format!("/core/1.0/users/{name}"), ()).await.map(drop)
+        self.remove_user_with(name, false).await.map(drop)
+    }
+
+    /// Like [`Client::remove_user`], and reports the access that modules have withdrawn. With `keep_access`, they
+    /// withdraw none, so a later user of that name gets it.
+    ///
+    /// # Errors
+    /// See [`Error`]; 404 if there is no such user.
+    pub async fn remove_user_with(&self, name: &Name, keep_access: bool) -> Result<UserRemoval, Error> {
+        let query = if keep_access { "?keep_access=1" } else { "" };
+        self.query(Method::DELETE, &format!("/core/1.0/users/{name}{query}"), ()).await
     }
 
     /// Revokes one of a user's credentials and closes the connections that use it.

@@ -105,6 +105,24 @@ pub struct SignedIn {
     pub expires_at: Timestamp,
 }
 
+/// The result of removing a user.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct UserRemoval {
+    /// Describes each grant that a module has withdrawn, such as a role binding. Omitted if there were none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub withdrawn: Vec<String>,
+}
+
+impl UserRemoval {
+    /// Creates the result of a removal.
+    #[must_use]
+    pub fn new(withdrawn: Vec<String>) -> Self {
+        UserRemoval { withdrawn }
+    }
+}
+
 impl UserRecord {
     /// Creates a user record.
     #[must_use]

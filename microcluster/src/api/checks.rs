@@ -12,7 +12,8 @@ use super::body::too_large;
 use super::caller::{Caller, PASSED_ON};
 use super::context::RequestContext;
 use super::groups::Users;
-use super::routes::{Access, Head, ListenerKind, Phase, Route, WhileStopping};
+use super::revocation::Revocation;
+use super::routes::{Access, AccessCheck, Head, ListenerKind, Phase, Route, WhileStopping};
 use super::{sign_in, sql_access};
 use crate::cluster::{Peers, schema};
 use crate::error::Error;
@@ -22,6 +23,9 @@ use crate::trust::TrustedAs;
 
 /// How long a request waits for a daemon that starts, so that a restart refuses no request.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a product's check is repeated for an open request, and how long it may take then.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
+const RECHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The caller, for routes that need it and for forwarded requests. A member may name the caller for whom it forwards
 /// the request; from other clients that header is removed.
@@ -81,17 +85,41 @@ pub(super) async fn check(route: &Route, context: &RequestContext, head: Head<'_
     }
     if let Some(check) = &route.check {
         let caller = context.caller.clone().unwrap_or(Caller::Anonymous);
-        let checked = AssertUnwindSafe(check(context.state.clone(), caller, head)).catch_unwind();
-        checked.await.unwrap_or_else(|panic| {
-            tracing::error!(path = &*route.path, panic = panic_message(&*panic), "an access check panicked");
-            Err(Error::internal("internal error; see the daemon's log for details"))
-        })?;
+        run_check(check, &context.state, caller, head).await?;
     }
     let length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
     if length.is_some_and(|length| length > route.body_max) {
         return Err(too_large(route.body_max));
     }
     Ok(())
+}
+
+/// Runs the product's check again from time to time, and revokes the request once the check rejects its caller.
+pub(super) fn repeat_check(route: &Route, context: &RequestContext, head: Head<'_>, revocation: &Revocation) {
+    let Some(check) = route.check.as_ref().filter(|check| check.is_repeated).cloned() else { return };
+    let (state, caller) = (context.state.clone(), context.caller.clone().unwrap_or(Caller::Anonymous));
+    let (method, uri, headers) = (head.method.clone(), head.uri.clone(), head.headers.clone());
+    revocation.revoke_when(async move {
+        loop {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+            let checked =
+                run_check(&check, &state, caller.clone(), Head { method: &method, uri: &uri, headers: &headers });
+            // Other errors, such as a lost quorum, say nothing about the caller.
+            if let Ok(Err(error)) = tokio::time::timeout(RECHECK_TIMEOUT, checked).await
+                && matches!(error.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+            {
+                return;
+            }
+        }
+    });
+}
+
+async fn run_check(check: &AccessCheck, state: &State, caller: Caller, head: Head<'_>) -> Result<(), Error> {
+    let checked = AssertUnwindSafe((check.run)(state.clone(), caller, head)).catch_unwind();
+    checked.await.unwrap_or_else(|panic| {
+        tracing::error!(path = head.uri.path(), panic = panic_message(&*panic), "an access check panicked");
+        Err(Error::internal("internal error; see the daemon's log for details"))
+    })
 }
 
 async fn wait_for_start(state: &State) {

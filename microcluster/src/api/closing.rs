@@ -36,6 +36,8 @@ pub(crate) enum End {
     Removed,
     /// The credential of the user that opened the websocket was revoked or has expired.
     Revoked,
+    /// A check of the application no longer admits the client.
+    Forbidden,
     /// The handler failed.
     Failed,
 }
@@ -76,6 +78,7 @@ impl End {
             End::Stop => (1001, "the daemon is shutting down"),
             End::Removed => (1008, "the member was removed from the cluster"),
             End::Revoked => (1008, "the credential was revoked or has expired"),
+            End::Forbidden => (1008, "the client's access was revoked"),
             End::Failed => (1011, "internal error; see the daemon's log for details"),
         }
     }

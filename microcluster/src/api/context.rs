@@ -5,13 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{DefaultBodyLimit, Request};
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use http::{Extensions, HeaderValue, Method, Uri};
 use hyper::upgrade::OnUpgrade;
 
 use super::caller::Caller;
-use super::closing::End;
+use super::revocation::Revocation;
 use super::routes::{Connection, Peer};
 use crate::cluster::Credential;
 use crate::error::Error;
@@ -29,6 +27,8 @@ pub(crate) struct RequestContext {
     pub caller: Option<Caller>,
     /// The credential of the user that sent the request to this member.
     pub user: Option<Arc<Credential>>,
+    /// Set once the request has passed the access checks.
+    pub revocation: Option<Revocation>,
     /// Most bytes of the body.
     pub body_max: usize,
     /// How long another member may take to answer, if this one forwards the request.
@@ -93,26 +93,8 @@ impl RequestContext {
         }
     }
 
-    /// Completes when the calling member is removed from the cluster, or the calling user's credential is revoked or
-    /// expires. Open streams are then closed. Never completes for other callers.
-    pub fn removal(&self) -> BoxFuture<'static, End> {
-        if let Some(credential) = &self.user {
-            return Box::pin(credential.ended().map(|()| End::Revoked));
-        }
-        let (Some(certificate), Ok(node)) = (self.connection.certificate, self.state.joined_node()) else {
-            return Box::pin(std::future::pending());
-        };
-        // The member may have been removed since its request was admitted.
-        let was_member = matches!(self.caller, Some(Caller::Member(_)));
-        if !was_member && !node.trust.is_trusted(&certificate) {
-            return Box::pin(std::future::pending());
-        }
-        let mut trust = node.trust.watch();
-        Box::pin(async move {
-            // The watch ends when this daemon leaves the cluster.
-            trust.wait_for(|members| members.get(&certificate).is_none()).await.ok();
-            End::Removed
-        })
+    pub fn revocation(&self) -> Result<Revocation, Error> {
+        self.revocation.clone().ok_or_else(RequestContext::missing)
     }
 }
 

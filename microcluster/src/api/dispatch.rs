@@ -25,16 +25,17 @@ use tracing::{Instrument, Span, field};
 use super::admission::{self, Admitted};
 use super::audited::Audited;
 use super::body::{self, bound, drain_refused};
-use super::checks::{check, find_caller, is_on_socket};
+use super::checks::{check, find_caller, is_on_socket, repeat_check};
 use super::context::{RequestContext, RequestId, SqlClient};
 use super::endless::{end_when, is_endless};
 use super::envelope::log_error;
 use super::forward::{self, Outcome};
 use super::meter::Meter;
+use super::proxy;
+use super::revocation::{Revocation, cut_off_request, while_valid};
 use super::routes::{Access, BODY_MAX, Connection, Head, ListenerKind, Route, WhileStopping};
 use super::sign_in::{self, SignIn};
 use super::table::{health_routes, table};
-use super::{proxy, revocation};
 use crate::cluster::Credential;
 use crate::db::with_client;
 use crate::error::Error;
@@ -182,6 +183,7 @@ impl Api {
             tasks: self.tasks.clone(),
             caller: None,
             user: None,
+            revocation: None,
             body_max: BODY_MAX,
             forward_timeout: Duration::ZERO,
         }
@@ -306,6 +308,15 @@ impl PathRoutes {
         context.body_max = route.body_max;
         context.forward_timeout = forward::timeout(route, context.state.settings().hook_timeout);
         let unread = bound(request, route.body_max);
+        let revocation = Revocation::of(context, request.headers());
+        // The calls between members are not stopped halfway: a removal consists of such calls.
+        let is_revocable =
+            !route.is_core() || context.user.is_some() || (route.is_for_users() && !is_on_socket(context));
+        if is_revocable {
+            repeat_check(route, context, Head::of(request), &revocation);
+            cut_off_request(&revocation, request);
+        }
+        context.revocation = Some(revocation.clone());
         request.extensions_mut().insert(context.clone());
         // Boxed, here and below, because few requests need it, and it would make the future of every request larger.
         let admitted = match route.access {
@@ -314,24 +325,23 @@ impl PathRoutes {
             _ => Ok(Admitted::Unlimited),
         };
         let response = match admitted {
-            Ok(slot) => match &context.user {
-                Some(user) => {
-                    Box::pin(revocation::while_valid(user, route.detached, run(route, context, request, slot))).await
-                }
-                None => run(route, context, request, slot).await,
-            },
+            Ok(slot) if is_revocable => {
+                while_valid(&revocation, route.detached, Box::pin(run(route, context, request, slot))).await
+            }
+            Ok(slot) => run(route, context, request, slot).await,
             Err(e) => e.into_response(),
         };
-        unread.drain(response.status(), route.body_max).await;
+        if !revocation.is_revoked() {
+            unread.drain(response.status(), route.body_max).await;
+        }
         if !is_endless(&response) {
             return response;
         }
-        let removal = context.removal();
-        let context = context.clone();
+        let tasks = context.tasks.clone();
         end_when(response, async move {
             tokio::select! {
-                () = context.tasks.stopping() => {}
-                _ = removal => {}
+                () = tasks.stopping() => {}
+                () = revocation.revoked() => {}
             }
         })
     }
@@ -388,6 +398,13 @@ async fn run(route: &Route, context: &RequestContext, request: &mut Request, slo
         let run = async move {
             let _slot = slot;
             forward_or_handle(&route, state, client, &mut request).await
+        };
+        let (run, revocation) = (Box::pin(run), context.revocation.clone());
+        let run = async move {
+            match revocation {
+                Some(revocation) => revocation.finish(run).await,
+                None => run.await,
+            }
         };
         let done = context.tasks.detached("request", run.instrument(span)).await;
         return done.unwrap_or_else(|lost| Error::from(lost).into_response());

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::body;
 use super::caller::{Caller, PASSED_ON};
 use super::context::RequestContext;
+use super::revocation::name_credential;
 use super::routes::Route;
 use crate::cluster::Node;
 use crate::db::{self, Attempt, LeaderCall, NoAnswer, NodeId, Status, call_leader};
@@ -299,13 +300,16 @@ async fn send(
 
 /// Marks a request as forwarded, and names the caller.
 pub(super) fn mark<B>(request: &mut http::Request<B>) {
-    let caller = RequestContext::of(request.extensions()).map_or(Caller::Anonymous, RequestContext::caller);
+    let context = RequestContext::of(request.extensions()).ok();
+    let caller = context.map_or(Caller::Anonymous, RequestContext::caller);
+    let credential = context.and_then(|context| context.user.clone());
     let (headers, caller) = (request.headers_mut(), caller.to_header());
     // The groups in an issuer's token are in both headers, which together could exceed the receiver's limit.
     if caller.len() > CALLER_WITH_TOKEN_BYTES_MAX {
         headers.remove(AUTHORIZATION);
     }
     headers.insert(PASSED_ON, caller);
+    name_credential(credential.as_deref(), headers);
 }
 
 /// Removes the headers that are for one connection alone.

@@ -69,7 +69,8 @@ async fn gone(node: &Node, name: &Name, address: Address) {
 async fn pass_on(node: &Node, name: &Name, address: Address, mut request: Request) -> Result<Response, Error> {
     if request.version() == Version::HTTP_11 && request.headers().contains_key(UPGRADE) {
         let context = RequestContext::of(request.extensions())?;
-        let (owner, removal) = (context.connection.stream_owner.clone(), context.removal());
+        let (owner, revocation) = (context.connection.stream_owner.clone(), context.revocation()?);
+        let removal = Box::pin(async move { revocation.ended().await });
         let stream = node.peers.stream(name, address).await.map_err(|e| {
             Error::unavailable(format!("the member {name} cannot be reached")).retry_after(1).caused_by(e)
         })?;

@@ -1,67 +1,238 @@
-//! Cancels a user's open requests and streams when the credential is revoked or expires.
+//! Stops a request, its stream and its transactions when the access that admitted it is revoked.
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
+mod cut_off;
 
-use axum::body::{Body, Bytes, HttpBody};
-use axum::response::{IntoResponse, Response};
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
-use hyper::body::{Frame, SizeHint};
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use axum::extract::FromRequestParts;
+use futures_util::future::OptionFuture;
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use microcluster_client::{CredentialKind, Fingerprint};
+use tokio_util::sync::CancellationToken;
+
+use super::caller::{Caller, PASSED_ON};
+use super::closing::End;
+use super::context::RequestContext;
 use super::sign_in::invalid;
 use crate::cluster::Credential;
+use crate::db::RevocableWrites;
+use crate::error::Error;
+use crate::state::State;
+use crate::tasks::Tasks;
 
-/// A response up to this size is sent in full, even if its credential has become invalid in the meantime.
-const WHOLE_BYTES_MAX: u64 = 64 << 10;
+pub(super) use cut_off::{cut_off_request, while_valid};
 
-/// Runs a request while its user's credential is valid. A mutating request is not cancelled.
-pub(super) async fn while_valid(
-    credential: &Credential,
-    is_detached: bool,
-    run: impl Future<Output = Response>,
-) -> Response {
-    let response = tokio::select! {
-        biased;
-        () = credential.ended(), if !is_detached => {
-            return invalid("the user's credential was revoked or has expired").into_response();
-        }
-        response = run => response,
-    };
-    if response.body().size_hint().exact().is_some_and(|bytes| bytes <= WHOLE_BYTES_MAX) {
-        return response;
-    }
-    let ended = credential.ended().boxed();
-    response.map(|body| Body::new(CutOff { body, ended }))
+/// Names the credential behind a forwarded request: its fingerprint, and its expiry in Unix seconds.
+const FORWARDED_CREDENTIAL: HeaderName = HeaderName::from_static("microcluster-credential");
+/// The pause after each attempt to cancel the writes. A write that is on its way to the leader escapes one attempt.
+const CANCEL_PAUSES: [Duration; 3] = [Duration::from_millis(250), Duration::from_secs(1), Duration::ZERO];
+
+/// Signals that the access which admitted a request was revoked. Handlers use it as an extractor.
+///
+/// Access is revoked when the user's credential is revoked or expires, when the calling member is removed, or when the
+/// action's [`Access::check`](crate::Access::check) no longer accepts the caller. The daemon then closes the response
+/// stream or WebSocket, and cancels the request's transactions, whether they hold the write lock or wait for it. It
+/// drops the handler of a `GET`. Other handlers continue, but cannot read more of the request body or write to the
+/// database.
+///
+/// Work that a handler moves to another task is covered once it runs in [`Revocation::guard`]:
+///
+/// ```
+/// use microcluster::{Result, Revocation, State};
+///
+/// /// Serves a session of the application's own protocol.
+/// async fn session(state: State, revocation: Revocation) -> Result<()> {
+///     let work = async {
+///         let tx = state.database()?.begin().await?;
+///         tx.execute("DELETE FROM carts", ()).await?;
+///         Ok(tx.commit().await?)
+///     };
+///     revocation.guard(work).await?
+/// }
+/// ```
+#[derive(Clone)]
+pub struct Revocation(Arc<Admitted>);
+
+/// What a request was admitted with.
+struct Admitted {
+    state: State,
+    tasks: Tasks,
+    credential: Option<Arc<Credential>>,
+    /// The certificate of the member that sent or forwarded the request.
+    member: Option<Fingerprint>,
+    /// When the credential behind a forwarded request expires, if no table has it.
+    expires_at: Option<tokio::time::Instant>,
+    writes: Arc<RevocableWrites>,
+    end: OnceLock<End>,
+    /// Cancelled on revocation, and when the request is over.
+    over: CancellationToken,
 }
 
-/// A body that is aborted when its user's credential is revoked or expires.
-struct CutOff {
-    body: Body,
-    ended: BoxFuture<'static, ()>,
+impl Revocation {
+    /// Completes when the access is revoked.
+    pub async fn revoked(&self) {
+        self.ended().await;
+    }
+
+    /// Revokes the access when `condition` completes. Use this for permissions that the application checks itself.
+    ///
+    /// A task polls the condition until the request, its response and all clones of this value are dropped, so the
+    /// condition must not hold a clone.
+    pub fn revoke_when(&self, condition: impl Future<Output = ()> + Send + 'static) {
+        let (admitted, over, tasks) = (Arc::downgrade(&self.0), self.0.over.clone(), self.0.tasks.clone());
+        self.0.tasks.spawn("revocation", async move {
+            tokio::select! {
+                biased;
+                () = over.cancelled() => {}
+                () = tasks.stopping() => {}
+                () = condition => if let Some(admitted) = admitted.upgrade() {
+                    admitted.revoke(End::Forbidden);
+                },
+            }
+        });
+    }
+
+    /// Runs `work` until the access is revoked. It is then dropped, and its unfinished transactions are cancelled.
+    ///
+    /// # Errors
+    /// 401 or 403 if the access is revoked first.
+    pub async fn guard<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
+        self.until_ended(work).await.map_err(rejection)
+    }
+
+    /// For a request that has passed the access checks.
+    pub(super) fn of(context: &RequestContext, headers: &HeaderMap) -> Revocation {
+        let (mut credential, mut member, mut expires_at) = (context.user.clone(), None, None);
+        if let (None, Some(certificate)) = (&credential, context.connection.certificate)
+            && let Ok(node) = context.state.joined_node()
+        {
+            // The member may have been removed since the checks.
+            let is_member = matches!(context.caller, Some(Caller::Member(_))) || node.trust.is_trusted(&certificate);
+            member = is_member.then_some(certificate);
+            if let Some((fingerprint, expiry)) = forwarded_credential(headers) {
+                let kinds = [CredentialKind::Token, CredentialKind::Certificate, CredentialKind::Session];
+                credential = kinds.into_iter().find_map(|kind| node.users.find(kind, &fingerprint, node.now()));
+                let seconds = u64::try_from(expiry.saturating_sub(node.now().unix_seconds())).unwrap_or_default();
+                let deadline = tokio::time::Instant::now().checked_add(Duration::from_secs(seconds));
+                expires_at = deadline.filter(|_| credential.is_none());
+            }
+        }
+        let (state, tasks) = (context.state.clone(), context.tasks.clone());
+        let (writes, end, over) = Default::default();
+        Revocation(Arc::new(Admitted { state, tasks, credential, member, expires_at, writes, end, over }))
+    }
+
+    /// Like [`Revocation::guard`], with the cause.
+    pub(crate) async fn until_ended<T>(&self, work: impl Future<Output = T>) -> Result<T, End> {
+        tokio::select! {
+            biased;
+            end = self.ended() => Err(end),
+            done = self.0.writes.clone().scope(work) => Ok(done),
+        }
+    }
+
+    /// Runs `work` to completion. After a revocation, its writes fail.
+    pub(super) async fn finish<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(self.0.writes.clone().scope(work));
+        tokio::select! {
+            biased;
+            _ = self.ended() => work.await,
+            done = &mut work => done,
+        }
+    }
+
+    /// Whether a revocation has been noticed.
+    pub(super) fn is_revoked(&self) -> bool {
+        self.0.end.get().is_some()
+    }
+
+    /// Waits for the revocation, and returns its cause.
+    pub(super) async fn ended(&self) -> End {
+        let admitted = &*self.0;
+        let credential = OptionFuture::from(admitted.credential.as_ref().map(|credential| credential.ended()));
+        let end = tokio::select! {
+            biased;
+            () = admitted.over.cancelled() => End::Forbidden,
+            Some(()) = credential => End::Revoked,
+            Some(()) = OptionFuture::from(admitted.expires_at.map(tokio::time::sleep_until)) => End::Revoked,
+            Some(()) = admitted.member_removed() => End::Removed,
+        };
+        admitted.revoke(end)
+    }
 }
 
-impl HttpBody for CutOff {
-    type Data = Bytes;
-    type Error = axum::Error;
+impl Admitted {
+    /// `None` for a caller that is not a member.
+    async fn member_removed(&self) -> Option<()> {
+        let certificate = self.member?;
+        let mut trust = self.state.joined_node().ok()?.trust.watch();
+        // The watch closes when this daemon leaves the cluster.
+        trust.wait_for(|members| members.get(&certificate).is_none()).await.ok();
+        Some(())
+    }
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        // Checked first, because the next piece may always be ready.
-        if self.ended.poll_unpin(context).is_ready() {
-            (self.body, self.ended) = (Body::empty(), std::future::pending().boxed());
-            return Poll::Ready(Some(Err(axum::Error::new("the user's credential was revoked or has expired"))));
+    /// Returns the first cause.
+    fn revoke(&self, end: End) -> End {
+        if self.end.set(end).is_err() {
+            return self.end.get().copied().unwrap_or(end);
         }
-        Pin::new(&mut self.body).poll_frame(context)
+        if let (Some(tag), Ok(node)) = (self.writes.revoke(), self.state.joined_node()) {
+            let database = node.db.clone();
+            self.tasks.spawn("cancel revoked writes", async move {
+                for pause in CANCEL_PAUSES {
+                    database.cancel_tagged(tag).await;
+                    tokio::time::sleep(pause).await;
+                }
+            });
+        }
+        self.over.cancel();
+        end
     }
+}
 
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        self.over.cancel();
     }
+}
 
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+impl<S: Sync> FromRequestParts<S> for Revocation {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Revocation, Error> {
+        RequestContext::of(&parts.extensions)?.revocation()
+    }
+}
+
+impl fmt::Debug for Revocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Revocation").field(&self.0.end.get()).finish()
+    }
+}
+
+/// Tells the member that handles a forwarded request which credential to follow. Older versions ignore the header.
+pub(super) fn name_credential(credential: Option<&Credential>, headers: &mut HeaderMap) {
+    headers.remove(FORWARDED_CREDENTIAL);
+    let text = credential.map(|known| format!("{} {}", known.fingerprint, known.expires_at.unix_seconds()));
+    if let Some(Ok(value)) = text.map(HeaderValue::try_from) {
+        headers.insert(FORWARDED_CREDENTIAL, value);
+    }
+}
+
+fn forwarded_credential(headers: &HeaderMap) -> Option<(Fingerprint, i64)> {
+    // The checks remove this mark unless a member has sent it.
+    headers.get(PASSED_ON)?;
+    let (fingerprint, expiry) = headers.get(FORWARDED_CREDENTIAL)?.to_str().ok()?.split_once(' ')?;
+    Some((fingerprint.parse().ok()?, expiry.parse().ok()?))
+}
+
+fn rejection(end: End) -> Error {
+    match end {
+        End::Revoked => invalid("the user's credential was revoked or has expired"),
+        End::Removed => Error::forbidden("the calling member was removed from the cluster"),
+        _ => Error::forbidden("the caller's access was revoked while the request was running"),
     }
 }

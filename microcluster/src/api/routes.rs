@@ -138,9 +138,16 @@ pub(crate) enum WhileStopping {
 pub(crate) type Handler = Arc<dyn Fn(Request, State) -> Pin<Box<dyn Future<Output = Response> + Send>> + Send + Sync>;
 /// Makes the answer of an error that a request with this method has.
 pub(crate) type ErrorForm = Arc<dyn Fn(&Method, &Error) -> Response + Send + Sync>;
+type CheckFunction =
+    dyn Fn(State, Caller, Head<'_>) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send>> + Send + Sync;
+
 /// A product's own access check.
-pub(crate) type AccessCheck =
-    Arc<dyn Fn(State, Caller, Head<'_>) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send>> + Send + Sync>;
+#[derive(Clone)]
+pub(crate) struct AccessCheck {
+    pub run: Arc<CheckFunction>,
+    /// Whether it runs again while the request or its stream is open.
+    pub is_repeated: bool,
+}
 
 /// A request without its body, for checks before the body is read.
 #[derive(Clone, Copy, Debug)]

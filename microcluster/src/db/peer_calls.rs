@@ -205,7 +205,10 @@ async fn run(service: &Service, caller: &Caller, followed: Option<&Mutex<Option<
             Reply::Lock(service.sequencer.lock(call, Some(&caller.closed)).await)
         }
         Call::Activity => Reply::Activity(service.shared.activity.list()),
-        Call::Cancel(id) => Reply::Cancelled(service.shared.activity.cancel(id)),
+        Call::Cancel(id) => {
+            service.sequencer.withdraw(id);
+            Reply::Cancelled(service.shared.activity.cancel(id))
+        }
         Call::ReadIndex(follower) => {
             let _open_call = service.consensus.open_call();
             Reply::ReadIndex(service.consensus.read_index.for_follower(follower).await)

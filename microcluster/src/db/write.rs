@@ -4,6 +4,7 @@ mod caller;
 mod fence;
 mod forward;
 mod reserve;
+mod revocable;
 mod sequencer;
 mod transaction;
 mod unlocked;
@@ -11,6 +12,7 @@ mod unlocked;
 pub(crate) use caller::{Caller, client, with_client};
 pub(crate) use fence::Fence;
 pub(crate) use forward::{Forwarder, IN_FLIGHT_MAX};
+pub(crate) use revocable::RevocableWrites;
 pub(crate) use sequencer::Sequencer;
 pub use transaction::{
     AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, Transaction,

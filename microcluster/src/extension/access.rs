@@ -77,6 +77,9 @@ impl Access {
     /// Authorizes callers with a custom check. If the check returns an error, usually [`Error::forbidden`], that error
     /// is the response.
     ///
+    /// The check runs again every 3 seconds while the request, its stream or its WebSocket is open. A 401 or 403 then
+    /// [revokes](crate::Revocation) the request. [`Access::once`] turns this off.
+    ///
     /// ```
     /// use microcluster::{Access, Caller, Error};
     ///
@@ -93,7 +96,10 @@ impl Access {
         F: Fn(State, Caller) -> R + Send + Sync + 'static,
         R: Future<Output = Result<(), Error>> + Send + 'static,
     {
-        Access::Check(Check(Arc::new(move |state, caller, _| Box::pin(check(state, caller)))))
+        Access::Check(Check(AccessCheck {
+            run: Arc::new(move |state, caller, _| Box::pin(check(state, caller))),
+            is_repeated: true,
+        }))
     }
 
     /// Like [`Access::check`], but the check also receives the request's method, URI and headers.
@@ -113,7 +119,20 @@ impl Access {
         F: Fn(State, Caller, RequestHead) -> R + Send + Sync + 'static,
         R: Future<Output = Result<(), Error>> + Send + 'static,
     {
-        Access::Check(Check(Arc::new(move |state, caller, head| Box::pin(check(state, caller, head.into())))))
+        Access::Check(Check(AccessCheck {
+            run: Arc::new(move |state, caller, head| Box::pin(check(state, caller, head.into()))),
+            is_repeated: true,
+        }))
+    }
+
+    /// Runs a custom check only when the request arrives. Use this for a check that cannot succeed twice, such as one
+    /// that redeems a single-use ticket. It has no effect on the other kinds of access.
+    #[must_use]
+    pub fn once(self) -> Access {
+        match self {
+            Access::Check(Check(check)) => Access::Check(Check(AccessCheck { is_repeated: false, ..check })),
+            other => other,
+        }
     }
 
     /// The name of a group that no user can be in. A group at an issuer can have any name after that of the issuer.

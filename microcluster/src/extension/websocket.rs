@@ -1,18 +1,16 @@
 //! WebSocket support for handlers. Runs axum's WebSockets as daemon tasks, so that shutdown closes them.
 
-use std::fmt;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 
 use axum::extract::FromRequestParts;
 pub use axum::extract::ws::WebSocket;
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use http::request::Parts;
 use tokio::sync::oneshot;
 
 use super::response::Response;
-use crate::api::{End, RequestContext, StreamOwner};
+use crate::api::{End, RequestContext, Revocation, StreamOwner};
 use crate::error::{Chain, Error, Result};
 use crate::tasks::{Tasks, panic_message};
 
@@ -34,26 +32,16 @@ pub struct WebSocketUpgrade {
     upgrade: axum::extract::ws::WebSocketUpgrade,
     tasks: Tasks,
     stream_owner: StreamOwner,
-    removal: Removal,
+    revocation: Revocation,
     breaks_off: bool,
-}
-
-/// Completes when the calling member is removed from the cluster, or the calling user's credential is revoked or
-/// expires.
-struct Removal(BoxFuture<'static, End>);
-
-impl fmt::Debug for Removal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Removal")
-    }
 }
 
 impl WebSocketUpgrade {
     /// Completes the upgrade, then calls `run` with the WebSocket. `run` is cancelled when the daemon stops, when its
-    /// additional server closes or moves to another address, or when the calling member is removed from the cluster.
+    /// additional server closes or moves to another address, or when the caller's access is [revoked](Revocation).
     ///
     /// The client always receives a close frame: the one that `run` sends, or code 1000 when `run` returns, 1001 on
-    /// shutdown, 1008 after a removal, and 1011 if `run` panics.
+    /// shutdown, 1008 after a revocation, and 1011 if `run` panics.
     pub fn on_upgrade<F, R>(self, run: F) -> Response
     where
         F: FnOnce(WebSocket) -> R + Send + 'static,
@@ -84,7 +72,7 @@ impl WebSocketUpgrade {
         F: FnOnce(WebSocket) -> R + Send + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        let WebSocketUpgrade { upgrade, tasks, stream_owner, removal, breaks_off } = self;
+        let WebSocketUpgrade { upgrade, tasks, stream_owner, revocation, breaks_off } = self;
         let (ended, wait) = oneshot::channel::<()>();
         // A shutdown waits for this task. It ends when `ended` is dropped: with the websocket, or if the upgrade fails.
         tasks.spawn("websocket", async move { drop(wait.await) });
@@ -92,20 +80,20 @@ impl WebSocketUpgrade {
             let closing = stream_owner.begin_websocket();
             let run = AssertUnwindSafe(async move { run(socket).await }).catch_unwind();
             let end = tokio::select! {
-                done = run => match done {
-                    Ok(Ok(())) if breaks_off => End::BrokenOff,
-                    Ok(Ok(())) => End::Done,
-                    Ok(Err(e)) => {
+                done = revocation.until_ended(run) => match done {
+                    Ok(Ok(Ok(()))) if breaks_off => End::BrokenOff,
+                    Ok(Ok(Ok(()))) => End::Done,
+                    Ok(Ok(Err(e))) => {
                         tracing::error!(error = %Chain(&e), "WebSocket handler failed");
                         End::Failed
                     }
-                    Err(panic) => {
+                    Ok(Err(panic)) => {
                         tracing::error!(panic = panic_message(&*panic), "WebSocket handler panicked");
                         End::Failed
                     }
+                    Err(revoked) => revoked,
                 },
                 () = tasks.stopping() => End::Stop,
-                end = removal.0 => end,
             };
             closing.end(end).await;
             drop(ended);
@@ -137,7 +125,6 @@ impl<S: Send + Sync> FromRequestParts<S> for WebSocketUpgrade {
         let upgrade = upgrade.map_err(|e| Error::new(e.status(), e.body_text()))?;
         let context = RequestContext::of(&parts.extensions)?;
         let (tasks, stream_owner) = (context.tasks.clone(), context.connection.stream_owner.clone());
-        let removal = Removal(context.removal());
-        Ok(WebSocketUpgrade { upgrade, tasks, stream_owner, removal, breaks_off: false })
+        Ok(WebSocketUpgrade { upgrade, tasks, stream_owner, revocation: context.revocation()?, breaks_off: false })
     }
 }

@@ -7,15 +7,15 @@ use http::HeaderValue;
 use http::header::{CACHE_CONTROL, SET_COOKIE};
 use microcluster_client::{
     CredentialKind, Empty, Fingerprint, InvitationRequest, Issuer, Name, Secret, SignedIn, SqlPermissions,
-    TablePattern, UserRecord, UserRequest, WhoAmI,
+    TablePattern, UserRecord, UserRemoval, UserRequest, WhoAmI,
 };
 
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::envelope::{Answer, EMPTY};
-use crate::api::extract::{Body, PathName};
+use crate::api::extract::{Body, Flags, PathName};
 use crate::api::sign_in::{SESSION_COOKIE, issued_token};
-use crate::cluster::SESSION_TIME;
+use crate::cluster::{SESSION_TIME, UserError};
 use crate::error::Error;
 use crate::oidc::Issuers;
 use crate::state::State;
@@ -64,9 +64,18 @@ pub(in crate::api) async fn user_add(state: State, Body(request): Body<UserReque
 }
 
 /// DELETE `/core/1.0/users/{name}`
-pub(in crate::api) async fn user_remove(state: State, PathName(name): PathName) -> Result<Answer<Empty>, Error> {
-    state.node()?.remove_user(name).await?;
-    Ok(EMPTY)
+pub(in crate::api) async fn user_remove(
+    state: State,
+    PathName(name): PathName,
+    flags: Flags,
+) -> Result<Answer<UserRemoval>, Error> {
+    let withdrawn = if flags.has("keep_access") { Vec::new() } else { state.withdraw_access(&name).await? };
+    match state.node()?.remove_user(name).await {
+        // A module can know a name that the cluster does not, for example from a certificate that it has signed.
+        Err(UserError::NotFound { .. }) if !withdrawn.is_empty() => {}
+        removed => removed?,
+    }
+    Ok(Answer(UserRemoval::new(withdrawn)))
 }
 
 /// DELETE `/core/1.0/users/{name}/credentials/{fingerprint}`

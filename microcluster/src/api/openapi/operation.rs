@@ -195,6 +195,7 @@ impl Describe for Request {}
 impl Describe for Response {}
 impl Describe for State {}
 impl Describe for Caller {}
+impl Describe for crate::api::Revocation {}
 impl Describe for Notification {}
 impl Describe for HeaderMap {}
 impl Describe for Method {}

@@ -60,7 +60,12 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(400, "The request has no session cookie."),
         delete("/core/1.0/users/{name}", "Remove a user", users::user_remove)
             .since(schema::users_version())
-            .details("Also revokes all of the user's credentials. All members close the user's open connections.")
+            .details(
+                "Also revokes all of the user's credentials, and withdraws the access that modules have granted to the \
+                 name, such as the API server's role bindings and signed certificates. All members close the user's \
+                 open connections.",
+            )
+            .flag("keep_access", "`1` or `true`: keep the access that modules have granted to the name.")
             .fails(404, "There is no such user."),
         delete("/core/1.0/users/{name}/credentials/{fingerprint}", "Revoke a credential", users::credential_revoke)
             .since(schema::users_version())

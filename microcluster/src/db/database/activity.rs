@@ -44,6 +44,16 @@ impl Database {
                 .any(|(_, reply)| matches!(reply, Reply::Cancelled(true)))
     }
 
+    /// Cancels the writes of one request to this member, whether they wait for the write lock or hold it.
+    pub(crate) async fn cancel_tagged(&self, tag: u32) {
+        self.inner.transactions.withdraw(tag);
+        self.inner.service.sequencer.withdraw(tag);
+        self.inner.shared.activity.cancel(tag);
+        if !self.status().is_leader() {
+            self.ask_others(|| Call::Cancel(tag)).await;
+        }
+    }
+
     /// How many writes on this member have been slow.
     pub(crate) fn slow_writes(&self) -> u64 {
         self.inner.shared.activity.slow_writes()

@@ -87,11 +87,17 @@ impl Activity {
         self.running.lock().values().any(|listed| listed.kind == Kind::Apply)
     }
 
-    /// Cancels an operation. Returns whether it runs on this member and can be cancelled.
+    /// Cancels the operation with this id, or those with this [tag](tagged). Returns whether any of them runs on this
+    /// member and can be cancelled.
     pub fn cancel(&self, id: u32) -> bool {
-        let running = self.running.lock();
-        let listed = running.get(&id).filter(|listed| listed.kind != Kind::Apply);
-        listed.inspect(|listed| listed.operation.stop(Stopped::Cancelled)).is_some()
+        let mut is_found = false;
+        for (own_id, listed) in self.running.lock().iter() {
+            if listed.kind != Kind::Apply && (*own_id == id || has_tag(&listed.client, id)) {
+                listed.operation.stop(Stopped::Cancelled);
+                is_found = true;
+            }
+        }
+        is_found
     }
 
     /// From now on, cancels writes that delay the shutdown. Short ones still finish.
@@ -156,6 +162,15 @@ impl Drop for Listing {
     fn drop(&mut self) {
         self.activity.running.lock().remove(&self.id);
     }
+}
+
+/// The description of a client with a tag, by which any member can cancel all writes of one request.
+pub(crate) fn tagged(client: &str, tag: u32) -> String {
+    format!("{client} #{tag:08x}")
+}
+
+pub(crate) fn has_tag(client: &str, tag: u32) -> bool {
+    client.rsplit_once(" #").is_some_and(|(_, text)| u32::from_str_radix(text, 16) == Ok(tag))
 }
 
 /// The statement on one line, with `'…'` for each string and blob literal, because those may be secrets.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::fence::Fence;
 use crate::db::entry::{Body, Error, Permissions, Scope, Terms};
 use crate::db::raft::WriteTimeouts;
+use crate::db::state::activity::tagged;
 
 tokio::task_local! {
     static CLIENT: Arc<dyn Display + Send + Sync>;
@@ -40,9 +41,10 @@ impl Caller {
     }
 
     pub fn client(&self) -> String {
-        match client() {
-            client if client.is_empty() && self.scope == Scope::Core => "the cluster".to_owned(),
-            client => client,
+        match (client(), self.tag()) {
+            (client, Some(tag)) => tagged(&client, tag),
+            (client, None) if client.is_empty() && self.scope == Scope::Core => "the cluster".to_owned(),
+            (client, None) => client,
         }
     }
 

@@ -99,6 +99,7 @@ impl Forwarder {
 
     /// Has a plain write applied once, and returns its log index and its results.
     pub async fn submit(&self, caller: &Caller, body: Body) -> Result<(u64, Vec<QueryResult>), Error> {
+        caller.check_access()?;
         let is_guarded = caller.fence.is_some() && !body.is_alone();
         // The leader sets the time and the seed.
         let (_ticket, request) =
@@ -118,6 +119,7 @@ impl Forwarder {
         body: Body,
         write: NumberedWrite,
     ) -> Result<(u64, Vec<QueryResult>), Error> {
+        caller.check_access()?;
         let (id, answered_below, scope) = (write.id(), write.answered_below(), caller.scope);
         let request = Request { id, answered_below, time_ms: 0, seed: 0, only_in_term: None, scope, body };
         // Only the client knows whether this is the first attempt.

@@ -91,6 +91,11 @@ impl Sequencer {
         }
     }
 
+    /// Rejects the waiting plain writes with this tag.
+    pub fn withdraw(&self, tag: u32) {
+        self.queue.withdraw(tag);
+    }
+
     /// How long a lease lasts without a renewal.
     pub fn lease_time(&self) -> Duration {
         self.consensus.timeouts.write_lock()

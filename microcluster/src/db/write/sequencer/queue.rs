@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::NOT_LEADER;
 use crate::db::entry::{Answer, Grant, Request, RequestId, Submission, SubmitError, Terms};
 use crate::db::state::AnswerSender;
+use crate::db::state::activity::has_tag;
 
 /// How many plain writes may wait, and how many members.
 const WAITING_MAX: usize = 4_096;
@@ -199,6 +200,18 @@ impl Queue {
                     None => state.turns.push_back(Turn::Member(member)),
                 },
                 Turn::Writes => state.turns.push_back(Turn::Writes),
+            }
+        }
+    }
+
+    /// Rejects the waiting writes with this tag.
+    pub fn withdraw(&self, tag: u32) {
+        let mut state = self.state.lock();
+        for write in std::mem::take(&mut state.writes) {
+            if has_tag(&write.terms.client, tag) {
+                write.fail(SubmitError::Busy)
+            } else {
+                state.writes.push_back(write)
             }
         }
     }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::run::lock_lost;
 use super::{Body, CLOSURES_MAX, Returned, Transactions, group};
 use crate::db::entry::{Error, Scope};
+use crate::db::state::activity::has_tag;
 use crate::db::write::Caller;
 use crate::db::write::forward::BUSY;
 
@@ -58,6 +59,7 @@ impl Transactions {
         is_interactive: bool,
     ) -> Result<Queued, Error> {
         group::check_not_inside(self)?;
+        caller.check_access()?;
         if caller.scope == Scope::User && self.group_threads.load(Ordering::Relaxed) > CLOSURES_MAX {
             return Err(Error::Busy {
                 detail: "too many closures on this member have not returned after their deadline",
@@ -77,6 +79,11 @@ impl Transactions {
         jobs.waiting.push_back(job);
         self.queue.pushed.notify_one();
         Ok(queued)
+    }
+
+    /// Fails the waiting transactions with this tag.
+    pub fn withdraw(&self, tag: u32) {
+        self.queue.fail(|job| has_tag(&job.client, tag), || BUSY);
     }
 }
 
