@@ -1,5 +1,6 @@
 //! Entry points and background tasks: the builder, per-request checks, and the built-in controllers.
 
+pub(crate) mod access;
 pub(crate) mod api_server;
 pub(crate) mod beside;
 pub(crate) mod collector;
@@ -12,6 +13,8 @@ pub(crate) mod kube_client;
 pub(crate) mod permissions;
 pub(crate) mod product_kinds;
 pub(crate) mod statuses;
+pub(crate) mod stored_roles;
 #[cfg(feature = "test-server")]
 pub(crate) mod test_server;
+pub(crate) mod user_access;
 pub(crate) mod websocket;

@@ -21,7 +21,7 @@ use tower::{Layer, Service as TowerService};
 use crate::front::gate::Gate;
 use crate::front::handler::Service;
 use crate::front::product_kinds::{self, Kinds};
-use crate::front::{beside, collector, daemon_errors, statuses};
+use crate::front::{beside, collector, daemon_errors, statuses, stored_roles, user_access};
 use crate::kind::definition::Builtin;
 use crate::store::kinds::services;
 #[cfg(feature = "kube")]
@@ -130,7 +130,8 @@ impl ApiServer {
     /// Sets a custom authenticator, for example to accept company SSO tokens.
     ///
     /// Return `None` to fall back to the cluster's authentication, or an error to reject the request. The authenticator
-    /// is not called for members or for the control socket.
+    /// is not called for members or for the control socket. It runs again every 3 seconds for each open watch or
+    /// stream, which is closed once the authenticator no longer returns its user.
     ///
     /// ```
     /// use microcluster_apiserver::{ApiServer, Requester, SignIn};
@@ -149,6 +150,7 @@ impl ApiServer {
     }
 
     /// Sets a custom authorizer, which allows a request, denies it, or defers to RBAC. Members are always allowed.
+    /// It runs again every 3 seconds for each open watch or stream.
     ///
     /// ```
     /// use microcluster_apiserver::{ApiServer, Question, Verdict};
@@ -286,6 +288,10 @@ impl From<ApiServer> for Module {
     fn from(api: ApiServer) -> Module {
         let status_routes = Resources::at("apiserver/1.0")
             .endpoint(Endpoint::new("address").get(action(address_show).proxy_target()))
+            .endpoint(
+                Endpoint::new("certificates")
+                    .get(action(user_access::certificates_list).access(Access::group("admins"))),
+            )
             .endpoint(Endpoint::new("kinds").get(kinds_list))
             .endpoint(Endpoint::new("signing-key").post(action(signing_key_rotate).access(Access::group("admins"))));
         let mut paths: Vec<String> = api.resources.iter().flat_map(Resources::paths).collect();
@@ -293,13 +299,14 @@ impl From<ApiServer> for Module {
         let service = Service::new(api.limits, api.builtin, paths.clone(), api.is_bare);
         let refused = api.limits.body_bytes.saturating_mul(REFUSED_FACTOR);
         let module = Module::new(ApiServer::MODULE)
-            .schema(objects::SCHEMA)
+            .schema(objects::schema())
             // The tables of the last release: the later updates add rows and triggers, and the tables of admission.
             .serves_schema_since(4)
             .credential_table("apiserver_keys")
             .credential_table("apiserver_certificates")
             .access_query(objects::ACCESS)
             .access_query(objects::CERTIFICATE_ACCESS)
+            .on_user_removal(user_access::withdraw)
             .history(service.history())
             .shared(Arc::new(Gate::new(service, api.audit, api.authenticate, api.authorize)))
             .part(Arc::new(api.kinds))
@@ -310,6 +317,7 @@ impl From<ApiServer> for Module {
             .leader_task("apiserver.kinds", release)
             .leader_task("apiserver.collector", collect)
             .leader_task("apiserver.accounts", provide_accounts)
+            .leader_task("apiserver.roles", maintain_roles)
             .leader_task("apiserver.statuses", write_statuses)
             .job("apiserver.events", EVENTS_INTERVAL, collector::expire_events)
             .measure(measure)
@@ -363,6 +371,14 @@ async fn write_statuses(state: State) -> Result<()> {
         () = state.cancelled() => Ok(()),
         ended = writing => ended.map_err(|failure| Error::unavailable(failure.to_string())),
     }
+}
+
+/// Stores the effective rules of the cluster roles.
+async fn maintain_roles(state: State) -> Result<()> {
+    let Some(gate) = state.shared::<Gate>().filter(|gate| !gate.service.is_bare) else { return Ok(()) };
+    gate.kinds(&state);
+    state.cancellation().run_until_cancelled(stored_roles::maintain(&gate.rights, &state)).await.transpose()?;
+    Ok(())
 }
 
 /// Gives each namespace a service account, and `default` the service that Kubernetes has there.

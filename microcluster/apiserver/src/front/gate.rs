@@ -1,31 +1,30 @@
 //! Authenticates and authorizes every request, whether it comes from the network or from an in-process client.
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use futures_util::{FutureExt as _, StreamExt as _};
-use microcluster::axum::body::{Body, HttpBody as _};
-use microcluster::axum::extract::Request;
+use futures_util::StreamExt as _;
+use microcluster::axum::body::Body;
+use microcluster::axum::extract::{FromRequestParts as _, Request};
 use microcluster::axum::http::request::Parts;
-use microcluster::axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use microcluster::axum::http::{HeaderName, HeaderValue, Method, StatusCode};
 use microcluster::axum::response::{IntoResponse as _, Response};
-use microcluster::changes::Follower;
-use microcluster::{Caller, State};
+use microcluster::{Caller, Revocation, State};
 use serde::Deserialize as _;
 use serde_json::Value;
 
+use crate::front::access::{Admitted, Checks, Identity, Proof};
 use crate::front::handler::{self, Service};
 use crate::front::health::health;
 use crate::front::product_kinds::ProductKinds;
 use crate::front::websocket::Socket;
-use crate::store::accounts::{self, bearer_token};
-use crate::store::objects::{Change, Store, follow_kinds};
+use crate::store::accounts;
+use crate::store::objects::Store;
 use crate::who::admission::Admission;
 use crate::who::audit::{AuditPolicy, NotAllowed};
 use crate::who::caller::Requester;
-use crate::who::own_action::{OwnAction, break_off};
-use crate::who::rights::{Action, KINDS, RECENT, Review, Rights, Roles, answer_review};
-use crate::who::sign_in::{Authenticate, Authorize, SignIn};
+use crate::who::own_action::OwnAction;
+use crate::who::rights::{Action, Review, Rights, Roles, answer_review};
+use crate::who::sign_in::{Authenticate, Authorize};
 use crate::wire::answer::{Answer, add_warnings, respond};
 use crate::wire::failure::{Failure, Result};
 use crate::wire::object::text;
@@ -33,9 +32,6 @@ use crate::wire::request::{
     Encoding, Parameters, Path, ResourcePath, check_plain, media_type, parse_object, read_body,
 };
 use crate::wire::worker;
-
-/// How often a watch asks a check of the product again.
-const RECHECK: Duration = Duration::from_secs(10);
 
 /// Clients that find these headers know that the server limits requests itself, and send theirs without delay. In
 /// Kubernetes, their values name the rules that limit a request.
@@ -55,8 +51,7 @@ pub(crate) struct SignedIn(pub Arc<Requester>);
 pub(crate) struct Gate {
     pub service: Service,
     audit: AuditPolicy,
-    /// The product's own sign-in, which comes first.
-    authenticate: Option<Authenticate>,
+    checks: Arc<Checks>,
     pub rights: Arc<Rights>,
     kinds: OnceLock<ProductKinds>,
 }
@@ -68,7 +63,10 @@ impl Gate {
         authenticate: Option<Authenticate>,
         authorize: Option<Authorize>,
     ) -> Gate {
-        Gate { service, audit, authenticate, rights: Arc::new(Rights::new(authorize)), kinds: OnceLock::new() }
+        let (builtin, history) = (service.registry.builtin, service.history().clone());
+        let rights = Arc::new(Rights::new(builtin, authorize));
+        let checks = Arc::new(Checks { builtin, authenticate, rights: rights.clone(), history });
+        Gate { service, audit, checks, rights, kinds: OnceLock::new() }
     }
 
     /// Answers a request.
@@ -98,8 +96,8 @@ impl Gate {
         }
         let known = parts.extensions.get::<SignedIn>().map(|user| Requester::clone(&user.0));
         let own = match known {
-            Some(user) => Ok(user),
-            None => self.signed_in(&state, caller, &parts.headers).await,
+            Some(user) => Ok(Identity { user, proof: Proof::Given }),
+            None => self.checks.authenticate(&state, caller, &parts.headers).await,
         };
         let own = match own {
             Ok(own) => own,
@@ -107,25 +105,25 @@ impl Gate {
             Err(failure) => return refuse(failure, &parts),
         };
         let action = Action::of(&parts, &path);
-        let Some(mut audited) = self.audit.begin(&state, &own, &action, &path, &parts) else {
-            return self.answer(state, own, action, path, parts, body).await;
+        let Some(mut audited) = self.audit.begin(&state, &own.user, &action, &path, &parts) else {
+            return self.answer(state, (caller, own), action, path, parts, body).await;
         };
         if audited.wants_body() {
-            let bytes = match read_body(&parts.headers, body, self.service.limits.body_bytes).await {
+            let bytes = match read_body(&parts.headers, body, &self.service.limits).await {
                 Ok(bytes) => bytes,
                 Err(failure) => return audited.end(refuse(failure, &parts)).await,
             };
             audited.add_body(&parts.headers, &bytes);
             body = bytes.into();
         }
-        audited.end(self.answer(state, own, action, path, parts, body).await).await
+        audited.end(self.answer(state, (caller, own), action, path, parts, body).await).await
     }
 
     /// Answers a request of a user who has signed in.
     async fn answer(
         &self,
         state: State,
-        own: Requester,
+        (caller, own): (&Caller, Identity),
         action: Action,
         path: Path,
         mut parts: Parts,
@@ -136,7 +134,7 @@ impl Gate {
             let message = format!("all users may read {}, so RBAC cannot protect it", parts.uri.path());
             return refuse(Failure::internal(message), &parts);
         }
-        let user = match self.allowed(&state, own, &parts.headers, &action).await {
+        let user = match self.checks.authorize(&state, &own.user, &parts.headers, &action, None).await {
             Ok(user) => user,
             Err(failure) => {
                 let mut response = refuse(failure, &parts);
@@ -144,13 +142,24 @@ impl Gate {
                 return response;
             }
         };
-        if let Some(own_action) = parts.extensions.remove::<OwnAction>() {
-            parts.extensions.insert(user.clone());
-            let response = handler::run(&self.service, &state, own_action, parts, body).await;
-            if user.may_everything() || response.body().size_hint().exact().is_some() {
-                return response;
+        let own_action = parts.extensions.remove::<OwnAction>();
+        // Other reads answer from one snapshot and finish.
+        let can_last = own_action.is_some() || action.verb == "watch" || !parts.method.is_safe();
+        let mut in_process = None;
+        if can_last && !self.checks.is_permanent(caller, &own, &parts.headers) {
+            let (checks, state, headers) = (self.checks.clone(), state.clone(), parts.headers.clone());
+            let admitted =
+                Admitted { checks, state, caller: caller.clone(), headers, identity: own, action: action.clone() };
+            let revoked = Box::pin(admitted.revoked());
+            match Revocation::from_request_parts(&mut parts, &()).await {
+                Ok(revocation) => revocation.revoke_when(revoked),
+                // No listener of the daemon has received this request.
+                Err(_) => in_process = Some(revoked),
             }
-            return break_off(response, self.lost_right(state, user, action));
+        }
+        if let Some(own_action) = own_action {
+            parts.extensions.insert(user);
+            return handler::run(&self.service, &state, own_action, parts, body).await;
         }
         let Path::Resource(resource) = &path else {
             return handler::serve(&self.service, &state, path, parts, body).await;
@@ -175,58 +184,16 @@ impl Gate {
         });
         parts.extensions.insert(admission.clone());
         let mut response = handler::serve(&self.service, &state, path, parts, body).await;
-        let Admission { user, action, remarks, .. } = &*admission;
+        let Admission { action, remarks, .. } = &*admission;
         let remarks = std::mem::take(&mut *remarks.lock());
         add_warnings(response.headers_mut(), &remarks.warnings);
         if !remarks.annotations.is_empty() {
             response.extensions_mut().insert(remarks);
         }
-        if action.verb != "watch" || response.status() != StatusCode::OK || user.may_everything() {
-            return response;
+        match in_process.filter(|_| action.verb == "watch" && response.status() == StatusCode::OK) {
+            Some(revoked) => response.map(|body| Body::from_stream(body.into_data_stream().take_until(revoked))),
+            None => response,
         }
-        let lost = Box::pin(self.lost_right(state, user.clone(), action.clone()));
-        response.map(|body| Body::from_stream(body.into_data_stream().take_until(lost)))
-    }
-
-    /// The user who sends the request.
-    async fn signed_in(&self, state: &State, caller: &Caller, headers: &HeaderMap) -> Result<Requester> {
-        if let Some(own) = self.authenticate.as_ref().filter(|_| !matches!(caller, Caller::Socket | Caller::Member(_)))
-        {
-            let sign_in = SignIn { caller: caller.clone(), headers: headers.clone(), state: state.clone() };
-            if let Some(user) = own.ask(sign_in).await? {
-                return Ok(user);
-            }
-        }
-        match bearer_token(headers) {
-            Some(token) if matches!(caller, Caller::Certificate(_) | Caller::Anonymous) => {
-                let owner = accounts::owner(&Store::new(state.database()?), token, &[]).await?;
-                let wrong = "the token is invalid, has expired, or its service account is gone; `microctl kubeconfig` \
-                             creates a user token, and `kubectl create token` a token for a service account";
-                owner.map(|owner| owner.user).ok_or_else(|| Failure::unauthorized(wrong))
-            }
-            _ => match caller {
-                Caller::Certificate(certificate) if self.service.has_admission(state) => {
-                    let user = Store::new(state.database()?).user_of_certificate(*certificate).await?;
-                    user.map_or_else(|| Requester::of(caller), Ok)
-                }
-                _ => Requester::of(caller),
-            },
-        }
-    }
-
-    /// The user on whose behalf the request is done, if that user may do it.
-    async fn allowed(&self, state: &State, own: Requester, headers: &HeaderMap, action: &Action) -> Result<Requester> {
-        let user = match Requester::acted_for(headers)? {
-            None => own,
-            Some(other) => {
-                for action in Action::to_act_for(&other) {
-                    self.rights.check(state, &own, &action).await?;
-                }
-                other
-            }
-        };
-        self.rights.check(state, &user, action).await?;
-        Ok(user)
     }
 
     async fn review(
@@ -242,7 +209,7 @@ impl Gate {
             return Err(Failure::method_not_allowed(format!("{} can only be created", path.plural)));
         }
         check_plain(&parts.headers)?;
-        let body = read_body(&parts.headers, body, self.service.limits.body_bytes).await?;
+        let body = read_body(&parts.headers, body, &self.service.limits).await?;
         let document = parse_object(media_type(&parts.headers), &body)?;
         let namespace = path.namespace.as_deref();
         let owner = if review == Review::Token { owner_of_token(state, &document.value).await? } else { None };
@@ -250,52 +217,15 @@ impl Gate {
         Ok(Answer { status: StatusCode::CREATED, ..Answer::ok(answer) })
     }
 
-    /// Waits until the user loses the right to an action.
-    fn lost_right(
-        &self,
-        state: State,
-        user: Requester,
-        action: Action,
-    ) -> impl Future<Output = ()> + Send + 'static + use<> {
-        let (rights, history) = (self.rights.clone(), self.service.history().clone());
-        async move {
-            // Without a database a watch ends by itself.
-            while let Ok(database) = state.database() {
-                if let Ok(mut changes) = follow_kinds(&Store::new(database), &history, &KINDS).await {
-                    // Asks at once, because a role may have changed before the follower began.
-                    let mut is_allowed = rights.allows(&state, &user, &action).await;
-                    while !matches!(is_allowed, Ok(false)) && next_change(&mut changes, rights.has_own()).await {
-                        tokio::time::sleep(RECENT).await;
-                        while let Some(Ok(_)) = changes.next().now_or_never() {}
-                        is_allowed = rights.still_allows(&state, &user, &action).await;
-                    }
-                    if let Ok(false) = is_allowed {
-                        return;
-                    }
-                }
-                tokio::time::sleep(RECENT).await;
-            }
-            std::future::pending().await
-        }
-    }
-
     /// The kinds that the modules of this daemon bring along.
     pub fn kinds(&self, state: &State) -> &ProductKinds {
         self.kinds.get_or_init(|| {
             let kinds = ProductKinds::of(state, self.service.limits.history);
             self.service.registry.describe(kinds.additions().clone());
+            self.rights.describe(kinds.namespaced());
             kinds
         })
     }
-}
-
-/// Waits for a change of the roles. With a check of the product it also returns from time to time. `false` if the
-/// follower has to begin anew.
-async fn next_change(changes: &mut Follower<Change>, has_own: bool) -> bool {
-    if !has_own {
-        return changes.next().await.is_ok();
-    }
-    !matches!(tokio::time::timeout(RECHECK, changes.next()).await, Ok(Err(_)))
 }
 
 /// Whose token a review is about, and for which audiences it is.

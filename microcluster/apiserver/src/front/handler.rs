@@ -279,7 +279,7 @@ impl Request<'_> {
             Some((admission, admission.actions.iter().find(is_meant)?))
         });
         let Some((admission, found)) = found else { return Ok(nothing(self.parts.uri.path())) };
-        let body = read_body(&self.parts.headers, body, self.service.limits.body_bytes).await?;
+        let body = read_body(&self.parts.headers, body, &self.service.limits).await?;
         let body =
             if body.is_empty() { Value::Null } else { parse_object(media_type(&self.parts.headers), &body)?.value };
         // The product has one type for the objects.
@@ -313,7 +313,10 @@ impl Request<'_> {
     async fn object(&self, target: &Target, name: &str, part: Part, body: Body) -> Result<Answer> {
         let answer = match self.parts.method {
             Method::GET | Method::HEAD => self.read(target, name).await?,
-            Method::POST if part == Part::Object => Box::pin(self.create(target, body)).await?,
+            // Kubernetes accepts this only for custom kinds.
+            Method::POST if part == Part::Object && !target.served.kind.is_builtin() => {
+                Box::pin(self.create_at_name(target, body)).await?
+            }
             Method::PUT => {
                 let options = self.parameters.for_write("UpdateOptions")?;
                 let document = self.document(body).await?;
@@ -372,6 +375,14 @@ impl Request<'_> {
         let options = self.parameters.for_write("CreateOptions")?;
         let answer = write::create(target, options, self.document(body).await?).await?;
         self.transform(&target.served, target.shown(answer).await?)
+    }
+
+    /// The body names the new object, so a permission for the name in the path is not enough.
+    async fn create_at_name(&self, target: &Target, body: Body) -> Result<Answer> {
+        if let Some(admission) = &target.store.admission {
+            admission.check_without_name().await?;
+        }
+        self.create(target, body).await
     }
 
     async fn read(&self, target: &Target, name: &str) -> Result<Answer> {
@@ -442,17 +453,17 @@ impl Request<'_> {
     }
 
     async fn document(&self, body: Body) -> Result<Document> {
-        let body = read_body(&self.parts.headers, body, self.service.limits.body_bytes).await?;
+        let body = read_body(&self.parts.headers, body, &self.service.limits).await?;
         parse_object(media_type(&self.parts.headers), &body)
     }
 
     async fn patch(&self, target: &Target, body: Body) -> Result<Patch> {
-        let body = read_body(&self.parts.headers, body, self.service.limits.body_bytes).await?;
+        let body = read_body(&self.parts.headers, body, &self.service.limits).await?;
         Patch::parse(&target.served.kind, media_type(&self.parts.headers), &body)
     }
 
     async fn delete_options(&self, body: Body) -> Result<DeleteOptions> {
-        let body = read_body(&self.parts.headers, body, self.service.limits.body_bytes).await?;
+        let body = read_body(&self.parts.headers, body, &self.service.limits).await?;
         if body.is_empty() {
             return delete_options(&self.parameters.delete_options());
         }

@@ -33,6 +33,7 @@ impl Permissions {
     pub async fn read(state: &State) -> Result<Permissions> {
         let gate = state.shared::<Gate>();
         let gate = gate.ok_or_else(|| Error::internal("this daemon has no API server: add the ApiServer module"))?;
+        gate.kinds(state);
         let roles = gate.rights.roles(&state.database()?).await;
         roles.map(Permissions).map_err(|failure| Error::unavailable(failure.to_string()))
     }

@@ -20,6 +20,7 @@ use crate::store::objects::Computed;
 use crate::verb::registry::Additions;
 use crate::who::admission::Rule;
 use crate::who::invocation::ObjectAction;
+use crate::who::rights::CustomKinds;
 use crate::wire::failure::{Failure, Result};
 use crate::wire::object::name;
 use crate::wire::refused::Refused;
@@ -83,6 +84,13 @@ impl ProductKinds {
     /// What the product adds to the definitions, by their names.
     pub fn additions(&self) -> &HashMap<String, Additions> {
         &self.additions
+    }
+
+    /// The namespaced kinds of this daemon, with their actions.
+    pub fn namespaced(&self) -> CustomKinds {
+        let namespaced = self.definitions.iter().filter(|(_, own)| own.definition["spec"]["scope"] == "Namespaced");
+        let actions = |name: &str| self.additions.get(name).map(|added| added.actions.clone()).unwrap_or_default();
+        namespaced.map(|(name, _)| (name.clone(), actions(name))).collect()
     }
 
     /// The definitions of this daemon by name, each with its digest.

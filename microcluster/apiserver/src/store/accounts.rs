@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
-use crate::store::objects::{AccountState, Freshness, Store};
+use crate::store::objects::{ACCOUNTS, AccountState, Freshness, Store, topic};
 use crate::who::caller::Requester;
 use crate::wire::failure::{Failure, Result, Subject};
 use crate::wire::object::{map, timestamp, uid};
@@ -53,6 +53,10 @@ struct BoundObject {
 pub(crate) struct Owner {
     pub user: Requester,
     pub audiences: Vec<String>,
+    /// The history topics of the objects that the token needs.
+    pub topics: Vec<String>,
+    /// In Unix seconds.
+    pub expires_at: i64,
 }
 
 /// Answers a `TokenRequest` for a service account.
@@ -172,7 +176,9 @@ pub(crate) async fn owner(store: &Store, token: &str, audiences: &[String]) -> R
     let mut user = Requester { uid: serviceaccount.uid.clone(), ..Requester::new(claims.sub.as_str(), []) };
     user.groups = user.groups_by_name();
     user.extra.insert("authentication.kubernetes.io/credential-id".into(), vec![format!("JTI={}", claims.jti)]);
-    Ok(Some(Owner { user, audiences }))
+    let objects = [(ACCOUNTS, serviceaccount)].into_iter().chain(secret.as_ref().map(|secret| ("secrets", secret)));
+    let topics = objects.map(|(resource, object)| topic(resource, Some(namespace), Some(&object.name))).collect();
+    Ok(Some(Owner { user, audiences, topics, expires_at: claims.exp }))
 }
 
 /// The audiences of a review that this server belongs to, if it names any.

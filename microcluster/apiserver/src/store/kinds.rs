@@ -14,6 +14,8 @@ use serde_json::Value;
 
 use crate::kind::definition::{Kind, Trait};
 use crate::store::objects::NAMESPACES;
+use crate::who::rights::check_selectors;
+use crate::wire::failure::Result;
 use crate::wire::types::canonicalize;
 use crate::{Cause, FieldError};
 
@@ -24,6 +26,14 @@ pub(crate) use strategic::merge;
 pub(crate) fn normalize(kind: &Kind, object: &mut Value) {
     if let Some(of) = kind.object_type().filter(|_| !kind.is_definition()) {
         canonicalize(of, object);
+    }
+}
+
+/// Checks the types of fields that are never stored, and that the schema therefore does not see.
+pub(crate) fn check_input(kind: &Kind, object: &Value) -> Result<()> {
+    match kind.object_type() {
+        Some(of) if of.name == "Secret" => data::check_string_data(object),
+        _ => Ok(()),
     }
 }
 
@@ -52,6 +62,9 @@ pub(crate) fn complete(kind: &Kind, object: &mut Value, old: Option<&Value>) {
 pub(crate) fn check(kind: &Kind, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
     let Some(of) = kind.object_type() else { return Vec::new() };
     match of.name {
+        "ClusterRole" if old.is_none_or(|old| old["aggregationRule"] != object["aggregationRule"]) => {
+            check_selectors(object)
+        }
         "ConfigMap" => data::check_config_map(object, old),
         "Namespace" => namespaces::check(object, old),
         "Pod" if old.is_none() => [workloads::check(of.name, object), pods::check_certificates(object)].concat(),

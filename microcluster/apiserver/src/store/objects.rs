@@ -25,12 +25,14 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::kind::definition::DEFINITIONS;
 use crate::who::admission::Admission;
+use crate::who::rights::built_in_roles;
 use crate::wire::depth::readable;
 use crate::wire::failure::{Failure, Result};
 use crate::wire::worker;
 
 pub(crate) use accounts::{ACCOUNTS, AccountState};
-pub(crate) use changes::{Change, TextKey, follow_kinds, history};
+pub(crate) use certificates::SignedCertificate;
+pub(crate) use changes::{Change, TextKey, follow_topics, history, topic};
 pub(crate) use computed::{Computed, Writer};
 pub(crate) use followed::Changes;
 pub(crate) use list::{Key, Page, Query};
@@ -38,14 +40,20 @@ pub(crate) use owners::{Collectable, Dependent, Found, Left};
 pub(crate) use quotas::{Charge, QUOTAS, Snapshot};
 
 /// The schema updates of the tables, oldest first. Append only.
-pub(crate) const SCHEMA: [&str; 6] = [
-    include_str!("objects/schema.sql"),
-    include_str!("objects/owners.sql"),
-    include_str!("objects/accounts.sql"),
-    include_str!("objects/conditions.sql"),
-    include_str!("objects/provided.sql"),
-    include_str!("objects/admission.sql"),
-];
+pub(crate) fn schema() -> [String; 7] {
+    let roles = serde_json::json!(built_in_roles()).to_string();
+    [
+        include_str!("objects/schema.sql").into(),
+        include_str!("objects/owners.sql").into(),
+        include_str!("objects/accounts.sql").into(),
+        include_str!("objects/conditions.sql").into(),
+        include_str!("objects/provided.sql").into(),
+        include_str!("objects/admission.sql").into(),
+        // A later change of the built-in rules needs its own migration for the clusters that have run this one.
+        include_str!("objects/roles.sql").replace("{built_in_roles}", &roles),
+    ]
+}
+
 /// The schema version from which on webhooks, policies and quotas are in force. All members enforce them then.
 pub(crate) const ADMISSION_SINCE: u64 = 6;
 

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use microcluster::axum::http::StatusCode;
 use serde_json::Value;
 
+use crate::kind::definition::Builtin;
 use crate::kind::metadata;
 use crate::store::kinds::certificates::{REQUESTS, check_signer};
 use crate::store::kinds::{self, quotas};
@@ -63,6 +64,17 @@ impl Target {
     /// For changes that the server makes itself.
     pub fn new(store: Store, served: Served, namespace: impl Into<String>) -> Target {
         Target { store, served, namespace: namespace.into(), admitter: None }
+    }
+
+    /// The same for a kind that every server has.
+    pub fn built_in(store: Store, resource: &str, namespace: &str) -> Result<Target> {
+        let kind = Builtin::Common.kinds().iter().find(|kind| kind.resource == resource);
+        let served = kind.cloned().and_then(Served::stored);
+        Ok(Target::new(
+            store,
+            served.ok_or_else(|| Failure::internal(format!("{resource} is not built in")))?,
+            namespace,
+        ))
     }
 
     /// Reads an object for a request in this version.
@@ -261,6 +273,7 @@ fn drop_unknown(
 
 /// Checks the types of the metadata, drops unknown fields, and returns their paths.
 fn prune(served: &Served, object: &mut Value) -> Result<Vec<String>> {
+    kinds::check_input(&served.kind, object)?;
     let mut unknown = metadata::normalize(object)?;
     unknown.extend(served.version().schema.prune(object));
     Ok(unknown)

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::who::caller::Requester;
 use crate::who::invocation::ObjectAction;
-use crate::who::rights::{self, Action, Rights, check_grant};
+use crate::who::rights::{self, Action, On, Rights, check_grant};
 use crate::wire::failure::{Failure, Result, Subject};
 use crate::wire::object::{copy, map};
 use crate::wire::refused::Refused;
@@ -181,6 +181,15 @@ impl Admission {
         }
     }
 
+    /// Checks the permission for the request's verb on all objects of the kind.
+    pub async fn check_without_name(&self) -> Result<()> {
+        let mut action = self.action.clone();
+        if let On::Resource { name, .. } = &mut action.on {
+            *name = None;
+        }
+        self.rights.check(&self.state, &self.user, &action).await
+    }
+
     /// Whether there are rules for this kind. Those for roles are always there.
     pub fn concerns(&self, resource: &str) -> bool {
         rights::KINDS.contains(&resource) || self.rules_for(resource).next().is_some()
@@ -207,6 +216,9 @@ impl Admission {
             if let (Some(new), Some(changed)) = (new.as_deref_mut(), done.new) {
                 self.take_over(changed, new, has_status);
             }
+        }
+        if let (rights::CLUSTER_ROLES, Some(old), Some(new)) = (resource, old, new.as_deref()) {
+            self.remarks.lock().warnings.extend(rights::overwrite_warning(old, new));
         }
         match new {
             Some(new) => check_grant(&self.rights, &self.state, &self.user, (resource, namespace), old, new).await,

@@ -61,7 +61,7 @@ impl Describe for Requester {}
 /// Lets every connection through to [`Requester::of`], whose refusal clients can read as a `Status`. With a check, the
 /// SDK also finds members that have just joined.
 pub(crate) fn access() -> Access {
-    Access::check(|_state, _caller| async { Ok(()) })
+    Access::check(|_state, _caller| async { Ok(()) }).once()
 }
 
 impl Requester {

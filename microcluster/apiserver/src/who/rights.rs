@@ -1,59 +1,72 @@
 //! Authorization, based on the `admins` and `viewers` groups and on RBAC roles and bindings.
 
 mod action;
+mod built_in;
+mod cluster_roles;
 mod grant;
+mod loader;
 mod node;
 mod reviews;
 mod roles;
 mod rule;
+mod wildcard_roles;
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared};
 use microcluster::State;
-use microcluster::db::rusqlite::{self, Connection};
 use microcluster::db::{Consistency, Database};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::kind::definition::Builtin;
 use crate::who::caller::Requester;
 use crate::who::sign_in::{Authorize, Verdict};
 use crate::wire::failure::Result;
+use loader::Loader;
 
 pub(crate) use action::{Action, On};
+pub(crate) use built_in::{CustomKinds, built_in_roles};
+pub(crate) use cluster_roles::{Outdated, check_selectors, overwrite_warning};
 pub(crate) use grant::check_grant;
 pub(crate) use reviews::{REVIEWS, Review, ReviewKind, answer_review, user_info};
-pub(crate) use roles::{KINDS, Roles};
+pub(crate) use roles::{BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, KINDS, ROLES, Roles};
 pub(crate) use rule::Rule;
 
-/// How old the known roles can be when a watch asks again whether it may go on. All watches of a member share the
-/// question.
-pub(crate) const RECENT: Duration = Duration::from_millis(250);
-
-/// The version of the last change of a role or a binding. After a restore, the roles can be others although none has
-/// changed since, so the jump of the versions counts too.
+/// The version of the last change of a role, a binding or a CRD. After a restore, the roles can be others although none
+/// has changed since, so the jump of the versions counts too.
 const VERSION: &str = "SELECT max(version, ifnull((SELECT version FROM apiserver_changes_lost WHERE resource = ''), 0)) \
                        FROM apiserver_newest WHERE kinds = 'rights'";
 
 /// Decides with the roles of the cluster, as this member has read them last.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Rights {
     known: Mutex<Option<Known>>,
+    loader: Arc<Loader>,
     /// The product's own check, which comes first.
     own: Option<Authorize>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Known {
-    /// The version that they had then.
-    version: i64,
-    roles: Arc<Roles>,
-    read_at: Instant,
+    /// The roles have at least this version.
+    version: Option<i64>,
+    /// All requests that find a new version share one read.
+    roles: Shared<BoxFuture<'static, Result<Arc<Roles>>>>,
+    /// The roles have all changes that this member had applied by then.
+    checked_at: Instant,
 }
 
 impl Rights {
-    pub fn new(own: Option<Authorize>) -> Rights {
-        Rights { own, ..Rights::default() }
+    pub fn new(builtin: Builtin, own: Option<Authorize>) -> Rights {
+        Rights { own, loader: Arc::new(Loader::new(builtin)), known: Mutex::default() }
+    }
+
+    /// Sets the application's namespaced kinds, before the first request.
+    pub fn describe(&self, kinds: CustomKinds) {
+        *self.loader.own_kinds.lock() = kinds;
+        *self.known.lock() = None;
     }
 
     /// Whether the answers can change although the roles do not.
@@ -63,7 +76,20 @@ impl Rights {
 
     /// Lets the action through, or says who lacks which right.
     pub async fn check(&self, state: &State, user: &Requester, action: &Action) -> Result<()> {
-        if self.allows(state, user, action).await? {
+        self.check_as_of(state, user, action, None).await
+    }
+
+    /// The same, but roles that were up to date at the given time are good enough. That saves the query when thousands
+    /// of streams are checked after one change.
+    pub async fn check_as_of(
+        &self,
+        state: &State,
+        user: &Requester,
+        action: &Action,
+        time: Option<Instant>,
+    ) -> Result<()> {
+        let recent = time.filter(|_| !self.has_own()).and_then(|time| self.roles_as_of(time));
+        if recent.is_some_and(|roles| roles.allow(user, action)) || self.allows(state, user, action).await? {
             return Ok(());
         }
         Err(action.refuse(user))
@@ -83,15 +109,6 @@ impl Rights {
         Ok(self.roles(&database).await?.allow(user, action) || node::is_needed_by_node(&database, user, action).await?)
     }
 
-    /// Whether the action is still allowed, by roles that were read a moment ago.
-    pub async fn still_allows(&self, state: &State, user: &Requester, action: &Action) -> Result<bool> {
-        let recent = self.known().filter(|known| known.read_at.elapsed() < RECENT);
-        match recent {
-            Some(known) if !self.has_own() => Ok(known.roles.allow(user, action)),
-            _ => self.allows(state, user, action).await,
-        }
-    }
-
     /// The answer of the product, unless it leaves that to the roles. Members need no permission.
     async fn ask_product(&self, state: &State, user: &Requester, action: &Action) -> Result<Option<bool>> {
         let Some(own) = self.own.as_ref().filter(|_| !user.is_member()) else { return Ok(None) };
@@ -104,38 +121,26 @@ impl Rights {
 
     /// The roles and bindings, with all writes that this member has answered.
     pub async fn roles(&self, database: &Database) -> Result<Arc<Roles>> {
-        let consistency = Consistency::AtLeast(database.seen_index());
-        let read_at = Instant::now();
+        let (consistency, checked_at) = (Consistency::AtLeast(database.seen_index()), Instant::now());
         let version: Option<i64> = database.query_row(consistency, VERSION, (), |row| row.get(0)).await?;
-        if let Some(known) = self.known().filter(|known| Some(known.version) == version) {
-            self.remember(Known { read_at, ..known.clone() });
-            return Ok(known.roles);
-        }
-        let (version, roles) = database.read(Consistency::Local, read_roles).await?;
-        let roles = Arc::new(roles);
-        self.remember(Known { version, roles: roles.clone(), read_at });
-        Ok(roles)
+        let roles = {
+            let mut known = self.known.lock();
+            known.take_if(|known| known.version != version || matches!(known.roles.peek(), Some(Err(_))));
+            let known = known.get_or_insert_with(|| Known { version, roles: self.read(database).shared(), checked_at });
+            known.checked_at = known.checked_at.max(checked_at);
+            known.roles.clone()
+        };
+        roles.await
     }
 
-    fn known(&self) -> Option<Known> {
-        self.known.lock().clone()
+    fn roles_as_of(&self, time: Instant) -> Option<Arc<Roles>> {
+        self.known.lock().as_ref().filter(|known| known.checked_at >= time)?.roles.peek()?.as_ref().ok().cloned()
     }
 
-    fn remember(&self, known: Known) {
-        *self.known.lock() = Some(known);
+    fn read(&self, database: &Database) -> BoxFuture<'static, Result<Arc<Roles>>> {
+        let (loader, database) = (self.loader.clone(), database.clone());
+        Box::pin(async move {
+            Ok(Arc::new(database.read(Consistency::Local, move |connection| loader.read(connection)).await?))
+        })
     }
-}
-
-/// All roles and bindings, and their version.
-fn read_roles(connection: &Connection) -> rusqlite::Result<(i64, Roles)> {
-    let version = connection.query_row(VERSION, (), |row| row.get(0))?;
-    let sql = "SELECT resource, namespace, name, body FROM apiserver_objects WHERE resource IN (?1, ?2, ?3, ?4)";
-    let mut statement = connection.prepare_cached(sql)?;
-    let (mut rows, mut roles) = (statement.query(KINDS)?, Roles::default());
-    while let Some(row) = rows.next()? {
-        let resource: String = row.get(0)?;
-        roles.add(&resource, row.get(1)?, row.get(2)?, row.get_ref(3)?.as_str()?);
-    }
-    roles.aggregate();
-    Ok((version, roles))
 }

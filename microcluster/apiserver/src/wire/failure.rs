@@ -193,6 +193,11 @@ impl Failure {
         Failure::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", message)
     }
 
+    /// The client was too slow. Nothing was changed.
+    pub fn request_timeout(message: impl Into<String>) -> Failure {
+        Failure::new(StatusCode::REQUEST_TIMEOUT, "Timeout", message)
+    }
+
     pub fn unavailable(message: impl Into<String>) -> Failure {
         let failure = Failure::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", message);
         Failure { retry_after: Some(1), ..failure }

@@ -25,7 +25,8 @@ pub struct Limits {
     pub reads: usize,
     /// The maximum number of concurrent writes. Default: 200.
     pub writes: usize,
-    /// The timeout for requests other than watches. Default: 1 minute.
+    /// The timeout for requests other than watches. The body must arrive within half of it, and within 30 seconds.
+    /// Default: 1 minute.
     pub request_time: Duration,
     /// The maximum size of a request body in bytes. Default: 3 MiB.
     pub body_bytes: usize,

@@ -113,9 +113,9 @@ async fn roles_decide_about_the_resources_of_a_product_on_all_its_servers() {
         open.push(answer);
     }
     assert_eq!(admin.call("DELETE", &format!("{roles}/clusterrolebindings/reports"), Value::Null).await.0, 200);
-    for mut answer in open {
-        let next = tokio::time::timeout(Duration::from_secs(60), answer.frame()).await.expect("the answer breaks off");
-        assert!(matches!(next, Some(Err(_))));
+    for answer in open {
+        // An endless response is closed cleanly, as after the revocation of a credential.
+        assert!(tokio::time::timeout(Duration::from_secs(60), answer.collect()).await.expect("it is closed").is_ok());
     }
     let (_, paths) = admin.call("GET", "/", Value::Null).await;
     for path in ["/apis/rbac.authorization.k8s.io/v1", "/reports/today", "/reports/ui", "/readyz/quorum"] {

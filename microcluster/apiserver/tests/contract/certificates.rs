@@ -13,10 +13,10 @@ use crate::workloads::patch;
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 
-/// Asks for a certificate for the user `ann` in a group, which is also the name of the request.
-async fn request(api: &Api, key: &KeyPair, group: &str) {
+/// Asks for a certificate for a user in a group, which is also the name of the request.
+async fn request(api: &Api, key: &KeyPair, user: &str, group: &str) {
     let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, "ann");
+    params.distinguished_name.push(DnType::CommonName, user);
     params.distinguished_name.push(DnType::OrganizationName, group);
     let pem = params.serialize_request(key).and_then(|request| request.pem()).expect("a request");
     let signer = "kubernetes.io/kube-apiserver-client";
@@ -39,7 +39,11 @@ async fn outcome(api: &Api, name: &str, pointer: &str) -> String {
 
 /// A signed certificate for the user `ann` in a group.
 pub async fn signed(api: &Api, key: &KeyPair, group: &str) -> Identity {
-    request(api, key, group).await;
+    signed_for(api, key, "ann", group).await
+}
+
+pub async fn signed_for(api: &Api, key: &KeyPair, user: &str, group: &str) -> Identity {
+    request(api, key, user, group).await;
     assert_eq!(approve(api, group).await, 200);
     let certificate = STANDARD.decode(outcome(api, group, "/status/certificate").await).expect("Base64");
     Identity::new(String::from_utf8(certificate).expect("PEM"), key.serialize_pem())
@@ -53,7 +57,7 @@ async fn an_approved_certificate_signs_in_until_it_is_revoked() {
     let (member, key) = (cluster.member(0), KeyPair::generate().expect("a key"));
     let api = Api::new(member, address);
     for group in ["unapproved", "admins"] {
-        request(&api, &key, group).await;
+        request(&api, &key, "ann", group).await;
     }
     assert_eq!(approve(&api, "admins").await, 200);
     assert!(outcome(&api, "admins", "/status/conditions/1/message").await.contains("cannot create admins"));

@@ -43,8 +43,11 @@ async fn clients_see_the_roles_of_the_server() {
     let (_, list) = api.call("GET", roles, Value::Null).await;
     let items = list["items"].as_array().cloned().unwrap_or_default();
     let names: Vec<&str> = items.iter().filter_map(|role| role["metadata"]["name"].as_str()).collect();
-    assert_eq!(names, ["admin", "cluster-admin", "edit", "view"]);
-    assert!(items.iter().all(|role| role["rules"].is_array() && role["metadata"]["uid"].is_string()), "{list}");
+    let (generated, others): (Vec<&str>, Vec<&str>) = names.iter().partition(|name| name.ends_with(":custom-kinds"));
+    let parts = ["system:aggregate-to-admin", "system:aggregate-to-edit", "system:aggregate-to-view"];
+    assert_eq!((others, generated.len()), ([&["admin", "cluster-admin", "edit"][..], &parts, &["view"]].concat(), 2));
+    assert!(items.iter().all(|role| role["metadata"]["uid"].is_string()), "{list}");
+    assert_eq!(items.iter().filter(|role| role["rules"].is_array()).count(), 7, "{list}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

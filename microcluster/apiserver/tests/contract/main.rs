@@ -2,6 +2,7 @@
 
 #![allow(clippy::expect_used)]
 
+mod access;
 mod accounts;
 mod audit;
 mod beside;
@@ -22,6 +23,7 @@ mod programs;
 mod published;
 mod quotas;
 mod restore;
+mod revocation;
 mod send;
 mod sign_in;
 mod watches;

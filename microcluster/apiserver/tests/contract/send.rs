@@ -1,14 +1,19 @@
 //! Sends a recorded request.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http_body_util::BodyExt;
 use microcluster::axum::body::{Bytes, HttpBody as Body};
 use microcluster::axum::http::{HeaderMap, Request, StatusCode};
-use microcluster::client::{Address, Client, Identity, ServerTrust};
+use microcluster::client::{Address, Client, Identity, ServerTrust, client_config};
 use microcluster::testing::Member;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use crate::compare::{pick, plain};
 
@@ -162,6 +167,31 @@ impl Api {
             serde_json::from_slice(&body).ok()
         };
         (status, warnings, parsed)
+    }
+}
+
+/// A request whose client has stopped in the middle of the body.
+pub struct HalfSent(TlsStream<TcpStream>);
+
+impl HalfSent {
+    pub async fn post(address: Address, trust: &ServerTrust, path: &str, token: &str) -> HalfSent {
+        let mut config = client_config(None, trust).expect("a configuration");
+        config.alpn_protocols.clear();
+        let stream = TcpStream::connect(address.to_string()).await.expect("a connection");
+        let name = "cluster.microcluster".try_into().expect("a name");
+        let mut stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await.expect("a handshake");
+        let head = format!("POST {path} HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {token}\r\nContent-Length: 9\r\n");
+        stream.write_all(format!("{head}\r\n{{").as_bytes()).await.expect("a write");
+        stream.flush().await.expect("a write");
+        HalfSent(stream)
+    }
+
+    /// Waits for the response.
+    pub async fn status(mut self) -> u16 {
+        let mut line = *b"HTTP/1.1 000";
+        let read = tokio::time::timeout(Duration::from_secs(60), self.0.read_exact(&mut line));
+        read.await.expect("a response in time").expect("a response");
+        String::from_utf8_lossy(&line[9..]).parse().expect("a status")
     }
 }
 

@@ -8,6 +8,7 @@ mod client;
 mod controller;
 mod host;
 mod rights;
+mod roles;
 mod serve;
 mod test_server;
 mod versions;

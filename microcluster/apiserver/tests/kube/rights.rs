@@ -15,14 +15,14 @@ use serde_json::{Value, json};
 
 use crate::host::Host;
 
-const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1";
+pub const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1";
 
 /// Acts for users, as `kubectl --as` does.
-struct Users(Client);
+pub struct Users(pub Client);
 
 impl Users {
     /// The status of the answer, and the answer. `user` is a name, or several with the groups after it.
-    async fn ask(&self, user: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
+    pub async fn ask(&self, user: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
         let mut names = user.split(' ');
         let method = Method::from_bytes(method.as_bytes()).expect("a method");
         let is_patch = method == Method::PATCH;
@@ -42,16 +42,16 @@ impl Users {
         (status, serde_json::from_slice(&body).unwrap_or_default())
     }
 
-    async fn create(&self, user: &str, path: &str, object: Value) -> (u16, Value) {
+    pub async fn create(&self, user: &str, path: &str, object: Value) -> (u16, Value) {
         self.ask(user, "POST", path, &object).await
     }
 }
 
-fn role(kind: &str, name: &str, rules: Value) -> Value {
+pub fn role(kind: &str, name: &str, rules: Value) -> Value {
     json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": kind, "metadata": {"name": name}, "rules": rules})
 }
 
-fn binding(kind: &str, name: &str, role: &str, subject: &str) -> Value {
+pub fn binding(kind: &str, name: &str, role: &str, subject: &str) -> Value {
     let (role_kind, role) = role.split_once('/').expect("a kind and a name");
     let (subject_kind, subject) = subject.split_once('/').expect("a kind and a name");
     json!({

@@ -140,7 +140,6 @@ node.k8s.io/v1:
   RuntimeClass: {$: {required: [handler]}}
 
 rbac.authorization.k8s.io/v1:
-  AggregationRule: {clusterRoleSelectors: {items: {properties: {matchExpressions: {maxItems: 0}}}}}
   ClusterRoleBinding: {$: {required: [roleRef]}, roleRef: {properties: {kind: {enum: [ClusterRole]}}}}
   PolicyRule:
     $:

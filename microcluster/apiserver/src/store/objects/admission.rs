@@ -27,6 +27,13 @@ impl Store {
         Ok(self.database.query(consistency, &sql, (list,), read).await?)
     }
 
+    /// The objects of a kind that contain a string, as of all acknowledged writes.
+    pub async fn mentioning(&self, resource: &str, string: &str) -> Result<Vec<Stored>> {
+        let sql = "SELECT version, namespace, name, body FROM apiserver_objects \
+                   WHERE resource = ?1 AND instr(body, json_quote(?2)) > 0 ORDER BY namespace, name";
+        Ok(self.database.query(Consistency::Linearizable, sql, [resource, string], stored).await?)
+    }
+
     /// The newest version, and the kinds and namespaces that have changed after a version. `None` in their place if the
     /// history has lost some of these changes.
     pub async fn changed_after(&self, version: i64) -> Result<(i64, Option<Vec<(String, String)>>)> {

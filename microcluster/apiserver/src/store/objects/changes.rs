@@ -59,7 +59,7 @@ pub(crate) fn history(kept: Kept) -> History<Change> {
 }
 
 /// The topic of the changes of a kind, of a kind in a namespace, or of one object. Watches sleep through all others.
-fn topic(resource: &str, namespace: Option<&str>, name: Option<&str>) -> String {
+pub(crate) fn topic(resource: &str, namespace: Option<&str>, name: Option<&str>) -> String {
     match (namespace, name) {
         (Some(namespace), Some(name)) => format!("{resource}/{namespace}/{name}"),
         (Some(namespace), None) => format!("{resource}/{namespace}"),
@@ -67,14 +67,14 @@ fn topic(resource: &str, namespace: Option<&str>, name: Option<&str>) -> String 
     }
 }
 
-/// Follows the changes of whole kinds, by their names.
-pub(crate) async fn follow_kinds(
+/// Follows the changes with one of these [topics](topic), from the newest version on this member.
+pub(crate) async fn follow_topics(
     store: &Store,
     history: &History<Change>,
-    resources: &[&str],
+    topics: Vec<String>,
 ) -> Result<Follower<Change>> {
     let version = store.version().await? as i64;
-    history.follow_topics(&store.database, Some(version), resources.iter().copied()).await.map_err(refused)
+    history.follow_topics(&store.database, Some(version), topics).await.map_err(refused)
 }
 
 impl Change {

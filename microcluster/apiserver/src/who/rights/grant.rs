@@ -4,10 +4,13 @@ use microcluster::State;
 use serde::Deserialize as _;
 use serde_json::Value;
 
+use super::cluster_roles::has_expressions;
 use super::roles::{Binding, GROUP};
 use super::{Action, Rights, Rule};
 use crate::who::caller::Requester;
 use crate::wire::failure::{Failure, Result, Subject};
+use crate::wire::object::text;
+use crate::{Cause, FieldError};
 
 /// Checks a new or changed role or binding: the user needs all its rights, or the verb `escalate` on the role, or
 /// `bind` for a binding. `kind` is the plural name with the group, and `old` the object before the change.
@@ -20,6 +23,14 @@ pub(crate) async fn check_grant(
     new: &Value,
 ) -> Result<()> {
     let Some(plural) = kind.strip_suffix(GROUP).and_then(|kind| kind.strip_suffix('.')) else { return Ok(()) };
+    // Earlier versions ignore the expressions, so for them the selector would match every role, also `cluster-admin`.
+    if has_expressions(new) && !rights.roles(&state.database()?).await?.is_migrated {
+        let subject =
+            Subject { group: GROUP.into(), kind: "ClusterRole".into(), name: text(new, "/metadata/name").into() };
+        let message = "matchExpressions are available once all members have been upgraded to 0.1.4";
+        let error = FieldError::new("aggregationRule.clusterRoleSelectors", Cause::Forbidden, message);
+        return Err(Failure::invalid(subject, vec![error]));
+    }
     let fields = ["rules", "aggregationRule", "subjects", "roleRef"];
     // Another role may take the rules of this one because of its labels.
     let labels = |object: &Value| object["metadata"]["labels"].clone();
@@ -36,7 +47,7 @@ pub(crate) async fn check_grant(
         "roles" | "clusterroles" => {
             let rules = Option::<Vec<Rule>>::deserialize(&new["rules"]).unwrap_or_default().unwrap_or_default();
             // A role that selects others gets rules that nobody knows yet.
-            let rules = if new["aggregationRule"].is_object() { everything() } else { rules };
+            let rules = if new["aggregationRule"].is_object() { Rule::everything() } else { rules };
             ("escalate", plural.to_owned(), role_name.map(str::to_owned), rules)
         }
         _ => {
@@ -44,7 +55,7 @@ pub(crate) async fn check_grant(
             let resource = if role.kind == "ClusterRole" { "clusterroles" } else { "roles" };
             let rules = roles.role(namespace, &role).map(<[Rule]>::to_vec);
             is_role_missing = rules.is_none();
-            let rules = rules.unwrap_or_else(everything);
+            let rules = rules.unwrap_or_else(Rule::everything);
             ("bind", resource.to_owned(), Some(role.name), rules)
         }
     };
@@ -65,8 +76,4 @@ pub(crate) async fn check_grant(
             user.name
         ))),
     }
-}
-
-fn everything() -> Vec<Rule> {
-    vec![Rule::on_resources(&["*"], &["*"], &["*"]), Rule::on_paths(&["*"], &["*"])]
 }

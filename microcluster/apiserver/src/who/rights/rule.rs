@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::action::{Action, On};
 
 /// What a role allows: verbs on resources, or on paths that are no objects. `*` stands for everything.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Rule {
     pub verbs: Vec<String>,
@@ -18,7 +18,8 @@ pub(crate) struct Rule {
     pub resource_names: Vec<String>,
     #[serde(rename = "nonResourceURLs", skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,
-    /// Kinds that the rule leaves out, by plural name and group. Only rules of the server itself have them.
+    /// Kinds that the rule leaves out, by plural name and group. Only the group `viewers` and the roles
+    /// from before the migration to explicit rules have them.
     #[serde(skip)]
     pub except: Vec<&'static str>,
 }
@@ -32,6 +33,11 @@ impl Rule {
     pub fn on_paths(verbs: &[&str], paths: &[&str]) -> Rule {
         let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
         Rule { verbs: owned(verbs), paths: owned(paths), ..Rule::default() }
+    }
+
+    /// The rules that allow everything.
+    pub fn everything() -> Vec<Rule> {
+        vec![Rule::on_resources(&["*"], &["*"], &["*"]), Rule::on_paths(&["*"], &["*"])]
     }
 
     /// The same rule without these kinds.

@@ -1,23 +1,53 @@
-//! Reads a request body, up to the size limit.
+//! Reads a request body, within the limits for its size and time.
 
-use microcluster::axum::body::{Body, Bytes, to_bytes};
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use microcluster::axum::body::{Body, Bytes};
 use microcluster::axum::http::HeaderMap;
 use microcluster::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use tokio::time::timeout;
 
 use super::{Document, parse_json, parse_yaml};
 use crate::wire::failure::{Failure, Result};
+use crate::wire::limits::{Limits, without_place};
 use crate::wire::{depth, protobuf, worker};
 
-/// The body; 413 if it has more than `most` bytes.
-pub(crate) async fn read_body(headers: &HeaderMap, body: Body, most: usize) -> Result<Bytes> {
+/// How long a body may take, as on the Core API.
+const BODY_TIME_MAX: Duration = Duration::from_secs(30);
+/// After this time, a request frees its place while it waits for the rest of its body.
+const SLOW: Duration = Duration::from_millis(500);
+
+/// The body; 413 if it is too large, and 408 if it is too slow.
+pub(crate) async fn read_body(headers: &HeaderMap, body: Body, limits: &Limits) -> Result<Bytes> {
     let length = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
-    if length.is_some_and(|length| length > most) {
-        return Err(too_large(most));
+    if length.is_some_and(|length| length > limits.body_bytes) {
+        return Err(too_large(limits.body_bytes));
     }
-    // A client that breaks off gets no answer, so every other error is the limit.
-    let body = to_bytes(body, most).await.map_err(|_| too_large(most))?;
+    // Shorter than the request's own timeout, which cannot tell the client that nothing was changed.
+    let time = BODY_TIME_MAX.min(limits.request_time / 2);
+    let mut read = pin!(timeout(time, collect(body, limits.body_bytes)));
+    let body = match timeout(SLOW, &mut read).await {
+        Ok(body) => body,
+        Err(_) => without_place(read).await,
+    };
+    let late = |_| Failure::request_timeout(format!("the request body did not arrive within {time:?}"));
+    let body = body.map_err(late)??;
     worker::announce(body.len()).await;
     Ok(body)
+}
+
+async fn collect(body: Body, bytes_max: usize) -> Result<Bytes> {
+    let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
+    while let Some(chunk) = chunks.next().await {
+        let chunk = chunk.map_err(|_| Failure::bad_request("the request body is truncated"))?;
+        if bytes.len() + chunk.len() > bytes_max {
+            return Err(too_large(bytes_max));
+        }
+        bytes.extend_from_slice(&chunk);
+    }
+    Ok(bytes.into())
 }
 
 /// The type of the body without its parameters. JSON, if the client names none.

@@ -1,0 +1,184 @@
+#!/usr/bin/env python3
+"""Records what the roles view, edit and admin allow in Kubernetes, for the test in tests/kube/roles.rs.
+
+Usage: record-roles.py DIRECTORY > tests/kube/roles.txt
+
+DIRECTORY contains etcd, kube-apiserver and kube-controller-manager. They run on loopback until the script exits.
+"""
+
+import contextlib
+import http.client
+import json
+import secrets
+import socket
+import ssl
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+RBAC = "/apis/rbac.authorization.k8s.io/v1"
+ROLES = ["view", "edit", "admin"]
+# Each user is named after its binding. `elsewhere` has all three roles, but in another namespace.
+USERS = [f"{binding}-{role}" for binding in ["local", "global"] for role in ROLES] + ["elsewhere"]
+VERBS = {
+    "get": "g", "list": "l", "watch": "w", "create": "c", "update": "u", "patch": "p", "delete": "d",
+    "deletecollection": "D", "impersonate": "i", "bind": "b", "escalate": "e", "approve": "a",
+}  # fmt: skip
+START_SECONDS = 180
+
+
+class Server:
+    """A connection to kube-apiserver as an administrator."""
+
+    def __init__(self, port: int, token: str, certificate: Path) -> None:
+        context = ssl.create_default_context(cafile=certificate)
+        self.connection = http.client.HTTPSConnection("127.0.0.1", port, context=context, timeout=60)
+        self.headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+
+    def call(self, path: str, body: Any = None, user: str | None = None) -> tuple[int, Any]:
+        headers = self.headers | ({"Impersonate-User": user} if user else {})
+        try:
+            self.connection.request("POST" if body else "GET", path, body and json.dumps(body), headers)
+            response = self.connection.getresponse()
+            return response.status, json.load(response)
+        except OSError:
+            self.connection.close()
+            raise
+
+    def expect(self, path: str, body: Any = None) -> Any:
+        status, answer = self.call(path, body)
+        if status >= 300:
+            raise OSError(f"{path}: {status} {answer}")
+        return answer
+
+
+def free_port() -> int:
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        return int(listener.getsockname()[1])
+
+
+def wait_for(what: str, attempt: Callable[[], Any]) -> Any:
+    deadline, last = time.monotonic() + START_SECONDS, None
+    while time.monotonic() < deadline:
+        try:
+            if result := attempt():
+                return result
+        except OSError as error:
+            last = error
+        time.sleep(0.5)
+    sys.exit(f"timed out waiting for {what}: {last}")
+
+
+def start(programs: Path, stack: contextlib.ExitStack) -> Server:
+    root = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+
+    def run(program: str, *flags: str) -> None:
+        process = subprocess.Popen([programs / program, *flags], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        stack.callback(process.wait)
+        stack.callback(process.kill)
+
+    etcd, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
+    run("etcd", f"--data-dir={root}/etcd", f"--listen-client-urls={etcd}", f"--advertise-client-urls={etcd}",
+        f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}", f"--initial-cluster=default={peer}")
+    port, token, key, certificate = free_port(), secrets.token_hex(16), root / "accounts.key", root / "apiserver.crt"
+    (root / "tokens.csv").write_text(f"{token},root,root,system:masters\n")
+    subprocess.run(["openssl", "genrsa", "-out", key, "2048"], check=True, capture_output=True)
+    run("kube-apiserver", f"--etcd-servers={etcd}", "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1",
+        "--endpoint-reconciler-type=none", f"--secure-port={port}", f"--cert-dir={root}", "--authorization-mode=RBAC",
+        f"--token-auth-file={root}/tokens.csv", "--service-cluster-ip-range=10.0.0.0/24",
+        f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}",
+        "--service-account-issuer=https://127.0.0.1")
+    server = wait_for("the certificate of kube-apiserver", lambda: Server(port, token, certificate))
+    wait_for("kube-apiserver", lambda: server.expect(f"{RBAC}/clusterroles/view"))
+    cluster = {"server": f"https://127.0.0.1:{port}", "certificate-authority": str(certificate)}
+    (root / "kubeconfig").write_text(json.dumps({
+        "apiVersion": "v1", "kind": "Config", "current-context": "c",
+        "clusters": [{"name": "c", "cluster": cluster}], "users": [{"name": "u", "user": {"token": token}}],
+        "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
+    }))  # fmt: skip
+    run("kube-controller-manager", f"--kubeconfig={root}/kubeconfig", "--controllers=clusterrole-aggregation",
+        "--secure-port=0", "--leader-elect=false")
+    wait_for("the aggregated roles", lambda: is_aggregated(server))
+    return server
+
+
+def is_aggregated(server: Server) -> bool:
+    def rules(name: str) -> list[Any]:
+        return server.expect(f"{RBAC}/clusterroles/{name}").get("rules") or []
+
+    parts = [rules(f"system:aggregate-to-{role}") for role in ROLES]
+    wanted = {role: [rule for part in parts[: index + 1] for rule in part] for index, role in enumerate(ROLES)}
+    return all(rule in found for role in ROLES for found in [rules(role)] for rule in wanted[role])
+
+
+def bind(server: Server, namespace: str | None, role: str, subject: str, user: str | None = None) -> int:
+    path = f"{RBAC}/namespaces/{namespace}/rolebindings" if namespace else f"{RBAC}/clusterrolebindings"
+    binding = {
+        "metadata": {"generateName": "b"},
+        "roleRef": {"kind": "ClusterRole", "name": role},
+        "subjects": [{"kind": "User", "name": subject}],
+    }
+    return server.call(path, binding, user)[0]
+
+
+def resources(server: Server) -> dict[tuple[str, str], bool]:
+    """Whether each resource and subresource is namespaced: those in discovery, and all others that the roles name."""
+    found = {}
+    for rule in server.expect(f"{RBAC}/clusterroles/admin")["rules"]:
+        found |= {(group, resource): True for group in rule["apiGroups"] for resource in rule["resources"]}
+    paths = [("", "/api/v1")]
+    for group in server.expect("/apis")["groups"]:
+        paths += [(group["name"], f"/apis/{version['groupVersion']}") for version in group["versions"]]
+    for group, path in paths:
+        found |= {(group, resource["name"]): resource["namespaced"] for resource in server.expect(path)["resources"]}
+    return found
+
+
+def is_allowed(server: Server, user: str, verb: str, group: str, resource: str, is_namespaced: bool) -> bool:
+    plural, _, subresource = resource.partition("/")
+    has_name = bool(subresource) or verb not in ["list", "watch", "create", "deletecollection"]
+    # A request for a namespace counts as one in that namespace.
+    is_inside = is_namespaced or (plural == "namespaces" and has_name)
+    attributes = {
+        "verb": verb, "group": group, "resource": plural, "subresource": subresource,
+        "namespace": "team" if is_inside else "", "name": "team" if has_name else "",
+    }  # fmt: skip
+    review = {"spec": {"user": user, "groups": ["system:authenticated"], "resourceAttributes": attributes}}
+    return bool(server.expect("/apis/authorization.k8s.io/v1/subjectaccessreviews", review)["status"]["allowed"])
+
+
+def record(server: Server) -> None:
+    for namespace in ["team", "other"]:
+        server.expect("/api/v1/namespaces", {"metadata": {"name": namespace}})
+    for role in ROLES:
+        for namespace, user in [("team", f"local-{role}"), (None, f"global-{role}"), ("other", "elsewhere")]:
+            if bind(server, namespace, role, user) != 201:
+                sys.exit(f"cannot bind {role} to {user}")
+    wait_for("the bindings", lambda: all(is_allowed(server, user, "get", "", "pods", True) for user in USERS[:-1]))
+    print(f"# Verdicts of kube-apiserver {server.expect('/version')['gitVersion']}, written by record-roles.py.")
+    print("# Each column has the verbs that one user may use in the namespace `team`, or at the cluster scope.")
+    print("verbs", *(f"{letter}={verb}" for verb, letter in list(VERBS.items())[:8]))
+    print("verbs", *(f"{letter}={verb}" for verb, letter in list(VERBS.items())[8:]))
+    print("users", *USERS)
+    for (group, resource), is_namespaced in sorted(resources(server).items()):
+        columns = [
+            "".join(VERBS[verb] for verb in VERBS if is_allowed(server, user, verb, group, resource, is_namespaced))
+            for user in USERS
+        ]
+        scope = "namespaced" if is_namespaced else "cluster"
+        print(scope, group or "core", resource, *(column or "-" for column in columns))
+    print("# The status when each user binds a role in `team`.")
+    for role in [*ROLES, "cluster-admin"]:
+        print("bind", role, *(bind(server, "team", role, "colleague", user) for user in USERS))
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    with contextlib.ExitStack() as processes:
+        record(start(Path(sys.argv[1]), processes))
