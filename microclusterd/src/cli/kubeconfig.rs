@@ -8,7 +8,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use microcluster::axum::http::Method;
-use microcluster_client::{Address, Client, Issuer, Name, Secret, UserRequest};
+use microcluster_client::{
+    Address, Client, CredentialKind, CredentialRecord, Issuer, Name, Secret, UserRecord, UserRequest,
+};
 use serde_json::{Value, json};
 
 use super::Context;
@@ -19,6 +21,9 @@ use super::remote::chosen_issuer;
 const CERTIFICATE_NAME: &str = "cluster.microcluster";
 /// How long another member may take to tell its address.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
+const TOKEN_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
+/// How many valid credentials the cluster allows a user.
+const CREDENTIALS_MAX: usize = 32;
 
 /// The `kubeconfig` command, for applications with a Kubernetes API server.
 #[derive(Debug, Args)]
@@ -79,12 +84,36 @@ impl Arguments {
 }
 
 async fn new_token(client: &Client, name: &Name) -> anyhow::Result<Secret> {
-    let is_new = client.users().await?.iter().all(|user| user.name != *name);
-    let groups = if is_new { vec!["admins".parse()?] } else { Vec::new() };
-    if is_new {
-        note(&format!("created the user {name} in the admins group, with full permissions"));
+    let users = client.users().await?;
+    let mut request = UserRequest::token(name.clone()).expire_after(TOKEN_TIME);
+    match users.iter().find(|user| user.name == *name) {
+        None => {
+            request = request.groups(["admins".parse()?]);
+            note(&format!("created the user {name} in the admins group, with full permissions"));
+        }
+        Some(user) if user.credentials.len() >= CREDENTIALS_MAX => revoke_oldest_token(client, user).await?,
+        Some(_) => {}
     }
-    Ok(client.add_user(&UserRequest::token(name.clone()).groups(groups)).await?)
+    Ok(client.add_user(&request).await?)
+}
+
+/// Frees a place for a new token. Certificates and tokens with another lifetime are not from this command, and stay.
+async fn revoke_oldest_token(client: &Client, user: &UserRecord) -> anyhow::Result<()> {
+    let is_ours = |credential: &&CredentialRecord| {
+        credential.kind == CredentialKind::Token
+            && credential.expires_at.since(credential.created_at) == Some(TOKEN_TIME)
+    };
+    let Some(oldest) = user.credentials.iter().filter(is_ours).min_by_key(|credential| credential.created_at) else {
+        return Ok(());
+    };
+    client.revoke_credential(&user.name, oldest).await?;
+    note(&format!(
+        "{} had {CREDENTIALS_MAX} credentials, the maximum; revoked the oldest 30-day token, {:.12} from {}",
+        user.name,
+        oldest.fingerprint.to_string(),
+        oldest.created_at
+    ));
+    Ok(())
 }
 
 /// Has kubectl get its token from kubelogin.

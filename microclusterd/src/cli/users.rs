@@ -1,5 +1,6 @@
 //! `microctl users`: manages the people and services that access the cluster without being members.
 
+mod granted;
 mod groups;
 mod sql;
 
@@ -20,7 +21,7 @@ pub enum Command {
     Token(Add),
     /// List the users and their credentials
     List(Output),
-    /// Remove a user and all their credentials, and close their open connections
+    /// Remove a user with all their credentials and role bindings, and close their open connections
     Remove(Remove),
     /// Revoke one of a user's credentials and close the connections that use it
     Revoke(Revoke),
@@ -55,6 +56,9 @@ pub struct Invite {
 pub struct Remove {
     /// Name of the user
     name: Name,
+    /// Keep the role bindings and signed certificates of this name, for a user that you add again
+    #[arg(long)]
+    keep_access: bool,
 }
 
 #[derive(Debug, Args)]
@@ -85,9 +89,10 @@ impl Command {
             }
             Command::List(output) => {
                 let users = client.users().await?;
+                granted::note_signed_certificates(client).await;
                 print(&output.format.render(Look::of_stdout(), &users, |users| listing(users))?)
             }
-            Command::Remove(Remove { name }) => Ok(client.remove_user(&name).await?),
+            Command::Remove(Remove { name, keep_access }) => granted::remove(client, &name, keep_access).await,
             Command::Revoke(Revoke { name, fingerprint }) => {
                 let users = client.users().await?;
                 let credential = find(&users, &name, &fingerprint)?;

@@ -207,6 +207,27 @@ async fn the_owner_of_a_new_cluster_is_its_first_admin() {
     run(home.path(), &["--remote", "prod", "users", "add", "bob"]).await.done();
 }
 
+#[tokio::test]
+async fn kubeconfig_replaces_its_oldest_token_and_a_removal_says_what_it_did() {
+    let mut daemon = Daemon::new("c1");
+    daemon.arguments(["--apiserver", &cluster_tests::address_free().to_string()]);
+    let cluster = TestCluster::of(vec![daemon]).await;
+    let (daemon, kubectl) = (&cluster.members[0], || UserRequest::token(name("kubectl")));
+    let other = token(daemon, kubectl().expire_after(Duration::from_secs(3600))).await;
+    let oldest = token(daemon, kubectl()).await;
+    for _ in 2..32 {
+        token(daemon, kubectl()).await;
+    }
+    let printed = microctl(daemon, &["kubeconfig"]).await;
+    assert!(printed.stderr.contains(&fingerprint(&oldest).to_string()[..12]), "{}", printed.stderr);
+    assert!(printed.done().contains("mcu_"));
+    let credentials = daemon.client().users().await.unwrap().remove(0).credentials;
+    let is_valid = |token| credentials.iter().any(|credential| credential.fingerprint == fingerprint(token));
+    assert_eq!((credentials.len(), is_valid(&other), is_valid(&oldest)), (32, true, false));
+    let removed = microctl(daemon, &["users", "remove", "kubectl"]).await;
+    assert!(removed.stderr.contains("removed the user kubectl"), "{}", removed.stderr);
+}
+
 /// Runs `microctl` on a machine without a daemon.
 async fn run(home: &Path, arguments: &[&str]) -> Finished {
     let output = microctl_command().env("XDG_CONFIG_HOME", home).args(arguments).output();
