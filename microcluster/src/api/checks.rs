@@ -12,7 +12,7 @@ use super::body::too_large;
 use super::caller::{Caller, PASSED_ON};
 use super::context::RequestContext;
 use super::groups::Users;
-use super::revocation::Revocation;
+use super::revocation::{RECHECK_INTERVAL, Revocation};
 use super::routes::{Access, AccessCheck, Head, ListenerKind, Phase, Route, WhileStopping};
 use super::{sign_in, sql_access};
 use crate::cluster::{Peers, schema};
@@ -23,8 +23,7 @@ use crate::trust::TrustedAs;
 
 /// How long a request waits for a daemon that starts, so that a restart refuses no request.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a product's check is repeated for an open request, and how long it may take then.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// How long a product's check may take when it is repeated for an open request.
 const RECHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The caller, for routes that need it and for forwarded requests. A member may name the caller for whom it forwards

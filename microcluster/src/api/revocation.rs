@@ -10,7 +10,8 @@ use axum::extract::FromRequestParts;
 use futures_util::future::OptionFuture;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use microcluster_client::{CredentialKind, Fingerprint};
+use microcluster_client::{CredentialKind, Fingerprint, SqlPermissions};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::caller::{Caller, PASSED_ON};
@@ -29,14 +30,20 @@ pub(super) use cut_off::{cut_off_request, while_valid};
 const FORWARDED_CREDENTIAL: HeaderName = HeaderName::from_static("microcluster-credential");
 /// The pause after each attempt to cancel the writes. A write that is on its way to the leader escapes one attempt.
 const CANCEL_PAUSES: [Duration; 3] = [Duration::from_millis(250), Duration::from_secs(1), Duration::ZERO];
+/// How often a check that has no change notification is repeated for an open request.
+pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+tokio::task_local! {
+    static CURRENT: Revocation;
+}
 
 /// Signals that the access which admitted a request was revoked. Handlers use it as an extractor.
 ///
-/// Access is revoked when the user's credential is revoked or expires, when the calling member is removed, or when the
-/// action's [`Access::check`](crate::Access::check) no longer accepts the caller. The daemon then closes the response
-/// stream or WebSocket, and cancels the request's transactions, whether they hold the write lock or wait for it. It
-/// drops the handler of a `GET`. Other handlers continue, but cannot read more of the request body or write to the
-/// database.
+/// Access is revoked when the user's credential is revoked or expires, when the calling member is removed, when the
+/// action's [`Access::check`](crate::Access::check) no longer accepts the caller, or when the user loses an SQL
+/// permission after [`Caller::database`]. The daemon then closes the response stream or WebSocket, and cancels the
+/// request's transactions, whether they hold the write lock or wait for it. It drops the handler of a `GET`. Other
+/// handlers continue, but cannot read more of the request body or write to the database.
 ///
 /// Work that a handler moves to another task is covered once it runs in [`Revocation::guard`]:
 ///
@@ -66,6 +73,8 @@ struct Admitted {
     /// When the credential behind a forwarded request expires, if no table has it.
     expires_at: Option<tokio::time::Instant>,
     writes: Arc<RevocableWrites>,
+    /// The SQL permissions that the request has used, and that are therefore checked again.
+    sql: Mutex<Vec<SqlPermissions>>,
     end: OnceLock<End>,
     /// Cancelled on revocation, and when the request is over.
     over: CancellationToken,
@@ -121,8 +130,8 @@ impl Revocation {
             }
         }
         let (state, tasks) = (context.state.clone(), context.tasks.clone());
-        let (writes, end, over) = Default::default();
-        Revocation(Arc::new(Admitted { state, tasks, credential, member, expires_at, writes, end, over }))
+        let (writes, sql, end, over) = Default::default();
+        Revocation(Arc::new(Admitted { state, tasks, credential, member, expires_at, writes, sql, end, over }))
     }
 
     /// Like [`Revocation::guard`], with the cause.
@@ -130,18 +139,35 @@ impl Revocation {
         tokio::select! {
             biased;
             end = self.ended() => Err(end),
-            done = self.0.writes.clone().scope(work) => Ok(done),
+            done = self.scope(work) => Ok(done),
         }
     }
 
     /// Runs `work` to completion. After a revocation, its writes fail.
     pub(super) async fn finish<T>(&self, work: impl Future<Output = T>) -> T {
-        let mut work = std::pin::pin!(self.0.writes.clone().scope(work));
+        let mut work = std::pin::pin!(self.scope(work));
         tokio::select! {
             biased;
             _ = self.ended() => work.await,
             done = &mut work => done,
         }
+    }
+
+    fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        CURRENT.scope(self.clone(), self.0.writes.clone().scope(work))
+    }
+
+    /// Notes that the current task's request uses these SQL permissions. Returns its revocation the first time.
+    pub(super) fn on_first_use(permissions: &SqlPermissions) -> Option<Revocation> {
+        let revocation = CURRENT.try_with(Revocation::clone).ok()?;
+        {
+            let mut used = revocation.0.sql.lock();
+            if used.contains(permissions) {
+                return None;
+            }
+            used.push(permissions.clone());
+        }
+        Some(revocation)
     }
 
     /// Whether a revocation has been noticed.

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use http::request::Parts;
-use microcluster_client::SqlPermissions;
+use microcluster_client::{SqlPermissions, TablePattern};
 
 use super::caller::Caller;
 use super::context::RequestContext;
 use super::openapi::Describe;
+use super::revocation::{RECHECK_INTERVAL, Revocation};
 use crate::cluster::{ModuleTables, User};
 use crate::db::Database;
 use crate::error::Error;
@@ -24,7 +25,8 @@ impl Caller {
     /// Members, the control socket and admins get the same handle as from [`State::database`]. For other users, every
     /// statement is limited to the SQL permissions that their groups have at the time of this call, also in a
     /// transaction. A statement that exceeds them fails with [`db::Error::Forbidden`](crate::db::Error::Forbidden),
-    /// which a handler turns into a 403. [`Database::read`] is not available on such a handle.
+    /// which a handler turns into a 403. [`Database::read`] is not available on such a handle. If the user loses one
+    /// of the permissions, the request is [revoked](Revocation).
     ///
     /// ```
     /// use microcluster::{Caller, Json, Result, State};
@@ -60,7 +62,34 @@ async fn restrict(state: &State, user: &User, database: Database) -> Result<Data
         return Ok(database);
     }
     let permissions = Box::pin(granted(state, user)).await?;
+    if let Some(revocation) = Revocation::on_first_use(&permissions) {
+        revocation.revoke_when(narrowed(state.clone(), user.clone(), permissions.clone()));
+    }
     Ok(database.restricted(module_tables(state)?.restrict(&permissions)))
+}
+
+/// Completes when the user has lost one of these permissions.
+async fn narrowed(state: State, user: User, admitted: SqlPermissions) {
+    loop {
+        tokio::time::sleep(RECHECK_INTERVAL).await;
+        if let Ok(node) = state.joined_node()
+            && node.sql_permissions(&user).await.is_ok_and(|current| !includes(&current, &admitted))
+        {
+            return;
+        }
+    }
+}
+
+/// Whether `wide` allows everything that `narrow` does.
+fn includes(wide: &SqlPermissions, narrow: &SqlPermissions) -> bool {
+    let covers = |held: &TablePattern, needed: &TablePattern| {
+        held == needed || held.as_str().strip_suffix('*').is_some_and(|prefix| needed.as_str().starts_with(prefix))
+    };
+    // Each level includes those after it.
+    let held = [&wide.schema, &wide.write, &wide.read];
+    [&narrow.schema, &narrow.write, &narrow.read].into_iter().enumerate().all(|(level, needed)| {
+        needed.iter().all(|needed| held[..=level].iter().copied().flatten().any(|held| covers(held, needed)))
+    })
 }
 
 /// The SQL permissions of a user who is not an admin; an error if there are none.

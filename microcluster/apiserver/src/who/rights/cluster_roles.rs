@@ -15,7 +15,7 @@ use crate::wire::object::{items, name, text};
 use crate::{Cause, FieldError};
 
 /// With the value `false`, a generated role keeps its stored rules.
-const AUTOUPDATE: &str = "/metadata/annotations/rbac.authorization.kubernetes.io~1autoupdate";
+const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
 /// The stored cluster roles by name.
 #[derive(Debug, Default)]
@@ -119,7 +119,7 @@ impl ClusterRole {
             rules: Option::<Vec<Rule>>::deserialize(&object["rules"])?.unwrap_or_default(),
             labels: object["metadata"]["labels"].clone(),
             selectors: object["aggregationRule"].is_object().then(valid),
-            is_pinned: text(object, AUTOUPDATE) == "false",
+            is_pinned: is_pinned(object),
         })
     }
 }
@@ -147,9 +147,13 @@ pub(crate) fn overwrite_warning(old: &Value, new: &Value) -> Option<String> {
         let advice = "put the rules into a ClusterRole that its aggregationRule selects";
         return Some(format!("changes to the rules of an aggregated ClusterRole have no effect; {advice}"));
     }
-    let is_generated = generated_rules(name(new), &CustomKinds::new()).is_some() && text(new, AUTOUPDATE) != "false";
-    let advice = "set the annotation rbac.authorization.kubernetes.io/autoupdate=false to maintain them yourself";
+    let is_generated = generated_rules(name(new), &CustomKinds::new()).is_some() && !is_pinned(new);
+    let advice = format!("set the annotation {AUTOUPDATE}=false to maintain them yourself");
     is_generated.then(|| format!("changes to the rules of a generated ClusterRole have no effect; {advice}"))
+}
+
+fn is_pinned(role: &Value) -> bool {
+    role["metadata"]["annotations"][AUTOUPDATE] == "false"
 }
 
 fn selectors(role: &Value) -> &[Value] {

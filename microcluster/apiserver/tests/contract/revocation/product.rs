@@ -10,8 +10,8 @@ use microcluster::axum::body::Bytes;
 use microcluster::axum::http::HeaderMap;
 use microcluster::testing::address_free;
 use microcluster::{
-    Access, Builder, Endpoint, Error, Resources, Response, Result, Revocation, Server, Shared, State, WebSocketUpgrade,
-    action,
+    Access, Builder, Caller, Endpoint, Error, Resources, Response, Result, Revocation, Server, Shared, State,
+    WebSocketUpgrade, action,
 };
 use microcluster_apiserver::{ApiServer, Question, Requester, SignIn, Verdict, by_roles};
 use parking_lot::Mutex;
@@ -52,6 +52,7 @@ fn routes(prefix: &str) -> Resources {
         .endpoint(Endpoint::new("hold").post(hold_lock))
         .endpoint(Endpoint::new("closure").post(write_in_closure))
         .endpoint(Endpoint::new("statement").post(write_statement))
+        .endpoint(Endpoint::new("session").post(sql_session))
         .endpoint(Endpoint::new("upload").post(upload))
 }
 
@@ -92,6 +93,20 @@ async fn write_in_closure(state: State, Shared(product): Shared<Product>) -> Res
 async fn write_statement(state: State, Shared(product): Shared<Product>) -> Result<Response> {
     product.started.fetch_add(1, Ordering::SeqCst);
     state.database()?.execute(INSERT, ()).await?;
+    Ok(Response::empty())
+}
+
+/// Writes with the caller's SQL permissions, but only after a revocation.
+async fn sql_session(
+    state: State,
+    caller: Caller,
+    product: Shared<Product>,
+    revocation: Revocation,
+) -> Result<Response> {
+    let database = caller.database(&state).await?;
+    product.0.started.fetch_add(1, Ordering::SeqCst);
+    revocation.revoked().await;
+    database.execute(INSERT, ()).await?;
     Ok(Response::empty())
 }
 

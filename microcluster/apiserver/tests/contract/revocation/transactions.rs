@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use microcluster::axum::http::Method;
-use microcluster::client::{Client, UserRequest};
+use microcluster::client::{Client, SqlPermissions, TablePattern, UserRequest};
 use microcluster::testing::eventually;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -62,4 +62,23 @@ async fn a_statement_on_the_leader_is_cancelled_when_its_token_expires() {
     assert_eq!(rejected.code(), Some(401), "{rejected}");
     site.database().execute(INSERT, ()).await.expect("the lock is free");
     assert_eq!(site.rows_written().await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_stops_when_its_sql_permissions_are_narrowed_but_not_when_they_are_widened() {
+    let site = Site::start(1, Arc::default()).await;
+    let (admin, table) = (site.cluster.member(0).client(), || ["written".parse().expect("a pattern")]);
+    let mut sessions = Vec::new();
+    for group in ["widened", "narrowed"] {
+        admin.grant_sql(group, &SqlPermissions::default().write(table())).await.expect("a grant");
+        let request = UserRequest::token(group.parse().expect("a name")).groups([group.parse().expect("a name")]);
+        let token = admin.add_user(&request).await.expect("a token");
+        sessions.push(post(&client(&site, 0, token.expose()), "/ticket/session"));
+        started(&site, sessions.len()).await;
+    }
+    admin.grant_sql("widened", &SqlPermissions::default().schema([TablePattern::all()])).await.expect("a grant");
+    admin.grant_sql("narrowed", &SqlPermissions::default().read(table())).await.expect("a grant");
+    timeout(DEADLINE, sessions.remove(1)).await.expect("the session stops").expect("a rejection");
+    assert!(!sessions[0].is_finished());
+    assert_eq!(site.rows_written().await, 0);
 }
