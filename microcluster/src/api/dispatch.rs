@@ -308,7 +308,7 @@ impl PathRoutes {
         context.body_max = route.body_max;
         context.forward_timeout = forward::timeout(route, context.state.settings().hook_timeout);
         let unread = bound(request, route.body_max);
-        let revocation = Revocation::of(context, request.headers());
+        let revocation = Revocation::of(context, request.headers(), route.detached);
         // The calls between members are not stopped halfway: a removal consists of such calls.
         let is_revocable =
             !route.is_core() || context.user.is_some() || (route.is_for_users() && !is_on_socket(context));
@@ -393,13 +393,15 @@ fn span(context: &RequestContext, request: &Request) -> Span {
 async fn run(route: &Route, context: &RequestContext, request: &mut Request, slot: Admitted) -> Response {
     let client = slot.client();
     if route.detached {
+        // The cluster's own operations run to completion, with their hooks, also if they revoke their caller.
+        let revocation = context.revocation.clone().filter(|_| !route.is_core());
         let (route, state, span) = (route.clone(), context.state.clone(), Span::current());
         let mut request = std::mem::take(request);
         let run = async move {
             let _slot = slot;
             forward_or_handle(&route, state, client, &mut request).await
         };
-        let (run, revocation) = (Box::pin(run), context.revocation.clone());
+        let run = Box::pin(run);
         let run = async move {
             match revocation {
                 Some(revocation) => revocation.finish(run).await,

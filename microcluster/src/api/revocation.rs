@@ -68,8 +68,8 @@ struct Admitted {
     state: State,
     tasks: Tasks,
     credential: Option<Arc<Credential>>,
-    /// The certificate of the member that sent or forwarded the request.
-    member: Option<Fingerprint>,
+    /// The certificates of the members that sent and forwarded the request.
+    members: [Option<Fingerprint>; 2],
     /// When the credential behind a forwarded request expires, if no table has it.
     expires_at: Option<tokio::time::Instant>,
     writes: Arc<RevocableWrites>,
@@ -113,14 +113,19 @@ impl Revocation {
     }
 
     /// For a request that has passed the access checks.
-    pub(super) fn of(context: &RequestContext, headers: &HeaderMap) -> Revocation {
-        let (mut credential, mut member, mut expires_at) = (context.user.clone(), None, None);
+    pub(super) fn of(context: &RequestContext, headers: &HeaderMap, is_detached: bool) -> Revocation {
+        let (mut credential, mut members, mut expires_at) = (context.user.clone(), [None; 2], None);
         if let (None, Some(certificate)) = (&credential, context.connection.certificate)
             && let Ok(node) = context.state.joined_node()
         {
             // The member may have been removed since the checks.
             let is_member = matches!(context.caller, Some(Caller::Member(_))) || node.trust.is_trusted(&certificate);
-            member = is_member.then_some(certificate);
+            // A mutating request outlives the member that has only forwarded it: it may be what removes that member.
+            let is_forwarded = headers.contains_key(PASSED_ON);
+            members[0] = (is_member && !(is_forwarded && is_detached)).then_some(certificate);
+            if let (true, Some(Caller::Member(name))) = (is_forwarded, &context.caller) {
+                members[1] = node.trust.current().named(name).map(|member| member.fingerprint);
+            }
             if let Some((fingerprint, expiry)) = forwarded_credential(headers) {
                 let kinds = [CredentialKind::Token, CredentialKind::Certificate, CredentialKind::Session];
                 credential = kinds.into_iter().find_map(|kind| node.users.find(kind, &fingerprint, node.now()));
@@ -131,7 +136,7 @@ impl Revocation {
         }
         let (state, tasks) = (context.state.clone(), context.tasks.clone());
         let (writes, sql, end, over) = Default::default();
-        Revocation(Arc::new(Admitted { state, tasks, credential, member, expires_at, writes, sql, end, over }))
+        Revocation(Arc::new(Admitted { state, tasks, credential, members, expires_at, writes, sql, end, over }))
     }
 
     /// Like [`Revocation::guard`], with the cause.
@@ -193,10 +198,10 @@ impl Revocation {
 impl Admitted {
     /// `None` for a caller that is not a member.
     async fn member_removed(&self) -> Option<()> {
-        let certificate = self.member?;
+        self.members.iter().flatten().next()?;
         let mut trust = self.state.joined_node().ok()?.trust.watch();
         // The watch closes when this daemon leaves the cluster.
-        trust.wait_for(|members| members.get(&certificate).is_none()).await.ok();
+        trust.wait_for(|trusted| self.members.iter().flatten().any(|member| trusted.get(member).is_none())).await.ok();
         Some(())
     }
 
