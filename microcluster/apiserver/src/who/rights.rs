@@ -36,7 +36,8 @@ pub(crate) use rule::Rule;
 
 /// The version of the last change of a role, a binding or a CRD. After a restore, the roles can be others although none
 /// has changed since, so the jump of the versions counts too.
-const VERSION: &str = "SELECT max(version, ifnull((SELECT version FROM apiserver_changes_lost WHERE resource = ''), 0)) \
+const VERSION: &str = "SELECT max(version, \
+                       ifnull((SELECT version FROM apiserver_changes_lost WHERE resource = ''), 0)) \
                        FROM apiserver_newest WHERE kinds = 'rights'";
 
 /// Decides with the roles of the cluster, as this member has read them last.

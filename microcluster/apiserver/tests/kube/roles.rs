@@ -66,8 +66,8 @@ impl Users {
             _ => {
                 let namespace = if is_namespaced || plural == "namespaces" { "team" } else { "" };
                 let attributes = json!({
-                    "verb": verb, "group": group, "resource": plural, "subresource": subresource, "namespace": namespace,
-                    "name": "team",
+                    "verb": verb, "group": group, "resource": plural, "subresource": subresource,
+                    "namespace": namespace, "name": "team",
                 });
                 return self.review(user, attributes).await;
             }
@@ -218,7 +218,8 @@ async fn copies_edits_and_aggregated_roles_behave_as_they_read() {
     // `outer` and `inner` select each other.
     let aggregated = |name: &str, operator: &str, values: Value| {
         let selector = json!({"matchExpressions": [{"key": "tier", "operator": operator, "values": values}]});
-        json!({"metadata": {"name": name, "labels": {"tier": name}}, "aggregationRule": {"clusterRoleSelectors": [selector]}})
+        let metadata = json!({"name": name, "labels": {"tier": name}});
+        json!({"metadata": metadata, "aggregationRule": {"clusterRoleSelectors": [selector]}})
     };
     assert_eq!(server.create("", &roles, aggregated("wrong", "In", json!([]))).await.0, 422);
     server.add(&roles, aggregated("outer", "In", json!(["inner"]))).await;

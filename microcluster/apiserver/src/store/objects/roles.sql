@@ -1,5 +1,5 @@
--- Replaces the wildcard rules of `view`, `edit` and `admin` with explicit, aggregated ones, and adds the missing built-in
--- roles. Earlier releases hid exceptions behind the wildcards, so this runs only once all members are upgraded.
+-- Replaces the wildcard rules of `view`, `edit` and `admin` with explicit, aggregated ones, and adds the missing
+-- built-in roles. Earlier releases hid exceptions behind the wildcards, so all members must be upgraded first.
 WITH built_in AS (
   SELECT value ->> '$.metadata.name' AS name, value AS body FROM json_each('{built_in_roles}')
 ),
