@@ -13,8 +13,8 @@
 //!   takes longer if its disk is slow. Of two candidates, the one with the smaller vote yields.
 //! - **Failed elections.** If openraft still gets no majority, this member reverts to follower once a majority would
 //!   vote for it, and starts over.
-//! - **Upgrades.** A member that is waiting for an upgrade delays its elections by [`UPGRADE_DELAY`], because as leader
-//!   it would run none of the application's actions.
+//! - **Poor candidates** delay their elections by [`POOR_CANDIDATE_DELAY`]. A member that is waiting for an upgrade
+//!   would run none of the application's actions, and one that most voters cannot connect to would get no requests.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -44,9 +44,8 @@ use crate::db::state::Shared;
 
 /// How long votes may take, and how long a candidate blocks other elections on this member.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How much later a member that waits for an upgrade starts an election. An election between the others is over by
-/// then.
-const UPGRADE_DELAY: Duration = Duration::from_millis(1_200);
+/// How much later a poor candidate starts an election. An election between the others is over by then.
+const POOR_CANDIDATE_DELAY: Duration = Duration::from_millis(1_200);
 /// The syncs before a new leader is heard: its own vote, its first entry, and one to spare.
 const SYNCS_TO_RESULT: u32 = 3;
 
@@ -140,7 +139,8 @@ impl Elections {
         let position = position(&voters, leader, &self.leadership.preferred.lock(), self.node_id);
         let Some((position, last)) = position.zip(self.leadership.contact.last()).filter(|_| follows) else { return };
         let first_turn = last + self.timeouts.leader_lease() + self.margin;
-        let turn = first_turn + self.timeouts.election_turn() * position + self.upgrade_delay();
+        // Connectivity does not count here: a member that has just restarted looks poorly connected for a second.
+        let turn = first_turn + self.timeouts.election_turn() * position + self.delay_if(self.stands_back());
         tokio::select! {
             biased;
             // Another member is a candidate.
@@ -368,7 +368,8 @@ impl Elections {
             let due = pause.map_or_else(
                 || self.lease_ends(),
                 |pause| {
-                    let ended = self.lease_ends() + self.min_wait() + self.upgrade_delay();
+                    let is_poor = self.stands_back() || self.leadership.is_poorly_connected.load(Ordering::Relaxed);
+                    let ended = self.lease_ends() + self.min_wait() + self.delay_if(is_poor);
                     tried.map_or(ended, |tried| tried.max(ended)) + pause
                 },
             );
@@ -379,8 +380,8 @@ impl Elections {
         }
     }
 
-    fn upgrade_delay(&self) -> Duration {
-        if self.stands_back() { UPGRADE_DELAY + self.timeouts.round_trip() * 6 } else { Duration::ZERO }
+    fn delay_if(&self, is_poor: bool) -> Duration {
+        if is_poor { POOR_CANDIDATE_DELAY + self.timeouts.round_trip() * 6 } else { Duration::ZERO }
     }
 
     /// How long to wait at least for the result of this member's vote. A candidate that has failed waits twice as long,

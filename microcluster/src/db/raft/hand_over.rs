@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Call, Consensus, Raft, Status};
 use crate::db::entry::{Error, NodeId};
@@ -15,6 +15,8 @@ use crate::db::entry::{Error, NodeId};
 /// How long one attempt to hand over the lead may take, and how many there are: the successor may lose its election.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_500);
 const TRANSFER_ROUNDS: u32 = 2;
+/// How long a voter that has just come back may still report no majority: a round of its peers' probes, and its own.
+const REPORT_DELAY: Duration = Duration::from_millis(2_500);
 /// Round-trip times are compared in steps of this size, because smaller differences are noise.
 const ROUND_TRIP_STEP_MS: u128 = 10;
 
@@ -118,8 +120,16 @@ impl Consensus {
     /// Checks, without pausing writes, that the voter `id` could take over from this leader.
     pub async fn check_successor(&self, id: NodeId) -> Result<(), Unfit> {
         let peer = self.status().nodes.remove(&id).ok_or(Unfit::Unreachable)?;
-        self.probe(id, &peer.address).await.ok_or(Unfit::Unreachable)?;
-        match self.connectivity.report_of(id) {
+        let deadline = Instant::now() + self.peers.extend(id, REPORT_DELAY);
+        let report = loop {
+            self.probe(id, &peer.address).await.ok_or(Unfit::Unreachable)?;
+            let report = self.connectivity.report_of(id);
+            if report.as_ref().is_none_or(|report| report.quorum_round_trip.is_some()) || Instant::now() >= deadline {
+                break report;
+            }
+            sleep(self.timings.heartbeat).await;
+        };
+        match report {
             Some(report) if report.quorum_round_trip.is_none() => Err(Unfit::NoMajority),
             Some(report) if !report.is_fit => Err(Unfit::Impaired),
             _ if !self.catches_up(&BTreeSet::from([id])).await => Err(Unfit::Behind),

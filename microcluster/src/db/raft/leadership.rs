@@ -22,6 +22,8 @@ pub(crate) struct Leadership {
     pub handing_over: AtomicBool,
     /// The members that should lead if they can. Empty without a preference.
     pub preferred: Mutex<BTreeSet<NodeId>>,
+    /// Whether another voter is connected to a majority in both directions, and this member is not.
+    pub is_poorly_connected: AtomicBool,
     /// How often the quorum was asked for linearizable reads.
     pub read_rounds: AtomicU64,
     /// How often this member became a candidate.
@@ -35,6 +37,7 @@ impl Default for Leadership {
             agreed: watch::Sender::new(None),
             handing_over: AtomicBool::new(false),
             preferred: Mutex::default(),
+            is_poorly_connected: AtomicBool::new(false),
             read_rounds: AtomicU64::new(0),
             candidacies: AtomicU64::new(0),
         }

@@ -5,6 +5,7 @@
 //! - **The leader is not a preferred voter**, and one of those has been fit to lead for some time.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
@@ -69,17 +70,19 @@ impl Consensus {
                 tokio::time::sleep(PROBE_INTERVAL_SHORT).await;
                 continue;
             }
+            let has_changed = |now: &Status| now.voters != voters || now.is_leader() && !status.is_leader();
             tokio::select! {
                 () = aligned_timers::due(PROBE_INTERVAL) => {}
-                true = async { changes.wait_for(|status| status.voters != voters).await.is_ok() } => {}
+                true = async { changes.wait_for(has_changed).await.is_ok() } => {}
             }
         }
     }
 
     async fn leave_if_unreachable(&self, status: &Status, hysteresis: &mut Hysteresis) {
-        let is_unreachable = status.is_leader() && self.link_report().quorum_round_trip.is_none();
+        let is_unreachable = self.link_report().quorum_round_trip.is_none();
         let successors = self.voters_where(status, |report| is_unreachable && report.quorum_round_trip.is_some());
-        if hysteresis.is_due(!successors.is_empty(), UNREACHABLE_FOR, Instant::now()) {
+        self.leadership.is_poorly_connected.store(!successors.is_empty(), Ordering::Relaxed);
+        if hysteresis.is_due(status.is_leader() && !successors.is_empty(), UNREACHABLE_FOR, Instant::now()) {
             tracing::warn!(
                 "transferring leadership, because most voters cannot connect to this member; check its firewall and \
                  its cluster address"

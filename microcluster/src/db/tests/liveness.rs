@@ -140,8 +140,8 @@ impl Run {
                 // Longer than a leader reports a quorum without responses.
                 sleep(self.setting.election_timeout() * 2).await;
             }
-            timeout(DEADLINE, self.writes_through(voters / 2 + 1)).await.map_err(|_| failed("no writes"))?;
-            Ok(Some(started.elapsed()))
+            let served_at = timeout(DEADLINE, self.serves_steadily()).await.map_err(|_| failed("no steady writes"))?;
+            Ok(Some(served_at - started))
         };
         let result = tokio::select! {
             result = checked => result,
@@ -149,6 +149,21 @@ impl Run {
         };
         self.links.block(Blocked::NOTHING);
         result
+    }
+
+    /// Returns when a majority accepted writes under a leader that then stayed, so that flapping does not count.
+    async fn serves_steadily(&self) -> Instant {
+        let voters = self.setting.voters;
+        let term = || (1..=voters).map(|id| self.cluster.db(id).status().term).max();
+        loop {
+            self.writes_through(voters / 2 + 1).await;
+            let (served_at, served_in) = (Instant::now(), term());
+            sleep(self.setting.election_timeout() * 2).await;
+            self.writes_through(voters / 2 + 1).await;
+            if term() == served_in {
+                return served_at;
+            }
+        }
     }
 
     /// Returns when `count` members have each accepted a write that began after this call.
@@ -254,7 +269,7 @@ async fn a_connected_majority_accepts_writes() {
 
 /// `LIVENESS_SEEDS` sets the number of graphs of five voters, and `LIVENESS_CLUSTERS` how many clusters run at a time.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes about 15 minutes, and asserts times"]
+#[ignore = "takes about 20 minutes, and asserts times"]
 async fn a_connected_majority_accepts_writes_on_all_graphs() {
     let variable = |name, default| std::env::var(name).map_or(default, |text| text.parse::<usize>().unwrap());
     let three: Vec<Graph> = (0..128).map(Graph::of_three).collect();

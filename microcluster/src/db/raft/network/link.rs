@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 
 use crate::db::entry::{NodeId, Vote};
 
-/// The round-trip time is the median of this many samples, so one pause of either member does not change it.
+/// The round-trip time is the minimum of this many samples, so pauses and lost packets do not change it.
 const SAMPLES: usize = 3;
-/// Longer samples count as this long, which bounds all timeouts.
+/// A longer sample shows an outage, not a distance, and is ignored. This bounds all timeouts.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 
 /// The link to one peer. It outlives connections and changes of address.
@@ -33,11 +33,9 @@ struct State {
 }
 
 impl Link {
-    /// The round-trip time; `None` if the peer has never responded.
+    /// The round-trip time; `None` if it has not been measured.
     pub fn round_trip(&self) -> Option<Duration> {
-        let mut samples = Vec::from(self.0.lock().samples.clone());
-        samples.sort_unstable();
-        samples.get(samples.len().checked_sub(1)? / 2).copied()
+        self.0.lock().samples.iter().min().copied()
     }
 
     /// Records the response to a call that the peer answers without delay. Calls that overlap with the last sample are
@@ -48,10 +46,14 @@ impl Link {
             return;
         }
         state.sampled_at = Some(now);
+        let sample = now.saturating_duration_since(sent_at);
+        if sample > ROUND_TRIP_MAX {
+            return;
+        }
         if state.samples.len() == SAMPLES {
             state.samples.pop_front();
         }
-        state.samples.push_back(now.saturating_duration_since(sent_at).min(ROUND_TRIP_MAX));
+        state.samples.push_back(sample);
     }
 
     /// Records the response to entries or to a heartbeat.
@@ -105,10 +107,11 @@ mod tests {
         };
         assert_eq!(sample(0, 2), Some(2));
         // Three calls wait for the end of one pause.
-        assert_eq!([1_000, 2_000, 3_000].map(|sent_ms| sample(sent_ms, 3_500)), [Some(2); 3]);
-        assert_eq!([sample(4_000, 4_002), sample(5_000, 5_002)], [Some(2); 2]);
-        assert_eq!([sample(6_000, 6_300), sample(7_000, 7_300)], [Some(2), Some(300)]);
-        assert_eq!([sample(8_000, 18_000), sample(20_000, 30_000)], [Some(300), Some(1_000)]);
+        assert_eq!([1_000, 1_100, 1_200].map(|sent_ms| sample(sent_ms, 1_900)), [Some(2); 3]);
+        assert_eq!([2_000, 4_000, 6_000].map(|sent_ms| sample(sent_ms, sent_ms + 1_500)), [Some(2); 3], "outages");
+        assert_eq!(sample(8_000, 8_002), Some(2));
+        let distant = [9_000, 10_000, 11_000].map(|sent_ms| sample(sent_ms, sent_ms + 300));
+        assert_eq!(distant, [Some(2), Some(2), Some(300)]);
     }
 
     #[test]
