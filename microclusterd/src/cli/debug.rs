@@ -132,7 +132,9 @@ async fn of_member(client: Client, profile: Option<Duration>) -> Findings {
         Err(error) if error.code() == Some(404) => {
             findings.json("cluster_settings.json", client.cluster_settings().await);
             findings.json("events.json", client.newest_events(EVENTS_MAX).await);
-            findings.errors.insert("raft.json".to_owned(), "it needs version 0.1.4 or later".to_owned());
+            findings
+                .errors
+                .insert("raft.json".to_owned(), "that member or the contacted one is older than 0.1.4".to_owned());
         }
         Err(error) => findings.text("raft.json", Err(error)),
     }

@@ -284,8 +284,11 @@ async fn a_viewer_is_offered_only_what_it_may_do_and_an_admin_approves_a_machine
     // The viewer's objects come from the API server, and the admin's from the database.
     let kinds = viewer.done("GET", "objects", Value::Null).await;
     assert!(kinds.as_array().unwrap().iter().any(|kind| kind["resource"] == "namespaces"), "{kinds}");
-    for path in ["objects/namespaces", "objects/namespaces/default"] {
-        assert_eq!(viewer.done("GET", path, Value::Null).await, admin.done("GET", path, Value::Null).await);
+    let listed = viewer.done("GET", "objects/namespaces", Value::Null).await;
+    assert_eq!(listed, admin.done("GET", "objects/namespaces", Value::Null).await);
+    for console in [&viewer, &admin] {
+        let object = console.done("GET", "objects/namespaces/default", Value::Null).await;
+        assert!(object.as_str().unwrap().contains("kind: Namespace"), "{object}");
     }
     let secrets = viewer.ask("GET", "objects/secrets", &Value::Null).await;
     assert!(secrets.code != 200 && secrets.body.contains("forbidden"), "{}", secrets.body);

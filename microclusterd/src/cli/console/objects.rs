@@ -63,7 +63,8 @@ pub(super) async fn kinds_list(State(console): State<Arc<Console>>) -> Answer<Ve
         None => Vec::new(),
     };
     kinds.sort_by_cached_key(|Kind { resource, count }| {
-        let is_built_in = resource.ends_with(".k8s.io") || CORE_KINDS.contains(&resource.as_str());
+        let is_built_in = [".k8s.io", ".cluster.microcluster"].iter().any(|group| resource.ends_with(group))
+            || CORE_KINDS.contains(&resource.as_str());
         (is_built_in, std::cmp::Reverse(count.unwrap_or(u64::MAX)), resource.clone())
     });
     Ok(Json(kinds))
