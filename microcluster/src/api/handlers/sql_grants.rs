@@ -1,13 +1,26 @@
 //! Handlers that list, grant and revoke the SQL permissions of groups.
 
 use axum::extract::Path;
-use microcluster_client::{Empty, SqlGrant, SqlPermissions};
+use microcluster_client::{Empty, SqlGrant, SqlPermissions, TablePattern};
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::api::envelope::{Answer, EMPTY};
 use crate::api::extract::Body;
 use crate::api::sql_access::module_tables;
 use crate::error::Error;
 use crate::state::State;
+
+/// The new SQL permissions of a group. Each permission includes those before it.
+#[derive(Deserialize, JsonSchema)]
+pub(in crate::api) struct SqlGrantRequest {
+    /// The tables and views that may be read.
+    read: Option<Vec<TablePattern>>,
+    /// The tables that may also be written.
+    write: Option<Vec<TablePattern>>,
+    /// The tables and views that may also be created, altered and dropped.
+    schema: Option<Vec<TablePattern>>,
+}
 
 /// GET `/core/1.0/sql-grants`
 pub(in crate::api) async fn sql_grants_list(state: State) -> Result<Answer<Vec<SqlGrant>>, Error> {
@@ -18,8 +31,12 @@ pub(in crate::api) async fn sql_grants_list(state: State) -> Result<Answer<Vec<S
 pub(in crate::api) async fn sql_grant_set(
     state: State,
     Path(group): Path<String>,
-    Body(permissions): Body<SqlPermissions>,
+    Body(request): Body<SqlGrantRequest>,
 ) -> Result<Answer<Empty>, Error> {
+    let permissions = SqlPermissions::default()
+        .read(request.read.unwrap_or_default())
+        .write(request.write.unwrap_or_default())
+        .schema(request.schema.unwrap_or_default());
     let modules = module_tables(&state)?;
     state.node()?.grant_sql(SqlGrant::new(group, permissions), &modules).await?;
     Ok(EMPTY)
