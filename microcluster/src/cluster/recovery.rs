@@ -6,7 +6,7 @@ use microcluster_client::{Address, AddressError, Name, Role};
 use rusqlite::Connection;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::cluster::members::{self, MemberRow, RowRole};
+use crate::cluster::members::{MemberRow, RowRole};
 use crate::db::recovery::Outline;
 use crate::db::{NodeId, Peer};
 
@@ -177,9 +177,12 @@ pub(crate) fn membership(members: &[RaftMember]) -> (BTreeSet<NodeId>, BTreeMap<
 /// Writes the addresses and roles of the members into their rows. A member that is being removed keeps that role. A
 /// member with a new address loses its DNS name, which may still lead to the old one.
 pub(crate) fn rewrite(db: &Connection, members: &[RaftMember]) -> rusqlite::Result<()> {
-    let has_moved = |row: &MemberRow| members.iter().any(|new| new.id == row.id && new.address != row.identity.address);
-    for row in members::all(db)?.into_iter().filter(|row| row.host.is_some() && has_moved(row)) {
-        db.execute("UPDATE core_cluster_members SET host = NULL WHERE id = ?1", [row.id.cast_signed()])?;
+    let has_hosts = "SELECT count(*) FROM pragma_table_info('core_cluster_members') WHERE name = 'host'";
+    if db.query_row(has_hosts, (), |row| row.get::<_, bool>(0))? {
+        let mut forget = db.prepare("UPDATE core_cluster_members SET host = NULL WHERE id = ?1 AND address <> ?2")?;
+        for member in members {
+            forget.execute((member.id.cast_signed(), member.address.to_string()))?;
+        }
     }
     // Two members may exchange addresses, and the column is unique.
     let mut clear = db.prepare("UPDATE core_cluster_members SET address = 'moving ' || id WHERE id = ?1")?;
@@ -276,5 +279,11 @@ mod tests {
             "5 127.0.0.1:9005 PENDING",
         ];
         assert_eq!(found, expected);
+
+        db.execute_batch("ALTER TABLE core_cluster_members ADD COLUMN host TEXT DEFAULT 'db.example:9000'").unwrap();
+        members[0].address = "127.0.0.1:9009".parse().unwrap();
+        rewrite(&db, &members).unwrap();
+        let nameless = "SELECT group_concat(id) FROM core_cluster_members WHERE host IS NULL";
+        assert_eq!(db.query_row(nameless, [], |row| row.get::<_, String>(0)).unwrap(), "1");
     }
 }

@@ -88,7 +88,10 @@ async fn a_clone_without_a_recovery_does_not_keep_the_prefix() {
     site.configure(&mut clone, &["--listen", &listen]);
     original.start_again().await;
     ship(original, "order 1").await;
+    // A clone that reaches the original does not start.
+    original.suspend().await;
     clone.start_again().await;
+    original.resume();
     problem(&clone, "has the backups of another incarnation of this cluster").await;
     clone.kill();
 
