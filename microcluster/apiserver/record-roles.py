@@ -128,7 +128,7 @@ def bind(server: Server, namespace: str | None, role: str, subject: str, user: s
 
 def resources(server: Server) -> dict[tuple[str, str], bool]:
     """Whether each resource and subresource is namespaced: those in discovery, and all others that the roles name."""
-    found = {}
+    found: dict[tuple[str, str], bool] = {}
     for rule in server.expect(f"{RBAC}/clusterroles/admin")["rules"]:
         found |= {(group, resource): True for group in rule["apiGroups"] for resource in rule["resources"]}
     paths = [("", "/api/v1")]
@@ -153,8 +153,8 @@ def is_allowed(server: Server, user: str, verb: str, group: str, resource: str, 
 
 
 def record(server: Server) -> None:
-    for namespace in ["team", "other"]:
-        server.expect("/api/v1/namespaces", {"metadata": {"name": namespace}})
+    for name in ["team", "other"]:
+        server.expect("/api/v1/namespaces", {"metadata": {"name": name}})
     for role in ROLES:
         for namespace, user in [("team", f"local-{role}"), (None, f"global-{role}"), ("other", "elsewhere")]:
             if bind(server, namespace, role, user) != 201:
