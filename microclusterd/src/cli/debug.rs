@@ -84,7 +84,7 @@ async fn collect(client: &Client, profile: Option<Duration>) -> anyhow::Result<F
     let (quick, mut findings) = (client.timeout(REQUEST_TIMEOUT), Findings::default());
     findings.json("daemon.json", Ok(quick.status().await?));
     let report = match quick.daemon_report().await {
-        Ok(report) => without_sql(report),
+        Ok(report) => report,
         // A daemon that is starting, joining or being rebuilt knows no members.
         Err(error) => {
             findings.text("status.txt", Err(error));
@@ -92,7 +92,8 @@ async fn collect(client: &Client, profile: Option<Duration>) -> anyhow::Result<F
             return Ok(findings);
         }
     };
-    let survey = Survey::take(client, report).await;
+    let mut survey = Survey::take(client, report).await;
+    survey.report = without_sql(survey.report);
     let problems = problems::of(&survey, Timestamp::now());
     findings.text("status.txt", Ok(verdict(&survey, &problems)));
     findings.json("problems.json", Ok(problems.iter().map(ToString::to_string).collect::<Vec<_>>()));

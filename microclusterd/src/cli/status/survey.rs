@@ -11,8 +11,8 @@ use crate::cli::sample::{Sample, samples};
 
 /// A member limits its test write to 4 s.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(7);
-/// How long the list of users may take, which is only needed for their names.
-const USERS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a request may take that only adds detail to a problem.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a member may take to ask the others whether they serve.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -41,11 +41,17 @@ impl Survey {
     }
 
     /// Asks each of these members. Does not look up the names of users.
-    pub async fn among(client: &Client, report: DaemonReport, members: Vec<MemberReport>) -> Survey {
+    pub async fn among(client: &Client, mut report: DaemonReport, members: Vec<MemberReport>) -> Survey {
         // Test writes would only queue behind a slow write, which is reported anyway and may have to be cancelled soon.
         let probed = if report.slow_writes.is_empty() { &members[..] } else { &[] };
         let (samples, probes, none_serves) =
             tokio::join!(samples(client, &members), probes(client, probed), none_serves(client, &report));
+        // The cause may be a write that was not slow yet when the report was made.
+        if probes.values().any(|probe| probe.write.error.is_some())
+            && let Ok(later) = client.timeout(LOOKUP_TIMEOUT).daemon_report().await
+        {
+            report.slow_writes = later.slow_writes;
+        }
         Survey { report, members, samples, probes, ending: Vec::new(), none_serves }
     }
 }
@@ -91,7 +97,7 @@ async fn ending(client: &Client, samples: &BTreeMap<Name, Sample>) -> Vec<Name> 
     if !samples.values().any(|sample| sample.credentials_ending > 0.0) {
         return Vec::new();
     }
-    let users = client.timeout(USERS_TIMEOUT).users().await.unwrap_or_default();
+    let users = client.timeout(LOOKUP_TIMEOUT).users().await.unwrap_or_default();
     let now = Timestamp::now();
     // Credentials that have ended are not in the list.
     let ends = |user: &UserRecord| user.credentials.is_empty() || !user.ending(now).is_empty();

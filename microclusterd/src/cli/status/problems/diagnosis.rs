@@ -33,7 +33,7 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let waits = waits.map(upgrade).or_else(|| upgrade_in(members));
     // Without a quorum this member cannot know which of the others are upgraded.
     let waits = waits.filter(|_| has_quorum);
-    if !problems.iter().any(Problem::stops_writes) {
+    if report.slow_writes.is_empty() && !problems.iter().any(Problem::stops_writes) {
         problems.extend(probes::of_writes(survey, waits.is_some()));
     }
     let diverged = report.divergences.iter().filter_map(|event| event.member.clone());
