@@ -169,7 +169,7 @@ async fn the_certificate_of_an_additional_server_reaches_all_members() {
 #[tokio::test]
 async fn the_expiry_of_a_local_certificate_is_reported() {
     let mut cluster = TestCluster::start(1).await;
-    let pair = Authority::new().sign("local.example", -1, 10);
+    let pair = Authority::new().sign("local.example", -355, 10);
     let member = &mut cluster.members[0];
     std::fs::write(member.dir().join("certificates/local.key"), pair.key.expose()).unwrap();
     std::fs::write(member.dir().join("certificates/local.crt"), &pair.cert).unwrap();

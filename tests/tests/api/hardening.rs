@@ -61,9 +61,10 @@ async fn strangers_cannot_starve_members() {
     for _ in 0..STRANGERS_MAX + 8 {
         held.extend(held_open(daemon, &identity).await);
     }
-    // When c2 joined it was a stranger too, so its connections may still occupy slots.
-    assert!((STRANGERS_MAX - 2..=STRANGERS_MAX).contains(&held.len()), "{} are held", held.len());
-    assert!(served(daemon, None).await.is_none() && served(daemon, Some(&identity)).await.is_none());
+    assert_eq!(held.len(), STRANGERS_MAX + 8, "a new connection replaces the oldest idle one");
+    let closed = tokio::time::timeout(DEADLINE, held[0].read_to_end(&mut Vec::new())).await.map(drop);
+    closed.expect("the oldest connection is closed");
+    assert!(served(daemon, None).await.is_some());
     let mut stalled = Vec::new();
     for _ in 0..STRANGERS_MAX + 50 {
         stalled.push(TcpStream::connect(daemon.address().socket_addr()).await.unwrap());

@@ -131,7 +131,7 @@ async fn clients_can_trust_an_authority() {
     let trust = ServerTrust::Authority { certificate: authority.pem().to_owned(), name: "cluster.example".into() };
     let mut before: Option<Client> = None;
     for days in [10, 40] {
-        let pair = authority.sign("cluster.example", -1, days);
+        let pair = authority.sign("cluster.example", days - 365, days);
         set(&pair).await.unwrap();
         wait_certificate(&cluster, &pair).await;
         // A new client reads the authority from the disk. The client of the previous round must
