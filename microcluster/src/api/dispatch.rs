@@ -14,7 +14,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use futures_util::FutureExt;
-use http::header::ALLOW;
+use http::header::{ALLOW, UPGRADE};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use hyper::body::Incoming;
 use microcluster_client::{CredentialKind, Fingerprint};
@@ -136,7 +136,9 @@ impl Api {
     /// Whether the request may run on the control runtime.
     pub fn is_reserved<B>(&self, request: &http::Request<B>, connection: &Connection) -> bool {
         let route = self.fixed.get(request.uri().path()).and_then(|routes| routes.route(request.method()));
-        route.is_some_and(|route| is_reserved(route, &self.state, connection))
+        // A Raft transport can move only once, and may arrive before this member has started or trusts its sender.
+        let may_be_transport = connection.certificate.is_some() && request.headers().contains_key(UPGRADE);
+        route.is_some_and(|route| route.reserved && may_be_transport || is_reserved(route, &self.state, connection))
     }
 
     /// Answers one request. Errors are answers too.

@@ -26,6 +26,7 @@ const SCHEMA: &str = "
     CREATE TRIGGER audit AFTER INSERT ON shop_audited BEGIN DELETE FROM salaries; END;
     CREATE VIEW shop_salaries AS SELECT * FROM salaries;
     CREATE VIRTUAL TABLE shop_search USING fts5(secret, content=salaries);
+    CREATE VIRTUAL TABLE shop_view_search USING fts5(secret, content=shop_salaries);
     CREATE VIRTUAL TABLE memos USING fts5(secret);";
 const ROWS: &str = "
     CREATE VIEW keys AS SELECT * FROM vault_keys;
@@ -138,6 +139,10 @@ const DENIED_TO_SHOP: &[&str] = &[
     "SELECT count(*) FROM shop_joined",
     "SELECT * FROM shop_search",
     "SELECT * FROM shop_search_data",
+    "SELECT * FROM shop_view_search_data",
+    // The error must not show whether the parent has the value.
+    "CREATE TABLE shop_new (a); INSERT INTO shop_new VALUES (1); PRAGMA foreign_keys = OFF;
+     ALTER TABLE shop_new ADD COLUMN k REFERENCES salaries (name) DEFAULT 'bob'",
     "SELECT 1 FROM (SELECT 'hunter2' AS memos) NATURAL JOIN memos",
     "SELECT * FROM feed_mixed",
     "UPDATE products SET name = 'x'",

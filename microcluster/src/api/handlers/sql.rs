@@ -59,7 +59,7 @@ pub(in crate::api) async fn statements_run(
             let written = written_rows(statements.iter().map(|statement| statement.query.as_str()));
             let parts = statements.into_iter().map(part).collect::<Result<Vec<_>, _>>()?;
             let node = state.node()?;
-            if !piece {
+            if !piece || database.is_restricted() {
                 Box::pin(node.feeds.check_change(&database, &parts)).await.map_err(of_given_sql)?;
             }
             let database = with_timeout(database, &flags)?;

@@ -228,8 +228,11 @@ impl Executor {
         let mut collected = Collected::default();
         let ran = self
             .run_body(request, &mut collected)
-            .and_then(|()| self.finish_request(request.scope))
-            .and_then(|()| self.check_schema_changes())
+            .and_then(|()| match self.finish_request(request.scope) {
+                Err(Stop::Sqlite(error)) => Err(Stop::Sqlite(error)),
+                // A denial comes first, because a violated foreign key reveals what its parent table contains.
+                finished => self.check_schema_changes().and(finished),
+            })
             .and_then(|()| if self.schema_changed.get() { self.check_schema(request.scope) } else { Ok(()) });
         let ran = match ran {
             Ok(()) => Ok(Ok(collected.results)),

@@ -97,8 +97,27 @@ impl Catalog {
                 Kind::Index => {}
             }
         }
+        for table in virtual_tables {
+            catalog.add_sources_behind_views(table, &objects);
+        }
         catalog.objects = objects;
         Ok(catalog)
+    }
+
+    /// A virtual table that reads a view also exposes every table that the view may name.
+    fn add_sources_behind_views(&mut self, table: &str, objects: &BTreeSet<Object>) {
+        let Some(Some(mut sources)) = self.sources.get(table).cloned() else { return };
+        let mut next = 0;
+        while let Some(source) = sources.get(next) {
+            let view = objects.iter().find(|object| object.kind == Kind::View && object.name == *source);
+            for word in view.iter().flat_map(|view| words(&view.sql)) {
+                if self.is_table(&word.text) && !sources.contains(&word.text) {
+                    sources.push(word.text);
+                }
+            }
+            next += 1;
+        }
+        self.sources.insert(table.to_owned(), Some(sources));
     }
 
     fn add_table(&mut self, connection: &Connection, table: &Object, owners: &HashSet<&str>) -> rusqlite::Result<()> {

@@ -158,10 +158,10 @@ impl Executor {
         self.check_disabled_keys()
     }
 
-    /// Checks all foreign keys, if a directive has disabled them.
+    /// Checks all foreign keys, if a directive has disabled them. Only an admin may leave violations for a later piece.
     pub(super) fn check_disabled_keys(&self) -> Result<(), Stop> {
         let state = self.request_state.borrow();
-        if state.keys_were_off && !state.is_piece { self.check_keys(None) } else { Ok(()) }
+        if state.keys_were_off && (!state.is_piece || self.is_restricted()) { self.check_keys(None) } else { Ok(()) }
     }
 
     /// Restores the settings of the connection after each request, also after a failed one.
