@@ -23,7 +23,7 @@ class Workspace:
     def crates_in(self, target):
         """The crates that are linked into the programs: no tests, no build scripts, no procedural macros."""
         command = ["cargo", "tree", "--locked", "-p", "microclusterd", "--edges", "normal,no-proc-macro"]
-        tree = output(*command, "--features", "profiler", "--target", target.triple, "--prefix", "none")
+        tree = output(*command, "--target", target.triple, "--prefix", "none")
         return [self.packages[key] for key in sorted(set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE)))]
 
 

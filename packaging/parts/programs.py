@@ -60,11 +60,10 @@ def build(target, profile, target_dir):
         # Rust's own linker and C library serve both targets.
         f"CARGO_TARGET_{variable.upper()}_LINKER": "rust-lld",
         # The messages of panics name files, which should not tell of the machine that built them.
-        "CARGO_ENCODED_RUSTFLAGS": f"-Cstrip=debuginfo\x1f--remap-path-prefix={cargo_home}=cargo",
+        "CARGO_ENCODED_RUSTFLAGS": f"-Cstrip=symbols\x1f--remap-path-prefix={cargo_home}=cargo",
     }
     command = ["cargo", "build", "--locked", "-p", "microclusterd", "--profile", profile, "--target", target.triple]
-    # CPU profiles need the symbol table, which stays on disk and adds nothing to the RSS.
-    subprocess.run([*command, "--features", "profiler"], check=True, env=environment, cwd=ROOT)
+    subprocess.run(command, check=True, env=environment, cwd=ROOT)
     folder = target_dir / target.triple / ("debug" if profile == "dev" else profile)
     return {program: folder / program for program in PROGRAMS}
 
