@@ -99,6 +99,14 @@ impl Process {
         self.client().sql(&SqlRequest::new(WRITE)).await.err().filter(|e| !matches!(e, Error::Unreachable { .. }))
     }
 
+    /// The output of `microctl status`, if it says "healthy".
+    async fn healthy_status(&self) -> Option<String> {
+        let mut status = microctl_command();
+        status.arg("--state-dir").arg(&self.dir).args(["status", "--check"]);
+        let output = tokio::time::timeout(STATUS_TIMEOUT, status.output()).await.ok()?.ok()?;
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
     /// Describes the violation if this daemon says "healthy" although one of `overdue` is a member of its cluster.
     async fn violation(&self, overdue: &[&Process]) -> Option<String> {
         // A daemon that was removed or wiped rejects writes, and is no concern of this cluster.
@@ -108,15 +116,13 @@ impl Process {
             members.iter().any(|member| member.address == process.address && member.certificate == certificate)
         };
         let failing = overdue.iter().find(is_member)?;
-        let mut status = microctl_command();
-        status.arg("--state-dir").arg(&self.dir).args(["status", "--check"]);
-        let output = tokio::time::timeout(STATUS_TIMEOUT, status.output()).await.ok()?.ok()?;
-        let is_healthy = output.status.success();
-        // The fault may have been repaired, or the member removed, in the meantime.
-        let failure = if is_healthy { failing.write_failure().await? } else { return None };
+        // The test may repair or inject a fault, or remove the member, at any moment. So a write has to fail between
+        // two healthy reports.
+        self.healthy_status().await?;
+        let failure = failing.write_failure().await?;
+        let said = self.healthy_status().await?;
         let members = self.client().cluster_members().await.ok()?;
         members.iter().find(|member| member.address == failing.address)?;
-        let said = String::from_utf8_lossy(&output.stdout);
         Some(format!(
             "writes through {} have failed for {GRACE:?} ({failure}), but {} says: {said}",
             failing.name, self.name

@@ -49,6 +49,8 @@ async fn a_new_certificate_interrupts_no_write() {
         }
         rounds_in_place += usize::from(shown == [Fingerprint::of_pem(&pair.cert).unwrap(); 3]);
         wait_certificate(&cluster, &pair).await;
+        // Keeps the client from closing its connection as idle.
+        open.ready().await.unwrap();
         writers.advance(20).await;
     }
     assert!(rounds_in_place > 0, "the command did not wait for the members");
