@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::kind::definition::Builtin;
 use crate::who::caller::Requester;
 use crate::who::sign_in::{Authorize, Verdict};
-use crate::wire::failure::Result;
+use crate::wire::failure::{Failure, Result};
 use loader::Loader;
 
 pub(crate) use action::{Action, On};
@@ -52,7 +52,7 @@ pub(crate) struct Rights {
 #[derive(Debug)]
 struct Known {
     /// The roles have at least this version.
-    version: Option<i64>,
+    version: i64,
     /// All requests that find a new version share one read.
     roles: Shared<BoxFuture<'static, Result<Arc<Roles>>>>,
     /// The roles have all changes that this member had applied by then.
@@ -124,6 +124,9 @@ impl Rights {
     pub async fn roles(&self, database: &Database) -> Result<Arc<Roles>> {
         let (consistency, checked_at) = (Consistency::AtLeast(database.seen_index()), Instant::now());
         let version: Option<i64> = database.query_row(consistency, VERSION, (), |row| row.get(0)).await?;
+        // Without a version, no later change of the roles would be noticed.
+        let version =
+            version.ok_or_else(|| Failure::internal("the version of the roles is missing from the database"))?;
         let roles = {
             let mut known = self.known.lock();
             known.take_if(|known| known.version != version || matches!(known.roles.peek(), Some(Err(_))));
