@@ -33,7 +33,7 @@ impl EvictingPool {
         EvictingPool(Arc::new(Mutex::new(Holders { max, next_number: 0, by_number: BTreeMap::new() })))
     }
 
-    /// Takes a slot, unless the pool is full of busy connections. `evicted` is cancelled if another connection takes it.
+    /// Takes a slot, unless the pool is full of busy connections. `evicted` is cancelled on eviction.
     pub fn take(&self, running: &Running, evicted: &CancellationToken) -> Option<Lease> {
         let mut holders = self.0.lock();
         if holders.by_number.len() >= holders.max {
