@@ -1,5 +1,6 @@
 //! The data types of the Raft log and the peer protocol (identifiers, requests and values), and their encoding.
 
+mod binding;
 mod client_write;
 mod clock;
 pub(crate) mod codec;
@@ -18,6 +19,7 @@ mod submission;
 mod touched;
 mod value;
 
+pub(crate) use binding::{Borrowed, RawText};
 pub(crate) use client_write::{ClientWrite, IdempotencyKey, KeyReused, Permissions, TableAccess};
 pub(crate) use clock::ClusterClock;
 pub(crate) use codec::{CodecError, LOG_ID_BYTES, payload_bytes};

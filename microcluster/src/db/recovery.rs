@@ -57,7 +57,7 @@ impl OfflineError {
             // killed before the file had its write-ahead log.
             OfflineError::State { source: ApplyError::Sqlite(error), .. }
                 if error.sqlite_error_code() == Some(rusqlite::ErrorCode::Unknown)
-                    || error.sqlite_error().is_some_and(|e| e.extended_code == ffi::SQLITE_READONLY_ROLLBACK) =>
+                    || error.sqlite_extended_error_code() == Some(ffi::SQLITE_READONLY_ROLLBACK) =>
             {
                 true
             }

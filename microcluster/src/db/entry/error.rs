@@ -196,7 +196,7 @@ impl From<rusqlite::Error> for Error {
                 match failure.code {
                     _ if is_corruption(&error) => Error::Damaged { message },
                     ErrorCode::ConstraintViolation => {
-                        Error::Constraint { unique: is_unique(failure.extended_code), message }
+                        Error::Constraint { unique: error.sqlite_extended_error_code().is_some_and(is_unique), message }
                     }
                     ErrorCode::SystemIoFailure | ErrorCode::DiskFull => Error::Fatal(message),
                     ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked => {
@@ -220,7 +220,7 @@ impl From<rusqlite::Error> for Error {
 pub(crate) fn is_corruption(error: &rusqlite::Error) -> bool {
     use rusqlite::ffi::{self, ErrorCode};
     matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
-        && error.sqlite_error().is_none_or(|error| error.extended_code != ffi::SQLITE_CORRUPT_VTAB)
+        && error.sqlite_extended_error_code() != Some(ffi::SQLITE_CORRUPT_VTAB)
 }
 
 fn is_unique(extended_code: i32) -> bool {

@@ -1,7 +1,6 @@
 //! Converts the caller's values to the parameters of a statement.
 
-use rusqlite::types::{ToSqlOutput, ValueRef};
-use rusqlite::{Connection, ParamsFromIter, ToSql};
+use rusqlite::{Connection, ParamsFromIter, Row, Statement, ToSql};
 
 use super::error::Error;
 use super::named_parameters::places;
@@ -26,11 +25,22 @@ pub trait Parameters {
 }
 
 pub(super) fn value(value: &dyn ToSql) -> Result<Value, Error> {
-    match value.to_sql()? {
-        ToSqlOutput::Borrowed(value) => Ok(Value::from(value)),
-        ToSqlOutput::Owned(value) => Ok(Value::from(ValueRef::from(&value))),
-        _ => Err(Error::Sql { message: "a parameter of this kind cannot be replicated".to_owned() }),
+    with_echo("SELECT ?", |echo| echo.query_row([value], first_column))
+}
+
+/// rusqlite releases a value only to a statement, so values are bound to one that returns them as rows.
+fn with_echo<T>(sql: &str, run: impl FnOnce(&mut Statement<'_>) -> rusqlite::Result<T>) -> Result<T, Error> {
+    thread_local! {
+        static SQLITE: rusqlite::Result<Connection> = Connection::open_in_memory();
     }
+    SQLITE.with(|connection| {
+        let connection = connection.as_ref().map_err(|error| Error::Fatal(error.to_string()))?;
+        Ok(run(&mut *connection.prepare_cached(sql)?)?)
+    })
+}
+
+fn first_column(row: &Row<'_>) -> rusqlite::Result<Value> {
+    row.get_ref(0).map(Value::from)
 }
 
 impl Parameters for () {
@@ -60,20 +70,11 @@ impl Parameters for &[&dyn ToSql] {
 
 impl<I: IntoIterator<Item: ToSql>> Parameters for ParamsFromIter<I> {
     fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
-        thread_local! {
-            static SQLITE: rusqlite::Result<Connection> = Connection::open_in_memory();
-        }
-        // rusqlite releases the values only to a statement, so this binds them to one that returns them as rows.
         let echo = match places(sql).len() {
             0 => "SELECT NULL WHERE false".to_owned(),
             count => format!("VALUES (?){}", ", (?)".repeat(count - 1)),
         };
-        SQLITE.with(|connection| {
-            let connection = connection.as_ref().map_err(|error| Error::Fatal(error.to_string()))?;
-            let mut echo = connection.prepare_cached(&echo)?;
-            let values = echo.query_map(self, |row| Ok(Value::from(row.get_ref(0)?)))?;
-            Ok(values.collect::<rusqlite::Result<_>>()?)
-        })
+        with_echo(&echo, |echo| echo.query_map(self, first_column)?.collect())
     }
 }
 

@@ -192,7 +192,7 @@ fn message_of(panic: &(dyn Any + Send)) -> &str {
 
 /// Whether an index lacks a row of its table.
 fn is_index_damaged(error: &rusqlite::Error) -> bool {
-    error.sqlite_error().is_some_and(|error| error.extended_code == rusqlite::ffi::SQLITE_CORRUPT_INDEX)
+    error.sqlite_extended_error_code() == Some(rusqlite::ffi::SQLITE_CORRUPT_INDEX)
 }
 
 fn is_constraint(error: &rusqlite::Error) -> bool {

@@ -3,15 +3,17 @@
 //!
 //! [`Rules::Bounded`]: super::super::authorizer::Rules::Bounded
 
+use std::cell::OnceCell;
 use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rusqlite::functions::{Context, FunctionFlags};
-use rusqlite::types::{ToSqlOutput, Value, ValueRef};
+use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Error, ErrorCode, OpenFlags, Result};
 
 use super::{Environment, bound_values, is_local};
+use crate::db::entry::Borrowed;
 
 /// Not marked deterministic, so that no index or generated column can depend on the time.
 const CHANGING: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_INNOCUOUS);
@@ -111,25 +113,27 @@ fn date_function(
     {
         return Ok(time);
     }
-    let mut arguments: Vec<ToSqlOutput<'_>> = Vec::with_capacity(context.len() + 1);
+    let now = OnceCell::new();
+    let now = || Borrowed(ValueRef::from(now.get_or_init(|| Value::from(environment.now()))));
+    let mut arguments = Vec::with_capacity(context.len() + 1);
     for index in 0..context.len() {
         let value = context.get_raw(index);
         match text_of(value) {
             Some(text) if is_local(text) => {
                 return Err(refused("the modifiers 'localtime' and 'utc': time zones differ between members"));
             }
-            Some(text) if text.eq_ignore_ascii_case("now") => arguments.push(environment.now().into()),
+            Some(text) if text.eq_ignore_ascii_case("now") => arguments.push(now()),
             // Both arguments of `timediff` are times, and it has no modifiers.
-            Some(text) if call == "timediff" && is_subsecond(text) => arguments.push(environment.now().into()),
+            Some(text) if call == "timediff" && is_subsecond(text) => arguments.push(now()),
             Some(text) if index == first_time && is_subsecond(text) => {
-                arguments.push(environment.now().into());
-                arguments.push(ToSqlOutput::Borrowed(value));
+                arguments.push(now());
+                arguments.push(Borrowed(value));
             }
-            _ => arguments.push(ToSqlOutput::Borrowed(value)),
+            _ => arguments.push(Borrowed(value)),
         }
     }
     if arguments.len() == first_time {
-        arguments.push(environment.now().into());
+        arguments.push(now());
     }
     let marks = vec!["?"; arguments.len()].join(",");
     let calendar = calendar.lock();

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use memchr::memmem;
 use rusqlite::functions::{Context, FunctionFlags};
-use rusqlite::types::{ToSql, ToSqlOutput, ValueRef};
+use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Error, Result, ffi};
 
-use crate::db::entry::VALUE_BYTES_MAX;
+use crate::db::entry::{Borrowed, RawText, VALUE_BYTES_MAX};
 use crate::db::state::operation;
 
 /// A low estimate of the time for one step of SQLite's virtual machine.
@@ -61,7 +61,7 @@ pub(in crate::db::state) fn install<B: Bound>(connection: &Connection, bound: &A
     let limit_of = Arc::clone(bound);
     let is_json = FunctionFlags::SQLITE_RESULT_SUBTYPE;
     connection.create_scalar_function("json_patch", 2, FLAGS | is_json, move |context| {
-        let patched = json_patch(&*limit_of, context, "SELECT json_patch(?1, ?2)")?.map(Text);
+        let patched = json_patch(&*limit_of, context, "SELECT json_patch(?1, ?2)")?.map(RawText);
         let mark = patched.as_ref().map(|_| JSON);
         Ok((patched, mark))
     })?;
@@ -69,15 +69,6 @@ pub(in crate::db::state) fn install<B: Bound>(connection: &Connection, bound: &A
     connection.create_scalar_function("jsonb_patch", 2, FLAGS, move |context| {
         json_patch(&*limit_of, context, "SELECT jsonb_patch(?1, ?2)")
     })
-}
-
-/// A text as SQLite has it: it need not be valid UTF-8.
-struct Text(Vec<u8>);
-
-impl ToSql for Text {
-    fn to_sql(&self) -> Result<ToSqlOutput<'_>> {
-        Ok(ToSqlOutput::Borrowed(ValueRef::Text(&self.0)))
-    }
 }
 
 fn instr(bound: &impl Bound, context: &Context<'_>) -> Result<Option<i64>> {
@@ -96,12 +87,12 @@ fn instr(bound: &impl Bound, context: &Context<'_>) -> Result<Option<i64>> {
     Ok(Some(1 + (characters + usize::from(at > 0)) as i64))
 }
 
-fn replace(bound: &impl Bound, context: &Context<'_>) -> Result<Option<Text>> {
+fn replace(bound: &impl Bound, context: &Context<'_>) -> Result<Option<RawText>> {
     let (Some(text), Some(part)) = (text_of(context.get_raw(0))?, text_of(context.get_raw(1))?) else {
         return Ok(None);
     };
     if part.first().is_none_or(|first| *first == 0) {
-        return Ok(Some(Text(text.into_owned())));
+        return Ok(Some(RawText(text.into_owned())));
     }
     let Some(new) = text_of(context.get_raw(2))? else { return Ok(None) };
     count(bound, text.len() + part.len())?;
@@ -123,10 +114,10 @@ fn replace(bound: &impl Bound, context: &Context<'_>) -> Result<Option<Text>> {
         copied = at + part.len();
     }
     replaced.extend_from_slice(&text[copied..]);
-    Ok(Some(Text(replaced)))
+    Ok(Some(RawText(replaced)))
 }
 
-fn trim(bound: &impl Bound, context: &Context<'_>, at_start: bool, at_end: bool) -> Result<Option<Text>> {
+fn trim(bound: &impl Bound, context: &Context<'_>, at_start: bool, at_end: bool) -> Result<Option<RawText>> {
     let (Some(text), Some(set)) = (text_of(context.get_raw(0))?, text_of(context.get_raw(1))?) else {
         return Ok(None);
     };
@@ -158,7 +149,7 @@ fn trim(bound: &impl Bound, context: &Context<'_>, at_start: bool, at_end: bool)
     while at_end && let Some(length) = length_at(rest, false)? {
         rest = &rest[..rest.len() - length];
     }
-    Ok(Some(Text(rest.to_vec())))
+    Ok(Some(RawText(rest.to_vec())))
 }
 
 fn unhex(bound: &impl Bound, context: &Context<'_>) -> Result<Option<Vec<u8>>> {
@@ -230,7 +221,7 @@ fn by_sqlite(sql: &str, arguments: &[ValueRef<'_>]) -> Result<Option<Vec<u8>>> {
     }
     SQLITE.with(|connection| {
         let connection = connection.as_ref().map_err(|_| failure(ffi::SQLITE_NOMEM))?;
-        let arguments = arguments.iter().map(|value| ToSqlOutput::Borrowed(*value));
+        let arguments = arguments.iter().map(|value| Borrowed(*value));
         connection.prepare_cached(sql)?.query_row(rusqlite::params_from_iter(arguments), |row| {
             match row.get_ref(0)? {
                 ValueRef::Text(bytes) | ValueRef::Blob(bytes) => Ok(Some(bytes.to_vec())),

@@ -47,7 +47,7 @@ impl Executor {
         }
         // For example, a full-text index that does not match its table. It is the same on every member, so the file is
         // not damaged.
-        let extended = error.sqlite_error().map(|error| error.extended_code);
+        let extended = error.sqlite_extended_error_code();
         if extended == Some(rusqlite::ffi::SQLITE_CORRUPT_VTAB) {
             let message = match self.rules.get() {
                 Rules::Bounded => "a full-text index does not match its table: rebuild it with \

@@ -74,7 +74,7 @@ pub(super) fn outcome<T>(result: rusqlite::Result<T>) -> rusqlite::Result<Result
         Err(error) => error,
     };
     // Ordinary SQL can leave a full-text index inconsistent.
-    let is_full_text = error.sqlite_error().is_some_and(|e| e.extended_code == rusqlite::ffi::SQLITE_CORRUPT_VTAB);
+    let is_full_text = error.sqlite_extended_error_code() == Some(rusqlite::ffi::SQLITE_CORRUPT_VTAB);
     if is_of_machine(&error) || (is_corruption(&error) && !is_full_text) {
         return Err(error);
     }

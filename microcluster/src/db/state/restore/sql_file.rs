@@ -88,7 +88,7 @@ fn run(connection: &Connection, statement: &[u8], Span { line, .. }: Span) -> Re
 }
 
 fn is_check_violation(error: &rusqlite::Error) -> bool {
-    error.sqlite_error().is_some_and(|error| error.extended_code == rusqlite::ffi::SQLITE_CONSTRAINT_CHECK)
+    error.sqlite_extended_error_code() == Some(rusqlite::ffi::SQLITE_CONSTRAINT_CHECK)
 }
 
 /// A row that was valid when it was written can violate its CHECK constraint today, for example `expires >
