@@ -27,10 +27,15 @@ pub(crate) mod tests;
 
 pub(crate) use database::{
     ClockOffset, CopyError, DatabaseCopy, DeclaredTypes, LogPiece, ModuleSchemas, PingError, RestoreError, Restored,
-    SentKey, StateSize, Upgrade, level_in, written_rows,
+    SchemaCheck, SentKey, StateSize, Upgrade, level_in, written_rows,
 };
-pub use database::{Consistency, Database, OpenError, SchemaUpdate, Verdict, Verification, from_row};
-pub use entry::{Counter, Error, Named, NodeId, Parameters, Params, Peer, QueryResult, Statement, Value};
+pub use database::{
+    Consistency, Database, OpenError, SchemaUpdate, Session, SessionError, Verdict, Verification, from_row,
+};
+pub use entry::{
+    Column, Counter, Description, Error, Named, NodeId, Parameters, Params, Peer, QueryResult, Statement,
+    StatementResult, Value,
+};
 pub(crate) use entry::{KeyReused, Permissions, Restoration};
 pub(crate) use raft::{
     Attempt, LeaderCall, LogHold, NoAnswer, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
@@ -40,6 +45,7 @@ pub use raft::{RaftState, Status, WriteTimeouts};
 pub(crate) use replay::{Replay, ReplayError};
 pub use rusqlite;
 pub use rusqlite::{TransactionBehavior, params_from_iter};
+pub use sql::TransactionControl;
 pub(crate) use sql::{created_tables, tokens};
 pub use state::Watch;
 pub(crate) use state::activity;

@@ -20,6 +20,12 @@ use crate::state::{InitError, SetServerError};
 use crate::tasks::TaskLost;
 use crate::tls::PairError;
 
+impl From<db::SessionError> for Error {
+    fn from(error: db::SessionError) -> Error {
+        error.into_error().into()
+    }
+}
+
 impl From<db::Error> for Error {
     fn from(error: db::Error) -> Error {
         // A closure's own error stays as it is.

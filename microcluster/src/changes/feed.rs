@@ -9,7 +9,7 @@ mod triggers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use rusqlite::{Connection, Row};
 use serde_json::value::RawValue;
 
 use super::history::{Columns, History, Kept};
-use crate::db::{self, Consistency, Counter, Database, SchemaUpdate, Statement, tokens};
+use crate::db::{self, Consistency, Counter, Database, SchemaCheck, SchemaUpdate, Statement};
 use crate::error::Error;
 use plan::{FeedError, plan};
 
@@ -235,29 +235,17 @@ impl Feeds {
         Ok(self.missing(database, schema).await?.is_empty())
     }
 
-    /// Fails if a feed could not follow its tables after these statements of a user.
-    pub async fn check_change(&self, database: &Database, parts: &[Statement]) -> Result<(), db::Error> {
-        let is_definition =
-            |(_, token): (usize, &str)| ["CREATE", "DROP", "ALTER"].iter().any(|word| token.eq_ignore_ascii_case(word));
-        if self.0.is_empty() || !parts.iter().any(|part| tokens(&part.sql).any(is_definition)) {
-            return Ok(());
+    /// Makes `database` reject a client's schema change after which a feed could not follow its tables.
+    pub fn protect(&self, database: &Database) {
+        if self.is_empty() {
+            return;
         }
         let feeds: Vec<_> = self.0.iter().map(|(name, feed)| (name.clone(), feed.tables.clone())).collect();
-        let find_error = move |connection: &Connection| {
-            feeds.iter().find_map(|(name, tables)| plan(connection, name, tables, 0).err())
-        };
-        let find_present_error = find_error.clone();
-        // A change after which a feed still cannot follow may be a step of the way back.
-        let present_error = move |connection: &Connection| Ok(find_present_error(connection));
-        if database.unrestricted().read(Consistency::Local, present_error).await?.is_some() {
-            return Ok(());
-        }
-        match database.try_on_schema(parts.to_vec(), find_error).await?.flatten() {
-            None => Ok(()),
-            Some(error) => Err(db::Error::Refused {
-                message: format!("after this change, {error}. Make a change that it can follow, in one request"),
-            }),
-        }
+        let check: SchemaCheck = Arc::new(move |connection| {
+            let error = feeds.iter().find_map(|(name, tables)| plan(connection, name, tables, 0).err())?;
+            Some(format!("after this change, {error}. Make a change that it can follow, in one request"))
+        });
+        database.set_schema_check(check);
     }
 
     /// Makes the tables and triggers that are missing.

@@ -109,6 +109,8 @@ impl CoreShared {
         // it.
         let db = self.changes.detached("database", Database::open(options)).await??;
         peers.stem_from(db.era());
+        let feeds = Feeds::new(&self.product.feeds);
+        feeds.protect(&db);
         Ok(Node::new(NodeParts {
             listens_on: state.settings().listens_on(config.address),
             config,
@@ -117,7 +119,7 @@ impl CoreShared {
             role_flags: state.settings().role_flags,
             pending_timeout: state.settings().pending_timeout,
             external_schema: self.product.schema.clone(),
-            feeds: Feeds::new(&self.product.feeds),
+            feeds,
             module_schemas: self.product.module_schemas.clone(),
             db,
             trust,

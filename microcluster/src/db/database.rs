@@ -14,13 +14,15 @@ mod restore;
 mod restricted;
 mod rows;
 mod schema;
+mod schema_check;
+mod session;
 mod shrink;
 mod text;
 mod transactions;
 mod verify;
 
 use std::panic::resume_unwind;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -54,6 +56,8 @@ pub(crate) use restricted::SentKey;
 pub use rows::from_row;
 pub use schema::SchemaUpdate;
 pub(crate) use schema::{ModuleSchemas, Upgrade, level_in};
+pub(crate) use schema_check::SchemaCheck;
+pub use session::{Session, SessionError};
 pub(crate) use shrink::StateSize;
 pub(crate) use text::written_rows;
 pub use verify::{Verdict, Verification};
@@ -101,6 +105,7 @@ pub(super) struct Inner {
     pub(super) service: Arc<Service>,
     internal_schema: Vec<&'static str>,
     reads: ReadScheduler,
+    schema_check: OnceLock<SchemaCheck>,
     pub(super) tasks: TaskTracker,
     pub(super) cancelled: CancellationToken,
 }

@@ -1,11 +1,15 @@
 //! Lexical analysis of SQL: tokens, statement boundaries and directives.
 
+mod control;
 mod directives;
 mod names;
 mod script;
 mod tokens;
+mod verb;
 
-pub(crate) use directives::Directive;
+pub use control::TransactionControl;
+pub(crate) use directives::{Directive, Pragma};
 pub(crate) use names::{contains, created_tables, implicitly_joined, virtual_table_sources, words};
 pub(crate) use script::{Script, expect_one, prepare_one};
 pub(crate) use tokens::{Tokens, begins_with, names_last_write, token_length, tokens};
+pub(crate) use verb::Verb;

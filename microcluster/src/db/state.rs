@@ -44,7 +44,7 @@ pub(crate) use level::{Level, level};
 pub(crate) use module_versions::ModuleVersions;
 pub(crate) use query::Read;
 pub(crate) use read_scheduler::ReadScheduler;
-pub(crate) use readers::{Reader, Readers, open_read_only};
+pub(crate) use readers::{ReadTransaction, Reader, Readers, open_read_only};
 pub(crate) use schema_copy::SchemaCopy;
 pub(crate) use sessions::NumberedWrite;
 pub(crate) use state_machine::{

@@ -19,6 +19,7 @@ mod replicas;
 mod restore;
 mod schemas;
 mod seeds;
+mod session;
 mod shrink;
 mod statistics;
 mod suite;

@@ -3,7 +3,7 @@
 use std::fs::{DirBuilder, File, Permissions};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -125,6 +125,7 @@ impl Database {
             service,
             internal_schema,
             reads: ReadScheduler::default(),
+            schema_check: OnceLock::new(),
             tasks,
             cancelled,
         };

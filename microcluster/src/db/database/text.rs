@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use microcluster_client::sql::statements;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::{Consistency, Database, SentKey, blocking};
 use crate::db::entry::{Body, Error, QueryResult, Statement, Value, places};
-use crate::db::sql::tokens;
+use crate::db::sql::{Verb, contains, tokens};
 use crate::db::state::operation::Operation;
 use crate::db::state::{Contents, Level, NumberedWrite, Read, dump, query};
 use crate::error::chain;
@@ -41,7 +42,7 @@ impl Database {
         {
             return Box::pin(self.parts(parts, false)).await;
         }
-        if !query::surely_writes(sql) {
+        if !Verb::of(sql).writes() {
             self.reach(consistency).await?;
             let values = parameters.clone();
             let read = if self.is_restricted() {
@@ -187,7 +188,7 @@ fn keyed_body(texts: Vec<Statement>, is_piece: bool) -> Result<Body, Error> {
 
 /// The text without the NULs that some programs append. Any other NUL is an error, because SQLite ignores the text
 /// after it.
-fn without_end(sql: &str) -> Result<&str, Error> {
+pub(super) fn without_end(sql: &str) -> Result<&str, Error> {
     let sql = sql.trim_end_matches('\0');
     match sql.find('\0') {
         None => Ok(sql),
@@ -204,53 +205,10 @@ fn without_end(sql: &str) -> Result<&str, Error> {
 
 /// For each statement of these texts, whether it writes. Empty if no statement returns rows that it has written.
 pub(crate) fn written_rows<'a>(texts: impl IntoIterator<Item = &'a str> + Clone) -> Vec<bool> {
-    const RETURNING: &[u8] = b"RETURNING";
-    let returns =
-        |text: &str| text.as_bytes().windows(RETURNING.len()).any(|word| word.eq_ignore_ascii_case(RETURNING));
-    if !texts.clone().into_iter().any(returns) {
+    if !texts.clone().into_iter().any(|text| contains(text, "RETURNING")) {
         return Vec::new();
     }
-    texts.into_iter().flat_map(written_rows_of).collect()
-}
-
-fn written_rows_of(text: &str) -> Vec<bool> {
-    let mut statements = Vec::new();
-    let mut words: Vec<&str> = Vec::new();
-    for (_, token) in tokens(text).chain([(text.len(), ";")]) {
-        let is = |word: &str, at: Option<&&str>| at.is_some_and(|token| token.eq_ignore_ascii_case(word));
-        if token != ";" {
-            words.push(token);
-            continue;
-        }
-        let is_trigger = is("CREATE", words.first()) && words.iter().take(3).any(|word| is("TRIGGER", Some(word)));
-        if is_trigger
-            && !(is("END", words.last()) && words.len() > 1 && words[words.len() - 2] == ";")
-            && !words.is_empty()
-        {
-            words.push(token);
-            continue;
-        }
-        if !words.is_empty() {
-            statements.push(["INSERT", "REPLACE", "UPDATE", "DELETE"].iter().any(|verb| is(verb, verb_of(&words))));
-            words.clear();
-        }
-    }
-    statements
-}
-
-/// The word that says what a statement does: the first one, or the first one after the tables of `WITH`.
-fn verb_of<'a, 'b>(words: &'a [&'b str]) -> Option<&'a &'b str> {
-    if !words.first()?.eq_ignore_ascii_case("WITH") {
-        return words.first();
-    }
-    let mut depth = 0;
-    words.iter().find(|word| {
-        depth += i32::from(**word == "(") - i32::from(**word == ")");
-        let is_verb = ["INSERT", "REPLACE", "UPDATE", "DELETE", "SELECT", "VALUES"]
-            .iter()
-            .any(|verb| word.eq_ignore_ascii_case(verb));
-        depth == 0 && is_verb
-    })
+    texts.into_iter().flat_map(statements).map(|statement| Verb::of(statement.text).changes_rows()).collect()
 }
 
 /// The statements of a text, each with its values; `None` for a single statement.
@@ -259,15 +217,8 @@ fn parts(sql: &str, values: &[Value]) -> Result<Option<Vec<Statement>>, Error> {
         return Ok(None);
     }
     let mut parts = Vec::new();
-    let (mut begin, mut used, mut highest) = (0, 0, 0);
-    // Triggers have no parameters, so each semicolon ends a statement.
-    let ends = tokens(sql).filter(|(_, token)| *token == ";").map(|(at, _)| at).chain([sql.len()]);
-    for end in ends {
-        let text = &sql[begin..end];
-        begin = (end + 1).min(sql.len());
-        if tokens(text).next().is_none() {
-            continue;
-        }
+    let (mut used, mut highest) = (0, 0);
+    for text in statements(sql).map(|statement| statement.text) {
         let count = places(text).len();
         let is_numbered = tokens(text).any(|(_, token)| token.len() > 1 && token.starts_with('?'));
         let first = if is_numbered { 0 } else { used };
@@ -310,6 +261,8 @@ mod tests {
             [vec![1], vec![], vec![2, 3]]
         );
         assert!(shared("SELECT ?1, ';' ;; -- one", 1).is_empty());
+        let trigger = "CREATE TRIGGER r AFTER INSERT ON t BEGIN SELECT 1; END; INSERT INTO t VALUES (?1)";
+        assert_eq!(shared(trigger, 1), [vec![], vec![1]]);
         let error = parts("SELECT ?; SELECT ?", &[Value::Null]).unwrap_err().to_string();
         assert!(error.contains("2 parameters"), "{error}");
     }
@@ -324,6 +277,7 @@ mod tests {
             written_rows([text.as_str(), "WITH x AS (SELECT ';') SELECT * FROM x;"]),
             [true, false, true, false]
         );
+        assert_eq!(written_rows(["CREATE TABLE trigger (a); DELETE FROM trigger RETURNING a"]), [false, true]);
         assert!(written_rows(["DELETE FROM t"]).is_empty());
     }
 

@@ -1,6 +1,43 @@
 //! Parses directives: statements that control SQLite instead of reading or writing rows. In a replicated database, all
 //! statements of a request form one transaction, and a setting lasts only for its request.
 
+use super::tokens::{statement_tokens, unquoted};
+
+/// A `PRAGMA` statement.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Pragma {
+    pub name: String,
+    pub value: Option<String>,
+}
+
+impl Pragma {
+    /// Parses one statement. `None` for any other statement, for several, and for invalid syntax.
+    pub fn parse(sql: &str) -> Option<Pragma> {
+        let all = statement_tokens(sql);
+        let (name, rest) = match &all[..] {
+            [keyword, ..] if !keyword.eq_ignore_ascii_case("PRAGMA") => return None,
+            [_, _, ".", name, rest @ ..] | [_, name, rest @ ..] => (unquoted(name)?, rest),
+            _ => return None,
+        };
+        let value = match rest {
+            [] => return Some(Pragma { name, value: None }),
+            ["=", "=", value @ ..] | ["=", value @ ..] | ["(", value @ .., ")"] => value,
+            _ => return None,
+        };
+        let value = match value {
+            [word] | ["+", word] | [word, ".", _] => unquoted(word)?,
+            ["-", number] => format!("-{}", unquoted(number)?),
+            _ => return None,
+        };
+        Some(Pragma { name, value: Some(value) })
+    }
+
+    /// The value as a switch; `None` if there is no value.
+    pub fn is_on(&self) -> Option<bool> {
+        self.value.as_deref().map(is_on)
+    }
+}
+
 /// What a directive asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Directive {
@@ -85,6 +122,21 @@ fn is_on(value: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn parses_pragmas() {
+        for (sql, is_on) in [
+            ("pragma foreign_keys", None),
+            ("PRAGMA main.\"foreign_keys\" = 'on';", Some(true)),
+            ("PRAGMA foreign_keys(+0)", Some(false)),
+        ] {
+            let pragma = Pragma::parse(sql).map(|pragma| (pragma.is_on(), pragma.name));
+            assert_eq!(pragma, Some((is_on, "foreign_keys".to_owned())), "{sql}");
+        }
+        for other in ["PRAGMA", "PRAGMA a = ", "PRAGMA a; PRAGMA b", "PRAGMA a = ?", "SELECT a"] {
+            assert_eq!(Pragma::parse(other), None, "{other}");
+        }
+    }
 
     #[test]
     fn settings_that_change_results_are_not_directives() {

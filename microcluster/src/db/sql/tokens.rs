@@ -14,6 +14,35 @@ pub(crate) fn tokens(text: &str) -> Tokens<'_> {
     Tokens { text, at: 0 }
 }
 
+/// The tokens of a short statement, without the semicolons around it. A literal with doubled quotes is one token.
+pub(super) fn statement_tokens(text: &str) -> Vec<&str> {
+    let mut spans: Vec<(usize, usize)> = Vec::new();
+    for (at, token) in tokens(text).skip_while(|(_, token)| *token == ";") {
+        let quote = token.get(..1).filter(|first| ["'", "\"", "`"].contains(first));
+        match spans.last_mut() {
+            Some((start, end)) if *end == at && quote.is_some_and(|quote| text[*start..].starts_with(quote)) => {
+                *end += token.len();
+            }
+            _ => spans.push((at, at + token.len())),
+        }
+    }
+    let mut all: Vec<&str> = spans.into_iter().map(|(start, end)| &text[start..end]).collect();
+    while all.pop_if(|last| *last == ";").is_some() {}
+    all
+}
+
+/// The word or literal in one of the [`statement_tokens`]. `None` for punctuation and for a quote that is not closed.
+pub(super) fn unquoted(token: &str) -> Option<String> {
+    match token.chars().next()? {
+        '[' => Some(token[1..].strip_suffix(']')?.to_owned()),
+        quote @ ('\'' | '"' | '`') => {
+            let mark = &token[..1];
+            Some(token[1..].strip_suffix(quote)?.replace(&mark.repeat(2), mark))
+        }
+        first => (is_part_of_name(first) && first != '$').then(|| token.to_owned()),
+    }
+}
+
 /// Whether a text begins with these words, apart from white space and comments.
 pub(crate) fn begins_with(text: &str, words: &[&str]) -> bool {
     let mut tokens = tokens(text);

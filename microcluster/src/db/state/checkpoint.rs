@@ -24,6 +24,8 @@ use crate::error::chain;
 const PAGES_PER_CHECKPOINT: i32 = 4_000;
 /// The writer thread copies up to this many pages itself.
 const PAGES_LEFT_MAX: i32 = 500;
+/// With this many pages in the WAL, read transactions that span calls have to release it.
+const PAGES_PINNED_MAX: i32 = 16_000;
 const JOBS_MAX: usize = 4;
 
 enum Job {
@@ -93,6 +95,11 @@ impl Checkpointer {
             }
         }
         Ok(())
+    }
+
+    /// Whether the WAL has grown far beyond the size at which a checkpoint begins.
+    pub fn is_overdue(&self) -> bool {
+        self.progress.pages.load(Ordering::Relaxed) >= PAGES_PINNED_MAX
     }
 
     /// Brings all committed transactions of the file at `path` onto stable storage.

@@ -1,13 +1,17 @@
 //! Serves read-only SQL scripts from the local replica. All other scripts must go to the leader.
 
+use std::sync::Arc;
+
 use rusqlite::Connection;
 
 use super::authorizer::{NO_LAST_WRITE, TRANSACTIONS};
 use super::executor::{Queried, RESULT_BYTES_MAX, query};
 use super::operation::Operation;
 use super::readers::{Reader, Readers};
-use crate::db::entry::{Error, QueryResult, Scope, Value};
-use crate::db::sql::{Directive, Script, names_last_write, prepare_one, tokens};
+use crate::db::entry::{
+    Column, Description, Error, Permissions, QueryResult, Scope, Statement, StatementResult, Value,
+};
+use crate::db::sql::{Directive, Script, contains, names_last_write, prepare_one};
 
 /// The result of [`read`].
 pub(crate) enum Read {
@@ -16,31 +20,71 @@ pub(crate) enum Read {
     Writes,
 }
 
-/// Whether `sql` begins with a keyword that always writes, so that it need not be compiled here.
-pub(crate) fn surely_writes(sql: &str) -> bool {
-    let word = tokens(sql).next().map(|(_, token)| token).unwrap_or_default();
-    ["INSERT", "UPDATE", "DELETE", "REPLACE", "CREATE", "DROP", "ALTER"]
-        .iter()
-        .any(|verb| word.eq_ignore_ascii_case(verb))
-}
-
 /// Runs `sql` on the local replica if all of its statements only read.
 pub(crate) fn read(readers: &Readers, sql: &str, parameters: &[Value], operation: &Operation) -> Result<Read, Error> {
-    let read = |reader: &Reader| read_on(reader, sql, parameters);
-    if checks_integrity(sql) { readers.with_new(operation, read) } else { readers.with_operation(operation, read) }
+    with_reader(readers, sql, operation, |reader| read_on(reader, sql, parameters))
+}
+
+/// Calls `read` with a connection for `sql`. `integrity_check` and `quick_check` need a new one: FTS5 compares an index
+/// with its cached data, and would report later writes of other connections as damage.
+pub(crate) fn with_reader<T>(
+    readers: &Readers,
+    sql: &str,
+    operation: &Operation,
+    read: impl FnOnce(&Reader) -> Result<T, Error>,
+) -> Result<T, Error> {
+    if contains(sql, "integrity_check") || contains(sql, "quick_check") {
+        return readers.with_new(operation, read);
+    }
+    readers.with_operation(operation, read)
+}
+
+/// Runs one statement of a session, whose rows may have `bytes_max`. `None` if it writes.
+pub(crate) fn select(
+    reader: &Reader,
+    permissions: Option<&Arc<Permissions>>,
+    statement: &Statement,
+    bytes_max: usize,
+) -> Result<Option<StatementResult>, Error> {
+    reader.as_writer(Scope::User);
+    reader.restricted(permissions, &statement.sql, |sql| {
+        let mut prepared = prepare_one(reader.connection(), sql)?;
+        if writes(&prepared) {
+            return Ok(None);
+        }
+        collect(&mut prepared, &statement.parameters, bytes_max)?.map(Some)
+    })
+}
+
+/// Compiles one statement of a session.
+pub(crate) fn describe(
+    reader: &Reader,
+    permissions: Option<&Arc<Permissions>>,
+    sql: &str,
+) -> Result<Description, Error> {
+    reader.as_writer(Scope::User);
+    reader.restricted(permissions, sql, |sql| Ok(Description::of(&*prepare_one(reader.connection(), sql)?)))
+}
+
+/// Runs a compiled query. The inner error says that its rows exceed `bytes_max`.
+pub(crate) fn collect(
+    prepared: &mut rusqlite::Statement<'_>,
+    parameters: &[Value],
+    bytes_max: usize,
+) -> rusqlite::Result<Result<StatementResult, Error>> {
+    Ok(match query(prepared, parameters, bytes_max, usize::MAX)? {
+        Queried::Rows { rows, .. } => {
+            Ok(StatementResult { columns: Column::all_of(prepared), rows, ..StatementResult::default() })
+        }
+        Queried::None => Ok(StatementResult::default()),
+        Queried::TooLarge { size } => Err(Error::TooLarge { what: "the result", size, limit: bytes_max }),
+    })
 }
 
 /// Like [`read`], on a connection that the caller has taken.
 pub(crate) fn read_on(reader: &Reader, sql: &str, parameters: &[Value]) -> Result<Read, Error> {
     reader.as_writer(Scope::User);
     if parameters.is_empty() { read_script(reader, sql) } else { read_statement(reader, sql, parameters) }
-}
-
-/// Whether `sql` may run `integrity_check` or `quick_check`. These need a new connection: FTS5 compares an index with
-/// its cached data, and would report later writes of other connections as damage.
-fn checks_integrity(sql: &str) -> bool {
-    const CHECK: &[u8] = b"_check";
-    sql.as_bytes().windows(CHECK.len()).any(|window| window.eq_ignore_ascii_case(CHECK))
 }
 
 /// Whether the statement must go through the log. For `EXPLAIN`, SQLite reports whether the explained statement writes.
@@ -267,7 +311,7 @@ mod tests {
         #[test]
         fn any_text_is_read_sent_on_or_refused(sql in prop_oneof![almost_sql(), any::<String>()]) {
             let (_dir, readers) = readers();
-            surely_writes(&sql);
+            crate::db::sql::Verb::of(&sql);
             let _ = read(&readers, &sql, &[], &Operation::new(LIMIT));
             let _ = read(&readers, &sql, &[Value::Null, Value::Text("x".into())], &Operation::new(LIMIT));
             // The connection and the table must be unchanged.

@@ -1,6 +1,7 @@
 //! The pool of read-only connections. A read sees a consistent snapshot and never waits for the writer.
 
 mod kept_view;
+mod read_transaction;
 mod restricted;
 
 use std::path::{Path, PathBuf};
@@ -20,6 +21,9 @@ use super::operation::{self, Operation, Stopped, without_depth_limit};
 use crate::db::entry::{Error, Scope, Touched, is_corruption};
 use crate::db::sql::Directive;
 use kept_view::KeptView;
+use read_transaction::Pinned;
+
+pub(crate) use read_transaction::ReadTransaction;
 
 /// How many idle connections are kept.
 const IDLE_MAX: usize = 8;
@@ -40,6 +44,7 @@ const SORTING_MAX: usize = 2;
 pub(crate) struct Readers {
     pool: Mutex<Pool>,
     kept_view: KeptView,
+    pinned: Pinned,
     /// Gets the reason when a read finds that the file is damaged.
     damage: watch::Sender<Option<String>>,
     /// A place for each read with memory for sorting.
@@ -66,7 +71,7 @@ impl Readers {
     pub fn new(path: PathBuf, damage: watch::Sender<Option<String>>) -> Readers {
         let pool = Mutex::new(Pool { path, generation: 0, idle: Vec::new() });
         let (sorting, checking) = (Semaphore::new(SORTING_MAX), Mutex::default());
-        Readers { pool, kept_view: KeptView::default(), damage, sorting, checking }
+        Readers { pool, kept_view: KeptView::default(), pinned: Pinned::default(), damage, sorting, checking }
     }
 
     /// Opens new connections on `path`. Running reads continue on their file.
@@ -76,6 +81,7 @@ impl Readers {
         pool.generation += 1;
         pool.idle.clear();
         drop(pool);
+        self.unpin_all();
         self.pause_view();
         self.resume_view();
     }
@@ -102,6 +108,7 @@ impl Readers {
 
     /// Closes all idle connections, and keeps no view any more.
     pub fn close_idle(&self) {
+        self.unpin_all();
         self.pool.lock().idle.clear();
         self.kept_view.close();
     }
@@ -140,13 +147,28 @@ impl Readers {
         operation: &Operation,
         read: impl FnOnce(&Reader) -> Result<T, Error>,
     ) -> Result<T, Error> {
+        let result = self.run_on(&reader, operation, read);
+        // A connection with an open transaction is closed, because it would pin the write-ahead log.
+        if reader.connection.is_autocommit() {
+            self.put_back(reader);
+        }
+        self.kept_view.note_read(|| self.take());
+        result
+    }
+
+    fn run_on<T>(
+        &self,
+        reader: &Reader,
+        operation: &Operation,
+        read: impl FnOnce(&Reader) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let limit = operation.timeout();
         let sorting = self.sorting.try_acquire().ok().filter(|_| limit > QUICK);
         if sorting.is_some() {
             reader.set_page_memory(PAGES_FOR_SORTING_KIB)?;
         }
         reader.guard.set_mode(Mode::Read);
-        let result = operation.run(|| read(&reader));
+        let result = operation.run(|| read(reader));
         if sorting.is_some() {
             // After an error the connection only keeps more memory.
             reader.set_page_memory(PAGES_KIB).ok();
@@ -154,7 +176,7 @@ impl Readers {
         if let Err(Error::Damaged { .. }) = &result {
             self.suspect();
         }
-        let result = match (result, operation.stopped()) {
+        match (result, operation.stopped()) {
             (Err(Error::Sql { .. } | Error::Refused { .. }), Some(Stopped::Deadline)) => {
                 Err(Error::TooLong { what: "the read", limit })
             }
@@ -163,13 +185,7 @@ impl Readers {
                 Err(Error::Refused { message: reader.guard.take_refusal().unwrap_or_default() })
             }
             (result, _) => result,
-        };
-        // A connection with an open transaction is closed, because it would pin the write-ahead log.
-        if reader.connection.is_autocommit() {
-            self.put_back(reader);
         }
-        self.kept_view.note_read(|| self.take());
-        result
     }
 
     /// Checks the state file on a separate thread, after SQLite has reported a damaged file. That may have been another
@@ -248,11 +264,11 @@ impl Reader {
         self.engine(&format!("PRAGMA cache_size = -{kib}"))
     }
 
-    /// Begins a transaction on the present state.
-    fn begin_view(&self) -> rusqlite::Result<()> {
+    /// Begins a transaction on the present state, and returns its log index.
+    fn begin_view(&self) -> rusqlite::Result<u64> {
         self.engine("BEGIN")?;
         // SQLite pins the state with the first statement.
-        self.engine_query(read_applied_index).map(drop)
+        self.engine_query(read_applied_index)
     }
 
     /// The tables of the statements that `prepare` compiles; `None` if a statement does not compile.

@@ -353,6 +353,9 @@ impl State {
                 self.checkpointer.follow(self.applier.connection_mut())?;
             }
             let committed = self.applier.connection();
+            if self.checkpointer.is_overdue() {
+                self.shared.readers.unpin_all();
+            }
             self.checkpointer.after_commit(committed, &self.path)?;
             self.shared.readers.resume_view();
         }

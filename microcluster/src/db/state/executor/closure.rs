@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use super::{Collected, Executor, Stop};
-use crate::db::entry::{Body, Error, Permissions, QueryResult, Scope, Statement, Touched};
+use crate::db::entry::{Body, Description, Error, Permissions, QueryResult, Scope, Statement, Touched};
 use crate::db::sql::{Directive, Script, expect_one, prepare_one};
 use crate::db::state::apply::RESET;
 use crate::db::state::authorizer::Mode;
@@ -37,6 +37,7 @@ pub(crate) struct ConnectionState {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Analysis {
     pub touched: Touched,
+    pub description: Description,
     /// The statement, or one of its triggers, uses `last_insert_rowid()` or `changes()`.
     pub asks_for_connection_state: bool,
     /// The statement changes the result of `changes()`.
@@ -233,17 +234,18 @@ impl Executor {
             .begin_restricted_statement()
             .and_then(|()| expect_one(&self.connection, sql))
             .and_then(|()| self.connection.prepare(sql))
-            .map(|prepared| prepared.readonly());
+            .map(|prepared| Description::of(&prepared));
         let (touched, asks_for_connection_state) =
             (self.guard.take_touched(), self.guard.take_asks_for_connection_state());
         let is_directive = self.guard.take_directive().is_some();
         self.guard.take_suspects();
-        let is_reading =
+        let description =
             prepared.or_else(|error| self.sort(error).map_err(Error::from).and_then(|failure| Err(failure.into())))?;
+        let is_reading = description.is_read_only;
         // SQLite does not count a statement as reading if it could write, such as `CREATE TABLE IF NOT EXISTS` for an
         // existing table.
         let counts_changes = !is_reading && !touched.schema && !touched.writes.is_empty();
-        Ok(Analysis { touched, asks_for_connection_state, counts_changes, is_reading, is_directive })
+        Ok(Analysis { touched, description, asks_for_connection_state, counts_changes, is_reading, is_directive })
     }
 
     /// The next statement of a script; `None` after the last.

@@ -2,6 +2,8 @@
 //!
 //! To its group, such a transaction is a closure that runs the commands from a channel until the commit.
 
+mod session;
+
 use std::ops::Deref;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, mpsc};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::connection::{Connection, Session, note_damage};
 use super::rows::Rows;
-use super::savepoint::{Command, Mark};
+use super::savepoint::Mark;
 use crate::db::entry::{Body, Error, Permissions, QueryResult, Scope, Statement, Touched, Value};
-use crate::db::sql::Script;
+use crate::db::sql::{Script, TransactionControl, tokens};
 use crate::db::state::determinism::Hazard;
 use crate::db::state::operation::{Operation, Stopped};
 use crate::db::state::{Analysis, Queried, Shared, run_query};
@@ -89,8 +89,8 @@ impl<'a> Run<'a> {
 
     /// Runs and records a statement. A failed statement changes nothing.
     pub fn execute(&self, sql: &str, parameters: Vec<Value>) -> Result<QueryResult, Error> {
-        if let Some(command) = Command::parse(sql) {
-            return self.run_savepoint_command(command).map(|()| QueryResult::Changed { rows_affected: 0 });
+        if let Some(control) = TransactionControl::parse(sql).filter(TransactionControl::is_nested) {
+            return self.control(control).map(|()| QueryResult::Changed { rows_affected: 0 });
         }
         let analysis = self.analyze(sql)?;
         self.write(sql, parameters, &analysis)
@@ -101,7 +101,7 @@ impl<'a> Run<'a> {
         let mut script = Script::new(script);
         loop {
             // SQLite's parser would call the authorizer, which rejects savepoints.
-            let statement = match Command::starts(script.rest()) {
+            let statement = match is_about_savepoint(script.rest()) {
                 true => Some(script.next_text().to_owned()),
                 false => self.with(|connection| connection.executor.next_statement(&mut script))?,
             };
@@ -151,7 +151,8 @@ impl<'a> Run<'a> {
         self.with(|connection| connection.executor.read_in_closure(sql, query))
     }
 
-    fn write(&self, sql: &str, parameters: Vec<Value>, analysis: &Analysis) -> Result<QueryResult, Error> {
+    /// Runs and records a statement that does not only read.
+    pub fn write(&self, sql: &str, parameters: Vec<Value>, analysis: &Analysis) -> Result<QueryResult, Error> {
         self.require_lock()?;
         let (statement, index) = (Statement { sql: sql.to_owned(), parameters }, self.writes.borrow().len() as u64);
         let result = self.with(|connection| {
@@ -205,6 +206,12 @@ impl<'a> Run<'a> {
     fn check(&self) -> Result<(), Error> {
         self.operation.stopped().map_or(Ok(()), |reason| Err(error(self.operation, reason)))
     }
+}
+
+/// Whether the first statement of a script is about a savepoint, or is `ROLLBACK`.
+fn is_about_savepoint(script: &str) -> bool {
+    let first = tokens(script).map(|(_, token)| token).find(|token| *token != ";");
+    first.is_some_and(|first| ["SAVEPOINT", "RELEASE", "ROLLBACK"].iter().any(|word| word.eq_ignore_ascii_case(first)))
 }
 
 /// How many rows a statement has inserted, updated, deleted or returned.

@@ -6,8 +6,9 @@ use std::ops::Deref;
 use super::Transaction;
 use super::run::Run;
 use crate::db::entry::Error;
-use crate::db::sql::tokens;
+use crate::db::sql::TransactionControl;
 use crate::db::state::ConnectionState;
+use crate::db::state::authorizer::TRANSACTIONS;
 
 /// A nested transaction, from [`Transaction::savepoint`]. Dropping it rolls back the statements since it started.
 ///
@@ -35,14 +36,6 @@ pub(super) struct Mark {
     writes: usize,
     connection: Option<ConnectionState>,
     last_insert_rowid: i64,
-}
-
-/// A statement about a savepoint, with its name.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Command {
-    Start(String),
-    Release(String),
-    RollBackTo(String),
 }
 
 impl<'a> Savepoint<'a> {
@@ -83,16 +76,18 @@ impl Drop for Savepoint<'_> {
 }
 
 impl Run<'_> {
-    pub(super) fn run_savepoint_command(&self, command: Command) -> Result<(), Error> {
+    /// Starts, releases or rolls back a named savepoint.
+    pub(super) fn control(&self, control: TransactionControl) -> Result<(), Error> {
         let depth = |name: &str| {
             let is_named = |mark: &Mark| mark.name.as_ref().is_some_and(|known| known.eq_ignore_ascii_case(name));
             let depth = self.savepoints.borrow().iter().rposition(is_named);
             depth.ok_or_else(|| Error::Sql { message: format!("no such savepoint: {name}") })
         };
-        match command {
-            Command::Start(name) => self.start_savepoint(Some(name)).map(drop),
-            Command::Release(name) => self.release(depth(&name)?),
-            Command::RollBackTo(name) => self.roll_back_to(depth(&name)?),
+        match control {
+            TransactionControl::Savepoint(name) => self.start_savepoint(Some(name)).map(drop),
+            TransactionControl::Release(name) => self.release(depth(&name)?),
+            TransactionControl::RollbackTo(name) => self.roll_back_to(depth(&name)?),
+            _ => Err(Error::Refused { message: TRANSACTIONS.to_owned() }),
         }
     }
 
@@ -146,52 +141,5 @@ impl Run<'_> {
         self.last_insert_rowid.set(mark.last_insert_rowid);
         savepoints.truncate(depth + 1);
         Ok(())
-    }
-}
-
-impl Command {
-    /// Whether the first statement of a script is about a savepoint, or is `ROLLBACK`.
-    pub fn starts(script: &str) -> bool {
-        let first = tokens(script).map(|(_, token)| token).find(|token| *token != ";");
-        first.is_some_and(|first| {
-            ["SAVEPOINT", "RELEASE", "ROLLBACK"].iter().any(|word| word.eq_ignore_ascii_case(first))
-        })
-    }
-
-    /// `None` for any other statement, and for wrong syntax, which SQLite then reports.
-    pub fn parse(sql: &str) -> Option<Command> {
-        if !Command::starts(sql) {
-            return None;
-        }
-        let words: Vec<&str> = tokens(sql).map(|(_, token)| token).collect();
-        let words =
-            &words[words.iter().position(|word| *word != ";")?..=words.iter().rposition(|word| *word != ";")?];
-        let (name, keywords) = words.split_last()?;
-        let name = name.trim_matches(['"', '\'', '`', '[', ']']).to_owned();
-        match keywords.join(" ").to_ascii_uppercase().as_str() {
-            "SAVEPOINT" => Some(Command::Start(name)),
-            "RELEASE" | "RELEASE SAVEPOINT" => Some(Command::Release(name)),
-            "ROLLBACK TO"
-            | "ROLLBACK TO SAVEPOINT"
-            | "ROLLBACK TRANSACTION TO"
-            | "ROLLBACK TRANSACTION TO SAVEPOINT" => Some(Command::RollBackTo(name)),
-            _ => None,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_sqlites_forms() {
-        let name = || "s 1".to_owned();
-        assert_eq!(Command::parse("savepoint \"s 1\";"), Some(Command::Start(name())));
-        assert_eq!(Command::parse("; RELEASE /* it */ SAVEPOINT [s 1]"), Some(Command::Release(name())));
-        assert_eq!(Command::parse("ROLLBACK TRANSACTION TO 's 1'"), Some(Command::RollBackTo(name())));
-        for other in ["ROLLBACK", "SAVEPOINT", "SAVEPOINT a; DELETE FROM t", "SELECT savepoint FROM t", ";", ""] {
-            assert_eq!(Command::parse(other), None, "{other}");
-        }
     }
 }

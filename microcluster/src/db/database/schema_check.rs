@@ -1,0 +1,42 @@
+//! A condition that schema changes from clients must keep, such as that change feeds can follow their tables.
+
+use std::sync::Arc;
+
+use rusqlite::Connection;
+
+use super::{Consistency, Database};
+use crate::db::entry::{Error, Statement};
+use crate::db::sql::tokens;
+
+/// Returns the reason to reject the schema behind a connection, if there is one.
+pub(crate) type SchemaCheck = Arc<dyn Fn(&Connection) -> Option<String> + Send + Sync>;
+
+impl Database {
+    /// Sets the condition. Only the first call has an effect.
+    pub(crate) fn set_schema_check(&self, check: SchemaCheck) {
+        self.inner.schema_check.get_or_init(|| check);
+    }
+
+    /// Fails if the schema would violate the condition after these statements.
+    pub(crate) async fn check_schema_change(&self, parts: &[Statement]) -> Result<(), Error> {
+        let is_definition =
+            |(_, token): (usize, &str)| ["CREATE", "DROP", "ALTER"].iter().any(|word| token.eq_ignore_ascii_case(word));
+        let check = self.inner.schema_check.get();
+        let Some(check) = check.filter(|_| parts.iter().any(|part| tokens(&part.sql).any(is_definition))).cloned()
+        else {
+            return Ok(());
+        };
+        let violation = self.try_on_schema(parts.to_vec(), move |connection| check(connection)).await?;
+        self.reject_if_new(violation.flatten()).await
+    }
+
+    /// Fails with `violation`, unless the present schema violates the condition too: then the change may be a step of
+    /// the repair.
+    pub(super) async fn reject_if_new(&self, violation: Option<String>) -> Result<(), Error> {
+        let Some((message, check)) = violation.zip(self.inner.schema_check.get().cloned()) else { return Ok(()) };
+        match self.unrestricted().read(Consistency::Local, move |connection| Ok(check(connection))).await? {
+            Some(_) => Ok(()),
+            None => Err(Error::Refused { message }),
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The pragmas that belong to a session. Members have no connection for it, so each write repeats them.
+
+use crate::db::entry::Statement;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Setting {
+    ForeignKeys,
+    DeferForeignKeys,
+    LegacyAlterTable,
+    QueryOnly,
+}
+
+/// The settings that differ from their defaults, one bit each.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Settings(u8);
+
+impl Setting {
+    const ALL: [Setting; 4] =
+        [Setting::ForeignKeys, Setting::DeferForeignKeys, Setting::LegacyAlterTable, Setting::QueryOnly];
+
+    pub fn named(name: &str) -> Option<Setting> {
+        Setting::ALL.into_iter().find(|setting| setting.name().eq_ignore_ascii_case(name))
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Setting::ForeignKeys => "foreign_keys",
+            Setting::DeferForeignKeys => "defer_foreign_keys",
+            Setting::LegacyAlterTable => "legacy_alter_table",
+            Setting::QueryOnly => "query_only",
+        }
+    }
+
+    /// The statement that changes the setting within a write. `None` if the session itself enforces it.
+    pub fn directive(self, is_on: bool) -> Option<Statement> {
+        (self != Setting::QueryOnly).then(|| Statement::new(format!("PRAGMA {} = {}", self.name(), u8::from(is_on))))
+    }
+
+    fn is_on_by_default(self) -> bool {
+        self == Setting::ForeignKeys
+    }
+
+    fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
+impl Settings {
+    pub fn is_on(self, setting: Setting) -> bool {
+        setting.is_on_by_default() != (self.0 & setting.bit() != 0)
+    }
+
+    /// Returns whether the setting has changed.
+    pub fn set(&mut self, setting: Setting, is_on: bool) -> bool {
+        let changes = self.is_on(setting) != is_on;
+        if changes {
+            self.0 ^= setting.bit();
+        }
+        changes
+    }
+
+    /// The statements that a write starts with.
+    pub fn directives(self) -> Vec<Statement> {
+        let changed = Setting::ALL.into_iter().filter(|setting| self.0 & setting.bit() != 0);
+        changed.filter_map(|setting| setting.directive(self.is_on(setting))).collect()
+    }
+}

@@ -1,0 +1,76 @@
+//! Classifies a statement by the keyword that says what it does.
+
+use super::tokens::tokens;
+
+/// What a statement does, as far as its text tells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verb {
+    /// The text has no statement.
+    None,
+    /// `INSERT` or `REPLACE`.
+    Insert,
+    /// `UPDATE` or `DELETE`.
+    Change,
+    /// `CREATE`, `ALTER` or `DROP`.
+    Define,
+    Pragma,
+    Other,
+}
+
+impl Verb {
+    /// The verb of the first statement: its first word, or the first one after the tables of `WITH`.
+    pub fn of(sql: &str) -> Verb {
+        let mut words = tokens(sql).map(|(_, token)| token).skip_while(|token| *token == ";");
+        let Some(mut word) = words.next() else { return Verb::None };
+        if word.eq_ignore_ascii_case("WITH") {
+            // The verb follows the parenthesis that closes a table, where `AS` or a comma could follow instead.
+            let (mut depth, mut follows_table) = (0_i64, false);
+            let verb = words.find(|word| {
+                let is_verb = follows_table && !is_any(word, &["AS", ","]);
+                depth += i64::from(*word == "(") - i64::from(*word == ")");
+                follows_table = depth == 0 && *word == ")";
+                is_verb
+            });
+            word = verb.unwrap_or_default();
+        }
+        let verbs: [(&[&str], Verb); 4] = [
+            (&["INSERT", "REPLACE"], Verb::Insert),
+            (&["UPDATE", "DELETE"], Verb::Change),
+            (&["CREATE", "ALTER", "DROP"], Verb::Define),
+            (&["PRAGMA"], Verb::Pragma),
+        ];
+        verbs.into_iter().find(|(keywords, _)| is_any(word, keywords)).map_or(Verb::Other, |(_, verb)| verb)
+    }
+
+    /// Whether the statement inserts, updates or deletes rows.
+    pub fn changes_rows(self) -> bool {
+        matches!(self, Verb::Insert | Verb::Change)
+    }
+
+    /// Whether the statement is a write, so that a reader need not compile it to find out.
+    pub fn writes(self) -> bool {
+        self.changes_rows() || self == Verb::Define
+    }
+}
+
+fn is_any(word: &str, keywords: &[&str]) -> bool {
+    keywords.iter().any(|keyword| keyword.eq_ignore_ascii_case(word))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_verb_follows_the_common_tables() {
+        for (sql, expected) in [
+            (" ; -- nothing", Verb::None),
+            ("; replace into t values (1)", Verb::Insert),
+            ("WITH replace(a) AS (SELECT (1)), b AS NOT MATERIALIZED (VALUES (2)) SELECT * FROM b", Verb::Other),
+            ("WITH x AS (SELECT 1) DELETE FROM t", Verb::Change),
+            ("EXPLAIN DROP TABLE t", Verb::Other),
+        ] {
+            assert_eq!(Verb::of(sql), expected, "{sql}");
+        }
+    }
+}
