@@ -7,6 +7,8 @@ struct Tutorial;
 struct Database;
 #[doc = include_str!("../../doc/transactions.md")]
 struct Transactions;
+#[doc = include_str!("../../doc/sessions.md")]
+struct Sessions;
 #[doc = include_str!("../../doc/migrations.md")]
 struct Migrations;
 #[doc = include_str!("../../doc/endpoints.md")]

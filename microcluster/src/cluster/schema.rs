@@ -22,6 +22,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     SQL_PERMISSIONS,
     HOSTS,
     PROBES,
+    FRAMEWORKS,
 ];
 
 /// The lowest version of these tables with which a member serves: that of the last release. So all code that needs a
@@ -317,6 +318,12 @@ const PROBES: &str = "
 -- Probes between voters.
 ";
 
+/// [`Level::FRAMEWORKS`](crate::db::Level::FRAMEWORKS) changes no table. It records that all members apply the SQL that
+/// frameworks send.
+const FRAMEWORKS: &str = "
+-- Savepoints and temporary tables in requests.
+";
+
 /// The version from which on a member can renew its own certificate.
 pub(super) fn renewals_version() -> u64 {
     version_of(RENEWALS)
@@ -391,6 +398,11 @@ mod tests {
     #[test]
     fn the_level_of_probes_is_its_update() {
         assert_eq!(version_of(PROBES), Level::PROBES);
+    }
+
+    #[test]
+    fn the_level_of_frameworks_is_its_update() {
+        assert_eq!(version_of(FRAMEWORKS), Level::FRAMEWORKS);
     }
 
     #[test]

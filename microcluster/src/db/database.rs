@@ -196,6 +196,7 @@ impl Database {
     /// # Errors
     /// Same as [`Database::execute`].
     pub async fn batch(&self, statements: Vec<Statement>) -> Result<Vec<QueryResult>, Error> {
+        text::check_effect(statements.iter().map(|statement| statement.sql.as_str()))?;
         if self.is_read_only() {
             return Box::pin(self.read_parts(statements)).await;
         }

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::{Consistency, Database, SentKey, blocking};
 use crate::db::entry::{Body, Error, QueryResult, Statement, Value, places};
-use crate::db::sql::{Verb, contains, tokens};
+use crate::db::sql::{Verb, contains, tokens, unused_setting, unused_temporary};
 use crate::db::state::operation::Operation;
 use crate::db::state::{Contents, Level, NumberedWrite, Read, dump, query};
 use crate::error::chain;
@@ -36,6 +36,7 @@ impl Database {
         consistency: Consistency,
     ) -> Result<Vec<QueryResult>, Error> {
         let sql = without_end(sql)?;
+        check_effect(statements(sql).map(|statement| statement.text))?;
         // Writes are boxed, so that the future of a read stays small.
         if !parameters.is_empty()
             && let Some(parts) = parts(sql, &parameters)?
@@ -69,9 +70,7 @@ impl Database {
     /// # Errors
     /// As [`Database::sql`].
     pub(crate) async fn parts(&self, parts: Vec<Statement>, is_piece: bool) -> Result<Vec<QueryResult>, Error> {
-        for part in &parts {
-            without_end(&part.sql)?;
-        }
+        check_parts(&parts, is_piece)?;
         if self.is_read_only() {
             return Box::pin(self.read_parts(parts)).await;
         }
@@ -177,6 +176,7 @@ impl Database {
 
 /// Also statements that only read go through the log: the first attempt may have dropped what they read.
 fn keyed_body(texts: Vec<Statement>, is_piece: bool) -> Result<Body, Error> {
+    check_parts(&texts, is_piece)?;
     let mut statements = Vec::new();
     for Statement { sql, parameters } in texts {
         let sql = without_end(&sql)?;
@@ -184,6 +184,21 @@ fn keyed_body(texts: Vec<Statement>, is_piece: bool) -> Result<Body, Error> {
         statements.extend(split.unwrap_or_else(|| vec![Statement { sql: sql.to_owned(), parameters }]));
     }
     Ok(Body::Parts { parts: statements, is_piece })
+}
+
+fn check_parts(parts: &[Statement], is_piece: bool) -> Result<(), Error> {
+    parts.iter().try_for_each(|part| without_end(&part.sql).map(drop))?;
+    // The sender of a piece repeats its settings in the next one.
+    if is_piece {
+        return Ok(());
+    }
+    check_effect(parts.iter().flat_map(|part| statements(&part.sql)).map(|statement| statement.text))
+}
+
+/// Rejects a request whose sender expects a setting or a temporary table to outlast it.
+pub(super) fn check_effect<'a>(request: impl Iterator<Item = &'a str> + Clone) -> Result<(), Error> {
+    let reason = unused_setting(request.clone()).or_else(|| unused_temporary(request));
+    reason.map_or(Ok(()), |message| Err(Error::Refused { message }))
 }
 
 /// The text without the NULs that some programs append. Any other NUL is an error, because SQLite ignores the text

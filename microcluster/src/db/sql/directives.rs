@@ -3,6 +3,9 @@
 
 use super::tokens::{statement_tokens, unquoted};
 
+/// The value of `PRAGMA foreign_keys` for [`Directive::UncheckedKeys`]. SQLite and earlier versions read it as `OFF`.
+pub(crate) const UNCHECKED: &str = "unchecked";
+
 /// A `PRAGMA` statement.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Pragma {
@@ -36,6 +39,16 @@ impl Pragma {
     pub fn is_on(&self) -> Option<bool> {
         self.value.as_deref().map(is_on)
     }
+
+    /// If the pragma switches a setting that lasts until it is switched back: whether it restores the default.
+    pub fn sets_default(&self) -> Option<bool> {
+        match Directive::of_pragma(&self.name, self.value.as_deref())? {
+            Directive::ForeignKeys(is_on) => Some(is_on),
+            Directive::UncheckedKeys => Some(false),
+            Directive::LegacyAlterTable(is_on) | Directive::IgnoreChecks(is_on) => Some(!is_on),
+            _ => None,
+        }
+    }
 }
 
 /// What a directive asks for.
@@ -43,7 +56,12 @@ impl Pragma {
 pub(crate) enum Directive {
     Begin,
     Commit,
+    /// `SAVEPOINT`, `RELEASE` or `ROLLBACK TO`.
+    Savepoint,
     ForeignKeys(bool),
+    /// Foreign keys are off, and as in SQLite the request may leave them violated.
+    UncheckedKeys,
+    IgnoreChecks(bool),
     DeferForeignKeys(bool),
     LegacyAlterTable(bool),
     WritableSchema(bool),
@@ -56,14 +74,42 @@ pub(crate) enum Directive {
 /// A replicated database always uses the write-ahead log.
 const JOURNAL_MODE: Directive = Directive::Answered("SELECT 'wal' AS journal_mode");
 
+/// Settings that change results, and so can only be confirmed to be off.
+const OFF_BY_DEFAULT: &[&str] =
+    &["case_sensitive_like", "count_changes", "full_column_names", "query_only", "reverse_unordered_selects"];
+
 impl Directive {
     /// Whether SQLite compiles later statements differently after this directive.
     pub fn changes_statements(self) -> bool {
-        matches!(self, Directive::ForeignKeys(_) | Directive::DeferForeignKeys(_) | Directive::LegacyAlterTable(_))
+        matches!(
+            self,
+            Directive::ForeignKeys(_)
+                | Directive::UncheckedKeys
+                | Directive::IgnoreChecks(_)
+                | Directive::DeferForeignKeys(_)
+                | Directive::LegacyAlterTable(_)
+        )
     }
 
     /// The directive of a pragma; `None` if the authorizer decides whether the pragma is allowed.
     pub fn of_pragma(name: &str, value: Option<&str>) -> Option<Directive> {
+        Some(match (name.to_ascii_lowercase().as_str(), value.map(is_on)) {
+            ("foreign_keys", _) if value.is_some_and(|value| value.eq_ignore_ascii_case(UNCHECKED)) => {
+                Directive::UncheckedKeys
+            }
+            ("ignore_check_constraints", Some(is_on)) => Directive::IgnoreChecks(is_on),
+            // Reading connections would answer 1.
+            ("query_only", None) => Directive::Answered("SELECT 0 AS query_only"),
+            // The authorizer restricts the schema's functions anyway, and the others limit one connection.
+            ("trusted_schema" | "soft_heap_limit", Some(_)) => Directive::Nothing,
+            (name, Some(false)) if OFF_BY_DEFAULT.contains(&name) => Directive::Nothing,
+            ("short_column_names", Some(true)) => Directive::Nothing,
+            _ => return Directive::of_older_pragma(name, value),
+        })
+    }
+
+    /// Like [`Directive::of_pragma`], for the pragmas that version 0.1.4 knows.
+    pub fn of_older_pragma(name: &str, value: Option<&str>) -> Option<Directive> {
         let name = name.to_ascii_lowercase();
         let Some(value) = value else {
             return match name.as_str() {
@@ -149,7 +195,7 @@ mod tests {
             ("journal_mode", Some("DELETE"), None),
             ("recursive_triggers", Some("on"), None),
             ("case_sensitive_like", Some("on"), None),
-            ("ignore_check_constraints", Some("on"), None),
+            ("ignore_check_constraints", Some("on"), Some(Directive::IgnoreChecks(true))),
             ("user_version", Some("3"), None),
         ] {
             assert_eq!(Directive::of_pragma(name, value), expected, "{name} {value:?}");

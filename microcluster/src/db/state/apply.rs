@@ -363,6 +363,7 @@ impl Applier {
 /// The rules for SQL that is applied to the state behind `connection`.
 pub(crate) fn rules(connection: &Connection) -> rusqlite::Result<Rules> {
     Ok(match level(connection)?.internal {
+        Level::FRAMEWORKS.. => Rules::Frameworks,
         Level::BOUNDED.. => Rules::Bounded,
         Level::STATEMENTS.. => Rules::Sqlite,
         _ => Rules::First,

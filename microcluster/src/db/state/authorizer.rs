@@ -2,6 +2,7 @@
 //! calls the authorizer when it prepares a statement.
 
 mod catalog;
+mod pragmas;
 mod restriction;
 mod schema_changes;
 
@@ -15,6 +16,7 @@ use super::determinism::Suspects;
 use crate::db::entry::{Scope, Touched};
 use crate::db::sql::Directive;
 use catalog::Catalog;
+use pragmas::WRITTEN_PRAGMAS;
 use restriction::Restriction;
 
 pub(crate) use catalog::{feed_of, is_reserved, readable_tables};
@@ -32,75 +34,6 @@ pub(crate) const CORE_PREFIX: &str = "core_";
 /// there.
 pub(crate) const SEQUENCES: &str = "sqlite_sequence";
 
-/// Pragmas that only read.
-const READING_PRAGMAS: &[&str] = &[
-    "application_id",
-    "auto_vacuum",
-    "busy_timeout",
-    "cache_size",
-    "collation_list",
-    "compile_options",
-    "data_version",
-    "database_list",
-    "defer_foreign_keys",
-    "encoding",
-    "foreign_key_check",
-    "foreign_key_list",
-    "foreign_keys",
-    "freelist_count",
-    "function_list",
-    "index_info",
-    "index_list",
-    "index_xinfo",
-    "integrity_check",
-    "journal_mode",
-    "legacy_alter_table",
-    "locking_mode",
-    "module_list",
-    "page_count",
-    "page_size",
-    "pragma_list",
-    "quick_check",
-    "schema_version",
-    "synchronous",
-    "table_info",
-    "table_list",
-    "table_xinfo",
-    "temp_store",
-    "user_version",
-    "writable_schema",
-];
-/// Pragmas that set the product's own numbers in the file. These writes are replicated.
-const WRITTEN_PRAGMAS: &[&str] = &["application_id", "user_version"];
-/// Reading pragmas whose value is an argument, not a setting.
-const PRAGMAS_WITH_ARGUMENT: &[&str] = &[
-    "foreign_key_check",
-    "foreign_key_list",
-    "index_info",
-    "index_list",
-    "index_xinfo",
-    "integrity_check",
-    "quick_check",
-    "table_info",
-    "table_list",
-    "table_xinfo",
-];
-/// Reading pragmas with the same result on every member, so they are allowed beside writes.
-const SAME_PRAGMAS: &[&str] = &[
-    // FTS5 uses it internally. `Executor::run_one` refuses it in requests.
-    "data_version",
-    "application_id",
-    "encoding",
-    "foreign_key_check",
-    "foreign_key_list",
-    "foreign_keys",
-    "index_info",
-    "index_list",
-    "index_xinfo",
-    "table_info",
-    "table_xinfo",
-    "user_version",
-];
 /// The supported modules of virtual tables. They keep their content in tables, and reading them needs no right to
 /// write. Of the others, some read this member's file or process; R*Tree compiles its writes at its first read; FTS3
 /// and FTS4 lose the index of a word if it exceeds the size limit of a value.
@@ -116,10 +49,6 @@ const LOCAL_FUNCTIONS: &[&str] = &[
     "sqlite_compileoption_get",
     "sqlite_compileoption_used",
 ];
-
-/// The refusal of statements that begin or end a transaction.
-pub(crate) const TRANSACTIONS: &str =
-    "BEGIN, COMMIT, ROLLBACK and SAVEPOINT are not allowed: the statements of one request are one transaction already";
 
 /// The refusal of functions that ask for a write of an earlier request.
 pub(crate) const NO_LAST_WRITE: &str = "last_insert_rowid() and changes() know only the writes before them in the same \
@@ -151,6 +80,21 @@ pub(crate) enum Rules {
     Sqlite,
     /// As [`Rules::Sqlite`], and the work of a request is bounded, also that within a function.
     Bounded,
+    /// As [`Rules::Bounded`], with savepoints, temporary tables and more pragmas. A request that disables foreign keys
+    /// may keep old violations.
+    Frameworks,
+}
+
+impl Rules {
+    /// The refusal of statements that begin or end a transaction.
+    pub fn transactions(self) -> &'static str {
+        if self < Rules::Frameworks {
+            return "BEGIN, COMMIT, ROLLBACK and SAVEPOINT are not allowed: the statements of one request are one \
+                    transaction already";
+        }
+        "a request is one transaction already: ROLLBACK is not allowed, and only a script may have BEGIN with COMMIT; \
+         SAVEPOINT needs its RELEASE in the same request"
+    }
 }
 
 /// The authorizer of one connection. Its user sets the mode, compiles a statement, and then asks for its tables or the
@@ -333,6 +277,10 @@ impl Inner {
         {
             return Authorization::Ignore;
         }
+        // Where a table is in the file differs between members, so a write reads NULL there.
+        if self.rules() >= Rules::Frameworks && self.reads_root_page(&context.action) {
+            return Authorization::Ignore;
+        }
         match self.refusal_of(context) {
             None => Authorization::Allow,
             Some(refusal) => {
@@ -344,7 +292,15 @@ impl Inner {
 
     /// The rules for the statement. Only writes depend on the rules of the cluster.
     fn rules(&self) -> Rules {
-        if matches!(self.mode, Mode::Write(_)) { self.rules } else { Rules::Bounded }
+        if matches!(self.mode, Mode::Write(_)) { self.rules } else { Rules::Frameworks }
+    }
+
+    /// Whether a write reads the position of a table in the file, other than SQLite itself does to drop a table.
+    fn reads_root_page(&self, action: &AuthAction<'_>) -> bool {
+        matches!(self.mode, Mode::Write(_))
+            && !self.is_alteration
+            && matches!(action, AuthAction::Read { table_name, column_name }
+                if table_name.starts_with("sqlite_") && column_name.eq_ignore_ascii_case("rootpage"))
     }
 
     fn directive(&self, context: &AuthContext<'_>) -> Option<Directive> {
@@ -358,7 +314,11 @@ impl Inner {
             AuthAction::Transaction { operation: TransactionOperation::Unknown } if may_begin => {
                 Some(Directive::Commit)
             }
+            AuthAction::Pragma { pragma_name, pragma_value } if self.rules() < Rules::Frameworks => {
+                Directive::of_older_pragma(pragma_name, pragma_value)
+            }
             AuthAction::Pragma { pragma_name, pragma_value } => Directive::of_pragma(pragma_name, pragma_value),
+            AuthAction::Savepoint { .. } if self.rules() >= Rules::Frameworks => Some(Directive::Savepoint),
             _ => None,
         }
     }
@@ -403,6 +363,8 @@ impl Inner {
                     AuthAction::AlterTable { .. }
                         | AuthAction::DropIndex { .. }
                         | AuthAction::DropTable { .. }
+                        | AuthAction::DropTempIndex { .. }
+                        | AuthAction::DropTempTable { .. }
                         | AuthAction::DropVtable { .. }
                 );
             }
@@ -410,17 +372,26 @@ impl Inner {
     }
 
     fn refusal_of(&mut self, context: &AuthContext<'_>) -> Option<String> {
+        let rejects_temporary = self.rules() < Rules::Frameworks;
         match context.action {
-            AuthAction::Transaction { .. } | AuthAction::Savepoint { .. } => Some(TRANSACTIONS.to_owned()),
+            AuthAction::Transaction { .. } | AuthAction::Savepoint { .. } => {
+                Some(self.rules().transactions().to_owned())
+            }
             AuthAction::Attach { .. } | AuthAction::Detach { .. } => {
                 Some("ATTACH, DETACH and VACUUM are not allowed: the database is one replicated file".to_owned())
             }
             // SQLite reports `CREATE TABLE temp.t` as an ordinary table in the schema `temp`.
-            AuthAction::Insert { .. } if context.database_name == Some("temp") => Some(TEMPORARY.to_owned()),
+            AuthAction::Insert { .. } if rejects_temporary && context.database_name == Some("temp") => {
+                Some(TEMPORARY.to_owned())
+            }
             AuthAction::CreateTempTable { .. }
             | AuthAction::CreateTempIndex { .. }
             | AuthAction::CreateTempTrigger { .. }
-            | AuthAction::CreateTempView { .. } => Some(TEMPORARY.to_owned()),
+            | AuthAction::CreateTempView { .. }
+                if rejects_temporary =>
+            {
+                Some(TEMPORARY.to_owned())
+            }
             AuthAction::Pragma { pragma_name, pragma_value } => {
                 // SQLite itself runs `quick_check` to add a column to a strict table or one with checks.
                 let is_altering = self.touched.schema && pragma_value.is_some();
@@ -430,16 +401,13 @@ impl Inner {
                 if self.rules() >= Rules::Sqlite && self.mode != Mode::Read && is_in(WRITTEN_PRAGMAS, pragma_name) {
                     return None;
                 }
-                let allowed = if matches!(self.mode, Mode::Write(_)) { SAME_PRAGMAS } else { READING_PRAGMAS };
-                refused_pragma(pragma_name, pragma_value, allowed)
+                pragmas::refusal(pragma_name, pragma_value, self.mode, self.rules())
             }
             AuthAction::Read { table_name, column_name } if matches!(self.mode, Mode::Write(_)) => {
                 let is_local = starts_with_ignoring_case(table_name, BOOKKEEPING_PREFIX)
                     || table_name.eq_ignore_ascii_case("dbstat")
                     || table_name.eq_ignore_ascii_case("pragma_data_version")
-                    || (table_name.starts_with("sqlite_")
-                        && column_name.eq_ignore_ascii_case("rootpage")
-                        && !self.is_alteration);
+                    || self.reads_root_page(&context.action);
                 is_local.then(|| {
                     format!("{table_name}.{column_name} cannot be read in a write: it differs between members")
                 })
@@ -493,7 +461,7 @@ impl Inner {
         }
         let is_reserved = match self.rules() {
             Rules::First => starts_with_ignoring_case(table, CORE_PREFIX),
-            Rules::Sqlite | Rules::Bounded => is_cluster_table(table),
+            _ => is_cluster_table(table),
         };
         if scope == Scope::User && is_reserved {
             return Some(format!(
@@ -506,14 +474,6 @@ impl Inner {
 
 fn is_about_last_write(action: &AuthAction<'_>) -> bool {
     matches!(action, AuthAction::Function { function_name } if is_in(&["last_insert_rowid", "changes"], function_name))
-}
-
-fn refused_pragma(name: &str, value: Option<&str>, allowed: &[&str]) -> Option<String> {
-    if is_in(allowed, name) && (value.is_none() || is_in(PRAGMAS_WITH_ARGUMENT, name)) {
-        None
-    } else {
-        Some(format!("PRAGMA {name} is not allowed here: it would change, or tell of, this member alone"))
-    }
 }
 
 /// Whether a table with this name belongs to the cluster, by [`Rules::Sqlite`].

@@ -135,10 +135,10 @@ pub(crate) fn install(connection: &Connection, environment: &Arc<Environment>, w
 /// Gives `connection` the functions of `rules`. After the functions of earlier rules, it cannot have those of
 /// [`Rules::Bounded`] again, because SQLite does not give back its own ones.
 pub(crate) fn set_rules(connection: &Connection, environment: &Arc<Environment>, rules: Rules) -> Result<()> {
-    environment.counts_calls.store(rules == Rules::Bounded, Ordering::Relaxed);
+    environment.counts_calls.store(rules >= Rules::Bounded, Ordering::Relaxed);
     match rules {
         Rules::First => math::remove(connection)?,
-        Rules::Sqlite | Rules::Bounded => math::install(connection)?,
+        _ => math::install(connection)?,
     }
     let path = connection.path().filter(|path| !path.is_empty());
     if rules < Rules::Bounded && path.map_or(Ok(true), |path| can_read_schema(Path::new(path)))? {

@@ -2,6 +2,7 @@
 //! local failures.
 
 mod closure;
+mod foreign_keys;
 mod full_disk;
 mod hazards;
 mod outcomes;
@@ -10,8 +11,10 @@ mod request_state;
 mod reserved_names;
 mod restricted;
 mod rows;
+mod savepoints;
 mod sequences;
 mod statements;
+mod temporary;
 mod virtual_tables;
 
 use std::borrow::Cow;
@@ -173,18 +176,18 @@ impl Executor {
 
     /// The text that SQLite gets for a text of a request.
     fn by_rules<'a>(&self, sql: &'a str) -> Cow<'a, str> {
-        if self.rules.get() == Rules::Bounded { with_clock_in_checks(sql) } else { Cow::Borrowed(sql) }
+        if self.rules.get() >= Rules::Bounded { with_clock_in_checks(sql) } else { Cow::Borrowed(sql) }
     }
 
     /// Whether [`Executor::set_rules`] can give this connection the present rules of the cluster.
     pub fn has_present_rules(&self) -> bool {
-        self.rules.get() == Rules::Bounded || rules(self.engine()).is_ok_and(|present| present < Rules::Bounded)
+        self.rules.get() >= Rules::Bounded || rules(self.engine()).is_ok_and(|present| present < Rules::Bounded)
     }
 
     /// Switches to the present rules of the cluster. Must not be called while a statement runs. Returns `false` if only
     /// a newly opened connection can have these rules.
     pub fn set_rules(&self, rules: Rules) -> rusqlite::Result<bool> {
-        if self.rules.get() < Rules::Bounded && rules == Rules::Bounded {
+        if self.rules.get() < Rules::Bounded && rules >= Rules::Bounded {
             return Ok(false);
         }
         if self.rules.get() != rules {
@@ -200,7 +203,7 @@ impl Executor {
             Rules::Sqlite => "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = OFF",
             // With a trusted schema, views can use full-text search. The authorizer refuses what differs between
             // members, also in views and triggers.
-            Rules::Bounded => "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = ON",
+            Rules::Bounded | Rules::Frameworks => "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = ON",
         })?;
         determinism::set_rules(connection, &self.environment, rules)?;
         self.guard.set_rules(rules);

@@ -60,6 +60,10 @@ impl Level {
     /// leader follows the preferred failure domain.
     pub const PROBES: u64 = 16;
 
+    /// From this value of [`Level::internal`] on, members apply SQL by
+    /// [`Rules::Frameworks`](super::authorizer::Rules::Frameworks).
+    pub const FRAMEWORKS: u64 = 17;
+
     /// The version of SQLite in the first release, and of all members and clusters that name no version.
     pub const FIRST_SQLITE: u64 = 3_054_001;
 

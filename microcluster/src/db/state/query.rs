@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use rusqlite::Connection;
 
-use super::authorizer::{NO_LAST_WRITE, TRANSACTIONS};
+use super::authorizer::{NO_LAST_WRITE, Rules};
 use super::executor::{Queried, RESULT_BYTES_MAX, query};
 use super::operation::Operation;
 use super::readers::{Reader, Readers};
 use crate::db::entry::{
     Column, Description, Error, Permissions, QueryResult, Scope, Statement, StatementResult, Value,
 };
-use crate::db::sql::{Directive, Script, contains, names_last_write, prepare_one};
+use crate::db::sql::{Directive, Pragma, Script, contains, names_last_write, prepare_one};
 
 /// The result of [`read`].
 pub(crate) enum Read {
@@ -163,13 +163,18 @@ fn read_each(
     script: &mut Script,
     results: &mut Vec<QueryResult>,
 ) -> Result<bool, Unread> {
-    let refused = || Unread::Ran(Error::Refused { message: TRANSACTIONS.to_owned() });
-    let (mut is_open, mut size) = (false, 0);
+    let refused = || Unread::Ran(Error::Refused { message: Rules::Frameworks.transactions().to_owned() });
+    let (mut is_open, mut has_settings, mut size) = (false, false, 0);
     while let Some(mut statement) = script.next(connection).map_err(Unread::Compiled)? {
         let directive = reader.take_directive();
-        if writes(&statement) {
+        // Only the connection of a write has savepoints and settings.
+        if writes(&statement)
+            || directive == Some(Directive::Savepoint)
+            || has_settings && asks_for_setting(script.sql())
+        {
             return Ok(false);
         }
+        has_settings |= directive.is_some_and(Directive::changes_statements);
         if reader.take_asks_for_last_write() && names_last_write(script.sql()) {
             return Err(Unread::Ran(no_last_write()));
         }
@@ -187,6 +192,12 @@ fn read_each(
         results.push(result);
     }
     if is_open { Err(refused()) } else { Ok(true) }
+}
+
+/// Whether a statement asks for a setting that a directive can change.
+fn asks_for_setting(sql: &str) -> bool {
+    let pragma = Pragma::parse(sql).filter(|pragma| pragma.value.is_none());
+    pragma.and_then(|pragma| Directive::of_pragma(&pragma.name, Some("on"))).is_some_and(Directive::changes_statements)
 }
 
 fn rows(queried: Queried) -> Result<QueryResult, Error> {

@@ -157,7 +157,7 @@ impl Cluster {
     }
 
     pub async fn new(size: u64) -> Cluster {
-        Cluster::at_level(size, Level::PROBES).await
+        Cluster::at_level(size, Level::FRAMEWORKS).await
     }
 
     /// A cluster whose own tables have this version.
@@ -167,7 +167,7 @@ impl Cluster {
 
     /// A cluster on a simulated network.
     pub(super) async fn on(size: u64, links: &Arc<Links>) -> Cluster {
-        Cluster::form(size, Level::PROBES, Net { links: Some(Arc::clone(links)), ..Net::default() }).await
+        Cluster::form(size, Level::FRAMEWORKS, Net { links: Some(Arc::clone(links)), ..Net::default() }).await
     }
 
     async fn form(size: u64, level: u64, net: Net) -> Cluster {

@@ -8,9 +8,9 @@ use super::counters::{Counters, Substitutions};
 use super::settings::{Setting, Settings};
 use super::{Session, SessionError, Step};
 use crate::db::database::Consistency;
-use crate::db::entry::{Description, Error, QueryResult, Statement, StatementResult, Value};
-use crate::db::sql::{Verb, contains};
-use crate::db::state::query;
+use crate::db::entry::{Body, Description, Error, QueryResult, Statement, StatementResult, Value};
+use crate::db::sql::{Verb, contains, unused_temporary};
+use crate::db::state::{Level, query};
 
 /// The statements of a request, and where the caller's statements are among them.
 struct Request {
@@ -62,13 +62,9 @@ impl Session {
         let Request { parts, slots, .. } = request;
         self.database.check_may_write()?;
         if verb == Verb::Define {
-            self.database.check_schema_change(&parts).await?;
+            self.check_definitions(&parts).await?;
         }
-        let mut results = if self.settings.is_on(Setting::ForeignKeys) {
-            self.database.batch(parts).await?
-        } else {
-            self.database.parts(parts, true).await.map_err(|error| without_place(error).0)?
-        };
+        let (_, mut results) = self.database.submit(Body::Statements(parts)).await?;
         self.settings.set(Setting::DeferForeignKeys, false);
         let Some(slot) = slots.first() else { return Ok(StatementResult::default()) };
         Ok(self.result_of(slot, &mut results).await)
@@ -88,9 +84,14 @@ impl Session {
         }
         let Request { parts, slots, settings, .. } = request;
         self.database.check_may_write()?;
-        self.database.check_schema_change(&parts).await?;
-        let mut results = match self.database.parts(parts, !self.settings.is_on(Setting::ForeignKeys)).await {
-            Ok(results) => results,
+        self.check_definitions(&parts).await?;
+        // Only the errors of parts name their position.
+        let body = match self.database.has_version(Level::STATEMENTS) {
+            true => Body::Parts { parts, is_piece: false },
+            false => Body::Statements(parts),
+        };
+        let mut results = match self.database.submit(body).await {
+            Ok((_, results)) => results,
             Err(error) => {
                 let (error, part) = without_place(error);
                 let error = self.refine(error.into()).await;
@@ -108,6 +109,13 @@ impl Session {
             completed.push(self.counters.note(slot.verb, result));
         }
         Ok(completed)
+    }
+
+    async fn check_definitions(&self, parts: &[Statement]) -> Result<(), Error> {
+        match unused_temporary(parts.iter().map(|part| part.sql.as_str())) {
+            Some(message) => Err(Error::Refused { message }),
+            None => self.database.check_schema_change(parts).await,
+        }
     }
 
     /// Takes the result of one statement from those of its request.

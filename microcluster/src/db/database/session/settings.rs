@@ -1,11 +1,13 @@
 //! The pragmas that belong to a session. Members have no connection for it, so each write repeats them.
 
 use crate::db::entry::Statement;
+use crate::db::sql::UNCHECKED;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Setting {
     ForeignKeys,
     DeferForeignKeys,
+    IgnoreCheckConstraints,
     LegacyAlterTable,
     QueryOnly,
 }
@@ -15,8 +17,13 @@ pub(super) enum Setting {
 pub(super) struct Settings(u8);
 
 impl Setting {
-    const ALL: [Setting; 4] =
-        [Setting::ForeignKeys, Setting::DeferForeignKeys, Setting::LegacyAlterTable, Setting::QueryOnly];
+    const ALL: [Setting; 5] = [
+        Setting::ForeignKeys,
+        Setting::DeferForeignKeys,
+        Setting::IgnoreCheckConstraints,
+        Setting::LegacyAlterTable,
+        Setting::QueryOnly,
+    ];
 
     pub fn named(name: &str) -> Option<Setting> {
         Setting::ALL.into_iter().find(|setting| setting.name().eq_ignore_ascii_case(name))
@@ -26,6 +33,7 @@ impl Setting {
         match self {
             Setting::ForeignKeys => "foreign_keys",
             Setting::DeferForeignKeys => "defer_foreign_keys",
+            Setting::IgnoreCheckConstraints => "ignore_check_constraints",
             Setting::LegacyAlterTable => "legacy_alter_table",
             Setting::QueryOnly => "query_only",
         }
@@ -33,7 +41,14 @@ impl Setting {
 
     /// The statement that changes the setting within a write. `None` if the session itself enforces it.
     pub fn directive(self, is_on: bool) -> Option<Statement> {
-        (self != Setting::QueryOnly).then(|| Statement::new(format!("PRAGMA {} = {}", self.name(), u8::from(is_on))))
+        let value = match (self, is_on) {
+            (Setting::QueryOnly, _) => return None,
+            // A table may be rebuilt by several writes, which leave the keys violated in between.
+            (Setting::ForeignKeys, false) => UNCHECKED,
+            (_, false) => "OFF",
+            (_, true) => "ON",
+        };
+        Some(Statement::new(format!("PRAGMA {} = {value}", self.name())))
     }
 
     fn is_on_by_default(self) -> bool {

@@ -11,8 +11,9 @@ use rusqlite::{Connection, ffi};
 use super::catalog::{
     Catalog, FEED_NOTES_SUFFIX, SHADOW_TABLES, feed_of, is_reserved, is_schema_table, may_join_implicitly,
 };
+use super::pragmas::{WRITTEN_PRAGMAS, reads_setting};
 use super::schema_changes::Change;
-use super::{Guard, Mode, WRITTEN_PRAGMAS, is_in};
+use super::{Guard, Mode, is_in};
 use crate::db::entry::{Permissions, Scope, TableAccess};
 use crate::db::sql::{Directive, contains, implicitly_joined, words};
 
@@ -222,7 +223,8 @@ impl Restriction {
             }
             // SQLite creates it with the first table that has AUTOINCREMENT, and allows no one else to.
             AuthAction::CreateTable { table_name: "sqlite_sequence" } => Ok(()),
-            AuthAction::CreateIndex { index_name: name, table_name } => {
+            AuthAction::CreateIndex { index_name: name, table_name }
+            | AuthAction::CreateTempIndex { index_name: name, table_name } => {
                 self.new_index = Some(name.to_ascii_lowercase());
                 self.require(table_name, TableAccess::Schema)
             }
@@ -237,6 +239,9 @@ impl Restriction {
                 Err(format!("permission denied: the trigger {trigger_name} belongs to a change feed"))
             }
             AuthAction::CreateTable { table_name }
+            | AuthAction::CreateTempTable { table_name }
+            | AuthAction::DropTempTable { table_name }
+            | AuthAction::DropTempIndex { table_name, .. }
             | AuthAction::CreateView { view_name: table_name }
             | AuthAction::CreateTrigger { table_name, .. }
             | AuthAction::AlterTable { table_name, .. }
@@ -272,12 +277,13 @@ impl Restriction {
     fn check_pragma(&self, name: &str, value: Option<&str>, is_altering: bool) -> Result<(), Denial> {
         match Directive::of_pragma(name, value) {
             Some(Directive::WritableSchema(_)) => Err(for_admins("PRAGMA writable_schema is")),
+            Some(Directive::IgnoreChecks(true)) => Err(for_admins("PRAGMA ignore_check_constraints is")),
             Some(_) => Ok(()),
             None if value.is_some() && is_in(WRITTEN_PRAGMAS, name) => match self.permissions.granted("") {
                 TableAccess::Schema => Ok(()),
                 _ => Err(format!("permission denied: setting {name} needs the schema permission for all tables")),
             },
-            None if is_in(PRAGMAS, name) => Ok(()),
+            None if is_in(PRAGMAS, name) || reads_setting(name, value) => Ok(()),
             // SQLite checks a table to which it adds a column.
             None if is_altering && name.eq_ignore_ascii_case("quick_check") => Ok(()),
             None if name.eq_ignore_ascii_case("foreign_key_check") => {

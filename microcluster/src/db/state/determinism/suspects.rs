@@ -58,7 +58,9 @@ impl Suspects {
             AuthAction::Read { table_name, column_name } if table_name.eq_ignore_ascii_case(column_name) => {
                 add(&mut suspects.get_or_insert_default().self_named, table_name);
             }
-            AuthAction::CreateTable { table_name } => add(&mut suspects.get_or_insert_default().described, table_name),
+            AuthAction::CreateTable { table_name } | AuthAction::CreateTempTable { table_name } => {
+                add(&mut suspects.get_or_insert_default().described, table_name);
+            }
             AuthAction::Pragma { pragma_name, pragma_value: Some(table) }
                 if is(pragma_name, &["table_info", "table_xinfo"]) =>
             {

@@ -14,7 +14,7 @@ use super::{Collected, Executor, Stop};
 use crate::db::entry::{Body, Description, Error, Permissions, QueryResult, Scope, Statement, Touched};
 use crate::db::sql::{Directive, Script, expect_one, prepare_one};
 use crate::db::state::apply::RESET;
-use crate::db::state::authorizer::Mode;
+use crate::db::state::authorizer::{Mode, Rules};
 use crate::db::state::determinism::Hazard;
 
 /// Sets the result of `last_insert_rowid()` to its parameter.
@@ -46,6 +46,9 @@ pub(crate) struct Analysis {
     pub is_reading: bool,
     /// The statement changes a setting of the connection, which no rollback undoes.
     pub is_directive: bool,
+    /// The statement reads something that may differ between members, such as `sqlite_version()`. A closure may do
+    /// that, because its reads are not logged.
+    pub is_local: bool,
 }
 
 impl Executor {
@@ -66,8 +69,10 @@ impl Executor {
         self.end_request()?;
         self.restrict(permissions)?;
         self.begin_request(&Body::Statements(Vec::new()), false)?;
+        let mut state = self.request_state.borrow_mut();
+        state.is_closure = true;
         // A closure may ask at any time. Before its first write, the answer is 0.
-        self.request_state.borrow_mut().has_written = true;
+        state.has_written = true;
         Ok(())
     }
 
@@ -205,12 +210,21 @@ impl Executor {
     pub fn read_in_closure<T>(
         &self,
         sql: &str,
+        analysis: &Analysis,
         query: impl FnOnce(&mut rusqlite::Statement<'_>) -> rusqlite::Result<T>,
     ) -> Result<T, Error> {
         self.environment.begin_read();
-        self.guard.set_mode(Mode::Write(self.scope.get()));
+        self.guard.set_mode(if analysis.is_local { Mode::Read } else { Mode::Write(self.scope.get()) });
         // A read is not applied, so its work does not count.
-        let result = self.work.aside(|| query(&mut *self.prepare(sql)?));
+        let result = self.work.aside(|| {
+            if !analysis.is_local {
+                return query(&mut *self.prepare(sql)?);
+            }
+            // Not through the cache, where a write with the same text would find it.
+            self.begin_restricted_statement()?;
+            self.check_text(sql)?;
+            query(&mut self.connection.prepare(sql)?)
+        });
         self.guard.take_touched();
         self.guard.take_suspects();
         result.map_err(|error| match self.sort(error) {
@@ -227,7 +241,16 @@ impl Executor {
 
     /// Finds what `sql` would do.
     pub fn analyze(&self, sql: &str) -> Result<Analysis, Error> {
-        self.guard.set_mode(Mode::Write(self.scope.get()));
+        match self.analyze_in(Mode::Write(self.scope.get()), sql) {
+            Err(refusal @ Error::Refused { .. }) if self.rules.get() >= Rules::Frameworks => {
+                self.analyze_in(Mode::Read, sql).ok().filter(|analysis| analysis.is_reading).ok_or(refusal)
+            }
+            analysis => analysis,
+        }
+    }
+
+    fn analyze_in(&self, mode: Mode, sql: &str) -> Result<Analysis, Error> {
+        self.guard.set_mode(mode);
         self.guard.take_touched();
         self.guard.take_asks_for_connection_state();
         let prepared = self
@@ -241,11 +264,23 @@ impl Executor {
         self.guard.take_suspects();
         let description =
             prepared.or_else(|error| self.sort(error).map_err(Error::from).and_then(|failure| Err(failure.into())))?;
-        let is_reading = description.is_read_only;
+        let is_reading = description.is_read_only || description.is_explain;
+        // The authorizer sees the pragma behind such a table only when it runs, and hides where tables are in the file.
+        let reads_file = touched.reads.iter().any(|table| table.starts_with("pragma_") || table == "sqlite_master");
+        let is_local =
+            is_reading && !is_directive && self.rules.get() >= Rules::Frameworks && (mode == Mode::Read || reads_file);
         // SQLite does not count a statement as reading if it could write, such as `CREATE TABLE IF NOT EXISTS` for an
         // existing table.
         let counts_changes = !is_reading && !touched.schema && !touched.writes.is_empty();
-        Ok(Analysis { touched, description, asks_for_connection_state, counts_changes, is_reading, is_directive })
+        Ok(Analysis {
+            touched,
+            description,
+            asks_for_connection_state,
+            counts_changes,
+            is_reading,
+            is_directive,
+            is_local,
+        })
     }
 
     /// The next statement of a script; `None` after the last.

@@ -50,7 +50,7 @@ impl Executor {
         let extended = error.sqlite_extended_error_code();
         if extended == Some(rusqlite::ffi::SQLITE_CORRUPT_VTAB) {
             let message = match self.rules.get() {
-                Rules::Bounded => "a full-text index does not match its table: rebuild it with \
+                Rules::Bounded | Rules::Frameworks => "a full-text index does not match its table: rebuild it with \
                     INSERT INTO name(name) VALUES ('rebuild'), where name is that of the index"
                     .to_owned(),
                 Rules::First | Rules::Sqlite => cut(error.to_string()),

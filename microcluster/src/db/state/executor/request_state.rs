@@ -3,15 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use rusqlite::OptionalExtension;
 use rusqlite::config::DbConfig;
 
+use super::foreign_keys::Orphans;
+use super::savepoints::Savepoint;
 use super::sequences::Sequences;
 use super::virtual_tables::VirtualTable;
 use super::{Executor, Stop};
 use crate::db::entry::{Body, Failure, Scope, Touched};
 use crate::db::sql::Directive;
-use crate::db::state::authorizer::{Rules, TRANSACTIONS};
+use crate::db::state::authorizer::Rules;
 
 #[derive(Debug, Default)]
 pub(super) struct RequestState {
@@ -21,9 +22,17 @@ pub(super) struct RequestState {
     pub has_written: bool,
     /// The request is a piece of a longer text. A transaction may end in another piece.
     is_piece: bool,
-    /// Foreign keys were off for some statements, so all are checked after the last statement.
+    /// The statements come from a closure, one at a time.
+    pub is_closure: bool,
+    pub savepoints: Vec<Savepoint>,
+    /// The request has created temporary objects.
+    pub has_temporary: bool,
+    /// Foreign keys were off for some statements.
     keys_were_off: bool,
+    /// The violations from before foreign keys were disabled. If set, the keys are checked after the last statement.
+    orphans: Option<Orphans>,
     has_legacy_alter_table: bool,
+    has_ignored_checks: bool,
     /// SQLite checks foreign keys at the end of the transaction, so the request needs its own transaction.
     defers_keys: bool,
     /// Statements may write the schema as dumps do.
@@ -49,6 +58,7 @@ impl Executor {
         self.guard.take_directive();
         self.guard.take_suspects();
         if is_unordered {
+            self.request_state.borrow_mut().orphans = Some(self.orphans()?);
             self.set_keys(false)?;
         }
         Ok(())
@@ -94,21 +104,41 @@ impl Executor {
         is_about_keys && self.request_state.borrow().has_more && !self.connection.is_autocommit()
     }
 
-    /// Carries out a directive.
-    pub(super) fn carry_out(&self, directive: Directive) -> Result<(), Stop> {
+    /// Carries out the directive of the statement `sql`.
+    pub(super) fn carry_out(&self, directive: Directive, sql: &str) -> Result<(), Stop> {
         let mut state = self.request_state.borrow_mut();
         match directive {
-            Directive::Begin if state.is_open => {
+            Directive::Savepoint => {
+                drop(state);
+                return self.control_savepoint(sql);
+            }
+            Directive::Begin if state.is_open || !state.savepoints.is_empty() => {
                 return Err(Stop::sql("cannot start a transaction within a transaction"));
             }
             Directive::Begin => state.is_open = true,
-            Directive::Commit if !state.is_open && !state.is_piece => return Err(Stop::refused(TRANSACTIONS)),
-            Directive::Commit => state.is_open = false,
+            Directive::Commit if !state.is_open && !state.is_piece && state.savepoints.is_empty() => {
+                return Err(Stop::refused(self.rules.get().transactions()));
+            }
+            Directive::Commit => {
+                // SQLite releases the savepoints together with the request's own.
+                state.savepoints.clear();
+                state.is_open = false;
+            }
             // Foreign keys stay off for the whole unordered request.
-            Directive::ForeignKeys(_) if state.is_unordered => {}
-            Directive::ForeignKeys(is_on) => {
-                state.keys_were_off |= !is_on;
-                self.set_keys(is_on)?;
+            Directive::ForeignKeys(_) | Directive::UncheckedKeys if state.is_unordered => {}
+            Directive::ForeignKeys(true) => self.set_keys(true)?,
+            Directive::ForeignKeys(false) | Directive::UncheckedKeys => {
+                // Only an admin may leave violations, permanently or for a later piece.
+                let is_checked = self.is_restricted() || directive != Directive::UncheckedKeys && !state.is_piece;
+                if is_checked && state.orphans.is_none() {
+                    state.orphans = Some(self.orphans()?);
+                }
+                state.keys_were_off = true;
+                self.set_keys(false)?;
+            }
+            Directive::IgnoreChecks(is_on) => {
+                state.has_ignored_checks |= is_on;
+                self.ignore_checks(is_on)?;
             }
             Directive::DeferForeignKeys(true) => {
                 state.defers_keys = true;
@@ -139,13 +169,14 @@ impl Executor {
         if self.rules.get() == Rules::First {
             return Ok(());
         }
-        let (is_open, is_piece) = {
+        let is_unfinished = {
             let state = self.request_state.borrow();
-            (state.is_open, state.is_piece)
+            state.is_open && !state.is_piece || !state.savepoints.is_empty()
         };
-        if is_open && !is_piece {
-            return Err(Stop::refused(TRANSACTIONS));
+        if is_unfinished {
+            return Err(Stop::refused(self.rules.get().transactions()));
         }
+        self.drop_temporary()?;
         self.put_virtual_tables()?;
         self.restore_sequences(scope)?;
         let state = self.request_state.borrow();
@@ -153,22 +184,26 @@ impl Executor {
             if self.guard.take_changes_rows() {
                 return Err(Stop::refused("what deletes or updates rows has to follow the foreign keys"));
             }
-            return state.written.iter().try_for_each(|table| self.check_keys(Some(table)));
+            let tables = state.written.iter().cloned().collect();
+            return self.check_keys(Some(tables), state.orphans.clone().unwrap_or_default());
         }
         self.check_disabled_keys()
     }
 
-    /// Checks all foreign keys, if a directive has disabled them. Only an admin may leave violations for a later piece.
+    /// Checks all foreign keys, if a directive has disabled them.
     pub(super) fn check_disabled_keys(&self) -> Result<(), Stop> {
-        let state = self.request_state.borrow();
-        if state.keys_were_off && (!state.is_piece || self.is_restricted()) { self.check_keys(None) } else { Ok(()) }
+        let orphans = self.request_state.borrow().orphans.clone();
+        orphans.map_or(Ok(()), |known| self.check_keys(None, known))
     }
 
     /// Restores the settings of the connection after each request, also after a failed one.
     pub(super) fn end_request(&self) -> rusqlite::Result<()> {
         let state = self.request_state.borrow();
-        if state.keys_were_off || state.is_unordered {
+        if state.keys_were_off || state.is_unordered || state.has_temporary {
             self.set_keys(true)?;
+        }
+        if state.has_ignored_checks {
+            self.ignore_checks(false)?;
         }
         if state.has_legacy_alter_table {
             self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_LEGACY_ALTER_TABLE, false)?;
@@ -177,45 +212,12 @@ impl Executor {
     }
 
     /// `PRAGMA foreign_keys` does nothing within a transaction. This call does.
-    fn set_keys(&self, is_on: bool) -> rusqlite::Result<()> {
+    pub(super) fn set_keys(&self, is_on: bool) -> rusqlite::Result<()> {
         self.guard.note_foreign_keys(is_on);
         self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, is_on).map(drop)
     }
 
-    /// Fails if a row refers to a missing row, in one table or in all.
-    fn check_keys(&self, table: Option<&str>) -> Result<(), Stop> {
-        // Sorted, because SQLite's order of the tables depends on the connection.
-        let sql = format!(
-            "SELECT \"table\", rowid, parent, fkid FROM pragma_foreign_key_check{} ORDER BY 1, 2, 3, 4 LIMIT 1",
-            if table.is_some() { "(?1)" } else { "" }
-        );
-        let violation = self.as_engine(|connection| {
-            let row = |row: &rusqlite::Row<'_>| {
-                Ok((
-                    row.get::<_, String>(0)?,
-                    row.get::<_, Option<i64>>(1)?,
-                    row.get::<_, String>(2)?,
-                    row.get::<_, i64>(3)?,
-                ))
-            };
-            let mut statement = connection.prepare(&sql)?;
-            let Some((table, rowid, parent, key)) =
-                statement.query_row(rusqlite::params_from_iter(table), row).optional()?
-            else {
-                return Ok(None);
-            };
-            let columns =
-                "SELECT group_concat(\"from\", ', ' ORDER BY seq) FROM pragma_foreign_key_list(?1) WHERE id = ?2";
-            let columns: String = connection.query_row(columns, (&table, key), |row| row.get(0))?;
-            Ok(Some((table, rowid, parent, columns)))
-        })?;
-        let Some((table, rowid, parent, columns)) = violation else { return Ok(()) };
-        self.guard.check_readable(&table, "a table that you may not read violates a foreign key; ask an admin")?;
-        let row = rowid.map_or_else(|| "a row".to_owned(), |rowid| format!("row {rowid}"));
-        let message = format!(
-            "FOREIGN KEY constraint failed: {row} of table {table} refers with {columns} to a row that table {parent} \
-             does not have"
-        );
-        Err(Stop::Failure(Failure::Constraint { unique: false, message: super::outcomes::cut(message) }))
+    fn ignore_checks(&self, is_on: bool) -> rusqlite::Result<()> {
+        self.as_engine(|connection| connection.pragma_update(None, "ignore_check_constraints", is_on))
     }
 }

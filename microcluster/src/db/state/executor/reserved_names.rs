@@ -18,7 +18,7 @@ impl Executor {
         } else if self.reserved.borrow().as_ref() != Some(&reserved(engine, rules)?) {
             let first = match rules {
                 Rules::First => format!("names that begin with {CORE_PREFIX}"),
-                Rules::Sqlite | Rules::Bounded => {
+                _ => {
                     format!("{}, and names that begin with {CLUSTER_PREFIX}", CLUSTER_TABLES.join(", "))
                 }
             };
@@ -51,11 +51,11 @@ pub(crate) fn refused_key(connection: &Connection, rules: Rules) -> rusqlite::Re
 const PRAGMA_PREFIX: &str = "pragma_";
 
 /// An SQL condition: whether a name is reserved.
-fn is_reserved(name: &str, rules: Rules) -> String {
+pub(super) fn is_reserved(name: &str, rules: Rules) -> String {
     let begins = |prefix: &str| format!("substr(lower({name}), 1, {}) = '{prefix}'", prefix.len());
     let of_cluster = match rules {
         Rules::First => begins(CORE_PREFIX),
-        Rules::Sqlite | Rules::Bounded => {
+        _ => {
             format!("{} OR lower({name}) IN ('{}')", begins(CLUSTER_PREFIX), CLUSTER_TABLES.join("', '"))
         }
     };

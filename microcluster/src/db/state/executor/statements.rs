@@ -88,6 +88,7 @@ impl Executor {
             Ok(())
         } else {
             self.run_one(&mut prepared, &statement.parameters, collected)
+                .and_then(|()| self.check_temporary(&prepared, &statement.sql))
         };
         // SQLite may have compiled the statement again before it ran.
         let is_planned_again = self.environment.is_time_read() && prepared.get_status(StatementStatus::RePrepare) > 0;
@@ -164,6 +165,7 @@ impl Executor {
         let ran = self.run_one(&mut prepared, &[], collected);
         self.note_hazard(script.sql());
         ran?;
+        self.check_temporary(&prepared, script.sql())?;
         self.request_state.borrow_mut().has_written |= !prepared.readonly();
         let touched = self.end_compiling();
         self.note_written(&touched);
@@ -178,7 +180,7 @@ impl Executor {
             return Ok(Next::Run);
         }
         if let Some(directive) = self.guard.take_directive() {
-            self.carry_out(directive)?;
+            self.carry_out(directive, sql)?;
             return Ok(Next::Done);
         }
         if names_time_zone(sql) {
@@ -190,7 +192,7 @@ impl Executor {
         if self.request_state.borrow().is_unordered && is_replacing(sql) {
             return Err(Stop::refused("what replaces rows has to follow the foreign keys"));
         }
-        let asks_for_last_write = self.rules.get() == Rules::Bounded && self.guard.take_asks_for_last_write();
+        let asks_for_last_write = self.rules.get() >= Rules::Bounded && self.guard.take_asks_for_last_write();
         if asks_for_last_write && !self.request_state.borrow().has_written && names_last_write(sql) {
             return Err(Stop::refused(NO_LAST_WRITE));
         }

@@ -30,7 +30,7 @@ pub(super) fn find(
         drop(outcome(connection.execute_batch(update))?);
     }
     let guard = Guard::install(&mut connection)?;
-    guard.set_rules(Rules::Bounded);
+    guard.set_rules(Rules::Frameworks);
     for (table, statements) in probes {
         for (verb, mode, sql) in statements {
             guard.set_mode(mode);
@@ -67,8 +67,8 @@ fn orphans(connection: &Connection, table: &str) -> rusqlite::Result<Vec<String>
     let warning = |row: &rusqlite::Row<'_>| {
         let (parent, count): (String, i64) = row.try_into()?;
         Ok(format!(
-            "table {table} has {count} orphan row{} whose foreign key matches no row of {parent}; migrations that \
-             turn foreign keys off can fail until you fix what `PRAGMA foreign_key_check` lists",
+            "table {table} has {count} orphan row{} whose foreign key matches no row of {parent}; copying or \
+             updating such a row can fail, so fix what `PRAGMA foreign_key_check` lists",
             if count == 1 { "" } else { "s" }
         ))
     };

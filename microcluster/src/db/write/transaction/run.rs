@@ -148,7 +148,7 @@ impl<'a> Run<'a> {
             self.require_lock()?;
             self.with(|connection| connection.executor.settle_connection_state())?;
         }
-        self.with(|connection| connection.executor.read_in_closure(sql, query))
+        self.with(|connection| connection.executor.read_in_closure(sql, analysis, query))
     }
 
     /// Runs and records a statement that does not only read.

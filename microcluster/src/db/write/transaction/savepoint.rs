@@ -8,7 +8,7 @@ use super::run::Run;
 use crate::db::entry::Error;
 use crate::db::sql::TransactionControl;
 use crate::db::state::ConnectionState;
-use crate::db::state::authorizer::TRANSACTIONS;
+use crate::db::state::authorizer::Rules;
 
 /// A nested transaction, from [`Transaction::savepoint`]. Dropping it rolls back the statements since it started.
 ///
@@ -87,7 +87,7 @@ impl Run<'_> {
             TransactionControl::Savepoint(name) => self.start_savepoint(Some(name)).map(drop),
             TransactionControl::Release(name) => self.release(depth(&name)?),
             TransactionControl::RollbackTo(name) => self.roll_back_to(depth(&name)?),
-            _ => Err(Error::Refused { message: TRANSACTIONS.to_owned() }),
+            _ => Err(Error::Refused { message: Rules::Frameworks.transactions().to_owned() }),
         }
     }
 

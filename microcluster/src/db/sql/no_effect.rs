@@ -1,0 +1,72 @@
+//! Finds requests that would succeed without the effect that their sender expects: settings and temporary tables last
+//! only until the end of their request.
+
+use super::control::TransactionControl;
+use super::directives::Pragma;
+use super::tokens::{begins_with, tokens};
+use super::verb::Verb;
+
+/// Why to reject these statements, if they leave a setting changed and no write follows it.
+pub(crate) fn unused_setting<'a>(statements: impl Iterator<Item = &'a str>) -> Option<String> {
+    let mut unused: Vec<String> = Vec::new();
+    for sql in statements {
+        match Verb::of(sql) {
+            Verb::Pragma => {
+                let Some(pragma) = Pragma::parse(sql) else { continue };
+                let Some(is_default) = pragma.sets_default() else { continue };
+                let name = pragma.name.to_ascii_lowercase();
+                unused.retain(|known| *known != name);
+                unused.extend((!is_default).then_some(name));
+            }
+            verb if verb.writes() || TransactionControl::parse(sql).is_some() => unused.clear(),
+            _ => {}
+        }
+    }
+    unused.first().map(|name| {
+        format!(
+            "PRAGMA {name} would have no effect, because it lasts only until the end of its request; send it in one \
+             request with the statements that need it"
+        )
+    })
+}
+
+/// Why to reject these statements, if the last one creates a temporary object.
+pub(crate) fn unused_temporary<'a>(statements: impl Iterator<Item = &'a str>) -> Option<String> {
+    let last = statements.filter(|sql| !matches!(Verb::of(sql), Verb::None | Verb::Pragma)).last()?;
+    if !begins_with(last, &["CREATE"]) {
+        return None;
+    }
+    let words: Vec<&str> = tokens(last).map(|(_, token)| token).take(8).collect();
+    let is_temp = |word: &str| word.eq_ignore_ascii_case("TEMP") || word.eq_ignore_ascii_case("TEMPORARY");
+    let is_temporary = words.get(1).is_some_and(|word| is_temp(word))
+        || words.windows(2).any(|pair| is_temp(pair[0]) && pair[1] == ".");
+    is_temporary.then(|| {
+        "a temporary table, view or trigger lasts only until the end of its request or transaction; create and use it \
+         in the same one"
+            .to_owned()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_what_would_end_unused() {
+        for (script, is_unused) in [
+            ("PRAGMA foreign_keys=OFF", true),
+            ("DELETE FROM t; PRAGMA legacy_alter_table=1; SELECT 1", true),
+            ("PRAGMA foreign_keys=OFF; DROP TABLE t", false),
+            ("PRAGMA foreign_keys=OFF; BEGIN; COMMIT", false),
+            ("PRAGMA foreign_keys=OFF; SELECT 1; PRAGMA Foreign_Keys=ON", false),
+            ("PRAGMA foreign_keys; PRAGMA synchronous=OFF", false),
+            ("CREATE TEMPORARY TABLE t (a); PRAGMA foreign_keys=ON", true),
+            ("CREATE TABLE IF NOT EXISTS temp.t (a)", true),
+            ("CREATE TEMP TABLE t (a); SELECT * FROM t", false),
+            ("CREATE TABLE temp (a)", false),
+        ] {
+            let found = unused_setting(script.split(';')).or_else(|| unused_temporary(script.split(';')));
+            assert_eq!(found.is_some(), is_unused, "{script}");
+        }
+    }
+}
