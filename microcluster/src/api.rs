@@ -2,6 +2,7 @@
 
 mod admission;
 mod audited;
+mod authenticator;
 mod body;
 mod caller;
 mod checks;
@@ -17,6 +18,7 @@ mod frames;
 mod groups;
 mod handlers;
 mod meter;
+mod mounted;
 mod openapi;
 mod other_program;
 mod permitted;
@@ -30,16 +32,18 @@ mod table;
 
 pub(crate) use admission::{Admission, ConnectionSlot, user_key};
 pub use audited::OwnAuditLine;
+pub(crate) use authenticator::Authenticator;
 pub(crate) use body::read_body;
 pub use caller::{Caller, ClientAddress, Notification};
 pub(crate) use closing::{ByteStream, End, OwnedStream, StreamOwner};
-pub(crate) use context::{RequestContext, without_path};
+pub(crate) use context::RequestContext;
 pub(crate) use dispatch::Api;
 pub(crate) use endless::ENDLESS;
 pub(crate) use envelope::Answer;
 pub(crate) use extract::parse_json;
 pub(crate) use groups::Users;
 pub(crate) use handlers::metrics::metrics_show;
+pub(crate) use mounted::{FullUri, for_service, without_path};
 #[cfg(test)]
 pub(crate) use openapi::tests as openapi_rules;
 pub use openapi::{Describe, IntoOperation};

@@ -7,7 +7,9 @@
 mod archive;
 mod bucket;
 mod check;
+mod file_version;
 mod identity;
+mod import;
 mod kept_files;
 mod new_file;
 mod product_schema;
@@ -21,6 +23,10 @@ mod turns;
 
 pub use bucket::{BackupBucket, Restorable};
 pub use check::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};
+pub use file_version::FileVersion;
+pub(crate) use file_version::RestoredFileVersion;
+pub(crate) use import::Import;
+pub use import::copy_sqlite_file;
 pub use new_file::NewFile;
 pub(crate) use restore::{Credentials, Restores, restore, restore_replaced};
 pub(crate) use schedule::{Backups, keep_backups};

@@ -1,5 +1,7 @@
 //! The builder with which an application configures and starts its daemon.
 
+mod authenticate;
+mod embedding;
 mod jobs;
 mod observe;
 mod unattended;
@@ -230,6 +232,13 @@ impl Builder {
         self
     }
 
+    /// Sets whether [`Hooks::on_daemon_config_update`] also runs on the other members when this member's configuration
+    /// changes. The hook then has to compare `config.name` with its own member's name. Default: `false`.
+    pub fn broadcast_config_updates(mut self, broadcast: bool) -> Self {
+        self.product.settings.broadcasts_config = broadcast;
+        self
+    }
+
     /// Sets this machine's failure domain. Members in one domain, such as a rack, are expected to fail together, so the
     /// cluster spreads its voters across domains. This applies when the daemon bootstraps or joins, unless that request
     /// names another domain. Default: 0, no domain.
@@ -260,6 +269,13 @@ impl Builder {
     /// or configuration change.
     pub fn hook_timeout(mut self, timeout: Duration) -> Self {
         self.product.settings.hook_timeout = timeout.min(HOOK_TIMEOUT_MAX);
+        self
+    }
+
+    /// Sets a separate timeout for [`Hooks::on_start`], for an application that takes long to start its services.
+    /// `Duration::MAX` disables it. Default: the [timeout of all hooks](Builder::hook_timeout).
+    pub fn on_start_timeout(mut self, timeout: Duration) -> Self {
+        self.product.settings.on_start_timeout = Some(timeout.min(HOOK_TIMEOUT_MAX));
         self
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use microcluster_client::{Address, DaemonConfig, HostAddress, Name, ServerConfig};
+use microcluster_client::{Address, DaemonConfig, HostAddress, Name, Secret, ServerConfig};
 use serde::{Deserialize, Serialize};
 
 /// API extensions of the daemon itself: features beyond the endpoints that clients may rely on.
@@ -103,13 +103,26 @@ impl BackupSchedule {
     }
 }
 
-/// How a daemon becomes a member without `microctl init`. A member ignores both.
+/// How a daemon becomes a member without `microctl init`. A member ignores all of it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unattended {
     /// The file with a ticket, and the port of the cluster address.
     pub register: Option<(PathBuf, u16)>,
     /// The file that describes a new cluster.
     pub bootstrap: Option<PathBuf>,
+    /// The cluster address of a daemon that bootstraps or joins during its first start; the start parses it.
+    pub address: Option<String>,
+    /// The name of that daemon, if it is not the host name.
+    pub name: Option<String>,
+    /// With a token, that daemon joins.
+    pub join_token: Option<Secret>,
+}
+
+impl Unattended {
+    /// Whether the daemon may bootstrap a cluster without an operator.
+    pub fn may_bootstrap(&self) -> bool {
+        self.bootstrap.is_some() || self.address.is_some()
+    }
 }
 
 /// What the product and the operator set, fixed while the daemon runs.
@@ -147,6 +160,10 @@ pub(crate) struct Settings {
     pub drain_timeout: Duration,
     /// How long a hook of the product may take.
     pub hook_timeout: Duration,
+    /// How long `on_start` may take, if that differs.
+    pub on_start_timeout: Option<Duration>,
+    /// A change of this member's configuration runs the hook on the other members too.
+    pub broadcasts_config: bool,
     /// How long an admitted joiner may take to ask for its confirmation.
     pub pending_timeout: Duration,
     /// The version number of the SQLite that applies statements.
@@ -181,6 +198,8 @@ impl Settings {
             request_timeout: None,
             drain_timeout: Duration::from_secs(5),
             hook_timeout: Duration::from_secs(60),
+            on_start_timeout: None,
+            broadcasts_config: false,
             pending_timeout: Duration::from_secs(60),
             sqlite: u64::from(rusqlite::version_number().unsigned_abs()),
             modules: BTreeMap::new(),

@@ -1,5 +1,6 @@
 //! The daemon's handle, main loop and shutdown.
 
+mod auto_init;
 mod certificates;
 mod error;
 mod former_cluster;
@@ -23,6 +24,7 @@ mod servers;
 mod signals;
 mod start;
 mod survivor;
+mod upgrade_needed;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

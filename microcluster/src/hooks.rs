@@ -52,7 +52,8 @@ pub(crate) use runner::Runner;
 ///   this rolls back the event on every member, but not the hooks' own side effects.
 /// - **Idempotency.** Hooks must be idempotent, because they run again after a retry, and after a crash that
 ///   interrupted the event.
-/// - **Upgrades.** A member that is waiting for an upgrade runs no hooks. It runs `on_start` after the upgrade.
+/// - **Upgrades.** A member that is waiting for an upgrade runs no hooks except `on_upgrade_needed`. It runs
+///   `on_start` after the upgrade.
 /// - **Database.** Not available in `pre_init` and `pre_join`, nor in `post_remove` on the removed member. In
 ///   `on_start` and `on_stop` it is available if the daemon is a member.
 #[allow(unused_variables)]
@@ -125,7 +126,18 @@ pub trait Hooks: Send + Sync + 'static {
 
     /// Runs after this member's configuration (its servers or failure domain) has changed. A failure rolls back the
     /// change.
+    ///
+    /// With [`Builder::broadcast_config_updates`](crate::Builder::broadcast_config_updates), it then runs on all other
+    /// reachable members, with the changed member's configuration. A failure there is only logged.
     fn on_daemon_config_update(&self, state: &State, config: &DaemonConfig) -> impl Future<Output = Result<()>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Runs when another member has schema migrations, API extensions or an SQLite version that this daemon lacks, and
+    /// then once a minute until that is no longer so. Use it to start the installation of the new release. It also runs
+    /// on a member that the cluster was upgraded without, where the database is not available. An error is only logged.
+    #[doc(alias = "SCHEMA_UPDATE")]
+    fn on_upgrade_needed(&self, state: &State) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
 }
@@ -178,5 +190,9 @@ impl<H: Hooks> Hooks for Arc<H> {
 
     fn on_daemon_config_update(&self, state: &State, config: &DaemonConfig) -> impl Future<Output = Result<()>> + Send {
         H::on_daemon_config_update(self, state, config)
+    }
+
+    fn on_upgrade_needed(&self, state: &State) -> impl Future<Output = Result<()>> + Send {
+        H::on_upgrade_needed(self, state)
     }
 }

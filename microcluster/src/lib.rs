@@ -43,6 +43,7 @@
 //! |---|---|
 //! | configure and run a daemon | [`Daemon`], [`Builder`] |
 //! | run queries and transactions | [`State::database`], [`db`] |
+//! | embed the daemon in an existing service | [`Builder::auto_init`], [`Builder::router`], [`Builder::import`] |
 //! | migrate the schema | [`Builder::schema`] |
 //! | add HTTP routes with access control | [`Server`], [`Resources`], [`Endpoint`], [`Access`] |
 //! | subscribe to row changes (CDC) | [`changes`] |
@@ -121,11 +122,11 @@ pub mod testing {}
 pub use api::{Caller, ClientAddress, Notification, OwnAuditLine, Revocation};
 pub use app::{App, AppError};
 pub use axum;
-#[doc(hidden)]
-pub use backup::NewFile;
 pub use backup::{
-    BackupBucket, BackupError, Restorable, ValidatedBackup, check_backup, describe_backup, validate_backup,
+    BackupBucket, BackupError, FileVersion, Restorable, ValidatedBackup, check_backup, describe_backup, validate_backup,
 };
+#[doc(hidden)]
+pub use backup::{NewFile, copy_sqlite_file};
 pub use builder::{Builder, Daemon};
 pub use changes::Feed;
 pub use cluster::{MembersError, RaftMember, User};
@@ -150,7 +151,7 @@ pub use oidc::{Issuers, IssuersError};
 pub use presence::Presence;
 pub use recovery::{Forgotten, LocalMembers, LogPosition, PreparedRecovery, Readdressed, RecoverError, Recovery};
 pub use schemars;
-pub use state::{Connect, MemberClient, State};
+pub use state::{Connect, LazyDatabase, MemberClient, State};
 pub use tokio::signal::unix::SignalKind;
 pub use tokio_util::sync::CancellationToken;
 #[doc(hidden)]

@@ -4,6 +4,7 @@ mod commands;
 mod connect;
 mod cpu_profiler;
 mod issued;
+mod lazy_database;
 mod lifecycle;
 mod log_levels;
 mod measure;
@@ -36,6 +37,8 @@ use crate::trust::TrustedMember;
 pub(crate) use commands::{Command, InitError, InitRequest, NewIdentity, OnRefusal, SetServerError};
 pub use connect::{Connect, MemberClient};
 pub(crate) use cpu_profiler::CpuProfiler;
+pub(crate) use lazy_database::DaemonSlot;
+pub use lazy_database::LazyDatabase;
 pub(crate) use lifecycle::{Lifecycle, NotNow};
 pub(crate) use log_levels::LogLevels;
 pub(crate) use measure::{Measurement, Measurements};
@@ -199,7 +202,7 @@ impl State {
         self.1.as_ref().map_or(&self.0.stopping, |call| &call.cancelled).child_token()
     }
 
-    /// The replicated database.
+    /// The replicated database. To keep a handle beyond a request, hook or job, use [`State::lazy_database`].
     ///
     /// # Errors
     /// 503 while the daemon is not a cluster member or is waiting for an upgrade.
@@ -477,7 +480,8 @@ impl fmt::Debug for State {
     }
 }
 
-fn machine_name() -> String {
+/// The host name.
+pub(crate) fn machine_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 

@@ -22,6 +22,7 @@
 #![allow(clippy::expect_used, clippy::missing_panics_doc)]
 
 mod address;
+mod servers;
 
 use std::fmt;
 use std::path::Path;
@@ -50,7 +51,7 @@ const HEARTBEAT: Duration = Duration::from_millis(500);
 /// How long the tasks of a killed member may take to end.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Describe = Arc<dyn Fn(Builder) -> Builder + Send + Sync>;
+type Describe = Arc<dyn Fn(usize, Builder) -> Builder + Send + Sync>;
 
 /// A test cluster of daemons named `n1`, `n2` and so on.
 pub struct Cluster {
@@ -62,6 +63,7 @@ pub struct Cluster {
 
 /// One daemon. It has its own runtime, so that it can be killed.
 pub struct Member {
+    index: usize,
     name: Name,
     address: Address,
     dir: TempDir,
@@ -74,6 +76,15 @@ pub struct Member {
 impl Cluster {
     /// Starts a cluster of `size` members. `describe` configures each member's builder.
     pub async fn start(size: usize, describe: impl Fn(Builder) -> Builder + Send + Sync + 'static) -> Cluster {
+        Cluster::start_each(size, move |_, builder| describe(builder)).await
+    }
+
+    /// Like [`Cluster::start`], but `describe` also receives the member's zero-based index. It runs at every start of
+    /// that member.
+    pub async fn start_each(
+        size: usize,
+        describe: impl Fn(usize, Builder) -> Builder + Send + Sync + 'static,
+    ) -> Cluster {
         let mut cluster = Cluster { members: Vec::new(), describe: Arc::new(describe), divided: Vec::new() };
         for _ in 0..size {
             cluster.add().await;
@@ -125,7 +136,7 @@ impl Cluster {
     }
 
     async fn begin_member(&self) -> Member {
-        let mut member = Member::new(&format!("n{}", self.members.len() + 1), self.describe.clone());
+        let mut member = Member::new(self.members.len(), self.describe.clone());
         member.start().await;
         member
     }
@@ -166,10 +177,11 @@ impl Cluster {
 
 impl Member {
     /// A daemon that was not started yet.
-    fn new(name: &str, describe: Describe) -> Member {
+    fn new(index: usize, describe: Describe) -> Member {
         let dir = tempfile::Builder::new().prefix("microcluster-test-").tempdir().expect("a directory");
         Member {
-            name: name.parse().expect("a name"),
+            index,
+            name: format!("n{}", index + 1).parse().expect("a name"),
             address: address_free(),
             dir,
             describe,
@@ -220,7 +232,7 @@ impl Member {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
         let handle = eventually("the daemon starts", async || {
-            let builder = (self.describe)(Daemon::builder(self.dir()).heartbeat_interval(HEARTBEAT));
+            let builder = (self.describe)(self.index, Daemon::builder(self.dir()).heartbeat_interval(HEARTBEAT));
             match runtime.spawn(builder.start()).await.expect("the start does not panic") {
                 // A daemon that was killed a moment ago may still hold the directory.
                 Err(held @ StartError::Held { .. }) => Err(held),

@@ -15,6 +15,8 @@ struct Migrations;
 struct Endpoints;
 #[doc = include_str!("../../doc/servers.md")]
 struct Servers;
+#[doc = include_str!("../../doc/embedding.md")]
+struct Embedding;
 #[doc = include_str!("../../doc/feeds.md")]
 struct Feeds;
 #[doc = include_str!("../../doc/jobs.md")]

@@ -53,6 +53,19 @@ impl Client {
         self.restore_at(if users { "/core/1.0/restore?users=1" } else { "/core/1.0/restore" }, file).await
     }
 
+    /// Like [`Client::restore`], for an SQLite database or an SQL script that has the first `schema_version` migrations
+    /// of the application. The cluster applies the rest. Daemons before 0.1.5 ignore the version, and report none.
+    ///
+    /// # Errors
+    /// Same as [`Client::restore`]; also 400 if the file does not have this version, or a migration fails.
+    pub async fn restore_at_version(
+        &self,
+        file: impl AsyncRead + Send + 'static,
+        schema_version: u64,
+    ) -> Result<RestoreReport, Error> {
+        self.restore_at(&format!("/core/1.0/restore?schema_version={schema_version}"), file).await
+    }
+
     /// Atomically undoes the last restore. The member that handled that restore keeps the replaced
     /// tables until the next restore, or until it needs the disk space.
     ///
@@ -80,11 +93,7 @@ impl Client {
         self.with_hook_timeout().query(Method::POST, "/core/1.0/backup/take-over", ()).await
     }
 
-    async fn restore_at(
-        &self,
-        path: &'static str,
-        file: impl AsyncRead + Send + 'static,
-    ) -> Result<RestoreReport, Error> {
+    async fn restore_at(&self, path: &str, file: impl AsyncRead + Send + 'static) -> Result<RestoreReport, Error> {
         let client = self.timeout(self.timeout.unwrap_or(RESTORE_TIMEOUT));
         // One member gets the whole file.
         let shared = client.current();

@@ -78,6 +78,9 @@ pub struct RestoreReport {
     /// Whether the restored schema is older than the application's, so that the cluster must apply
     /// schema migrations first.
     pub is_upgrading: bool,
+    /// How many of the application's migrations an SQLite database or an SQL script had, as stated or inferred. `null`
+    /// for a cluster's own file, and from daemons before 0.1.5.
+    pub schema_version: Option<u64>,
     /// Whether this member kept the replaced tables, which `microctl restore --undo` brings back.
     pub is_kept: bool,
     /// Problems that did not prevent the restore but can cause trouble later, such as orphan rows.

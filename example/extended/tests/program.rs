@@ -59,7 +59,7 @@ async fn every_hook_logs_when_it_runs() {
     }
     let expected: [(_, &[&str]); 2] = [
         (first_log, &["pre_init", "post_bootstrap", "on_new_member", "on_daemon_config_update", "post_remove"]),
-        (second_log, &["pre_init", "pre_join", "post_join", "pre_remove", "post_remove"]),
+        (second_log, &["pre_init", "pre_join", "post_join", "on_daemon_config_update", "pre_remove", "post_remove"]),
     ];
     for (log, hooks) in expected {
         let text = std::fs::read_to_string(log).unwrap();

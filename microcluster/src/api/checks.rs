@@ -94,8 +94,8 @@ pub(super) async fn check(route: &Route, context: &RequestContext, head: Head<'_
 }
 
 /// Runs the product's check again from time to time, and revokes the request once the check rejects its caller.
-pub(super) fn repeat_check(route: &Route, context: &RequestContext, head: Head<'_>, revocation: &Revocation) {
-    let Some(check) = route.check.as_ref().filter(|check| check.is_repeated).cloned() else { return };
+pub(super) fn repeat_check(check: &AccessCheck, context: &RequestContext, head: Head<'_>, revocation: &Revocation) {
+    let Some(check) = check.is_repeated.then(|| check.clone()) else { return };
     let (state, caller) = (context.state.clone(), context.caller.clone().unwrap_or(Caller::Anonymous));
     let (method, uri, headers) = (head.method.clone(), head.uri.clone(), head.headers.clone());
     revocation.revoke_when(async move {

@@ -4,9 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{DefaultBodyLimit, Request};
+use axum::extract::Request;
 use http::{Extensions, HeaderValue, Method, Uri};
-use hyper::upgrade::OnUpgrade;
 
 use super::caller::Caller;
 use super::revocation::Revocation;
@@ -96,27 +95,6 @@ impl RequestContext {
     pub fn revocation(&self) -> Result<Revocation, Error> {
         self.revocation.clone().ok_or_else(RequestContext::missing)
     }
-}
-
-/// In the extensions of a request: the router's findings are gone. What is there now, layers have added.
-#[derive(Clone, Copy)]
-struct WithoutPath;
-
-/// The request without what the router found in its path, because the router of a mounted service looks for itself.
-pub(crate) fn without_path(mut request: Request) -> Request {
-    if request.extensions().get::<WithoutPath>().is_some() {
-        return request;
-    }
-    let mut old = std::mem::take(request.extensions_mut());
-    if let Some(context) = old.remove::<RequestContext>() {
-        request.extensions_mut().insert(context);
-    }
-    if let Some(upgrade) = old.remove::<OnUpgrade>() {
-        request.extensions_mut().insert(upgrade);
-    }
-    request.extensions_mut().insert(WithoutPath);
-    DefaultBodyLimit::disable().apply(&mut request);
-    request
 }
 
 impl RequestId {

@@ -24,6 +24,7 @@ use tracing::{Instrument, Span, field};
 
 use super::admission::{self, Admitted};
 use super::audited::Audited;
+use super::authenticator::Authenticator;
 use super::body::{self, bound, drain_refused};
 use super::checks::{check, find_caller, is_on_socket, repeat_check};
 use super::context::{RequestContext, RequestId, SqlClient};
@@ -33,7 +34,7 @@ use super::forward::{self, Outcome};
 use super::meter::Meter;
 use super::proxy;
 use super::revocation::{Revocation, cut_off_request, while_valid};
-use super::routes::{Access, BODY_MAX, Connection, Head, ListenerKind, Route, WhileStopping};
+use super::routes::{Access, AccessCheck, BODY_MAX, Connection, Head, ListenerKind, Route, WhileStopping};
 use super::sign_in::{self, SignIn};
 use super::table::{health_routes, table};
 use crate::cluster::Credential;
@@ -256,10 +257,18 @@ impl PathRoutes {
             }
             SignIn::Unknown(_) | SignIn::Issued(_) | SignIn::NoUser => {}
         }
+        let mut user_check = None;
+        if let Some(authenticator) = Authenticator::of(route, context) {
+            match Box::pin(authenticator.sign_in(context, Head::of(request))).await {
+                Ok(None) => {}
+                Ok(check) => (user_check, unsure) = (check, None),
+                Err(e) => unsure = Some(e),
+            }
+        }
         context.caller = find_caller(route, context, request.headers_mut()).await;
         let audited = Audited::begin(route, context, request);
         let warning = context.user.as_ref().and_then(|credential| credential.warning);
-        let mut response = self.check_and_answer(route, context, request, unsure).await;
+        let mut response = self.check_and_answer(route, context, request, unsure, user_check).await;
         if let Some(warning) = warning {
             sign_in::add_warning(response.headers_mut(), warning);
         }
@@ -270,12 +279,14 @@ impl PathRoutes {
     }
 
     /// `unsure` is why this member cannot tell which user has sent the request, or why it refuses an issuer's token.
+    /// `user_check` repeats the application's own authentication.
     async fn check_and_answer(
         &self,
         route: &Route,
         context: &mut RequestContext,
         request: &mut Request,
         unsure: Option<Error>,
+        user_check: Option<AccessCheck>,
     ) -> Response {
         let _permit = match is_reserved(route, &context.state, &context.connection) {
             true => None,
@@ -315,7 +326,9 @@ impl PathRoutes {
         let is_revocable =
             !route.is_core() || context.user.is_some() || (route.is_for_users() && !is_on_socket(context));
         if is_revocable {
-            repeat_check(route, context, Head::of(request), &revocation);
+            for check in route.check.iter().chain(&user_check) {
+                repeat_check(check, context, Head::of(request), &revocation);
+            }
             cut_off_request(&revocation, request);
         }
         context.revocation = Some(revocation.clone());

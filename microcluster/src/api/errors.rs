@@ -390,6 +390,7 @@ impl From<InitError> for Error {
             | InitError::Address(_)
             | InitError::Host(_)
             | InitError::Listen { .. }
+            | InitError::Import { .. }
             | InitError::CertificateName { .. }
             | InitError::CertificateDates { .. } => Error::bad_request(message),
             InitError::OtherCluster { .. } => Error::forbidden(message),

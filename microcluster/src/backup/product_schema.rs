@@ -1,39 +1,159 @@
-//! Compares a file that does not come from a cluster with the application's schema.
+//! Compares a file that does not come from a cluster with the application's schema, and infers its version.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use crate::changes::schema_alone;
 use crate::db::SchemaUpdate;
 use crate::db::rusqlite::{self, Connection};
 
-/// How much of a schema a file has.
+/// How the operator or the application states a file's version.
+const STATE_IT: &str = "state how many migrations it has, with --schema-version or the application's FileVersion";
+
+/// The names in a schema, in lower case.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Objects {
+    /// Each as `table.column`.
+    columns: BTreeSet<String>,
+    /// Indexes, triggers, views and virtual tables, each as `type name`.
+    others: BTreeSet<String>,
+}
+
+/// The schema after each number of migrations, starting with 0.
+pub(super) struct Versions {
+    /// Stops before the first migration that only a cluster can run.
+    schemas: Vec<Objects>,
+    newest: u64,
+}
+
+/// The schema version that a file is restored as.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Has {
-    /// All columns, or the schema cannot be known without a cluster.
-    All,
-    None,
-    /// Some columns, but not this one.
-    Lacks(String),
+pub(super) struct Found {
+    pub version: u64,
+    /// The lowest version that the file could have as well.
+    pub lowest: u64,
 }
 
-/// Looks for the tables of these schema updates in an SQLite file.
-pub(super) fn look_for(updates: &[SchemaUpdate], file: &Path) -> rusqlite::Result<Has> {
-    let Some(schema) = schema_alone(updates) else { return Ok(Has::All) };
-    let (needed, present) = (columns(&schema)?, columns(&Connection::open(file)?)?);
-    let missing: Vec<&String> = needed.difference(&present).collect();
-    Ok(match missing.first() {
-        None => Has::All,
-        Some(_) if missing.len() == needed.len() => Has::None,
-        Some(column) => Has::Lacks((*column).clone()),
-    })
+/// Why a file does not fit the application's schema.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SchemaError {
+    #[error("the file has none of the tables that the application needs")]
+    OtherTables,
+    #[error("the file has no column {column}, which the application needs")]
+    Lacks { column: String },
+    #[error("the file has no column {column}, so it does not have schema version {version}")]
+    NotAt { version: u64, column: String },
+    #[error("the file has schema version {version}, but the application has only {newest} migrations")]
+    Unknown { version: u64, newest: u64 },
+    #[error("the file could have any schema version from {lowest} to {highest}; {STATE_IT}")]
+    Ambiguous { lowest: u64, highest: u64 },
+    #[error("the file comes from a cluster and has schema version {version}; omit --schema-version")]
+    Recorded { version: u64 },
+    #[error("cannot read the file's schema version: {reason}")]
+    Unreadable { reason: String },
 }
 
-/// The columns of all tables, each with its table.
-fn columns(connection: &Connection) -> rusqlite::Result<BTreeSet<String>> {
-    let sql = "SELECT lower(t.name || '.' || c.name) FROM pragma_table_list t, pragma_table_xinfo(t.name) c
-               WHERE t.schema = 'main' AND t.type = 'table' AND t.name NOT LIKE 'sqlite\\_%' ESCAPE '\\'";
-    connection.prepare(sql)?.query_map([], |row| row.get(0))?.collect()
+impl Objects {
+    pub fn of(connection: &Connection) -> rusqlite::Result<Objects> {
+        let names = |sql| -> rusqlite::Result<BTreeSet<String>> {
+            connection.prepare_cached(sql)?.query_map([], |row| row.get(0))?.collect()
+        };
+        let columns = "SELECT lower(t.name || '.' || c.name) FROM pragma_table_list t, pragma_table_xinfo(t.name) c
+                       WHERE t.schema = 'main' AND t.type = 'table' AND t.name NOT LIKE 'sqlite\\_%' ESCAPE '\\'";
+        let others = "SELECT lower(type || ' ' || name) FROM sqlite_schema
+                      WHERE sql NOT NULL AND (type <> 'table' OR rootpage = 0)";
+        Ok(Objects { columns: names(columns)?, others: names(others)? })
+    }
+
+    /// Whether the file has the tables of a schema: either all their columns or none.
+    fn has_tables_of(&self, schema: &Objects) -> Result<bool, SchemaError> {
+        match schema.columns.difference(&self.columns).next() {
+            None => Ok(true),
+            Some(_) if schema.columns.is_disjoint(&self.columns) => Ok(false),
+            Some(column) => Err(SchemaError::Lacks { column: column.clone() }),
+        }
+    }
+}
+
+impl Versions {
+    pub fn of(updates: &[SchemaUpdate]) -> Versions {
+        let mut schemas = vec![Objects::default()];
+        if let Some(connection) = schema_alone(&[]) {
+            schemas.extend(updates.iter().map_while(|update| {
+                connection.execute_batch(update.text()?).ok()?;
+                Objects::of(&connection).ok()
+            }));
+        }
+        Versions { schemas, newest: updates.len() as u64 }
+    }
+
+    /// Whether the file has the tables of the newest version. True if only a cluster can know them.
+    pub fn has_newest(&self, file: &Objects) -> Result<bool, SchemaError> {
+        self.at(self.newest).map_or(Ok(true), |schema| file.has_tables_of(schema))
+    }
+
+    /// Checks a stated version. The file may have more than that, because migrations can be idempotent.
+    pub fn check(&self, file: &Objects, version: u64) -> Result<Found, SchemaError> {
+        if version > self.newest {
+            return Err(SchemaError::Unknown { version, newest: self.newest });
+        }
+        match self.at(version).and_then(|schema| schema.columns.difference(&file.columns).next()) {
+            Some(column) => Err(SchemaError::NotAt { version, column: column.clone() }),
+            None => Ok(Found { version, lowest: version }),
+        }
+    }
+
+    /// Finds the versions whose objects the file has, ignoring objects that no migration creates. If several fit, a
+    /// file with all columns gets the cluster's `current` version, or else the highest.
+    pub fn infer(&self, file: &Objects, current: u64) -> Result<Found, SchemaError> {
+        let has_newest = self.has_newest(file);
+        if self.at(self.newest).is_none() {
+            // The file may also be at the last version that is known here.
+            return Ok(Found { version: current, lowest: current.min(self.schemas.len() as u64 - 1) });
+        }
+        let known = |names: fn(&Objects) -> &BTreeSet<String>| -> BTreeSet<String> {
+            let is_known = |name: &&String| self.schemas.iter().any(|schema| names(schema).contains(*name));
+            names(file).iter().filter(is_known).cloned().collect()
+        };
+        let own = Objects { columns: known(|schema| &schema.columns), others: known(|schema| &schema.others) };
+        if own.columns.is_empty() && has_newest != Ok(true) {
+            return Err(SchemaError::OtherTables);
+        }
+        let mut fitting = self.versions_with(|schema| *schema == own);
+        if fitting.is_empty() {
+            fitting = self.versions_with(|schema| schema.columns == own.columns);
+        }
+        match (&fitting[..], has_newest) {
+            (&[version], _) => Ok(Found { version, lowest: version }),
+            (&[lowest, .., highest], Ok(true)) => {
+                Ok(Found { version: if fitting.contains(&current) { current } else { highest }, lowest })
+            }
+            (&[lowest, .., highest], _) => Err(SchemaError::Ambiguous { lowest, highest }),
+            ([], Ok(true)) => Ok(Found { version: current, lowest: current }),
+            ([], Ok(false)) => Err(SchemaError::OtherTables),
+            ([], Err(lacks)) => Err(lacks),
+        }
+    }
+
+    /// Names the migrations that may be skipped, and the objects that the file lacks for its version.
+    pub fn warnings(&self, file: &Objects, &Found { version, lowest }: &Found) -> Vec<String> {
+        let assumed = (lowest < version).then(|| {
+            format!(
+                "the file was restored as schema version {version}, but its tables do not show whether it has the \
+                 migrations after version {lowest}; if it does not, restore it again with --schema-version"
+            )
+        });
+        let missing = self.at(version).into_iter().flat_map(|schema| schema.others.difference(&file.others));
+        let missing = missing.map(|name| format!("the file lacks the {name}, which schema version {version} has"));
+        assumed.into_iter().chain(missing).collect()
+    }
+
+    fn at(&self, version: u64) -> Option<&Objects> {
+        self.schemas.get(usize::try_from(version).ok()?)
+    }
+
+    fn versions_with(&self, fits: impl Fn(&Objects) -> bool) -> Vec<u64> {
+        (0_u64..).zip(&self.schemas).filter(|(_, schema)| fits(schema)).map(|(version, _)| version).collect()
+    }
 }
 
 #[cfg(test)]
@@ -41,18 +161,55 @@ fn columns(connection: &Connection) -> rusqlite::Result<BTreeSet<String>> {
 mod tests {
     use super::*;
 
+    const SCHEMA: [&str; 6] = [
+        "CREATE TABLE hosts (name, old)",
+        "UPDATE hosts SET name = lower(name)",
+        "ALTER TABLE hosts ADD COLUMN zone",
+        "ALTER TABLE hosts DROP COLUMN old",
+        "CREATE INDEX by_zone ON hosts (zone)",
+        "UPDATE hosts SET zone = 'east'",
+    ];
+
+    fn file(sql: &str) -> Objects {
+        let connection = Connection::open_in_memory().unwrap();
+        connection.execute_batch(&format!("CREATE TABLE unrelated (a); {sql}")).unwrap();
+        Objects::of(&connection).unwrap()
+    }
+
+    fn at(version: usize) -> Objects {
+        file(&SCHEMA[..version].join(";"))
+    }
+
     #[test]
-    fn a_missing_column_is_named() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let schema = "CREATE TABLE Hosts(name, zone); CREATE TABLE more(a)";
-        Connection::open(file.path()).unwrap().execute_batch(schema).unwrap();
-        let has = |updates: &[&str]| {
-            let updates: Vec<SchemaUpdate> = updates.iter().map(|update| (*update).into()).collect();
-            look_for(&updates, file.path()).unwrap()
-        };
-        assert_eq!(has(&[]), Has::All);
-        assert_eq!(has(&["CREATE TABLE hosts(name)", "ALTER TABLE hosts ADD COLUMN zone"]), Has::All);
-        assert_eq!(has(&["CREATE TABLE hosts(name, rack)"]), Has::Lacks("hosts.rack".to_owned()));
-        assert_eq!(has(&["CREATE TABLE other(name)"]), Has::None);
+    fn the_version_is_inferred_from_columns_and_indexes() {
+        let versions = Versions::of(&SCHEMA.map(SchemaUpdate::from));
+        let found = |version, lowest| Ok(Found { version, lowest });
+        assert_eq!(versions.infer(&at(0), 6), Err(SchemaError::OtherTables));
+        assert_eq!(versions.infer(&at(1), 6), Err(SchemaError::Ambiguous { lowest: 1, highest: 2 }));
+        assert_eq!(versions.infer(&at(3), 6), found(3, 3));
+        assert_eq!(versions.infer(&at(4), 6), found(4, 4));
+        assert_eq!(versions.infer(&at(5), 6), found(6, 5));
+        assert_eq!(versions.infer(&at(5), 5), found(5, 5));
+        let lacks = SchemaError::Lacks { column: "hosts.name".to_owned() };
+        assert_eq!(versions.infer(&file("CREATE TABLE Hosts (ZONE)"), 6), Err(lacks));
+        let warnings = versions.warnings(&at(5), &Found { version: 6, lowest: 5 });
+        assert!(warnings.len() == 1 && warnings[0].contains("after version 5"), "{warnings:?}");
+        assert_eq!(Versions::of(&[]).infer(&at(1), 0), found(0, 0));
+    }
+
+    #[test]
+    fn a_function_hides_the_versions_after_it() {
+        let versions = Versions::of(&[SCHEMA[0].into(), SchemaUpdate::function(|_| Ok(())), SCHEMA[2].into()]);
+        assert_eq!(versions.infer(&at(1), 3), Ok(Found { version: 3, lowest: 1 }));
+        assert_eq!(versions.check(&at(1), 2), Ok(Found { version: 2, lowest: 2 }));
+    }
+
+    #[test]
+    fn a_stated_version_is_checked() {
+        let versions = Versions::of(&SCHEMA.map(SchemaUpdate::from));
+        assert_eq!(versions.check(&at(6), 7), Err(SchemaError::Unknown { version: 7, newest: 6 }));
+        assert_eq!(versions.check(&at(2), 3), Err(SchemaError::NotAt { version: 3, column: "hosts.zone".to_owned() }));
+        let warnings = versions.warnings(&at(4), &versions.check(&at(4), 5).unwrap());
+        assert_eq!(warnings, ["the file lacks the index by_zone, which schema version 5 has"]);
     }
 }

@@ -7,19 +7,21 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use http::StatusCode;
 use microcluster_client::{BackupDescription, EventKind, RestoreReport};
-use rusqlite::Connection;
+use rusqlite::{Connection, OpenFlags};
 use tokio::sync::Mutex;
 
 use super::archive::ArchiveError;
-use super::product_schema::{Has, look_for};
+use super::file_version::{FileVersion, RestoredFileVersion};
+use super::product_schema::{Found, Objects, SchemaError, Versions};
 use super::source::{SourceError, unpack};
 use crate::cluster::{Node, schema};
 use crate::db::{
-    self, Consistency, Counter, Level, ModuleVersions, PreparedFile, ProductFileError, Restoration, SchemaUpdate,
-    SnapshotError, SqlFileError, Statement, Value, keep_product_tables, level, without_depth_limit,
+    self, Consistency, Counter, Level, ModuleVersions, PreparedFile, ProductFileError, Restoration, SnapshotError,
+    SqlFileError, Statement, Value, keep_product_tables, level, without_depth_limit,
 };
 use crate::error::{Chain, Error};
 use crate::state::State;
@@ -41,6 +43,8 @@ const USER_ACCESS: &[&str] = &[
 const DROPPED_CREDENTIALS: &str = "replaced.credentials";
 /// The most entries in each list of a report.
 const REPORTED_MAX: usize = 10_000;
+/// How long a restore waits for the file's missing migrations. They continue after that.
+const MIGRATIONS_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What restores on this member need.
 #[derive(Debug)]
@@ -63,10 +67,12 @@ pub(crate) enum RestoreError {
     Source(#[from] SourceError),
     #[error("the file cannot be restored: {}", Chain(.0))]
     Product(#[from] ProductFileError),
-    #[error("the file has none of the tables that the application needs")]
-    OtherTables,
-    #[error("the file has no column {column}, which the application needs")]
-    Lacks { column: String },
+    #[error(transparent)]
+    Schema(#[from] SchemaError),
+    #[error("cannot read the file: {0}")]
+    Copy(rusqlite::Error),
+    #[error("the file's missing migrations fail: {reason}; correct its rows or its schema version")]
+    Migration { reason: String },
     #[error(
         "the file has tables of the module {modules}, which the daemons of this cluster lack; start all of them with \
          it (microclusterd: --apiserver), and try again"
@@ -88,12 +94,21 @@ pub(crate) enum RestoreError {
 
 /// Which credentials a restore takes from its file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Takeover {
+pub(super) enum Takeover {
     Nothing,
     /// The users, the cluster's certificate and all credential tables, if the file comes from a cluster.
     Users,
     /// The credential tables that the last restore has dropped.
     Dropped,
+}
+
+/// How a restore finds the schema version of a file that does not come from a cluster.
+#[derive(Default)]
+pub(super) struct Versioning {
+    /// Without this, the version is inferred from the file's tables.
+    pub version: Option<FileVersion>,
+    /// Whether a file with all columns is restored, with a warning, if its tables fit several versions.
+    pub may_assume: bool,
 }
 
 impl Restores {
@@ -112,22 +127,59 @@ impl Restores {
 
 /// Replaces the application's tables on all members with those in `source`: a backup, an SQLite file, or an SQL
 /// script. With `with_users`, a backup also brings its users, its cluster certificate and the modules' credentials.
+/// `version` is the number of migrations that a file or script has. If the others fail, the restore is undone.
 pub(crate) async fn restore(
     state: &State,
     node: &Node,
     source: impl Read + Send + 'static,
     with_users: bool,
+    version: Option<u64>,
 ) -> Result<RestoreReport, RestoreError> {
     let takeover = if with_users { Takeover::Users } else { Takeover::Nothing };
-    restore_file(state, node, takeover, move |path| Ok(unpack(source, path)?)).await
+    let of_application = || state.shared::<RestoredFileVersion>().map(|version| version.0.clone());
+    let versioning = Versioning { version: version.map(FileVersion::from).or_else(of_application), may_assume: true };
+    let fill = move |path: &Path| {
+        let backup = unpack(source, path)?;
+        version.map_or(Ok(()), |version| check_recorded_version(path, version))?;
+        Ok(backup)
+    };
+    // The error of an earlier migration would be mistaken for that of this file.
+    let was_stuck =
+        node.is_current().err().or_else(|| node.upgrades.coming()).is_some_and(|waits| waits.error.is_some());
+    let report = restore_file(state, node, takeover, versioning, fill).await?;
+    if report.schema_version.is_none() || !report.is_upgrading || was_stuck {
+        return Ok(report);
+    }
+    match tokio::time::timeout(MIGRATIONS_TIMEOUT, node.due_migrations()).await {
+        Ok(Ok(Err(reason))) if report.is_kept => {
+            restore_replaced(state, node).await?;
+            // Until this member has compared the versions again, it rejects requests.
+            node.look_at_versions().await?;
+            Err(RestoreError::Migration { reason })
+        }
+        _ => Ok(report),
+    }
+}
+
+/// Rejects a stated version that contradicts the one in a cluster's file.
+fn check_recorded_version(file: &Path, stated: u64) -> Result<(), SchemaError> {
+    // The preparation has the better error message for a file that cannot be read.
+    match Connection::open(file).and_then(|file| level(&file)) {
+        Ok(recorded) if recorded.internal > 0 && recorded.external != stated => {
+            Err(SchemaError::Recorded { version: recorded.external })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Brings back the tables that the last restore on this member replaced.
 pub(crate) async fn restore_replaced(state: &State, node: &Node) -> Result<RestoreReport, RestoreError> {
     let db = node.db.clone();
-    let restored = restore_file(state, node, Takeover::Dropped, move |path| match db.copy_replaced(path)? {
-        true => Ok(None),
-        false => Err(RestoreError::NothingReplaced { member: None }),
+    let restored = restore_file(state, node, Takeover::Dropped, Versioning::default(), move |path| {
+        match db.copy_replaced(path)? {
+            true => Ok(None),
+            false => Err(RestoreError::NothingReplaced { member: None }),
+        }
     });
     match restored.await {
         Err(RestoreError::NothingReplaced { .. }) => {
@@ -149,10 +201,11 @@ pub(super) fn prepare(file: &Path, with_users: bool) -> Result<(PreparedFile, Ac
 }
 
 /// Replaces the application's tables with those of the SQLite file that `fill` writes.
-async fn restore_file(
+pub(super) async fn restore_file(
     state: &State,
     node: &Node,
     takeover: Takeover,
+    versioning: Versioning,
     fill: impl FnOnce(&Path) -> Result<Option<BackupDescription>, RestoreError> + Send + 'static,
 ) -> Result<RestoreReport, RestoreError> {
     // The daemon adds this value when it starts.
@@ -171,7 +224,18 @@ async fn restore_file(
     let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
     // A dump has no credentials to take over.
     let takes_credentials = if file_level.is_some() { takeover } else { Takeover::Nothing };
-    let (schema, is_upgrading) = schema_versions(node, &file.path(), file_level).await?;
+    let cluster = node.db.read(Consistency::Local, level).await?;
+    let (file_level, schema_version) = match file_level {
+        // The cluster's own tables stay, and so do their versions.
+        Some(Level { external, modules, .. }) => (Level { external, modules, ..cluster.clone() }, None),
+        None => {
+            let (found, doubts) = level_of_tables(node, file.path(), cluster.clone(), versioning).await?;
+            warnings.extend(doubts);
+            let version = found.external;
+            (found, Some(version))
+        }
+    };
+    let (schema, is_upgrading) = schema_versions(file_level, cluster)?;
 
     let (replaced, granted, current) = keep_credentials(node, &restores, file.path(), takes_credentials).await?;
     access.append(granted);
@@ -201,7 +265,7 @@ async fn restore_file(
     })?;
     let mut report = RestoreReport::default();
     (report.log_index, report.late_members) = (index, without_file);
-    (report.backup, report.is_upgrading) = (backup, is_upgrading);
+    (report.backup, report.is_upgrading, report.schema_version) = (backup, is_upgrading, schema_version);
     (report.warnings, report.restored_access) = (bounded(warnings), bounded(access.beyond(&current)));
     if is_held.into_inner() {
         let db = node.db.clone();
@@ -214,17 +278,7 @@ async fn restore_file(
 }
 
 /// The rows of `core_schema` for the tables in the file, and whether the cluster has to migrate these tables.
-async fn schema_versions(
-    node: &Node,
-    file: &Path,
-    file_level: Option<Level>,
-) -> Result<(Vec<(String, u64)>, bool), RestoreError> {
-    let cluster = node.db.read(Consistency::Local, level).await?;
-    let level = match file_level {
-        // The cluster's own tables stay, and so do their versions.
-        Some(Level { external, modules, .. }) => Level { external, modules, ..cluster.clone() },
-        None => level_of_tables(node, file, &cluster)?,
-    };
+fn schema_versions(level: Level, cluster: Level) -> Result<(Vec<(String, u64)>, bool), RestoreError> {
     let mut lacking = cluster.modules.lacks(&level.modules);
     lacking.retain(|module| cluster.modules.version(module) == 0);
     if !lacking.is_empty() {
@@ -293,26 +347,37 @@ fn asked(member: Option<&str>) -> String {
     member.map_or_else(String::new, |member| format!("; the last restore was done by {member}: ask that member"))
 }
 
-/// The level of tables that do not come from a cluster: that of this one, without the modules whose tables are missing.
-/// The cluster then applies the migrations of those modules.
-fn level_of_tables(node: &Node, file: &Path, cluster: &Level) -> Result<Level, RestoreError> {
-    let look_for = |updates: &[SchemaUpdate]| look_for(updates, file).map_err(ProductFileError::from);
-    match look_for(&node.upgrades.external_schema)? {
-        Has::All => {}
-        Has::None => return Err(RestoreError::OtherTables),
-        Has::Lacks(column) => return Err(RestoreError::Lacks { column }),
-    }
-    let mut modules = BTreeMap::new();
-    for (module, version) in cluster.modules.versions() {
-        match look_for(node.upgrades.module_schemas.get(module).map_or(&[][..], Vec::as_slice))? {
-            Has::All => {
+/// The level of tables that do not come from a cluster, with warnings about it. It omits the modules whose tables are
+/// missing, so that the cluster applies their migrations.
+async fn level_of_tables(
+    node: &Node,
+    file: PathBuf,
+    cluster: Level,
+    Versioning { version, may_assume }: Versioning,
+) -> Result<(Level, Vec<String>), RestoreError> {
+    let (schema, module_schemas) = (node.upgrades.external_schema.clone(), node.upgrades.module_schemas.clone());
+    let compare = move || -> Result<_, RestoreError> {
+        let file =
+            Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(ProductFileError::from)?;
+        let (objects, versions) = (Objects::of(&file).map_err(ProductFileError::from)?, Versions::of(&schema));
+        let stated = version.map_or(Ok(None), |version| version.read(&file));
+        let found = match stated.map_err(|e| SchemaError::Unreadable { reason: e.to_string() })? {
+            Some(version) => versions.check(&objects, version)?,
+            None => versions.infer(&objects, cluster.external)?,
+        };
+        let Found { version, lowest } = found;
+        if lowest < version && !may_assume {
+            return Err(SchemaError::Ambiguous { lowest, highest: version }.into());
+        }
+        let mut modules = BTreeMap::new();
+        for (module, version) in cluster.modules.versions() {
+            if Versions::of(module_schemas.get(module).map_or(&[][..], Vec::as_slice)).has_newest(&objects)? {
                 modules.insert(module.to_owned(), Some(version));
             }
-            Has::None => {}
-            Has::Lacks(column) => return Err(RestoreError::Lacks { column }),
         }
-    }
-    Ok(Level { modules: modules.into(), ..cluster.clone() })
+        Ok((Level { external: version, modules: modules.into(), ..cluster }, versions.warnings(&objects, &found)))
+    };
+    blocking("schema version", move || without_depth_limit(compare)).await?
 }
 
 /// Records the restore in its own log entry.
@@ -337,8 +402,8 @@ impl From<RestoreError> for Error {
             }
             RestoreError::Source(_)
             | RestoreError::Product(_)
-            | RestoreError::OtherTables
-            | RestoreError::Lacks { .. } => Error::bad_request(message),
+            | RestoreError::Schema(_)
+            | RestoreError::Migration { .. } => Error::bad_request(message),
             RestoreError::TooNew { .. } | RestoreError::Module { .. } => Error::conflict(message),
             RestoreError::NothingReplaced { .. } => Error::not_found(message),
             RestoreError::Replaced(SnapshotError::NoRoom { .. }) => {

@@ -2,9 +2,48 @@
 
 use std::path::PathBuf;
 
+use microcluster_client::Secret;
+
 use super::Builder;
 
 impl Builder {
+    /// Makes the daemon a member at its first start, without `microctl init`. It bootstraps a cluster of one, which
+    /// other machines can join later, or joins a cluster if it has a [join token](Builder::join_token). `address` is
+    /// its cluster address, as `ip:port` or `host:port`.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), microcluster::RunError> {
+    /// microcluster::Daemon::builder("/var/lib/myapp")
+    ///     .auto_init("10.0.0.1:9000")
+    ///     .join_token(std::env::var("JOIN_TOKEN").ok())
+    ///     .run()
+    ///     .await
+    /// # }
+    /// ```
+    ///
+    /// The start completes when the daemon is a member, and fails if it cannot become one. Later starts ignore the
+    /// address and the token. A daemon that has ever been a member does not bootstrap again. Before a bootstrap, the
+    /// daemon listens for 3 s, and stays uninitialised if members of a cluster call its address, because it has then
+    /// lost its state directory.
+    #[doc(alias("standalone", "single_node"))]
+    pub fn auto_init(mut self, address: impl Into<String>) -> Self {
+        self.product.settings.unattended.address = Some(address.into());
+        self
+    }
+
+    /// Makes [`Builder::auto_init`] join the cluster that issued this token, instead of bootstrapping. Create the token
+    /// for this [member's name](Builder::member_name) with `microctl tokens add NAME`. An empty token counts as none.
+    pub fn join_token(mut self, token: Option<String>) -> Self {
+        self.product.settings.unattended.join_token = token.filter(|token| !token.trim().is_empty()).map(Secret::new);
+        self
+    }
+
+    /// Sets the name under which [`Builder::auto_init`] bootstraps or joins. Default: the host name.
+    pub fn member_name(mut self, name: impl Into<String>) -> Self {
+        self.product.settings.unattended.name = Some(name.into());
+        self
+    }
+
     /// Registers with the ticket in this file, waits for approval, and joins. Use this to provision machines from one
     /// image; see `doc/fleet.md` in the handbook. A daemon that is already a member ignores this.
     ///

@@ -135,6 +135,13 @@ impl Node {
         first_failure(join_all(members.map(|row| self.run_hook_on(row, &hook))).await)
     }
 
+    /// Runs a hook on all other members at the same time. Failures are only logged.
+    pub(super) async fn run_hook_on_others(self: &Arc<Self>, hook: &Hook) {
+        let rows = self.db.read(crate::db::Consistency::Local, members::all).await.unwrap_or_default();
+        let others = rows.iter().filter(|row| row.role.is_full() && row.id != self.id);
+        first_failure(join_all(others.map(|row| self.run_hook_on(row, hook))).await).ok();
+    }
+
     /// Runs a hook on a member, unless the member is down.
     async fn run_hook_on(self: &Arc<Self>, row: &MemberRow, hook: &Hook) -> Result<HookCall, HookError> {
         if row.id == self.id {

@@ -14,7 +14,7 @@ use crate::cluster::hook_calls::HookError;
 use crate::cluster::members;
 use crate::cluster::membership::NotTold;
 use crate::cluster::node::Node;
-use crate::config::MemberConfig;
+use crate::config::{MemberConfig, Settings};
 use crate::db::{self, Consistency};
 use crate::state_dir::{FileError, StateDir};
 use crate::tasks::{TaskLost, Tasks, blocking};
@@ -277,10 +277,18 @@ impl Node {
         self: &Arc<Self>,
         update: DaemonConfigUpdate,
         missing: Missing,
-        known: &BTreeMap<Name, Option<Address>>,
+        settings: &Settings,
     ) -> Result<(), ConfigError> {
-        let agreed = |config| self.run_hook(Hook::OnDaemonConfigUpdate(config));
-        self.config.change(update, missing, known, agreed).await
+        let agreed = |config| async move {
+            let hook = Hook::OnDaemonConfigUpdate(config);
+            self.run_hook(hook.clone()).await?;
+            // Within the change, so that the other members see successive changes in their order.
+            if settings.broadcasts_config {
+                self.run_hook_on_others(&hook).await;
+            }
+            Ok(())
+        };
+        self.config.change(update, missing, &settings.servers, agreed).await
     }
 
     /// Writes the failure domain into this member's row; returns whether the row exists.

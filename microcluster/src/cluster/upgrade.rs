@@ -241,6 +241,21 @@ impl Node {
         }
     }
 
+    /// Waits while the leader applies the migrations that all members have. The inner error is why it cannot.
+    pub async fn due_migrations(&self) -> Result<Result<(), String>, db::Error> {
+        let mut standing = self.upgrades.standing.subscribe();
+        self.look_at_versions().await?;
+        loop {
+            let mut now = standing.borrow_and_update().clone();
+            match now.due().map(|waits| waits.error.take()) {
+                None => return Ok(Ok(())),
+                Some(Some(error)) => return Ok(Err(error.trim_end_matches(keeper::ROLL_BACK).to_owned())),
+                // The sender lives as long as this does.
+                Some(None) => standing.changed().await.map_err(|_| db::Error::ShuttingDown)?,
+            }
+        }
+    }
+
     /// Another member was upgraded.
     pub fn upgrade_seen(&self) {
         self.upgrades.upgraded.notify_one();

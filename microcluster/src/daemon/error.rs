@@ -106,6 +106,12 @@ pub enum StartError {
         /// The versions of the daemon and of the cluster.
         reason: String,
     },
+    /// The bootstrap or join of [`Builder::auto_init`](crate::Builder::auto_init) failed and was rolled back.
+    #[error("{reason}")]
+    Init {
+        /// What failed, and why.
+        reason: String,
+    },
     /// The daemon was stopped during startup.
     #[error("the daemon was stopped during startup")]
     Stopped,

@@ -60,7 +60,7 @@ impl CoreShared {
         }
     }
 
-    async fn bootstrap_or_join(&self, request: InitRequest) -> Result<(), InitError> {
+    pub(super) async fn bootstrap_or_join(&self, request: InitRequest) -> Result<(), InitError> {
         let (tcp, server) = match self.begin_initialisation(&request).await {
             Ok(begun) => begun,
             Err(e) => {
@@ -161,6 +161,12 @@ impl CoreShared {
         self.reached("Raft begun");
         self.first_entries(&node, me, request.owner.clone()).await?;
         self.reached("first entries");
+        if let Some(import) = &self.product.import {
+            let path = import.file.display().to_string();
+            let imported = Box::pin(import.run(&self.state, &node)).await;
+            imported.map_err(|e| InitError::Import { path, reason: Chain(&e).to_string() })?;
+            self.reached("imported");
+        }
         // The cluster is complete, but the caller was not told yet, so the hook can still refuse it.
         self.run_hook(Some(&node), Event::PostBootstrap { config: request.config.clone() }).await?;
         node.config.store().await?;

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use super::upgrade_needed::while_left_behind;
 use super::{Core, CoreShared};
 use crate::cluster::{Node, TooOld};
 use crate::error::Fatal;
@@ -26,5 +27,6 @@ impl CoreShared {
     pub(super) fn wait_for_new_version(&self, node: &Node, too_old: &TooOld) {
         tracing::error!("the cluster was upgraded without this member, which is now waiting: {too_old}");
         self.state.set_lifecycle(Lifecycle::LeftBehind { name: node.name.clone(), address: node.address });
+        self.changes.spawn("upgrade needed", while_left_behind(self.product.hooks.clone(), self.state.clone()));
     }
 }

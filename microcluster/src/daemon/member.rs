@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 use super::former_cluster::WatchingResolver;
 use super::own_host::follow_host;
 use super::servers::keep_servers;
+use super::upgrade_needed::watch_versions;
 use super::{CoreShared, Internal};
 use crate::api::{Api, ListenerKind};
 use crate::backup::{Restores, keep_backups};
@@ -189,6 +190,8 @@ impl CoreShared {
                     control.send(Internal::Fatal(fatal)).await.ok();
                 }
             });
+            let (hooks, state) = (self.product.hooks.clone(), self.state.clone());
+            running.tasks.spawn("newer members", watch_versions(hooks, state, node.clone(), running.tasks.clone()));
             running.tasks.spawn("DNS name", follow_host(self.state.clone(), node.clone(), running.tasks.clone()));
             let (node, control, tasks) = (node.clone(), self.control.clone(), running.tasks.clone());
             running.tasks.spawn("membership", async move {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use tokio::signal::unix::SignalKind;
 
 use super::{StartError, signals};
-use crate::backup::Credentials;
+use crate::backup::{Credentials, Import};
 use crate::changes::{Feed, Histories};
 use crate::config::Settings;
 use crate::db::{Counter, ModuleSchemas, SchemaUpdate};
@@ -14,7 +14,7 @@ use crate::health::Check;
 use crate::hooks::ProductHooks;
 use crate::jobs::Job;
 use crate::module::Module;
-use crate::state::{Measurement, SharedValues};
+use crate::state::{DaemonSlot, Measurement, SharedValues};
 
 /// What a product has set with the builder.
 #[derive(Clone, Debug)]
@@ -62,6 +62,10 @@ pub(crate) struct Product {
     pub given_up: Vec<String>,
     /// The schema updates of the modules.
     pub module_schemas: ModuleSchemas,
+    /// The file that a bootstrap imports.
+    pub import: Option<Import>,
+    /// Passes the daemon to the database handles that were made before its start.
+    pub slot: DaemonSlot,
     /// The methods of the builder that were called with an append-only list.
     lists: Vec<&'static str>,
 }
@@ -92,6 +96,8 @@ impl Product {
             modules: Vec::new(),
             given_up: Vec::new(),
             module_schemas: ModuleSchemas::new(),
+            import: None,
+            slot: DaemonSlot::default(),
             lists: Vec::new(),
         }
     }

@@ -1,6 +1,7 @@
 //! The parts of the application's configuration that a running daemon retains.
 
 use crate::api::Route;
+use crate::backup::Import;
 use crate::changes::{Feed, Histories};
 use crate::db::{ModuleSchemas, SchemaUpdate};
 use crate::hooks::Runner;
@@ -22,5 +23,7 @@ pub(super) struct ProductParts {
     pub histories: Histories,
     /// The schema updates of the product's modules.
     pub module_schemas: ModuleSchemas,
+    /// The file that a bootstrap imports.
+    pub import: Option<Import>,
     pub write_timeouts: crate::db::WriteTimeouts,
 }

@@ -49,6 +49,8 @@ enum JoinError {
     Init(#[from] InitError),
     #[error(transparent)]
     Lost(#[from] TaskLost),
+    #[error(transparent)]
+    Marker(#[from] StartError),
 }
 
 /// What a daemon without a cluster does.
@@ -70,7 +72,7 @@ pub(super) async fn check(state: &State) -> Result<(), StartError> {
 
 /// Makes this daemon a member whenever it belongs to no cluster, until it stops.
 pub(super) async fn keep_member(state: State, tasks: Tasks) {
-    let Unattended { register, bootstrap } = &state.settings().unattended;
+    let Unattended { register, bootstrap, .. } = &state.settings().unattended;
     if register.is_none() && bootstrap.is_none() {
         return;
     }
@@ -155,7 +157,7 @@ async fn bootstrap(state: &State, file: BootstrapFile) -> Result<(), JoinError> 
     if let Err(error @ InitError::FormerCluster { .. }) = &initialised {
         tracing::error!(%error, "not bootstrapping a second cluster");
         // Permanently, because the calls stop when the operator removes the member, before it can join again.
-        return note_member(state).await;
+        return Ok(note_member(state).await?);
     }
     Ok(initialised?)
 }
@@ -202,13 +204,19 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
 }
 
 /// Records that this daemon has been a member.
-async fn note_member(state: &State) -> Result<(), JoinError> {
+pub(super) async fn note_member(state: &State) -> Result<(), StartError> {
     let marker = state.state_dir().join(WAS_MEMBER);
-    if state.settings().unattended.bootstrap.is_some() {
+    if state.settings().unattended.may_bootstrap() {
         blocking("marker", move || if marker.exists() { Ok(()) } else { write_file(&marker, b"", MODE_PUBLIC) })
             .await??;
     }
     Ok(())
+}
+
+/// Whether this daemon has been a member.
+pub(super) async fn was_member(state: &State) -> Result<bool, TaskLost> {
+    let marker = state.state_dir().join(WAS_MEMBER);
+    blocking("marker", move || marker.exists()).await
 }
 
 fn reached(state: &State, step: &str) {

@@ -15,7 +15,7 @@ use super::member::Identity;
 use super::product_parts::ProductParts;
 use super::rebuild::Damaged;
 use super::servers::{Servers, check_plain_http, keep_certificates};
-use super::{COMMANDS_MAX, Core, CoreShared, Handle, Product, StartError, own_host, own_identity, register};
+use super::{COMMANDS_MAX, Core, CoreShared, Handle, Product, StartError, auto_init, own_host, own_identity, register};
 use crate::api::{Api, Description, ListenerKind};
 use crate::audit::AuditLog;
 use crate::backup::{Backups, Restores};
@@ -34,7 +34,7 @@ use crate::memory::give_back_after_work;
 use crate::presence::Memory;
 use crate::recovery::{self, RestoreError, TakeError};
 use crate::runtimes::Runtimes;
-use crate::state::{InitError, Lifecycle, Measurements, State};
+use crate::state::{InitError, Lifecycle, Measurements, State, machine_name};
 use crate::state_dir::{FileError, StateDir, read_file};
 use crate::tasks::{Tasks, blocking};
 use crate::tls::{self, CertificateCell, KeyPair};
@@ -58,6 +58,7 @@ pub(super) struct StoredMember {
 pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
     raise_files_max();
     product.check_lists()?;
+    auto_init::cluster_address(&product.settings.unattended)?;
     let product = product.with_modules()?;
     jobs::check(&product.jobs).map_err(|reason| StartError::Description { reason })?;
     let checked = Feeds::check(&product.feeds, &product.all_updates());
@@ -83,6 +84,8 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
         histories,
         module_schemas,
         write_timeouts,
+        import,
+        slot,
         ..
     } = product;
     values.insert(Arc::new(ModuleTables::new(settings.modules.keys(), &module_schemas, &credentials.tables)));
@@ -96,7 +99,7 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
     values.insert(Arc::new(Memory::new(presence_groups)));
     values.insert(Arc::new(Proxies::parse(&settings.proxies).map_err(|reason| StartError::Description { reason })?));
     let former_cluster = Arc::new(FormerCluster::default());
-    checks.extend(settings.unattended.bootstrap.is_some().then(|| former_cluster.clone().check()));
+    checks.extend(settings.unattended.may_bootstrap().then(|| former_cluster.clone().check()));
     values.insert(Arc::new(Health::new(checks).map_err(|reason| StartError::Description { reason })?));
     values.insert(Arc::new(Measurements(measurements)));
     let described = extension::check(&servers, pre_init_listen.as_deref());
@@ -141,10 +144,12 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
             feeds,
             histories,
             module_schemas,
+            import,
             write_timeouts,
         },
         control: control.clone(),
     });
+    slot.fill(&state);
     let (done, wait) = oneshot::channel();
     let core = Core { shared: shared.clone(), commands, internal, control_socket, health, _threads: threads };
     if let Err(e) = shared.begin(stored).await {
@@ -215,8 +220,12 @@ impl CoreShared {
                 register::check(&self.state).await?;
                 self.open_pre_init().await?;
                 self.servers.open_each_pre_init().await;
-                self.state.set_lifecycle(Lifecycle::Uninitialised);
-                tracing::info!("waiting to be initialised");
+                // Boxed, because a bootstrap or a join would make the future of the start much larger.
+                if !Box::pin(self.auto_init()).await? {
+                    self.state.set_lifecycle(Lifecycle::Uninitialised);
+                    tracing::info!("waiting to be initialised; bootstrap or join a cluster with `microctl init`");
+                    return Ok(());
+                }
             }
             Stored::Joiner(record) => {
                 self.state.set_lifecycle(Lifecycle::Initialising(None));
@@ -229,7 +238,7 @@ impl CoreShared {
                 self.be_member(*stored, None).await?;
             }
         }
-        Ok(())
+        self.note_auto_init().await
     }
 
     /// Starts the member that the state directory holds. `tcp` listens on its address, if it does already.
@@ -325,7 +334,7 @@ fn load(path: &Path) -> Result<(StateDir, KeyPair, Stored), StartError> {
         TakeError::File(e) | TakeError::Unfinished(e) => e.into(),
         other => StartError::Content { path: archive, reason: other.to_string() },
     })?;
-    let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let machine = machine_name();
     let stored = find(&dir)?;
     let server = match &stored {
         Stored::Member(member) => own_identity::load_certificate(&dir, member)?,

@@ -96,6 +96,7 @@ pub fn action<M>(handler: impl IntoAction<M>) -> Action {
 ///
 /// This crate's extractors also work in the service's handlers, with any router state: [`State`],
 /// [`Caller`](crate::Caller), [`Shared`](crate::Shared), [`WebSocketUpgrade`](crate::WebSocketUpgrade) and the others.
+/// So do axum's `OriginalUri` and, except on the control socket, `ConnectInfo<SocketAddr>`.
 pub fn service<S>(service: S) -> Action
 where
     S: Service<Request, Error = Infallible> + Clone + Send + Sync + 'static,
@@ -105,7 +106,7 @@ where
     action(move |request: Request| {
         let service = service.clone();
         async move {
-            match service.oneshot(api::without_path(request)).await {
+            match service.oneshot(api::for_service(request)).await {
                 Ok(response) => response.into_response(),
                 Err(never) => match never {},
             }

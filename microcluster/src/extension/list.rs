@@ -60,6 +60,7 @@ pub struct List {
     filters: BTreeMap<String, Vec<String>>,
     after: Option<String>,
     limit: usize,
+    is_descending: bool,
 }
 
 /// One page of a list.
@@ -82,6 +83,12 @@ impl<S: Send + Sync> FromRequestParts<S> for List {
 }
 
 impl List {
+    /// Reverses the order, so that the row with the highest key comes first, such as the newest.
+    #[must_use]
+    pub fn descending(self) -> List {
+        List { is_descending: true, ..self }
+    }
+
     /// Returns the requested page of a `SELECT`, ordered by `key`. `key` must be a result column with unique values,
     /// such as the primary key. Columns map to the fields of `T` by name, as in
     /// [`Database::query_as`](crate::db::Database::query_as).
@@ -125,6 +132,7 @@ impl List {
             filters: BTreeMap::new(),
             after: None,
             limit: LIMIT,
+            is_descending: false,
         };
         if pairs.len() > VALUES_MAX {
             return Err(Error::bad_request(format!(
@@ -173,13 +181,14 @@ impl List {
             }
             conditions.push(format!("({condition})"));
         }
+        let (beyond, order) = if self.is_descending { ("<", "DESC") } else { (">", "ASC") };
         if let Some(after) = &self.after {
-            conditions.push(format!("{} > {}", quoted(key), bind(after)));
+            conditions.push(format!("{} {beyond} {}", quoted(key), bind(after)));
         }
         let filter = if conditions.is_empty() { String::new() } else { format!("WHERE {}", conditions.join(" AND ")) };
         let (key_column, limit) = (quoted(key), self.limit);
         // One row more tells whether there is another page.
-        let sql = format!("SELECT * FROM ({select}\n) {filter} ORDER BY {key_column} LIMIT {}", limit + 1);
+        let sql = format!("SELECT * FROM ({select}\n) {filter} ORDER BY {key_column} {order} LIMIT {}", limit + 1);
         let mut statement = connection.prepare(&sql)?;
         let mut rows = statement.query(params_from_iter(&parameters))?;
         let (mut items, mut last) = (Vec::new(), String::new());

@@ -350,7 +350,11 @@ fn without_prefix(mut request: Request, below: &str) -> Result<Request, Error> {
     let path = format!("{slash}{rest}{query}");
     let mut parts = uri.clone().into_parts();
     parts.path_and_query = Some(path.parse().map_err(|e: http::uri::InvalidUri| Error::bad_request(e.to_string()))?);
-    *request.uri_mut() = Uri::from_parts(parts).map_err(|e| Error::bad_request(e.to_string()))?;
+    let stripped = Uri::from_parts(parts).map_err(|e| Error::bad_request(e.to_string()))?;
+    let full = std::mem::replace(request.uri_mut(), stripped);
+    if below != "/" {
+        request.extensions_mut().insert(api::FullUri(full));
+    }
     Ok(request)
 }
 

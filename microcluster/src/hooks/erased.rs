@@ -25,6 +25,7 @@ pub(crate) enum Event {
     OnNewMember { member: MemberLocal },
     OnHeartbeat { roles: BTreeMap<Name, RoleStatus> },
     OnDaemonConfigUpdate { config: DaemonConfig },
+    OnUpgradeNeeded,
 }
 
 impl Event {
@@ -42,6 +43,7 @@ impl Event {
             Event::OnNewMember { .. } => "on_new_member",
             Event::OnHeartbeat { .. } => "on_heartbeat",
             Event::OnDaemonConfigUpdate { .. } => "on_daemon_config_update",
+            Event::OnUpgradeNeeded => "on_upgrade_needed",
         }
     }
 
@@ -62,7 +64,11 @@ impl Event {
     fn is_undone(&self) -> bool {
         !matches!(
             self,
-            Event::OnStop | Event::OnHeartbeat { .. } | Event::PostRemove { .. } | Event::PreRemove { force: true }
+            Event::OnStop
+                | Event::OnHeartbeat { .. }
+                | Event::OnUpgradeNeeded
+                | Event::PostRemove { .. }
+                | Event::PreRemove { force: true }
         )
     }
 }
@@ -151,6 +157,7 @@ impl<H: Hooks> ErasedHooks for H {
             Event::OnNewMember { member } => Box::pin(self.on_new_member(state, member)),
             Event::OnHeartbeat { roles } => Box::pin(self.on_heartbeat(state, roles)),
             Event::OnDaemonConfigUpdate { config } => Box::pin(self.on_daemon_config_update(state, config)),
+            Event::OnUpgradeNeeded => Box::pin(self.on_upgrade_needed(state)),
         }
     }
 }

@@ -39,7 +39,8 @@ impl Runner {
 
     /// Runs the hook of an event. `node` is this daemon as a member, if the lifecycle does not have it.
     pub async fn run(&self, state: &State, node: Option<Arc<Node>>, event: Event) -> Result<(), HookError> {
-        self.run_within(state, node, event, self.0.timeout).await
+        let own = state.settings().on_start_timeout.filter(|_| matches!(event, Event::OnStart));
+        self.run_within(state, node, event, own.unwrap_or(self.0.timeout)).await
     }
 
     /// As [`Runner::run`], with another timeout.

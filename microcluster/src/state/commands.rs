@@ -213,6 +213,8 @@ pub(crate) enum InitError {
     NotTakenIn { code: u16, message: String },
     #[error("the join failed: the cluster has no pending join for this daemon; try again")]
     Gone,
+    #[error("cannot import {path}: {reason}")]
+    Import { path: String, reason: String },
     #[error("the join is still in progress; see `microctl status`")]
     StillJoining,
     #[error("cannot open the database: {0}")]

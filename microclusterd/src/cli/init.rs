@@ -67,6 +67,10 @@ pub struct Arguments {
     restore: Option<PathBuf>,
     #[command(flatten)]
     moment: Box<Moment>,
+    /// With --restore: number of the application's migrations that an SQLite file or SQL script already has [default:
+    /// inferred from the file]
+    #[arg(long, value_name = "N", requires = "restore", conflicts_with = "keep")]
+    schema_version: Option<u32>,
     /// With --restore: `users` also restores the users and the cluster certificate that they trust; `members` prints a
     /// new join token for each other member in the backup
     #[arg(long, value_name = "WHAT", value_delimiter = ',', requires = "restore")]
@@ -121,6 +125,7 @@ impl Arguments {
             owner,
             restore,
             moment,
+            schema_version,
             keep,
             beside,
             failure_domain,
@@ -129,9 +134,17 @@ impl Arguments {
         let from_file = how.token_file.map(|path| secret_file::read(&path, "join token")).transpose()?;
         let restored = match restore {
             Some(source) => {
+                let version = schema_version.map(|version| format!(" --schema-version {version}")).unwrap_or_default();
                 let (file, arguments) =
-                    (moment.local_file(&source).await?, format!("{}{}", source.display(), moment.flags()));
-                Some(Restored { file, arguments, keep, beside, first: name.clone() })
+                    (moment.local_file(&source).await?, format!("{}{}{version}", source.display(), moment.flags()));
+                Some(Restored {
+                    file,
+                    arguments,
+                    schema_version: schema_version.map(u64::from),
+                    keep,
+                    beside,
+                    first: name.clone(),
+                })
             }
             None if moment.flags().is_empty() => None,
             None => return Err(Usage::new("--at and --backup-key need --restore s3://BUCKET/PREFIX").into()),
@@ -204,6 +217,7 @@ struct Restored {
     file: LocalFile,
     /// What `microctl restore` needs for the same tables.
     arguments: String,
+    schema_version: Option<u64>,
     keep: Vec<Kept>,
     /// The old cluster may still run.
     beside: bool,
@@ -254,7 +268,9 @@ impl Restored {
                 self.arguments
             )
         };
-        let report = send(client, &self.file.path, self.keep.contains(&Kept::Users)).await.with_context(again)?;
+        let report = send(client, &self.file.path, self.keep.contains(&Kept::Users), self.schema_version)
+            .await
+            .with_context(again)?;
         match &report.backup {
             Some(backup) => note(&format!("restored the tables as of {}", whole_seconds(backup.made_at))),
             None => note("restored the tables from the file"),

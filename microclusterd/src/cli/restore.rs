@@ -23,6 +23,7 @@ Examples:
   microctl restore /backup/monday.tar.gz
   microctl restore s3://backups/production --at \"5m ago\"
   microctl restore old.db
+  microctl restore old.db --schema-version 3
   sqlite3 old.db .dump | microctl restore -
   microctl restore --undo
 
@@ -34,6 +35,10 @@ pub struct Restore {
     file: Option<PathBuf>,
     #[command(flatten)]
     moment: Moment,
+    /// Number of the application's migrations that an SQLite file or SQL script already has; the cluster applies the
+    /// rest [default: inferred from the file]
+    #[arg(long, value_name = "N", conflicts_with_all = ["undo", "check"])]
+    schema_version: Option<u64>,
     /// Undo the last restore
     ///
     /// The member that ran the restore keeps the replaced tables until the next restore, or until it needs the disk
@@ -51,7 +56,7 @@ pub struct Restore {
 impl Restore {
     /// Runs the command. `client` is called only if a daemon is needed.
     pub async fn run(self, client: impl FnOnce() -> Result<Client, Usage>) -> anyhow::Result<()> {
-        let Restore { file, moment, undo, check, yes } = self;
+        let Restore { file, moment, schema_version, undo, check, yes } = self;
         let asks = is_asking(yes);
         let Some(file) = file else {
             debug_assert!(undo, "clap demands one of the two");
@@ -92,7 +97,7 @@ impl Restore {
             ))
             .await?;
         }
-        let report = send(&client, &local.path, false).await?;
+        let report = send(&client, &local.path, false, schema_version).await?;
         tell_of(&report, &members(&client).await);
         Ok(())
     }
@@ -148,8 +153,14 @@ pub(super) fn tell_rest(report: &RestoreReport) {
     if report.is_kept {
         note("this member keeps the replaced tables: `microctl restore --undo` reverts the restore");
     }
-    if report.is_upgrading {
-        note("the restored schema is older than the application's: the cluster is applying the missing migrations");
+    match report.schema_version {
+        _ if !report.is_upgrading => {}
+        Some(version) => {
+            note(&format!("the file had schema version {version}: the cluster applies any later migrations"))
+        }
+        None => {
+            note("the restored schema is older than the application's: the cluster is applying the missing migrations")
+        }
     }
     for (member, reason) in &report.late_members {
         note(&format!("{member} did not receive the file and will copy the tables from another member: {reason}"));

@@ -85,8 +85,11 @@ async fn older_tables_get_the_updates_since_then() {
         .await;
     }
     let loaded = async |text: &'static str| new.member(0).client().restore(Cursor::new(text), false).await;
-    let refused = loaded("CREATE TABLE hosts(name);").await.unwrap_err();
-    assert!(refused.code() == Some(400) && refused.to_string().contains("hosts.zone"), "{refused}");
+    let refused = loaded("CREATE TABLE hosts(zone);").await.unwrap_err();
+    assert!(refused.code() == Some(400) && refused.to_string().contains("hosts.name"), "{refused}");
+    let report = loaded("CREATE TABLE hosts(name); INSERT INTO hosts VALUES ('h2')").await.unwrap();
+    assert_eq!(report.schema_version, Some(1));
+    assert_eq!(number(new.member(0), "SELECT count(*) FROM hosts WHERE zone = 'east'").await, 1);
     // The tables of the API server are made anew.
     assert!(
         loaded("CREATE TABLE hosts(name, zone); INSERT INTO hosts VALUES ('h2', 'west')").await.unwrap().is_upgrading

@@ -86,6 +86,7 @@ pub(in crate::api) async fn backup_restore(
         node.tell_of(EventKind::Restore, &node.now().to_string()).await;
         return Ok(Answer(restored));
     }
+    let version = flags.number("schema_version")?;
     let (sender, pieces) = mpsc::channel(PIECES_MAX);
     let mut body = request.into_body().into_data_stream();
     let send = async move {
@@ -97,7 +98,7 @@ pub(in crate::api) async fn backup_restore(
         }
     };
     let upload = Upload { pieces, piece: Bytes::new() };
-    let restore = backup::restore(&state, &node, upload, flags.has("users"));
+    let restore = backup::restore(&state, &node, upload, flags.has("users"), version);
     let ((), restored) = tokio::join!(send, restore);
     let restored = restored?;
     node.tell_of(EventKind::Restore, &node.now().to_string()).await;

@@ -65,7 +65,7 @@ pub(in crate::api) async fn config_replace(
     Body(update): Body<DaemonConfigUpdate>,
 ) -> Result<Answer<Empty>, Error> {
     flags.boolean(RESTART)?;
-    state.node()?.change_config(update, Missing::Clear, &state.settings().servers).await?;
+    state.node()?.change_config(update, Missing::Clear, state.settings()).await?;
     Ok(EMPTY)
 }
 
@@ -77,7 +77,7 @@ pub(in crate::api) async fn config_change(
 ) -> Result<Answer<Empty>, Error> {
     flags.boolean(RESTART)?;
     let update = DaemonConfigUpdate { name: None, address: None, ..update };
-    state.node()?.change_config(update, Missing::Keep, &state.settings().servers).await?;
+    state.node()?.change_config(update, Missing::Keep, state.settings()).await?;
     Ok(EMPTY)
 }
 
@@ -93,7 +93,7 @@ pub(in crate::api) async fn servers_replace(
     MapBody(servers): MapBody<BTreeMap<Name, ServerConfig>>,
 ) -> Result<Answer<Empty>, Error> {
     let update = DaemonConfigUpdate { servers: Some(servers), ..DaemonConfigUpdate::default() };
-    state.node()?.change_config(update, Missing::Keep, &state.settings().servers).await?;
+    state.node()?.change_config(update, Missing::Keep, state.settings()).await?;
     Ok(EMPTY)
 }
 

@@ -63,6 +63,11 @@ pub(super) fn routes() -> Vec<Route> {
                 "users",
                 "`1` or `true`: also restore the backup's users, and the cluster certificate that they trust.",
             )
+            .query(
+                "schema_version",
+                "How many of the application's migrations an SQLite file or SQL script has. The cluster applies the \
+                 rest. By default the number is inferred from the file.",
+            )
             .flag(
                 "replaced",
                 "`1` or `true`, without a body: undo the last restore on this member by bringing back the tables that \

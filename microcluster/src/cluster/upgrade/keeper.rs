@@ -29,6 +29,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Timeout of the question to the leader why an update fails.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The advice that follows the error of a failed migration.
+pub(super) const ROLL_BACK: &str = "; roll back to the previous version, or install one with a corrected migration";
+
 struct Keeper {
     node: Arc<Node>,
     /// Whether this member's row has its versions.
@@ -201,9 +204,7 @@ impl Keeper {
                 let failed = Postponed::again(self.postponed.take(), to.clone(), Instant::now());
                 tracing::error!(%from, %to, error = %e, again_in = ?failed.pause, "an upgrade cannot be applied");
                 self.postponed = Some(failed);
-                node.note_upgrade_error(Some(format!(
-                    "{e}; roll back to the previous version, or install one with a corrected migration"
-                )));
+                node.note_upgrade_error(Some(format!("{e}{ROLL_BACK}")));
                 Ok(())
             }
         }

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use microcluster_client::{CredentialKind, Fingerprint, Name, Timestamp};
 use parking_lot::RwLock;
@@ -16,6 +17,9 @@ use crate::oidc::Verified;
 
 /// The most letters and digits that the [`User::name`] of an issuer's user takes from the full name.
 const READABLE_MAX: usize = 30;
+
+/// How long a request of a user whom the application has authenticated may stay open.
+const EXTERNAL_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 /// A user of the cluster: a person or client that is not a cluster member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,6 +72,13 @@ impl User {
         User { name, groups, issued: None }
     }
 
+    /// Creates a user whom the application has [authenticated](crate::Builder::authenticate) itself. Its
+    /// [full name](User::full_name) is `app:` followed by `name`, so it cannot be mistaken for a user of the cluster.
+    pub fn external(name: &str, groups: impl IntoIterator<Item = Name>) -> User {
+        let issued = Issued { name: format!("app:{name}"), groups: Vec::new() };
+        User { name: substitute(&issued.name), groups: groups.into_iter().collect(), issued: Some(Box::new(issued)) }
+    }
+
     /// The name to use for display and for RBAC: [`User::name`], or a string such as
     /// `corp:alice@example.com` for an OIDC user.
     #[must_use]
@@ -112,6 +123,20 @@ impl Credential {
             warning,
             ended: CancellationToken::new(),
             ends_at: Instant::now().checked_add(ends_at.since(now).unwrap_or_default()),
+        }
+    }
+
+    /// The credential of one request whose user the application has authenticated.
+    pub fn of_application(user: User, now: Timestamp) -> Credential {
+        Credential {
+            // Not a token, which could be exchanged for a session that the application cannot revoke.
+            kind: CredentialKind::Certificate,
+            fingerprint: Fingerprint::of_der(user.full_name().as_bytes()),
+            user,
+            expires_at: now.checked_add(EXTERNAL_LIFETIME).unwrap_or(now),
+            warning: None,
+            ended: CancellationToken::new(),
+            ends_at: Instant::now().checked_add(EXTERNAL_LIFETIME),
         }
     }
 

@@ -1,6 +1,7 @@
 //! This member's Raft state for a bug report.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -9,6 +10,13 @@ use super::Database;
 
 /// How long Raft's task may take to respond. It is late while it waits for the disk.
 const RAFT_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl fmt::Debug for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let node_id = self.status().node_id;
+        f.debug_struct("Database").field("node_id", &node_id).field("is_open", &self.is_open()).finish_non_exhaustive()
+    }
+}
 
 impl Database {
     /// Describes the Raft state, without any log entry or row. Needs no other member.

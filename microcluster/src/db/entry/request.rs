@@ -71,7 +71,8 @@ impl Statement {
         self.sql.len() + self.parameters.iter().map(Value::size).sum::<usize>() + 48
     }
 
-    /// Binds the next positional parameter.
+    /// Binds the next positional parameter. The only integer type is `i64`, so that a large literal does not become an
+    /// `i32`; [`Statement::with`] takes all integer types and any other `ToSql` value.
     #[must_use]
     pub fn bind(mut self, value: impl Into<Value>) -> Self {
         self.parameters.push(value.into());

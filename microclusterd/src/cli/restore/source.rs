@@ -8,27 +8,29 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use anyhow::{Context as _, bail};
-use microcluster::db::rusqlite::backup::Backup;
-use microcluster::db::rusqlite::config::DbConfig;
-use microcluster::db::rusqlite::{self, Connection, OpenFlags};
-use microcluster::describe_backup;
+use microcluster::{copy_sqlite_file, describe_backup};
 use microcluster_client::{BackupDescription, Client, RestoreReport};
 use tempfile::NamedTempFile;
 use tokio::fs::File;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use crate::cli::output::tell;
+use crate::cli::output::{note, tell};
 use crate::cli::progress::Progress;
 
 const SQLITE: &[u8] = b"SQLite format 3\0";
 
 /// Sends the file to the daemon, and returns when all members have its tables.
-pub(in crate::cli) async fn send(client: &Client, file: &Path, users: bool) -> anyhow::Result<RestoreReport> {
+pub(in crate::cli) async fn send(
+    client: &Client,
+    file: &Path,
+    users: bool,
+    schema_version: Option<u64>,
+) -> anyhow::Result<RestoreReport> {
     if file == Path::new("-") {
         let stdin = io::stdin().as_fd().try_clone_to_owned().context("cannot read standard input")?;
         let stdin = File::from_std(stdin.into());
         let size = known_size(&stdin).await;
-        return Ok(client.restore(Upload::new(stdin, size), users).await?);
+        return upload(client, Upload::new(stdin, size), users, schema_version).await;
     }
     if file.is_dir() {
         bail!("{} is a directory: specify a file in it", file.display());
@@ -40,7 +42,21 @@ pub(in crate::cli) async fn send(client: &Client, file: &Path, users: bool) -> a
     let cannot = || format!("cannot read {}", file.display());
     let opened = File::open(file).await.with_context(cannot)?;
     let size = known_size(&opened).await;
-    Ok(client.restore(Upload::new(opened, size), users).await?)
+    upload(client, Upload::new(opened, size), users, schema_version).await
+}
+
+async fn upload(
+    client: &Client,
+    file: Upload<File>,
+    users: bool,
+    version: Option<u64>,
+) -> anyhow::Result<RestoreReport> {
+    let Some(version) = version else { return Ok(client.restore(file, users).await?) };
+    let report = client.restore_at_version(file, version).await?;
+    if report.schema_version.is_none() && report.backup.is_none() {
+        note("Warning: --schema-version had no effect: the file comes from a cluster, or the daemon is too old");
+    }
+    Ok(report)
 }
 
 /// `None` for a pipe.
@@ -69,7 +85,7 @@ fn with_log(file: &Path) -> anyhow::Result<Option<NamedTempFile>> {
     let copy = || -> anyhow::Result<NamedTempFile> {
         let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let copy = NamedTempFile::new_in(folder).or_else(|_| NamedTempFile::new())?;
-        copy_database(file, copy.path())?;
+        copy_sqlite_file(file, copy.path())?;
         Ok(copy)
     };
     let way_out = || {
@@ -80,16 +96,6 @@ fn with_log(file: &Path) -> anyhow::Result<Option<NamedTempFile>> {
         )
     };
     copy().map(Some).with_context(way_out)
-}
-
-fn copy_database(from: &Path, to: &Path) -> rusqlite::Result<()> {
-    // SQLite reads the log only if it may write beside it. The file itself stays as it is.
-    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let (source, mut target) = (Connection::open_with_flags(from, flags)?, Connection::open(to)?);
-    source.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
-    // All pages at once.
-    Backup::new(&source, &mut target)?.step(-1)?;
-    target.execute_batch("PRAGMA journal_mode = DELETE")
 }
 
 fn is_sqlite(file: &Path) -> bool {

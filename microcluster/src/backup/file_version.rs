@@ -1,0 +1,76 @@
+//! How an application reads the schema version of an SQLite file that does not come from a cluster.
+
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+
+use rusqlite::Connection;
+
+type ReadError = Box<dyn Error + Send + Sync>;
+type Reader = dyn Fn(&Connection) -> Result<Option<u64>, ReadError> + Send + Sync;
+
+/// The number of the application's [migrations](crate::Builder::schema) that an SQLite file already has, or a way to
+/// read that number from the file. A `u64` converts to a fixed version. See
+/// [`Builder::import`](crate::Builder::import).
+#[derive(Clone)]
+pub struct FileVersion(Arc<Reader>);
+
+/// The application's [`FileVersion`] for restores.
+pub(crate) struct RestoredFileVersion(pub FileVersion);
+
+impl FileVersion {
+    /// Counts the migrations in `_sqlx_migrations`. A migration that sqlx recorded as failed is an error. Without that
+    /// table, the version is inferred.
+    #[must_use]
+    pub fn sqlx() -> Self {
+        FileVersion::function(|file| {
+            if !file.table_exists(None::<&str>, "_sqlx_migrations")? {
+                return Ok(None);
+            }
+            let sql = "SELECT count(*), min(iif(success, NULL, version)) FROM _sqlx_migrations";
+            match file.query_row(sql, (), |row| Ok((row.get::<_, u32>(0)?, row.get::<_, Option<i64>>(1)?)))? {
+                (count, None) => Ok(Some(count.into())),
+                (_, Some(failed)) => Err(format!("the sqlx migration {failed} is only partly applied").into()),
+            }
+        })
+    }
+
+    /// Reads `PRAGMA user_version`. If that is 0, SQLite's default, the version is inferred.
+    #[must_use]
+    pub fn user_version() -> Self {
+        FileVersion::query("SELECT nullif(user_version, 0) FROM pragma_user_version")
+    }
+
+    /// Runs a query that returns the version. If it returns NULL, the version is inferred.
+    pub fn query(sql: impl Into<String>) -> Self {
+        let sql = sql.into();
+        FileVersion::function(move |file| {
+            let version = file.query_row(&sql, (), |row| row.get::<_, Option<u32>>(0))?;
+            Ok(version.map(u64::from))
+        })
+    }
+
+    /// Calls a function with a read-only connection to a copy of the file. If it returns `None`, the daemon infers the
+    /// version from the file's tables. An error is shown to the operator, and nothing is changed.
+    pub fn function(
+        read: impl Fn(&Connection) -> Result<Option<u64>, Box<dyn Error + Send + Sync>> + Send + Sync + 'static,
+    ) -> Self {
+        FileVersion(Arc::new(read))
+    }
+
+    pub(super) fn read(&self, file: &Connection) -> Result<Option<u64>, ReadError> {
+        (self.0)(file)
+    }
+}
+
+impl From<u64> for FileVersion {
+    fn from(version: u64) -> Self {
+        FileVersion::function(move |_| Ok(Some(version)))
+    }
+}
+
+impl fmt::Debug for FileVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FileVersion").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,46 @@
+//! The builder method that adds an application's own authentication.
+
+use std::sync::Arc;
+
+use super::Builder;
+use crate::api::{Authenticator, Caller};
+use crate::cluster::User;
+use crate::error::Result;
+use crate::extension::RequestHead;
+use crate::state::State;
+
+impl Builder {
+    /// Authenticates clients that are neither members nor users of the cluster, for example against the application's
+    /// own table of API keys or certificates. The function receives [`Caller::Certificate`] or [`Caller::Anonymous`],
+    /// and returns the client's [`User::external`], or `None` if it does not know the client.
+    ///
+    /// ```
+    /// use microcluster::db::Consistency;
+    /// use microcluster::{Caller, Daemon, User};
+    ///
+    /// let daemon = Daemon::builder("/var/lib/myapp").authenticate(|state, caller, _request| async move {
+    ///     let Caller::Certificate(fingerprint) = caller else { return Ok(None) };
+    ///     let (database, sql) = (state.database()?, "SELECT name FROM admins WHERE fingerprint = ?1");
+    ///     let name = database.query_row(Consistency::Local, sql, (fingerprint.to_string(),), |row| row.get(0)).await?;
+    ///     Ok(name.map(|name: String| User::external(&name, ["admins".parse().unwrap()])))
+    /// });
+    /// ```
+    ///
+    /// The user has the permissions of its groups, on the Core API and on actions with
+    /// [`Access::User`](crate::Access), [`Access::group`](crate::Access::group) or a custom check. The function runs
+    /// only for such routes, so it can neither open the routes between members nor lock a member out. If it fails, its
+    /// error is the response.
+    ///
+    /// While a request or its stream is open, the function runs again every 3 seconds. A different result, a 401 or a
+    /// 403 [revokes](crate::Revocation) the request, and so does a duration of 24 hours.
+    #[doc(alias = "OnAuthenticate")]
+    pub fn authenticate<F, R>(self, authenticate: F) -> Self
+    where
+        F: Fn(State, Caller, RequestHead) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<Option<User>>> + Send + 'static,
+    {
+        let erased =
+            Authenticator(Box::new(move |state, caller, head| Box::pin(authenticate(state, caller, head.into()))));
+        self.shared(Arc::new(erased))
+    }
+}

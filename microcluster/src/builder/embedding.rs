@@ -1,0 +1,71 @@
+//! Builder methods for an existing service: its router, its database handle and its SQLite file.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+
+use super::Builder;
+use crate::backup::{FileVersion, Import, RestoredFileVersion};
+use crate::extension::{Access, Resources, Server, service};
+use crate::state::LazyDatabase;
+
+/// The default body limit of axum's extractors, which the daemon otherwise replaces with its own.
+const AXUM_BODY_LIMIT: usize = 2 << 20;
+
+impl Builder {
+    /// Returns a handle to the database of the daemon that this builder will start, for a router's state or a
+    /// connection pool.
+    #[must_use]
+    pub fn lazy_database(&self) -> LazyDatabase {
+        self.product.slot.lazy_database()
+    }
+
+    /// Serves an [`axum::Router`] over plain HTTP at this address (`ip:port`), in place of `axum::serve`. The router
+    /// does its own authentication and sets its own body limits. Requests receive a 503 while the daemon is not a
+    /// member or is waiting for an upgrade.
+    ///
+    /// This adds a [server](Builder::server) named `http`. An address other than loopback needs
+    /// [`Builder::allow_plain_http`]. For TLS or a second router, use [`Resources::mount`].
+    #[doc(alias("serve", "axum"))]
+    pub fn router(self, address: impl Into<String>, router: Router) -> Self {
+        let router = router.layer(DefaultBodyLimit::max(AXUM_BODY_LIMIT));
+        let routes = service(router).access(Access::Open).body_limit(usize::MAX);
+        let resources = Resources::at("").mount("", routes).allowed_during_shutdown();
+        self.server("http", Server::listen(address).without_tls().pre_init(true).resources(resources))
+    }
+
+    /// Imports this SQLite file when the daemon bootstraps a cluster. `version` is the number of
+    /// [migrations](Builder::schema) that the file already has; the cluster applies the rest.
+    ///
+    /// ```
+    /// use microcluster::{Daemon, FileVersion};
+    ///
+    /// let daemon = Daemon::builder("/var/lib/myapp/cluster")
+    ///     .schema(["CREATE TABLE hosts (name TEXT)", "ALTER TABLE hosts ADD COLUMN zone TEXT"])
+    ///     .import("/var/lib/myapp/hosts.db", FileVersion::user_version())
+    ///     .auto_init("10.0.0.1:9000");
+    /// ```
+    ///
+    /// The import includes the file's write-ahead log and leaves the file unchanged. It finishes before
+    /// [`Hooks::post_bootstrap`](crate::Hooks::post_bootstrap). If it or a migration fails, the bootstrap is rolled
+    /// back. If the file does not exist, the cluster starts empty. A daemon that joins, or is already a member, does
+    /// not read the file.
+    pub fn import(mut self, file: impl Into<PathBuf>, version: impl Into<FileVersion>) -> Self {
+        self.product.import = Some(Import { file: file.into(), version: version.into() });
+        self
+    }
+
+    /// Sets how `microctl restore` finds the schema version of an SQLite file or SQL script, unless the operator passes
+    /// `--schema-version`. By default the daemon infers it from the file's tables.
+    pub fn schema_version_of_file(self, version: FileVersion) -> Self {
+        self.shared(Arc::new(RestoredFileVersion(version)))
+    }
+}
+
+impl From<&Builder> for LazyDatabase {
+    fn from(builder: &Builder) -> Self {
+        builder.lazy_database()
+    }
+}

@@ -1,0 +1,91 @@
+//! Bootstraps or joins a cluster during the first start, as configured with `Builder::auto_init`.
+
+use microcluster_client::{HostAddress, InitConfig, Name};
+
+use super::{CoreShared, StartError, register};
+use crate::cluster::host::Advertised;
+use crate::config::Unattended;
+use crate::error::Chain;
+use crate::state::{InitError, InitRequest, Lifecycle, machine_name};
+use crate::token::JoinToken;
+
+/// Returns the cluster address if the daemon initialises itself. Rejects contradictory settings.
+pub(super) fn cluster_address(unattended: &Unattended) -> Result<Option<HostAddress>, StartError> {
+    let wrong = |reason: &str| StartError::Description { reason: reason.to_owned() };
+    let Unattended { address, name, join_token, register, bootstrap } = unattended;
+    let Some(address) = address else {
+        if name.is_some() || join_token.is_some() {
+            return Err(wrong("Builder::member_name and Builder::join_token need Builder::auto_init"));
+        }
+        return Ok(None);
+    };
+    if register.is_some() || bootstrap.is_some() {
+        return Err(wrong("Builder::auto_init cannot be combined with a bootstrap file or a ticket"));
+    }
+    let parsed = HostAddress::cluster(address);
+    parsed.map(Some).map_err(|e| wrong(&format!("{address:?} cannot be the cluster address: {e}")))
+}
+
+impl CoreShared {
+    /// Bootstraps or joins, if the application asks for that. Returns whether the daemon is now a member.
+    pub(super) async fn auto_init(&self) -> Result<bool, StartError> {
+        let unattended = &self.state.settings().unattended;
+        let Some(address) = cluster_address(unattended)? else { return Ok(false) };
+        if unattended.join_token.is_none() && register::was_member(&self.state).await? {
+            tracing::warn!(
+                "this daemon was a member before, so it does not bootstrap another cluster; start it with a join \
+                 token, or run `microctl init`"
+            );
+            return Ok(false);
+        }
+        let name = unattended.name.clone().unwrap_or_else(machine_name);
+        let name = name.parse::<Name>().map_err(|e| StartError::Description {
+            reason: format!("{name:?} cannot be the member's name: {e}; set another with Builder::member_name"),
+        })?;
+        let action = if unattended.join_token.is_some() { "join the cluster" } else { "bootstrap a cluster" };
+        match self.initialise_as(name.clone(), &address).await {
+            Ok(()) => Ok(true),
+            // The daemon keeps running, so that the operator can join it again.
+            Err(error @ InitError::FormerCluster { .. }) => {
+                tracing::error!(%error, "not bootstrapping a second cluster");
+                register::note_member(&self.state).await?;
+                Ok(false)
+            }
+            Err(error) => Err(StartError::Init { reason: format!("{name} cannot {action}: {}", Chain(&error)) }),
+        }
+    }
+
+    async fn initialise_as(&self, name: Name, address: &HostAddress) -> Result<(), InitError> {
+        let settings = self.state.settings();
+        let token = settings.unattended.join_token.as_ref().map(|token| JoinToken::decode(token.expose()));
+        let token = token.transpose()?;
+        let Advertised { address, host } = Advertised::of(address, settings.listen, None).await?;
+        let request = InitRequest {
+            name,
+            address,
+            host,
+            config: InitConfig::default(),
+            is_unattended: token.is_none(),
+            token,
+            certificate_names: Vec::new(),
+            owner: None,
+            failure_domain: None,
+        };
+        self.state.set_lifecycle(Lifecycle::Initialising(None));
+        self.bootstrap_or_join(request).await
+    }
+
+    /// Records that the daemon has a cluster, and warns if the configured address is not the member's.
+    pub(super) async fn note_auto_init(&self) -> Result<(), StartError> {
+        let Some(configured) = cluster_address(&self.state.settings().unattended)? else { return Ok(()) };
+        if let Some(address) = self.state.address()
+            && configured.address().is_some_and(|configured| configured != address)
+        {
+            tracing::warn!(
+                %address,
+                "this member keeps its cluster address; to change it, run `microctl cluster readdress {configured}`"
+            );
+        }
+        register::note_member(&self.state).await
+    }
+}

@@ -1,0 +1,116 @@
+//! A database handle that exists before the daemon starts, and follows it through its lifecycle.
+
+use std::fmt;
+use std::sync::{Arc, Weak};
+
+use tokio::sync::watch;
+
+use super::{HookCall, Lifecycle, NotNow, Shared, State};
+use crate::db::Database;
+use crate::error::Error;
+
+/// A long-lived source of [`Database`] handles, for a router's state or a connection pool. Cheap to clone.
+///
+/// A `Database` closes when its member leaves the cluster, is rebuilt or changes its address. This handle can be
+/// created before the daemon starts and stays valid until it stops, so keep this one, and call [`LazyDatabase::get`]
+/// for each request or transaction.
+///
+/// ```no_run
+/// use microcluster::axum::{Router, extract::State, routing::post};
+/// use microcluster::{Daemon, LazyDatabase, Result};
+///
+/// async fn visit(State(database): State<LazyDatabase>) -> Result<()> {
+///     database.get()?.execute("INSERT INTO visits DEFAULT VALUES", ()).await?;
+///     Ok(())
+/// }
+///
+/// let daemon = Daemon::builder("/var/lib/myapp").schema(["CREATE TABLE visits (id INTEGER PRIMARY KEY)"]);
+/// let router = Router::new().route("/visits", post(visit)).with_state(daemon.lazy_database());
+/// let daemon = daemon.router("127.0.0.1:3000", router);
+/// ```
+#[derive(Clone)]
+pub struct LazyDatabase {
+    /// Weak, because the daemon may own this handle through its routes or shared values.
+    daemon: watch::Receiver<Option<Weak<Shared>>>,
+    call: Option<Arc<HookCall>>,
+}
+
+/// Connects the [`LazyDatabase`]s of a builder to the daemon that it starts.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DaemonSlot(watch::Sender<Option<Weak<Shared>>>);
+
+impl LazyDatabase {
+    /// Returns the member's current database, without waiting.
+    ///
+    /// # Errors
+    /// 503 while the daemon is not running, is not a cluster member, or is waiting for an upgrade.
+    pub fn get(&self) -> Result<Database, Error> {
+        self.state()?.database()
+    }
+
+    /// Waits until the daemon is a member, the cluster has a quorum, and the schema migrations are applied.
+    ///
+    /// # Errors
+    /// 503 if the daemon stops first, or fails to start.
+    pub async fn wait(&self) -> Result<Database, Error> {
+        if self.daemon.clone().wait_for(Option::is_some).await.is_err() {
+            return Err(NotNow::ShuttingDown.into());
+        }
+        let state = self.state()?;
+        let usable = async {
+            loop {
+                state.until(|now| matches!(now, Lifecycle::Member(_))).await;
+                state.has_settled().await;
+                if let Ok(database) = state.database() {
+                    return database;
+                }
+            }
+        };
+        tokio::select! {
+            database = usable => Ok(database),
+            () = state.stopping().cancelled() => Err(NotNow::ShuttingDown.into()),
+        }
+    }
+
+    fn state(&self) -> Result<State, NotNow> {
+        let shared = self.daemon.borrow().as_ref().ok_or(NotNow::Starting)?.upgrade();
+        Ok(State(shared.ok_or(NotNow::ShuttingDown)?, self.call.clone()))
+    }
+}
+
+impl DaemonSlot {
+    pub fn lazy_database(&self) -> LazyDatabase {
+        LazyDatabase { daemon: self.0.subscribe(), call: None }
+    }
+
+    pub fn fill(&self, state: &State) {
+        self.0.send_replace(Some(Arc::downgrade(&state.0)));
+    }
+}
+
+impl State {
+    /// Returns a database handle that can be kept for the daemon's whole life. The handle from a job's state can write
+    /// only while this member runs the jobs.
+    #[must_use]
+    pub fn lazy_database(&self) -> LazyDatabase {
+        LazyDatabase { daemon: watch::channel(Some(Arc::downgrade(&self.0))).1, call: self.1.clone() }
+    }
+}
+
+impl From<&State> for LazyDatabase {
+    fn from(state: &State) -> Self {
+        state.lazy_database()
+    }
+}
+
+impl From<State> for LazyDatabase {
+    fn from(state: State) -> Self {
+        state.lazy_database()
+    }
+}
+
+impl fmt::Debug for LazyDatabase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LazyDatabase").field("is_available", &self.get().is_ok()).finish_non_exhaustive()
+    }
+}
