@@ -31,6 +31,7 @@ pub fn product(builder: Builder) -> Builder {
     let resources = Resources::at("1.0").endpoint(Endpoint::new("extended").post(extended_post));
     builder
         .version(env!("CARGO_PKG_VERSION"))
+        .serves_sqlite_since(3_054_001)
         .schema(SCHEMA)
         .api_extensions(["custom_extension_a_0", "custom_extension_a_1"])
         .hooks(hooks::LoggingHooks)

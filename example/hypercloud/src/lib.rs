@@ -67,6 +67,7 @@ pub fn product(builder: Builder, settings: Settings) -> Builder {
     let for_all = routes(&Access::User, &Access::group(COLLECTORS));
     let builder = builder
         .version(env!("CARGO_PKG_VERSION"))
+        .serves_sqlite_since(3_054_001)
         .schema(schema())
         .module(api)
         .hooks(Zone)

@@ -31,6 +31,7 @@ pub const SCHEMA: [&str; 2] = [
 pub fn product(builder: Builder) -> Builder {
     builder
         .version(env!("CARGO_PKG_VERSION"))
+        .serves_sqlite_since(3_054_001)
         .schema(SCHEMA)
         .feed("inventory", ["machines", "reservations"])
         .on_absent("machines", machines::machine_absent)

@@ -49,6 +49,7 @@ pub fn product(builder: Builder, metrics_address: Option<String>) -> Builder {
         .endpoint(Endpoint::new("watch").get(feed("kv").proxy_target()));
     let builder = builder
         .version(env!("CARGO_PKG_VERSION"))
+        .serves_sqlite_since(3_054_001)
         .schema(schema())
         .feed("kv", Feed::of(["kv"]).kept(Kept { changes: CHANGES_KEPT, ..Kept::default() }))
         .api_extensions(["kv"])

@@ -44,7 +44,7 @@ enum KindSet {
 pub fn main() -> ExitCode {
     let Microclusterd { state_dir, apiserver, kinds, audit_policy, options } = parse();
     options.run(state_dir, |builder| {
-        let builder = builder.version(env!("CARGO_PKG_VERSION"));
+        let builder = builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since(3_054_001);
         match apiserver {
             Some(address) => {
                 let (api, kinds) = match kinds {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rusqlite::Connection;
 
@@ -168,7 +169,7 @@ impl Database {
         });
         // Texts are applied as they are, for as long as that takes. The writes of a function are recorded first.
         match texts.collect::<Option<Vec<&str>>>() {
-            Some(texts) => match self.core().script(script(&upgrade, &texts)).await {
+            Some(texts) => match self.upgrader(&upgrade).script(script(&upgrade, &texts)).await {
                 Ok(_) => Ok(true),
                 Err(Error::Constraint { message, .. }) if message.ends_with(GUARDED) => Ok(false),
                 Err(e) => Err(e),
@@ -180,7 +181,7 @@ impl Database {
     async fn upgrade_by_functions(&self, upgrade: &Upgrade<'_>, updates: Vec<Update>) -> Result<bool, Error> {
         let (from, to) = (upgrade.from.clone(), upgrade.to.clone());
         let unless = format!("SELECT {}", upgrade.unless);
-        let core = self.core();
+        let core = self.upgrader(upgrade);
         let applied = core.transaction(move |tx| {
             if level_in(tx)? != from || tx.query_row(&unless, (), |row| row.get::<_, bool>(0))? {
                 return Ok(false);
@@ -195,6 +196,11 @@ impl Database {
             Ok(true)
         });
         applied.await
+    }
+
+    /// A change of SQLite has no deadline: it rebuilds all indexes, and no operator can make that shorter.
+    fn upgrader(&self, upgrade: &Upgrade<'_>) -> Database {
+        if upgrade.from.sqlite == upgrade.to.sqlite { self.core() } else { self.core().with_timeout(Duration::MAX) }
     }
 }
 
@@ -349,6 +355,24 @@ mod tests {
             Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", first: "", finally: "" };
         assert!(db.upgrade(upgrade).await.unwrap());
         assert!(db.has_version(Level::WRITE_LOCK + 1));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_change_of_sqlite_has_no_deadline() {
+        let cluster = crate::db::tests::kit::Cluster::at_level(1, Level::WRITE_LOCK).await;
+        let db = cluster.db(1).with_timeouts(crate::db::WriteTimeouts::default().migration(Duration::from_nanos(1)));
+        let from = db.read(Consistency::Local, level).await.unwrap();
+        let finally =
+            "CREATE TABLE slow AS WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n LIMIT 9999)
+            SELECT i FROM n; REINDEX";
+        let modules = &ModuleSchemas::new();
+        let upgrade = |to| {
+            let from = from.clone();
+            db.upgrade(Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", first: "", finally })
+        };
+        let migration = upgrade(Level { external: 1, ..from.clone() }).await;
+        assert!(matches!(migration, Err(Error::TooLong { .. })), "{migration:?}");
+        assert!(upgrade(Level { sqlite: from.sqlite + 1, ..from.clone() }).await.unwrap());
     }
 
     #[test]

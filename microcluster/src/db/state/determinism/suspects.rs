@@ -1,7 +1,7 @@
 //! Detects statements whose effect depends on SQLite's own random generator or on the state of a connection.
 //!
 //! Neither can be seeded, so the member that executes a write first rejects it, or has it applied on new connections.
-//! These are all such uses in SQLite 3.54 that SQL can store:
+//! These are all such uses in SQLite 3.54 and 3.55 that SQL can store:
 //!
 //! | source | observable as | remedy |
 //! |---|---|---|
