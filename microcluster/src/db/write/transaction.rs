@@ -5,6 +5,7 @@
 //! is abandoned, and the closure joins this member's `queue`. Whenever the member gets the lock (`turns`), it runs the
 //! queued transactions as one `group`, which becomes one log entry.
 
+mod attempts;
 mod connection;
 mod group;
 mod handle;
@@ -30,7 +31,7 @@ use super::forward::Forwarder;
 use crate::db::entry::{Error, Scope};
 use crate::db::state::operation::{Operation, Stopped};
 use crate::db::state::{Level, Shared};
-use crate::tasks;
+use attempts::Attempts;
 use connection::{Connections, Session};
 use queue::Queue;
 use run::{Access, Run};
@@ -78,6 +79,7 @@ pub(crate) struct Transactions {
     shared: Arc<Shared>,
     forwarder: Arc<Forwarder>,
     connections: Connections,
+    attempts: Arc<Attempts>,
     queue: Queue,
     running: Arc<Semaphore>,
     running_core: Arc<Semaphore>,
@@ -99,6 +101,7 @@ impl Transactions {
             shared,
             forwarder,
             connections: Connections::default(),
+            attempts: Attempts::new(),
             queue: Queue::default(),
             running,
             running_core,
@@ -168,7 +171,7 @@ impl Transactions {
         let operation = Arc::new(Operation::new(caller.timeouts.execution));
         let (this, body, running) = (Arc::clone(self), Arc::clone(body), Arc::clone(&operation));
         let (scope, permissions) = (caller.scope, caller.permissions.clone());
-        let running = tasks::caught(move || {
+        let running = self.attempts.run(move || {
             let (_permit, session) = (permit, Session::default());
             let ran = session.open(&this.connections, &this.shared, "BEGIN").and_then(|index| {
                 let run = Run::start(&session, &this.shared, &running, scope, permissions, Access::ReadOnly)?;

@@ -85,7 +85,7 @@ impl Connection {
         self.executor.engine_execute(begin, ())?;
         let engine = self.executor.engine();
         let index = read_applied_index(engine)?;
-        let schema = engine.query_row("PRAGMA schema_version", (), |row| row.get(0))?;
+        let schema = self.executor.engine_query_row("PRAGMA schema_version", (), |row| row.get(0))?;
         if self.schema.replace(schema) != Some(schema) {
             // The rules change only with the schema.
             self.executor.set_rules(rules(engine)?)?;
