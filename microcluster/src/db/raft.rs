@@ -7,6 +7,7 @@ mod check_quorum;
 mod connectivity;
 mod consensus;
 mod elections;
+mod group_apply;
 mod group_commit;
 mod hand_over;
 mod leader_call;

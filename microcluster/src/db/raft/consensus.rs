@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use openraft::error::{InitializeError, RaftError};
 use openraft::raft::VoteRequest;
@@ -14,6 +14,7 @@ use tokio_util::task::TaskTracker;
 
 use super::connectivity::Connectivity;
 use super::elections::Elections;
+use super::group_apply::GroupApply;
 use super::leadership::Leadership;
 use super::leading_log::LeadingLog;
 use super::network::restores::fetch_state;
@@ -44,6 +45,7 @@ pub(crate) struct Consensus {
     pub held: log_retention::HeldEntries,
     pub leadership: Arc<Leadership>,
     pub read_index: ReadIndex,
+    pub group_apply: GroupApply,
     /// Updated when the leader, the membership or the quorum changes.
     pub status_watch: watch::Receiver<Status>,
     /// Held while a member has the write lock. Membership changes and leadership transfers queue for it, because they
@@ -137,6 +139,7 @@ impl Consensus {
             held,
             leadership,
             read_index,
+            group_apply: GroupApply::default(),
             status_watch,
             turn: tokio::sync::Mutex::default(),
             raft,
@@ -282,7 +285,8 @@ impl Consensus {
     }
 
     /// Handles an AppendEntries RPC.
-    pub async fn append(&self, request: AppendRequest) -> Reply {
+    pub async fn append(&self, mut request: AppendRequest) -> Reply {
+        self.group_apply.thin_out(&mut request, Instant::now());
         let vote = request.vote;
         let reply = match self.backlog.append(&self.raft, &self.shared, request).await {
             Ok(response) => Reply::Append(response),

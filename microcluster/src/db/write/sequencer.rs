@@ -12,7 +12,7 @@ mod turns;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -99,6 +99,11 @@ impl Sequencer {
     /// How long a lease lasts without a renewal.
     pub fn lease_time(&self) -> Duration {
         self.consensus.timeouts.write_lock()
+    }
+
+    /// Has this member apply entries without delay for a while, because it calls the leader.
+    pub fn note_call(&self) {
+        self.consensus.group_apply.note_call(Instant::now());
     }
 
     /// Extends a timeout for a LAN by the distance to the leader and its quorum.

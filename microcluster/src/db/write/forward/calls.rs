@@ -77,6 +77,7 @@ impl Forwarder {
 
     /// Waits for a free slot in the queue to the leader.
     async fn slot(&self, leader: NodeId, peer: &Peer, route: Route) -> Result<CallSlot, CallError> {
+        self.sequencer.note_call();
         // A connection that closes before there is a slot has sent nothing.
         self.peers.slot(leader, &peer.address, route).await.map_err(|error| CallError::Unreachable {
             address: peer.address.clone(),
