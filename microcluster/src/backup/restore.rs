@@ -227,15 +227,15 @@ pub(super) async fn restore_file(
     let cluster = node.db.read(Consistency::Local, level).await?;
     let (file_level, schema_version) = match file_level {
         // The cluster's own tables stay, and so do their versions.
-        Some(Level { external, modules, .. }) => (Level { external, modules, ..cluster.clone() }, None),
+        Some(Level { external, modules, .. }) => (Level { external, modules, ..cluster }, None),
         None => {
-            let (found, doubts) = level_of_tables(node, file.path(), cluster.clone(), versioning).await?;
+            let (found, doubts) = level_of_tables(node, file.path(), cluster, versioning).await?;
             warnings.extend(doubts);
             let version = found.external;
             (found, Some(version))
         }
     };
-    let (schema, is_upgrading) = schema_versions(file_level, cluster)?;
+    let (schema, is_upgrading) = schema_versions(file_level, node.restorable_level().await?)?;
 
     let (replaced, granted, current) = keep_credentials(node, &restores, file.path(), takes_credentials).await?;
     access.append(granted);

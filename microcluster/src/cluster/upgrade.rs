@@ -241,6 +241,15 @@ impl Node {
         }
     }
 
+    /// The cluster's level with the application's due migrations. It is the limit for a restore, because all members
+    /// support it, even while the restore of an older file has set the cluster back.
+    pub async fn restorable_level(&self) -> Result<Level, db::Error> {
+        let view = self.view().await?;
+        let Some(due) = view.due(&self.versions.level()) else { return Ok(view.cluster) };
+        let Level { external, modules, .. } = view.cluster.highest(&due);
+        Ok(Level { external, modules, ..view.cluster })
+    }
+
     /// Waits while the leader applies the migrations that all members have. The inner error is why it cannot.
     pub async fn due_migrations(&self) -> Result<Result<(), String>, db::Error> {
         let mut standing = self.upgrades.standing.subscribe();

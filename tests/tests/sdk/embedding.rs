@@ -197,7 +197,7 @@ async fn a_restore_applies_the_migrations_after_the_files_version() {
     client.restore(tokio::fs::File::open(dir.path().join("old.db")).await.unwrap(), false).await.unwrap();
     assert_eq!(names(&database).await.unwrap(), "d.example");
 
-    for (version, reason) in [(4, "only 3 migrations"), (9, "only 3 migrations")] {
+    for (version, reason) in [(4, "only 3 migrations"), (1, "UNIQUE constraint failed")] {
         let error = client.restore_at_version(script("('e'), ('e')"), version).await.unwrap_err();
         assert!(error.code() == Some(400) && error.to_string().contains(reason), "{error}");
         assert_eq!(names(&database).await.unwrap(), "d.example");
