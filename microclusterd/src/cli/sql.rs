@@ -8,6 +8,7 @@ mod load;
 mod pieces;
 mod prompt;
 mod running;
+mod settings;
 mod text;
 
 use std::io::{self, IsTerminal};
@@ -129,7 +130,7 @@ impl Arguments {
         match query {
             Some("-") => load::load(client, form, in_pieces, from_line).await,
             Some(command) if command.starts_with('.') => run(client, command, form).await,
-            Some(query) => match run_unless_interrupted(client, query, form).await {
+            Some(query) => match unless_interrupted(run(client, query, form)).await {
                 Some(outcome) => outcome,
                 // The signal ends the process, because only that stops a loop of the shell.
                 None => Ok(signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGINT)?),
@@ -148,15 +149,15 @@ struct Form {
     has_header: bool,
 }
 
-/// Like [`run`]; `None` after Ctrl-C.
-async fn run_unless_interrupted(client: &Client, query: &str, form: Form) -> Option<anyhow::Result<()>> {
+/// Waits for running statements; `None` after Ctrl-C.
+async fn unless_interrupted(running: impl Future<Output = anyhow::Result<()>>) -> Option<anyhow::Result<()>> {
     tokio::select! {
         biased;
         Ok(()) = tokio::signal::ctrl_c() => {
             note("\nInterrupted. The cluster keeps running the statements, so a write may still be committed.");
             None
         }
-        outcome = run(client, query, form) => Some(outcome),
+        outcome = running => Some(outcome),
     }
 }
 
@@ -186,9 +187,13 @@ async fn run(client: &Client, query: &str, form: Form) -> anyhow::Result<()> {
         _ => {
             let results = client.sql(&SqlRequest::new(query.trim_end())).await;
             let results = results.map_err(|error| hints::explain(error, query))?;
-            print(&render(&results, form, Look::of_stdout())?)
+            print_results(&results, form)
         }
     }
+}
+
+fn print_results(results: &SqlResults, form: Form) -> anyhow::Result<()> {
+    print(&render(results, form, Look::of_stdout())?)
 }
 
 fn with_newline(mut text: String) -> String {

@@ -44,6 +44,10 @@ pub(super) async fn load(client: &Client, form: Form, in_pieces: bool, from_line
         return run(client, &text, form).await;
     }
     refuse_invalid_in(&text)?;
+    if text.trim().is_empty() {
+        crate::cli::output::note("The script is empty, so nothing was run.");
+        return Ok(());
+    }
     // The remaining NUL bytes are between statements. SQLite would stop reading there.
     run(client, &text.replace('\0', " "), form).await
 }

@@ -11,7 +11,8 @@ use microcluster_client::{Client, ClusterName};
 use rustyline::error::ReadlineError;
 use rustyline::{Config, DefaultEditor};
 
-use super::{Form, run_unless_interrupted};
+use super::settings::Settings;
+use super::{Form, unless_interrupted};
 use crate::cli::failure::one_line;
 use crate::cli::output::{ClosedPipe, note, tell};
 
@@ -32,6 +33,7 @@ pub(super) async fn run_prompt(client: &Client, form: Form) -> anyhow::Result<()
     tell("End a statement with a semicolon. .help lists the commands, Ctrl-D exits.");
     // Without an answer, the first statement shows the error.
     let name = client.timeout(NAME_TIMEOUT).daemon_report().await.ok().and_then(|report| report.cluster_name);
+    let mut settings = Settings::default();
     loop {
         let (returned, entered) = tokio::task::spawn_blocking(move || {
             let entered = read_statement(&mut editor, name.as_ref().map_or("sql", ClusterName::as_str));
@@ -43,7 +45,7 @@ pub(super) async fn run_prompt(client: &Client, form: Form) -> anyhow::Result<()
         if matches!(statement.as_str(), ".exit" | ".quit") {
             break;
         }
-        if let Some(Err(error)) = run_unless_interrupted(client, &statement, form).await {
+        if let Some(Err(error)) = unless_interrupted(settings.run(client, &statement, form)).await {
             if error.is::<ClosedPipe>() {
                 return Err(error);
             }

@@ -28,10 +28,11 @@ pub(super) struct Setting {
 }
 
 /// The settings with their defaults.
-const SETTINGS: [Setting; 3] = [
+const SETTINGS: [Setting; 4] = [
     Setting { name: "foreign_keys", is_on: true },
     Setting { name: "writable_schema", is_on: false },
     Setting { name: "legacy_alter_table", is_on: false },
+    Setting { name: "ignore_check_constraints", is_on: false },
 ];
 
 impl Setting {
