@@ -113,6 +113,14 @@ pub(crate) fn prepare_one<'c>(connection: &'c Connection, sql: &str) -> rusqlite
     connection.prepare_cached(sql)
 }
 
+/// Whether [`prepare_one`] has failed with `error` only because `sql` has no statement, but for example a comment. Some
+/// versions of rusqlite compile such a text and others do not, and all members need the same outcome.
+pub(crate) fn lacks_statement(connection: &Connection, sql: &str, error: &Error) -> bool {
+    // The statement cache trims the text.
+    !matches!(error, Error::SqliteFailure(..) | Error::SqlInputError { .. })
+        && matches!(Script::new(sql.trim()).next(connection), Ok(None))
+}
+
 /// Refuses a text of several statements with rusqlite's error. rusqlite's own check recurses for each statement, so
 /// thousands of statements would overflow the stack.
 pub(crate) fn expect_one(connection: &Connection, sql: &str) -> rusqlite::Result<()> {

@@ -103,6 +103,8 @@ async fn settings_have_an_effect_or_are_rejected() {
         assert_eq!(last(&db, sql).await, expected, "{sql}");
     }
     script(&db, "").await.unwrap();
+    assert_eq!(db.execute("-- nothing", ()).await.unwrap(), 0);
+    assert_eq!(db.transaction(|tx| tx.execute("-- nothing", ())).await.unwrap(), 0);
     cluster.wait_same().await;
 }
 

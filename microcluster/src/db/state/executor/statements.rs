@@ -9,7 +9,7 @@ use super::rows::{Queried, query};
 use super::virtual_tables::schema_row;
 use super::{Collected, Executor, RESULT_BYTES_MAX, Stop};
 use crate::db::entry::{Body, Failure, QueryResult, Request, Scope, Statement, Value};
-use crate::db::sql::{Script, begins_with, names_last_write, prepare_one, tokens};
+use crate::db::sql::{Script, begins_with, lacks_statement, names_last_write, prepare_one, tokens};
 use crate::db::state::authorizer::{NO_LAST_WRITE, Rules};
 use crate::db::state::determinism::names_time_zone;
 use crate::db::state::operation;
@@ -59,7 +59,13 @@ impl Executor {
         self.begin_compiling();
         self.begin_restricted_statement()?;
         operation::note_statement(&statement.sql);
-        let prepared = prepare_one(&self.connection, &self.keyed(&statement.sql, scope))?;
+        let sql = self.keyed(&statement.sql, scope);
+        let prepared = match prepare_one(&self.connection, &sql) {
+            Err(error) if lacks_statement(&self.connection, &sql, &error) => {
+                return run_nothing(&statement.parameters, collected);
+            }
+            prepared => prepared?,
+        };
         if self.run_prepared(prepared, statement, collected)? {
             self.notes.note(&statement.sql, self.end_compiling());
         }
@@ -263,11 +269,7 @@ impl Executor {
     ) -> Result<(), Stop> {
         if is_empty(prepared) {
             // Where rusqlite would panic.
-            if !parameters.is_empty() {
-                return Err(Stop::sql("the text has no statement, so it takes no parameters"));
-            }
-            collected.add(NOTHING);
-            return Ok(());
+            return run_nothing(parameters, collected);
         }
         self.work.begin_statement();
         self.rowids.has_largest.store(false, Ordering::Relaxed);
@@ -301,6 +303,14 @@ impl Executor {
         collected.add(result);
         Ok(())
     }
+}
+
+fn run_nothing(parameters: &[Value], collected: &mut Collected) -> Result<(), Stop> {
+    if !parameters.is_empty() {
+        return Err(Stop::sql("the text has no statement, so it takes no parameters"));
+    }
+    collected.add(NOTHING);
+    Ok(())
 }
 
 /// Whether the text has no statement, but for example a comment.

@@ -7,7 +7,7 @@ use super::connection::{Connection, Session, note_damage};
 use super::rows::Rows;
 use super::savepoint::Mark;
 use crate::db::entry::{Body, Error, Permissions, QueryResult, Scope, Statement, Touched, Value};
-use crate::db::sql::{Script, TransactionControl, tokens};
+use crate::db::sql::{Script, TransactionControl, Verb, tokens};
 use crate::db::state::determinism::Hazard;
 use crate::db::state::operation::{Operation, Stopped};
 use crate::db::state::{Analysis, Queried, Shared, run_query};
@@ -91,6 +91,9 @@ impl<'a> Run<'a> {
     pub fn execute(&self, sql: &str, parameters: Vec<Value>) -> Result<QueryResult, Error> {
         if let Some(control) = TransactionControl::parse(sql).filter(TransactionControl::is_nested) {
             return self.control(control).map(|()| QueryResult::Changed { rows_affected: 0 });
+        }
+        if parameters.is_empty() && Verb::of(sql) == Verb::None {
+            return self.check().map(|()| QueryResult::Changed { rows_affected: 0 });
         }
         let analysis = self.analyze(sql)?;
         self.write(sql, parameters, &analysis)
