@@ -475,18 +475,28 @@ impl Database {
         sql: &str,
         read: impl Fn(&Readers, &Operation) -> Result<T, Error> + Send + Sync + 'static,
     ) -> Result<T, Error> {
-        let Inner { reads, shared, timings, .. } = &*self.inner;
+        let Inner { reads, shared, .. } = &*self.inner;
         if let Some(result) = reads.inline(|operation| read(&shared.readers, operation)) {
             return result;
         }
+        // Boxed, so that the future of a quick read stays small.
+        Box::pin(self.read_sql_blocking(sql, read)).await
+    }
+
+    /// Runs `read`, which executes `sql`, on a blocking thread.
+    async fn read_sql_blocking<T: Send + 'static>(
+        &self,
+        sql: &str,
+        read: impl FnOnce(&Readers, &Operation) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let Inner { reads, shared, timings, .. } = &*self.inner;
         let (shared, limit, client, sql) = (Arc::clone(shared), timings.read, client(), sql.to_owned());
         let read = move || {
             let listing = shared.activity.start(Kind::Read, client, Operation::new(limit));
             listing.operation.note_statement(&sql);
             read(&shared.readers, &listing.operation)
         };
-        // Boxed, so that the future of a quick read stays small.
-        Box::pin(reads.blocking(limit, read)).await
+        reads.blocking(limit, read).await
     }
 
     pub(super) async fn reach(&self, consistency: Consistency) -> Result<(), Error> {

@@ -7,6 +7,7 @@ mod settings;
 mod transaction;
 
 use std::fmt;
+use std::num::NonZeroUsize;
 
 use super::text::without_end;
 use super::{Consistency, Database};
@@ -52,6 +53,7 @@ pub struct Session {
     database: Database,
     consistency: Consistency,
     result_bytes_max: usize,
+    rows_max: usize,
     settings: Settings,
     counters: Counters,
     state: State,
@@ -74,6 +76,7 @@ impl Database {
             database: self.clone(),
             consistency: Consistency::Linearizable,
             result_bytes_max: RESULT_BYTES_DEFAULT,
+            rows_max: usize::MAX,
             settings: Settings::default(),
             counters: Counters::default(),
             state: State::default(),
@@ -169,6 +172,11 @@ impl Session {
     /// returns have a fixed limit of 16 MiB instead.
     pub fn set_result_limit(&mut self, bytes: usize) {
         self.result_bytes_max = bytes;
+    }
+
+    /// Makes each read stop after `rows` rows, for a driver that needs only the first. Writes always run to their end.
+    pub fn set_row_limit(&mut self, rows: Option<NonZeroUsize>) {
+        self.rows_max = rows.map_or(usize::MAX, NonZeroUsize::get);
     }
 
     /// The timeouts of the session's writes and transactions.

@@ -40,7 +40,7 @@ pub(crate) use closure::{Analysis, ConnectionState};
 pub(crate) use full_disk::lacks_memory_or_disk;
 pub(crate) use outcomes::{cut, is_of_machine};
 pub(crate) use reserved_names::refused_key;
-pub(crate) use rows::{Queried, query};
+pub(crate) use rows::{Queried, fetch, query};
 
 /// The size limit of all results of a request.
 pub(crate) const RESULT_BYTES_MAX: usize = 16 << 20;

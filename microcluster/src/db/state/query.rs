@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rusqlite::Connection;
 
 use super::authorizer::{NO_LAST_WRITE, Rules};
-use super::executor::{Queried, RESULT_BYTES_MAX, query};
+use super::executor::{Queried, RESULT_BYTES_MAX, fetch, query};
 use super::operation::Operation;
 use super::readers::{Reader, Readers};
 use crate::db::entry::{
@@ -18,6 +18,15 @@ pub(crate) enum Read {
     Results(Vec<QueryResult>),
     /// The text writes, or this replica cannot tell. It must go through the log.
     Writes,
+}
+
+/// The limits on the rows of one of a session's reads.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    /// The read fails if its values are larger.
+    pub bytes: usize,
+    /// The read stops after this many rows.
+    pub rows: usize,
 }
 
 /// Runs `sql` on the local replica if all of its statements only read.
@@ -33,18 +42,18 @@ pub(crate) fn with_reader<T>(
     operation: &Operation,
     read: impl FnOnce(&Reader) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    if contains(sql, "integrity_check") || contains(sql, "quick_check") {
+    if contains(sql, "_check") && (contains(sql, "integrity_check") || contains(sql, "quick_check")) {
         return readers.with_new(operation, read);
     }
     readers.with_operation(operation, read)
 }
 
-/// Runs one statement of a session, whose rows may have `bytes_max`. `None` if it writes.
+/// Runs one statement of a session. `None` if it writes.
 pub(crate) fn select(
     reader: &Reader,
     permissions: Option<&Arc<Permissions>>,
     statement: &Statement,
-    bytes_max: usize,
+    limits: Limits,
 ) -> Result<Option<StatementResult>, Error> {
     reader.as_writer(Scope::User);
     reader.restricted(permissions, &statement.sql, |sql| {
@@ -52,7 +61,7 @@ pub(crate) fn select(
         if writes(&prepared) {
             return Ok(None);
         }
-        collect(&mut prepared, &statement.parameters, bytes_max)?.map(Some)
+        collect(&mut prepared, &statement.parameters, limits)?.map(Some)
     })
 }
 
@@ -66,18 +75,15 @@ pub(crate) fn describe(
     reader.restricted(permissions, sql, |sql| Ok(Description::of(&*prepare_one(reader.connection(), sql)?)))
 }
 
-/// Runs a compiled query. The inner error says that its rows exceed `bytes_max`.
+/// Runs a compiled query. The inner error says that its rows are too large.
 pub(crate) fn collect(
     prepared: &mut rusqlite::Statement<'_>,
     parameters: &[Value],
-    bytes_max: usize,
+    limits: Limits,
 ) -> rusqlite::Result<Result<StatementResult, Error>> {
-    Ok(match query(prepared, parameters, bytes_max, usize::MAX)? {
-        Queried::Rows { rows, .. } => {
-            Ok(StatementResult { columns: Column::all_of(prepared), rows, ..StatementResult::default() })
-        }
-        Queried::None => Ok(StatementResult::default()),
-        Queried::TooLarge { size } => Err(Error::TooLarge { what: "the result", size, limit: bytes_max }),
+    Ok(match fetch(prepared, parameters, limits.bytes, limits.rows)? {
+        Ok(rows) => Ok(StatementResult { columns: Column::all_of(prepared), rows, ..StatementResult::default() }),
+        Err(size) => Err(Error::TooLarge { what: "the result", size, limit: limits.bytes }),
     })
 }
 

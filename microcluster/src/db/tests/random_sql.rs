@@ -40,9 +40,10 @@ async fn members_stay_equal_with_restarts_between_statements() {
         for _ in 0..40 {
             for _ in 0..rng.random_range(1..16) {
                 let (db, sql) = (cluster.db(rng.random_range(1..=3)), statement(&mut rng));
-                let result = match rng.random_bool(0.7) {
-                    true => db.execute(&sql, ()).await,
-                    false => db.transaction(move |tx| tx.execute(&sql, ())).await,
+                let result = match rng.random_range(0..10) {
+                    0..2 => db.sql(&generator::script(&mut rng), vec![], Consistency::Linearizable).await.map(|_| 0),
+                    2..7 => db.execute(&sql, ()).await,
+                    _ => db.transaction(move |tx| tx.execute(&sql, ())).await,
                 };
                 let is_outcome =
                     matches!(result, Ok(_) | Err(Error::Sql { .. } | Error::Constraint { .. } | Error::Refused { .. }));

@@ -1,5 +1,6 @@
 //! A session, compared with a connection of SQLite.
 
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -145,6 +146,9 @@ async fn a_deferred_transaction_reads_one_snapshot_without_the_lock() {
         run(&mut session, "BEGIN").await.unwrap();
         let before = value(&mut session, count).await;
         db.execute("INSERT INTO t (a) VALUES (random())", ()).await.unwrap();
+        let slow =
+            "WITH n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 5000) SELECT max(hex(zeroblob(x))) FROM n";
+        run(&mut session, slow).await.unwrap();
         assert_eq!(value(&mut session, count).await, before);
         if loses_snapshot {
             db.inner.shared.readers.unpin_all();
@@ -200,6 +204,12 @@ async fn a_batch_is_atomic_and_names_the_failed_statement() {
         let description = session.describe("UPDATE t SET a = :a WHERE id = ? RETURNING at").await.unwrap();
         assert_eq!(description.parameters, [Some(":a".to_owned()), None]);
         assert!(!description.is_read_only && description.columns[0].name == "at");
+        session.set_row_limit(NonZeroUsize::new(1));
+        assert_eq!(
+            value(&mut session, "WITH n(x) AS (SELECT 1 UNION ALL SELECT x FROM n) SELECT x FROM n").await,
+            1.into()
+        );
+        session.set_row_limit(None);
         session.set_result_limit(1_000);
         assert_eq!(run(&mut session, "SELECT zeroblob(2000)").await.unwrap_err().code(), Some(ffi::SQLITE_TOOBIG));
         run(&mut session, end).await.unwrap();

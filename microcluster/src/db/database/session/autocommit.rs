@@ -10,6 +10,7 @@ use super::{Session, SessionError, Step};
 use crate::db::database::Consistency;
 use crate::db::entry::{Body, Description, Error, QueryResult, Statement, StatementResult, Value};
 use crate::db::sql::{Verb, contains, unused_temporary};
+use crate::db::state::query::Limits;
 use crate::db::state::{Level, query};
 
 /// The statements of a request, and where the caller's statements are among them.
@@ -42,10 +43,10 @@ impl Session {
         if !verb.writes() {
             self.database.reach(self.consistency).await?;
             let (permissions, read) = (self.database.caller.permissions.clone(), Arc::new(statement));
-            let shared = Arc::clone(&read);
+            let (shared, limits) = (Arc::clone(&read), Limits { bytes: bytes_max, rows: self.rows_max });
             let selected = self.database.read_sql(&read.sql, move |readers, operation| {
                 query::with_reader(readers, &shared.sql, operation, |reader| {
-                    query::select(reader, permissions.as_ref(), &shared, bytes_max)
+                    query::select(reader, permissions.as_ref(), &shared, limits)
                 })
             });
             match selected.await? {

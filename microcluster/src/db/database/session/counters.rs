@@ -46,7 +46,8 @@ impl Counters {
     pub fn substitute(&self, statement: &mut Statement, verb: Verb, functions: &[&str]) -> Substitutions {
         let sql = &statement.sql;
         let mut substitutions = Substitutions::default();
-        if verb == Verb::Define || !contains(sql, "changes") && !contains(sql, "last_insert_rowid") {
+        let may_call = sql.contains('(') && (contains(sql, "changes") || contains(sql, "last_insert_rowid"));
+        if verb == Verb::Define || !may_call {
             return substitutions;
         }
         let all: Vec<_> = tokens(sql).take_while(|(_, token)| !token.eq_ignore_ascii_case("RETURNING")).collect();

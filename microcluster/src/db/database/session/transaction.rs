@@ -8,6 +8,7 @@ use super::{Session, SessionError, Step};
 use crate::db::database::{Consistency, Database};
 use crate::db::entry::{Description, Error, Statement, StatementResult};
 use crate::db::sql::{TransactionControl, Verb};
+use crate::db::state::query::Limits;
 use crate::db::state::{ReadTransaction, Shared, query};
 use crate::db::write::AsyncTransaction;
 
@@ -41,7 +42,8 @@ enum Access {
     Locked(AsyncTransaction),
 }
 
-/// The state of the local replica that a transaction reads.
+/// The state of the local replica that a transaction reads. Its reads are never tried on the calling thread, because
+/// stopping a slow one there could make SQLite roll the transaction back.
 struct Snapshot {
     reads: Arc<ReadTransaction>,
     shared: Arc<Shared>,
@@ -139,7 +141,8 @@ impl Session {
             let result = match settings.step(statement).map_err(at)? {
                 Step::Run(mut statement, verb) => {
                     let substitutions = self.counters.substitute(&mut statement, verb, Counters::FUNCTIONS);
-                    let read = snapshot.select(&self.database, self.consistency, &statement, bytes_max).await;
+                    let limits = Limits { bytes: bytes_max, rows: self.rows_max };
+                    let read = snapshot.select(&self.database, self.consistency, &statement, limits).await;
                     let Some(result) = read.map_err(at)? else { return Ok(None) };
                     substitutions.undo(result)
                 }
@@ -174,11 +177,12 @@ impl Session {
         bytes_max: usize,
     ) -> Result<StatementResult, SessionError> {
         let open = self.state.open()?;
+        let limits = Limits { bytes: bytes_max, rows: self.rows_max };
         let is_read_only = open.is_read_only || self.settings.is_on(Setting::QueryOnly);
         let writes = match &mut open.access {
             _ if verb.writes() => true,
             Access::Reading(snapshot) => {
-                match snapshot.select(&self.database, self.consistency, &statement, bytes_max).await? {
+                match snapshot.select(&self.database, self.consistency, &statement, limits).await? {
                     Some(result) => return Ok(result),
                     None => true,
                 }
@@ -190,7 +194,7 @@ impl Session {
         if writes && is_read_only {
             return Err(SessionError::read_only());
         }
-        Ok(self.lock().await?.run(statement, bytes_max).await?)
+        Ok(self.lock().await?.run(statement, limits).await?)
     }
 
     /// The transaction with the write lock. Takes the lock if the transaction has only read so far.
@@ -341,13 +345,13 @@ impl Snapshot {
         database: &Database,
         consistency: Consistency,
         statement: &Statement,
-        bytes_max: usize,
+        limits: Limits,
     ) -> Result<Option<StatementResult>, Error> {
         self.start(database, consistency).await?;
         let (reads, permissions, own) =
             (Arc::clone(&self.reads), database.caller.permissions.clone(), statement.clone());
-        let selected = database.read_sql(&statement.sql, move |readers, operation| {
-            readers.select_within(&reads, permissions.as_ref(), operation, &own, bytes_max)
+        let selected = database.read_sql_blocking(&statement.sql, move |readers, operation| {
+            readers.select_within(&reads, permissions.as_ref(), operation, &own, limits)
         });
         selected.await
     }
@@ -360,7 +364,7 @@ impl Snapshot {
     ) -> Result<Description, Error> {
         self.start(database, consistency).await?;
         let (reads, permissions, text) = (Arc::clone(&self.reads), database.caller.permissions.clone(), sql.clone());
-        let described = database.read_sql(&sql, move |readers, operation| {
+        let described = database.read_sql_blocking(&sql, move |readers, operation| {
             let permissions = permissions.as_ref();
             readers.within(&reads, permissions, operation, |reader| query::describe(reader, permissions, &text))
         });
@@ -369,8 +373,11 @@ impl Snapshot {
 
     /// Fails unless the reads so far give the same rows on the latest state.
     async fn confirm(&self, database: &Database) -> Result<(), Error> {
+        if !self.is_started {
+            return Ok(());
+        }
         let (reads, permissions) = (Arc::clone(&self.reads), database.caller.permissions.clone());
-        let confirmed = database.read_sql("the earlier reads of a transaction", move |readers, operation| {
+        let confirmed = database.read_sql_blocking("the earlier reads of a transaction", move |readers, operation| {
             readers.confirm(&reads, permissions.as_ref(), operation)
         });
         confirmed.await

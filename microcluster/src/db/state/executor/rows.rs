@@ -21,35 +21,41 @@ pub(crate) fn query(
         prepared.execute(rusqlite::params_from_iter(parameters))?;
         return Ok(Queried::None);
     }
-    let mut columns: Vec<String> = Vec::new();
-    let mut rows = Vec::new();
-    let mut size = 0;
+    Ok(match fetch(prepared, parameters, bytes_max, rows_max)? {
+        Ok(rows) => Queried::Rows { columns: names(prepared), rows },
+        Err(size) => Queried::TooLarge { size },
+    })
+}
+
+/// Like [`query`], without the names of the columns. The inner error is the size that has exceeded `bytes_max`.
+///
+/// Ask for the columns afterwards: after a change of the schema, SQLite compiles a cached statement again in its first
+/// step, and then `*` may mean other columns.
+pub(crate) fn fetch(
+    prepared: &mut rusqlite::Statement<'_>,
+    parameters: &[Value],
+    bytes_max: usize,
+    rows_max: usize,
+) -> rusqlite::Result<Result<Vec<Vec<Value>>, usize>> {
+    let (mut rows, mut size) = (Vec::new(), 0);
     let mut cursor = prepared.query(rusqlite::params_from_iter(parameters))?;
     while let Some(row) = cursor.next()? {
-        // SQLite may compile a cached statement again in its first step, after a change of the schema. Then `*` may
-        // mean other columns.
-        if rows.is_empty() {
-            columns = names(row.as_ref());
-        }
-        let mut values = Vec::with_capacity(columns.len());
-        for index in 0..columns.len() {
+        let count = row.as_ref().column_count();
+        let mut values = Vec::with_capacity(count);
+        for index in 0..count {
             let value = Value::from(row.get_ref(index)?);
             size += value.size();
             values.push(value);
         }
         if size > bytes_max {
-            return Ok(Queried::TooLarge { size });
+            return Ok(Err(size));
         }
         rows.push(values);
         if rows.len() >= rows_max {
             break;
         }
     }
-    drop(cursor);
-    if rows.is_empty() {
-        columns = names(prepared);
-    }
-    Ok(Queried::Rows { columns, rows })
+    Ok(Ok(rows))
 }
 
 fn names(statement: &rusqlite::Statement<'_>) -> Vec<String> {

@@ -14,7 +14,7 @@ use super::{Reader, Readers};
 use crate::db::entry::{Error, Permissions, Statement, StatementResult, Value};
 use crate::db::sql::tokens;
 use crate::db::state::operation::Operation;
-use crate::db::state::query::select;
+use crate::db::state::query::{Limits, select};
 
 /// How many transactions have a connection at once. Each connection has two file descriptors and a page cache.
 const PINNED_MAX: usize = 128;
@@ -33,8 +33,8 @@ struct Inner {
     reader: Option<Reader>,
     /// The log index of the state that the transaction sees.
     index: u64,
-    /// Each read, with the size and the hash of its result.
-    reads: Vec<(Statement, usize, u64)>,
+    /// Each read, with its limits and the hash of its result.
+    reads: Vec<(Statement, Limits, u64)>,
     reads_bytes: usize,
     hasher: RandomState,
 }
@@ -73,12 +73,12 @@ impl Readers {
         permissions: Option<&Arc<Permissions>>,
         operation: &Operation,
         statement: &Statement,
-        bytes_max: usize,
+        limits: Limits,
     ) -> Result<Option<StatementResult>, Error> {
-        let read = |reader: &Reader| select(reader, permissions, statement, bytes_max);
+        let read = |reader: &Reader| select(reader, permissions, statement, limits);
         let result = self.within(transaction, permissions, operation, read)?;
         if let Some(result) = result.as_ref().filter(|_| may_read_tables(&statement.sql)) {
-            transaction.lock(operation)?.remember(statement, result);
+            transaction.lock(operation)?.remember(statement, limits, result);
         }
         Ok(result)
     }
@@ -135,8 +135,8 @@ impl Readers {
         let index = reader.begin_view()?;
         if index != inner.index {
             let mut is_same = inner.reads_bytes <= READS_BYTES_MAX;
-            for (statement, size, hash) in &inner.reads {
-                let read = |reader: &Reader| select(reader, permissions, statement, *size);
+            for (statement, limits, hash) in &inner.reads {
+                let read = |reader: &Reader| select(reader, permissions, statement, *limits);
                 is_same = is_same
                     && match self.run_on(&reader, operation, read) {
                         Ok(result) => result.is_some_and(|result| inner.hash(&result) == *hash),
@@ -170,10 +170,10 @@ impl ReadTransaction {
 }
 
 impl Inner {
-    fn remember(&mut self, statement: &Statement, result: &StatementResult) {
+    fn remember(&mut self, statement: &Statement, limits: Limits, result: &StatementResult) {
         self.reads_bytes = self.reads_bytes.saturating_add(statement.size());
         if self.reads_bytes <= READS_BYTES_MAX {
-            self.reads.push((statement.clone(), result.size(), self.hash(result)));
+            self.reads.push((statement.clone(), Limits { bytes: result.size(), ..limits }, self.hash(result)));
         }
     }
 

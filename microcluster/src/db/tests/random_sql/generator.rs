@@ -110,6 +110,26 @@ pub fn statement(rng: &mut StdRng) -> String {
     }
 }
 
+/// Random statements around a savepoint and temporary objects.
+pub fn script(rng: &mut StdRng) -> String {
+    let mut parts = vec![
+        "CREATE TEMP TABLE copied AS SELECT id, random() AS r FROM a".to_owned(),
+        "CREATE TEMP TRIGGER noted AFTER INSERT ON p BEGIN INSERT INTO copied VALUES (new.id, changes()); END"
+            .to_owned(),
+        "SAVEPOINT s".to_owned(),
+    ];
+    parts.rotate_right(rng.random_range(0..2));
+    parts.extend([statement(rng), statement(rng)]);
+    if rng.random_bool(0.5) {
+        parts.push("ROLLBACK TO s".to_owned());
+    }
+    parts.extend([statement(rng), "RELEASE s".to_owned()]);
+    if rng.random_bool(0.5) {
+        parts.push("INSERT INTO log(what, r) SELECT last_insert_rowid(), r FROM copied LIMIT 3".to_owned());
+    }
+    parts.join(";")
+}
+
 /// A change of the schema, or of its objects.
 fn definition(rng: &mut StdRng) -> String {
     let (x, i) = (rng.random_range(0..3), rng.random_range(1..20));

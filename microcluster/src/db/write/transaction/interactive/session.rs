@@ -5,16 +5,16 @@ use rusqlite::Connection;
 use super::AsyncTransaction;
 use crate::db::entry::{Description, Error, Statement, StatementResult};
 use crate::db::sql::TransactionControl;
-use crate::db::state::query::collect;
+use crate::db::state::query::{Limits, collect};
 
 impl AsyncTransaction {
-    /// Runs a statement. The rows of a read may have `bytes_max`.
-    pub(crate) async fn run(&self, statement: Statement, bytes_max: usize) -> Result<StatementResult, Error> {
+    /// Runs a statement. The limits apply if it only reads.
+    pub(crate) async fn run(&self, statement: Statement, limits: Limits) -> Result<StatementResult, Error> {
         let Statement { sql, parameters } = statement;
         self.call(move |run| {
             let analysis = run.analyze(&sql)?;
             if analysis.is_reading {
-                return run.read(&sql, &analysis, |prepared| collect(prepared, &parameters, bytes_max))?;
+                return run.read(&sql, &analysis, |prepared| collect(prepared, &parameters, limits))?;
             }
             let result = run.write(&sql, parameters, &analysis)?;
             let result = StatementResult::of_write(result, &analysis.description.columns);
