@@ -48,6 +48,7 @@ mod names;
 mod schema;
 mod secret;
 pub mod sql;
+pub mod text;
 mod ticket;
 mod tls;
 mod types;

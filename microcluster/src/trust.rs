@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use microcluster_client::{Address, Fingerprint, FingerprintError, HostAddress, MemberLocal, Name};
+use microcluster_client::{Address, Fingerprint, FingerprintError, HostAddress, MemberLocal, Name, text};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -175,8 +175,9 @@ impl TrustSet {
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
                 read => read.map_err(|source| FileError { action: "read", path: path.clone(), source })?,
             };
-            let parsed = serde_norway::from_slice::<StoredMember>(&content)
+            let parsed = text::read_to_string(content.as_slice(), usize::MAX)
                 .map_err(|e| e.to_string())
+                .and_then(|text| serde_norway::from_str::<StoredMember>(&text).map_err(|e| e.to_string()))
                 .and_then(|member| TrustedMember::from_stored(member).map_err(|e| e.to_string()));
             match parsed {
                 Ok(member) => members.push(TrustedMember { is_replaced, ..member }),

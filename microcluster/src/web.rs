@@ -144,9 +144,8 @@ fn time_for(bytes: usize) -> Duration {
 }
 
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let text = std::fs::read(path).map_err(|error| error.to_string())?;
-    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
-    match CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>() {
+    let text = microcluster_client::text::read_file(path).map_err(|error| error.to_string())?;
+    match CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>() {
         Ok(certificates) if !certificates.is_empty() => Ok(certificates),
         _ => Err("the file must contain PEM certificates, which begin with -----BEGIN CERTIFICATE-----".to_owned()),
     }

@@ -129,6 +129,11 @@ impl Splitter {
         self.open_statement().is_some() || matches!(self.token, Token::BlockComment { .. })
     }
 
+    /// Whether the input so far ends inside a string, a blob or a quoted name.
+    pub(crate) fn is_quoted(&self) -> bool {
+        matches!(self.token, Token::Quoted(_))
+    }
+
     /// The offset and line at which the unfinished statement starts. The caller can discard all earlier bytes.
     #[must_use]
     pub fn open_statement(&self) -> Option<(usize, usize)> {

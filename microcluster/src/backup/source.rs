@@ -111,7 +111,9 @@ mod tests {
         let (file, to) = (dir.path().join("old.db"), dir.path().join("new.db"));
         let text = "CREATE TABLE notes (text); INSERT INTO notes VALUES ('a');";
         Connection::open(&file).unwrap().execute_batch(text).unwrap();
-        for content in [std::fs::read(&file).unwrap(), text.as_bytes().to_vec()] {
+        let utf16 =
+            format!("\u{feff}-- saved by an editor\r{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for content in [std::fs::read(&file).unwrap(), text.as_bytes().to_vec(), utf16] {
             let mut zipped = GzEncoder::new(Vec::new(), Compression::fast());
             zipped.write_all(&content).unwrap();
             let mut zipped = zipped.finish().unwrap();

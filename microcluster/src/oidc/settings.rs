@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use microcluster_client::{Issuer, Name};
+use microcluster_client::{Issuer, Name, text};
 use serde::de::{self, IntoDeserializer, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -121,7 +121,7 @@ impl IssuerSettings {
 }
 
 pub(super) fn read(path: &Path) -> Result<Vec<IssuerSettings>, IssuersError> {
-    let text = std::fs::read_to_string(path).map_err(|error| IssuersError::new(path, error))?;
+    let text = text::read_file(path).map_err(|error| IssuersError::new(path, error))?;
     let mut issuers = parse(&text).map_err(|reason| IssuersError::new(path, reason))?;
     for file in issuers.iter_mut().filter_map(|issuer| issuer.ca_file.as_mut()) {
         *file = path.parent().unwrap_or(Path::new("")).join(&*file);
@@ -131,7 +131,6 @@ pub(super) fn read(path: &Path) -> Result<Vec<IssuerSettings>, IssuersError> {
 
 pub(super) fn parse(text: &str) -> Result<Vec<IssuerSettings>, String> {
     let form = "the file is a list of issuers, each with name, url and audience";
-    let text = text.trim_start_matches('\u{feff}');
     // The parser would quote the whole file, which may be a key that was named by mistake.
     if serde_norway::from_str::<serde_norway::Value>(text).is_ok_and(|value| !value.is_sequence()) {
         return Err(format!("{form}, and begins with `- name:`"));
@@ -193,7 +192,7 @@ mod tests {
     #[test]
     fn a_mistake_in_the_file_is_named() {
         let corp = "- name: corp\r\n  url: https://login.example\r\n  audience: [a, b]\r\n";
-        assert_eq!(parse(&format!("\u{feff}{corp}")).unwrap()[0].public().client_id, "a");
+        assert_eq!(parse(corp).unwrap()[0].public().client_id, "a");
         assert!(!parse("a-secret\n").unwrap_err().contains("a-secret"));
         for (text, reason) in [
             (String::new(), "list of issuers"),

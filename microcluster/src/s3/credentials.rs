@@ -11,6 +11,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use http::Request;
 use http_body_util::BodyExt;
+use microcluster_client::text;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential, AwsCredentialProvider};
 use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
 use object_store::{ClientOptions, CredentialProvider, StaticCredentialProvider};
@@ -138,7 +139,7 @@ struct CredentialsFile {
 impl CredentialsFile {
     fn open(path: PathBuf, profile: String) -> Result<CredentialsFile, SettingsError> {
         let file = CredentialsFile { path, profile };
-        file.parse(std::fs::read_to_string(&file.path))?;
+        file.parse(text::read_file(&file.path))?;
         Ok(file)
     }
 
@@ -146,7 +147,7 @@ impl CredentialsFile {
         let text = text.map_err(|source| SettingsError::File { path: printable_path(&self.path), source })?;
         let heading = format!("[{}]", self.profile);
         let value = |name: &str| {
-            let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+            let lines = text.lines().map(str::trim);
             let section = lines.skip_while(|line| *line != heading).skip(1).take_while(|line| !line.starts_with('['));
             let mut pairs = section.filter_map(|line| line.split_once('='));
             pairs.find(|(key, _)| key.trim().eq_ignore_ascii_case(name)).map(|(_, value)| value.trim().to_owned())
@@ -163,7 +164,9 @@ impl CredentialProvider for CredentialsFile {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        self.parse(tokio::fs::read_to_string(&self.path).await).map(Arc::new).map_err(|error| {
+        let saved = tokio::fs::read(&self.path).await;
+        let text = saved.and_then(|saved| text::read_to_string(saved.as_slice(), usize::MAX));
+        self.parse(text).map(Arc::new).map_err(|error| {
             // Another tool may be in the middle of rewriting the file.
             let error = S3Error::Credentials { reason: Chain(&error).to_string(), is_transient: true };
             object_store::Error::Generic { store: "S3", source: Box::new(error) }
@@ -233,7 +236,7 @@ mod tests {
 
     #[test]
     fn a_file_has_several_profiles() {
-        let text = "\u{feff}[default]\r\naws_access_key_id=a\r\n[other]\r\naws_access_key_id = b\r\n\
+        let text = "[default]\r\naws_access_key_id=a\r\n[other]\r\naws_access_key_id = b\r\n\
                     aws_secret_access_key = c=\r\n";
         let read =
             |profile: &str| CredentialsFile { path: "file".into(), profile: profile.into() }.parse(Ok(text.into()));

@@ -6,6 +6,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use microcluster_client::text;
+
 /// Mode of a file with a key or another secret.
 pub(crate) const MODE_SECRET: u32 = 0o600;
 /// Mode of a file without a secret.
@@ -59,9 +61,9 @@ pub(crate) fn write_file(path: &Path, content: &[u8], mode: u32) -> Result<(), F
     sync_directory(path.parent().unwrap_or(Path::new(".")))
 }
 
-/// The file's text, `None` when there is no such file.
+/// The file's text with LF line endings, `None` when there is no such file. An operator may have saved it.
 pub(crate) fn read_file(path: &Path) -> Result<Option<String>, FileError> {
-    match fs::read_to_string(path) {
+    match text::read_file(path) {
         Ok(text) => Ok(Some(text)),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(e) => Err(failed("read", path)(e)),
@@ -166,6 +168,8 @@ mod tests {
         fs::remove_file(&link).unwrap();
         assert_eq!(read_file(&path).unwrap().unwrap(), "two");
         assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 1);
+        fs::write(&path, "\u{feff}name: c1\r\n").unwrap();
+        assert_eq!(read_file(&path).unwrap().unwrap(), "name: c1\n");
         assert_eq!(read_file(&parent.path().join("absent")).unwrap(), None);
     }
 }

@@ -17,6 +17,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::{fmt, mem};
 
+use microcluster_client::text;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::hkdf::{HKDF_SHA256, Prk, Salt};
 use ring::hmac;
@@ -42,6 +43,8 @@ pub(super) struct Key {
     id: [u8; ID_BYTES],
     /// Marks objects in [`Format::Named`].
     named_id: [u8; ID_BYTES],
+    /// For a UTF-16 file, the key that its text is. It only decrypts: the stored format treats such a file as binary.
+    as_text: Option<Box<Key>>,
 }
 
 /// The format of an encrypted object.
@@ -96,18 +99,28 @@ impl Key {
         let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX + 1));
         let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
         let length = read.map_err(|source| KeyError::File { path: printable_path(path), source })?;
+        let without_whitespace =
+            |text: &str| Zeroizing::new(text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect::<Vec<u8>>());
+        let mut as_text = None;
         if let Ok(text) = std::str::from_utf8(&bytes) {
-            let text = text.trim_start_matches('\u{feff}');
-            bytes = Zeroizing::new(text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect());
+            bytes = without_whitespace(text.trim_start_matches('\u{feff}'));
+        } else if let Ok(text) = text::read_to_string(bytes.as_slice(), FILE_BYTES_MAX).map(Zeroizing::new) {
+            let secret = Some(without_whitespace(&text)).filter(|secret| secret.len() >= KEY_BYTES_MIN);
+            as_text = secret.map(|secret| Box::new(Key::derive(&secret)));
         }
         if bytes.len() < KEY_BYTES_MIN || length > FILE_BYTES_MAX {
             return Err(KeyError::Length { path: path.to_owned() });
         }
+        Ok(Key { as_text, ..Key::derive(&bytes) })
+    }
+
+    fn derive(bytes: &[u8]) -> Key {
         let id = |label: &[u8]| {
-            let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &bytes), label);
+            let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, bytes), label);
             std::array::from_fn(|index| tag.as_ref()[index])
         };
-        Ok(Key { secret: Salt::new(HKDF_SHA256, MAGIC).extract(&bytes), id: id(b"id"), named_id: id(b"named id") })
+        let secret = Salt::new(HKDF_SHA256, MAGIC).extract(bytes);
+        Key { secret, id: id(b"id"), named_id: id(b"named id"), as_text: None }
     }
 
     pub fn id(&self) -> &[u8] {
@@ -235,6 +248,7 @@ impl Decrypter {
         };
         let split = |bytes: &'a [u8], at| bytes.split_at_checked(at).ok_or(DecryptError::Damaged);
         let (id, header) = split(header, ID_BYTES)?;
+        let key = key.as_text.as_deref().filter(|key| key.format(id).is_some()).unwrap_or(key);
         let mut context_bytes = SALT_BYTES;
         if key.format(id).ok_or(DecryptError::OtherKey)? == Format::Named {
             let (length, rest) = split(split(header, SALT_BYTES)?.1, 2)?;
@@ -338,6 +352,12 @@ mod tests {
         let object = encrypted(Some(&key(TEXT).unwrap()), b"rows");
         assert_eq!(decrypted(Some(&key(&format!("\u{feff}{TEXT}\r\n")).unwrap()), &object).unwrap(), b"rows");
         assert_eq!(decrypted(Some(&key(&format!("{TEXT}0")).unwrap()), &object), Err(DecryptError::OtherKey));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let utf16: Vec<u8> = format!("\u{feff}{TEXT}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(file.path(), utf16).unwrap();
+        let utf16 = Key::read(file.path()).unwrap();
+        assert_eq!(decrypted(Some(&utf16), &object).unwrap(), b"rows");
+        assert_eq!(decrypted(Some(&utf16), &encrypted(Some(&utf16), b"rows")).unwrap(), b"rows");
         assert_eq!(decrypted(None, &object), Err(DecryptError::NeedsKey));
         assert_eq!(decrypted(Some(&key(TEXT).unwrap()), &encrypted(None, b"rows")), Err(DecryptError::Plain));
         assert!(matches!(key("password\n"), Err(KeyError::Length { .. })));

@@ -4,6 +4,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use microcluster_client::sql::{Span, Splitter};
+use microcluster_client::text::Reader;
 use rusqlite::Connection;
 use rusqlite::limits::Limit;
 
@@ -32,7 +33,8 @@ pub(crate) enum SqlFileError {
 }
 
 /// Runs all statements of `text` on a new SQLite file.
-pub(crate) fn load_sql(mut text: impl Read, file: &Path) -> Result<(), SqlFileError> {
+pub(crate) fn load_sql(text: impl Read, file: &Path) -> Result<(), SqlFileError> {
+    let mut text = Reader::sql(text);
     let connection = connection::open(file)?;
     // The script must not access other files.
     connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
