@@ -106,6 +106,8 @@ pub struct Client {
     timeout: Option<Duration>,
     /// Set by [`Client::write_timeout`].
     write_timeout: Option<Duration>,
+    /// Set by [`Client::tagged_text`].
+    tags_text: bool,
     response_limit: usize,
 }
 
@@ -274,6 +276,7 @@ impl Client {
             renewed_token: None,
             timeout: None,
             write_timeout: None,
+            tags_text: false,
             response_limit: RESPONSE_BYTES_MAX,
         }
     }

@@ -31,9 +31,18 @@ impl Client {
         Client { write_timeout: Some(timeout), ..self.clone() }
     }
 
+    /// Makes SQL results unambiguous: a string that looks like a blob (`x'…'`) or an infinite number (`Inf`, `-Inf`) is
+    /// returned as `{"text": "…"}`, the form that parameters accept. Daemons before 0.1.5 return plain strings.
+    #[must_use]
+    pub fn tagged_text(&self) -> Self {
+        Client { tags_text: true, ..self.clone() }
+    }
+
     pub(super) fn sql_path(&self) -> Cow<'static, str> {
         const PATH: &str = "/core/internal/sql";
-        self.write_timeout.map_or(PATH.into(), |timeout| format!("{PATH}?timeout_ms={}", timeout.as_millis()).into())
+        let timeout = self.write_timeout.map(|timeout| format!("timeout_ms={}", timeout.as_millis()));
+        let query: Vec<&str> = timeout.as_deref().into_iter().chain(self.tags_text.then_some("tagged=1")).collect();
+        if query.is_empty() { PATH.into() } else { format!("{PATH}?{}", query.join("&")).into() }
     }
 
     /// Lists the statements and transactions that are running on all reachable members, longest first.

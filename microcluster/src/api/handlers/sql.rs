@@ -73,7 +73,8 @@ pub(in crate::api) async fn statements_run(
             return Err(Error::bad_request("the body must have either a query or a list of one or more statements"));
         }
     };
-    Ok(json_response(StatusCode::OK, results(&answered, |index| written.get(index).is_some_and(|is| *is))))
+    let writes = |index: usize| written.get(index).is_some_and(|is| *is);
+    Ok(json_response(StatusCode::OK, results(&answered, flags.has("tagged"), writes)))
 }
 
 /// Runs the statements of a request.

@@ -170,6 +170,10 @@ pub(super) fn routes() -> Vec<Route> {
             .answers(Success::of::<SqlResults>())
             .fails(403, "The user's SQL permissions do not allow a statement. Nothing was changed.")
             .query("timeout_ms", TIMEOUT)
+            .flag(
+                "tagged",
+                "`1` or `true`: return a string that looks like a blob or an infinite number as `{\"text\": …}`.",
+            )
             .fails_with(SQL_ERRORS),
     ]
 }

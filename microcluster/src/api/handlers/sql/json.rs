@@ -58,27 +58,29 @@ fn bytes(digits: &str) -> Option<Vec<u8>> {
 }
 
 /// The whole answer, including the envelope. `writes` tells by index whether a statement wrote the rows that it
-/// returns.
-pub(super) fn results(results: &[QueryResult], writes: impl Fn(usize) -> bool) -> Vec<u8> {
+/// returns. `is_tagged` marks the strings that look like another type.
+pub(super) fn results(results: &[QueryResult], is_tagged: bool, writes: impl Fn(usize) -> bool) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     out.extend_from_slice(HEAD);
     if results.is_empty() {
         out.extend_from_slice(b"null");
     } else {
         let index = Cell::new(0);
-        list(&mut out, results, |out, result| write_result(out, result, writes(index.replace(index.get() + 1))));
+        list(&mut out, results, |out, result| {
+            write_result(out, result, is_tagged, writes(index.replace(index.get() + 1)))
+        });
     }
     out.extend_from_slice(TAIL);
     out
 }
 
-fn write_result(out: &mut Vec<u8>, result: &QueryResult, writes: bool) {
+fn write_result(out: &mut Vec<u8>, result: &QueryResult, is_tagged: bool, writes: bool) {
     match result {
         QueryResult::Rows { columns, rows } => {
             out.extend_from_slice(br#"{"type":"select","columns":"#);
             list(out, columns, |out, column| write_text(out, column));
             out.extend_from_slice(br#","rows":"#);
-            list(out, rows, |out, row| list(out, row, write_value));
+            list(out, rows, |out, row| list(out, row, |out, value| write_value(out, value, is_tagged)));
             put(out, format_args!(r#","rows_affected":{}}}"#, if writes { rows.len() } else { 0 }));
         }
         QueryResult::Changed { rows_affected } => {
@@ -88,7 +90,7 @@ fn write_result(out: &mut Vec<u8>, result: &QueryResult, writes: bool) {
     }
 }
 
-fn write_value(out: &mut Vec<u8>, value: &Value) {
+fn write_value(out: &mut Vec<u8>, value: &Value, is_tagged: bool) {
     match value {
         Value::Null => out.extend_from_slice(b"null"),
         Value::Integer(integer) => put(out, format_args!("{integer}")),
@@ -99,6 +101,11 @@ fn write_value(out: &mut Vec<u8>, value: &Value) {
         // JSON cannot express infinity. SQLite can read these words back.
         Value::Real(real) if *real > 0.0 => out.extend_from_slice(br#""Inf""#),
         Value::Real(_) => out.extend_from_slice(br#""-Inf""#),
+        Value::Text(text) if is_tagged && is_ambiguous(text) => {
+            out.extend_from_slice(br#"{"text":"#);
+            write_text(out, text);
+            out.push(b'}');
+        }
         Value::Text(text) => write_text(out, text),
         Value::Blob(bytes) => {
             out.reserve(bytes.len() * 2 + 5);
@@ -110,6 +117,11 @@ fn write_value(out: &mut Vec<u8>, value: &Value) {
             out.extend_from_slice(b"'\"");
         }
     }
+}
+
+/// Whether a client could mistake a string for a blob or an infinite number.
+fn is_ambiguous(text: &str) -> bool {
+    matches!(text, "Inf" | "-Inf") || text.starts_with("x'") && text.ends_with('\'')
 }
 
 fn write_text(out: &mut Vec<u8>, text: &str) {
@@ -142,7 +154,7 @@ mod tests {
     use super::*;
 
     fn written(answers: &[QueryResult]) -> Envelope<SqlResults> {
-        serde_json::from_slice(&results(answers, |_| false)).unwrap()
+        serde_json::from_slice(&results(answers, false, |_| false)).unwrap()
     }
 
     #[test]
