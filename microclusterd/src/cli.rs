@@ -1,5 +1,6 @@
 //! The commands and options of `microctl`, for reuse in an application's own CLI.
 
+mod application_output;
 mod backup;
 mod bench;
 mod certificates;
@@ -46,12 +47,13 @@ use clap::{Parser, Subcommand};
 
 use crate::daemon::DemoDaemon;
 
+pub use application_output::{Format, Output, print, print_escaped};
 pub use context::Context;
 pub use debug::Arguments as DebugArchive;
 pub use duration::{DurationError, parse_duration};
 pub use failure::{AlreadyMember, Usage, block_on};
 pub use kubeconfig::Arguments as Kubeconfig;
-pub use output::{ClosedPipe, Format, Output, print};
+pub use output::ClosedPipe;
 pub use shell::{Completions, ShellCommand};
 pub use tips::parse;
 

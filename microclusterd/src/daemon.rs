@@ -22,6 +22,7 @@ use microcluster_client::Address;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::parse_duration;
+use crate::escape;
 pub use environment::parse;
 use log::{Log, LogFile};
 #[cfg(all(test, feature = "apiserver"))]
@@ -171,7 +172,7 @@ impl Options {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
                 // `eprintln!` would panic when standard error is closed.
-                let _ = writeln!(io::stderr(), "Error: {error:#}");
+                let _ = writeln!(io::stderr(), "Error: {}", escape::text(&format!("{error:#}")));
                 ExitCode::FAILURE
             }
         }

@@ -36,3 +36,4 @@
 
 pub mod cli;
 pub mod daemon;
+mod escape;

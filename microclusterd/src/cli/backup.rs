@@ -15,7 +15,7 @@ use microcluster::{BackupBucket, NewFile, check_backup, describe_backup, validat
 use microcluster_client::{BackupDescription, BucketStatus, Client};
 
 use super::failure::Usage;
-use super::output::{Field, Listing, Look, Output, note, print, print_bytes, tell, whole_seconds};
+use super::output::{Field, Listing, Output, note, print, print_bytes, tell, whole_seconds};
 use super::progress::Progress;
 use super::restore::{confirm, is_asking, show_warnings};
 use meter::Meter;
@@ -160,11 +160,11 @@ impl Command {
             }
             Command::Check(Check { file, moment, output }) => {
                 let description = validated(&moment.local_file(&file).await?.path).await?;
-                print(&output.format.render(Look::of_stdout(), &description, listing)?)
+                output.format.print(&description, listing)
             }
             Command::List(List { address, output }) => {
                 let times = BackupBucket::open(&address)?.restorable().await?;
-                print(&output.format.render(Look::of_stdout(), &times, |times| bucket::listing(times))?)
+                output.format.print(&times, |times| bucket::listing(times))
             }
             Command::Fetch(Fetch { address, file, moment, yes }) => {
                 let cannot = || format!("cannot write {}", file.display());

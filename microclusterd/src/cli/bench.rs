@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::failure::Usage;
 use super::interruption::Interruption;
-use super::output::{Format, Look, print, tell};
+use super::output::{Format, tell};
 use connection::Connection;
 use report::{Figures, Report};
 
@@ -119,7 +119,7 @@ impl Arguments {
         let is_left = || format!("could not drop the benchmark table; run `microctl sql \"DROP TABLE {TABLE}\"`");
         dropped.with_context(is_left)?.with_context(is_left)?;
         let report = report.context("the benchmark was interrupted; its table was dropped")?;
-        print(&self.format.render(Look::of_stdout(), &report, Report::listing)?)
+        self.format.print(&report, Report::listing)
     }
 
     async fn measure(&self, client: &Client, state_dir: Option<PathBuf>, text: &str) -> anyhow::Result<Report> {

@@ -1,20 +1,19 @@
 //! `microctl certificates`: replaces and renews TLS certificates.
 
 use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use microcluster::axum::http::Method;
 use microcluster_client::{
-    CertificateName, CertificateRenewal, Client, KeyPair, Name, RenewedCertificate, Secret, TokenRecord,
+    CertificateName, CertificateRenewal, Client, KeyPair, Name, RenewedCertificate, Secret, TokenRecord, text,
 };
 
 use super::output::{advise, print, tell};
 
 /// The limit for the bytes of a certificate file.
-const FILE_BYTES_MAX: u64 = 128 << 10;
+const FILE_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -147,13 +146,8 @@ impl Set {
 
 /// Reads a file with a certificate or a key.
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {
-    let unreadable = || format!("cannot read {}", path.display());
-    let mut text = String::new();
-    let file = File::open(path).with_context(unreadable)?;
-    file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text).with_context(unreadable)?;
-    let is_short = text.len() as u64 <= FILE_BYTES_MAX;
-    anyhow::ensure!(is_short, "{} is larger than {FILE_BYTES_MAX} bytes; expected a PEM file", path.display());
-    Ok(text)
+    let text = File::open(path).and_then(|file| text::read_to_string(file, FILE_BYTES_MAX));
+    text.with_context(|| format!("cannot read the PEM file {}", path.display()))
 }
 
 #[cfg(test)]

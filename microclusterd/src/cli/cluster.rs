@@ -16,7 +16,7 @@ use super::Context;
 pub(super) use labels::{pair as label_pair, text as labels_text};
 
 use super::failure::about_member;
-use super::output::{Field, Listing, Look, Output, note, print, tell};
+use super::output::{Field, Listing, Output, note, print, tell};
 use super::status;
 
 #[derive(Debug, Subcommand)]
@@ -125,7 +125,7 @@ impl Command {
                 };
                 let selects = !selector.is_empty() || filter.is_some();
                 members.retain(|member| selector.iter().all(|condition| condition.matches(&member.labels)));
-                print(&output.format.render(Look::of_stdout(), &members, |m| listing(m, show_labels))?)?;
+                output.format.print(&members, |m| listing(m, show_labels))?;
                 // The list shows which members an upgrade waits for, but not why it fails.
                 if members.iter().any(|member| member.member.status == MemberStatus::Upgrading)
                     && let Some(waits) = client.daemon_report().await.ok().and_then(|r| r.upgrade.or(r.coming_upgrade))
@@ -150,7 +150,7 @@ impl Command {
             Command::Refuse(arguments) => arguments.run(client).await,
             Command::Show(Show { name, output }) => {
                 let member = client.cluster_member_report(&name).await.map_err(about_member(&name))?;
-                print(&output.format.render(Look::of_stdout(), &member, details)?)
+                output.format.print(&member, details)
             }
             Command::Verify(output) => verify::verify(client, output).await,
             Command::Repair(repair) => repair.run(client).await,
@@ -180,7 +180,7 @@ fn readdressed(Readdressed { name, before, is_running, .. }: &Readdressed, addre
 
 async fn list_local(context: &Context, output: Output) -> anyhow::Result<()> {
     let local = context.app()?.local_members().await?;
-    print(&output.format.render(Look::of_stdout(), &local.members, |m| local_listing(m))?)?;
+    output.format.print(&local.members, |m| local_listing(m))?;
     note(&format!("The last log entry on this disk is in term {}, at index {}.", local.log.term, local.log.index));
     for warning in &local.warnings {
         note(&format!("Warning: {warning}."));

@@ -3,7 +3,8 @@
 use clap::Args;
 use microcluster_client::{Client, ClusterEvent};
 
-use super::output::{Field, Format, Listing, Look, Output, print, tell, whole_seconds};
+use super::failure::Usage;
+use super::output::{Field, Format, Listing, Output, print, tell, whole_seconds};
 
 /// The events of the cluster: members, leaders, certificates, upgrades.
 #[derive(Debug, Args)]
@@ -21,6 +22,9 @@ pub struct Arguments {
 impl Arguments {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<()> {
         let Arguments { newest, watch, output: Output { format } } = self;
+        if watch && format == Format::Spreadsheet {
+            return Err(Usage::new("--watch does not support `-f spreadsheet`; use `-f json` for a stream").into());
+        }
         // One more, so that the number to go on from is known.
         let events = client.newest_events(newest.max(1)).await?;
         let shown = &events[events.len().saturating_sub(newest)..];
@@ -28,7 +32,7 @@ impl Arguments {
             if shown.first().is_some_and(|oldest| oldest.number > 1) {
                 tell(&format!("Showing the latest {} events; -n shows up to 1,000.", shown.len()));
             }
-            return print(&format.render(Look::of_stdout(), &shown, |events| listing(events))?);
+            return format.print(&shown, |events| listing(events));
         }
         for event in shown {
             print(&line(format, event)?)?;
@@ -57,6 +61,6 @@ fn line(format: Format, event: &ClusterEvent) -> anyhow::Result<String> {
     Ok(match format {
         Format::Json => serde_json::to_string(event)? + "\n",
         Format::Yaml => format!("---\n{}", serde_norway::to_string(event)?),
-        Format::Table | Format::Compact | Format::Csv => format!("{}  {event}\n", whole_seconds(event.at)),
+        _ => format!("{}  {event}\n", whole_seconds(event.at)),
     })
 }

@@ -1,5 +1,6 @@
 //! Command output: results in several formats, progress messages and warnings.
 
+mod csv;
 mod rows;
 mod table;
 
@@ -11,7 +12,10 @@ use microcluster_client::Timestamp;
 use serde::Serialize;
 
 use super::program::named;
+use crate::escape;
 
+pub(super) use self::csv::needs_quotes;
+pub(super) use rows::listing as listing_of_fields;
 pub(super) use table::{Field, Listing, Look};
 
 /// A time for people.
@@ -30,6 +34,8 @@ pub enum Format {
     Compact,
     /// Comma-separated values, without a header
     Csv,
+    /// CSV that is safe to open in a spreadsheet: with a header, and with an apostrophe before each formula
+    Spreadsheet,
     /// The API's objects as JSON
     Json,
     /// The API's objects as YAML
@@ -39,37 +45,9 @@ pub enum Format {
 /// The `--format` option.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct Output {
-    /// The selected output format.
     #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT", hide_possible_values = true)]
-    #[arg(help = "Output format: table, compact, csv (no header), json or yaml")]
+    #[arg(help = "Output format: table, compact, csv (no header), spreadsheet, json or yaml")]
     pub format: Format,
-}
-
-impl Output {
-    /// Prints an application's rows in the same style as `microctl`. Each field of `T` becomes a column.
-    ///
-    /// ```no_run
-    /// #[derive(serde::Serialize)]
-    /// struct Host {
-    ///     name: String,
-    ///     zone: String,
-    /// }
-    ///
-    /// fn list(output: microclusterd::cli::Output, hosts: &[Host]) -> anyhow::Result<()> {
-    ///     output.print(hosts)
-    /// }
-    /// ```
-    ///
-    /// # Errors
-    /// Fails if a row cannot be serialized, or if [`print()`] fails.
-    pub fn print<T: Serialize>(self, rows: &[T]) -> anyhow::Result<()> {
-        // Without rows, the columns of a table are unknown.
-        if rows.is_empty() && !matches!(self.format, Format::Json | Format::Yaml) {
-            return Ok(());
-        }
-        let listing = rows::listing(rows)?;
-        print(&self.format.render(Look::of_stdout(), &rows, |_| listing)?)
-    }
 }
 
 /// The reader closed standard output, as `| head` does. The command stops and exits successfully.
@@ -77,11 +55,8 @@ impl Output {
 #[error("standard output was closed")]
 pub struct ClosedPipe;
 
-/// Writes a string to standard output.
-///
-/// # Errors
-/// Returns [`ClosedPipe`] if the reader has closed standard output, or another error if the write fails.
-pub fn print(text: &str) -> anyhow::Result<()> {
+/// Writes a string to standard output: escaped for a terminal, and exact for a pipe or a file.
+pub(super) fn print(text: &str) -> anyhow::Result<()> {
     print_bytes(text.as_bytes())
 }
 
@@ -90,8 +65,17 @@ pub(super) fn advise(text: &str) -> anyhow::Result<()> {
     print(&named(text))
 }
 
-/// Like [`print`], for a part of a text that may end within a character.
+/// Like [`print`], for bytes. A terminal shows a replacement for an incomplete character.
 pub(super) fn print_bytes(bytes: &[u8]) -> anyhow::Result<()> {
+    if io::stdout().is_terminal() {
+        print_unescaped(escape::text(&String::from_utf8_lossy(bytes)).as_bytes())
+    } else {
+        print_unescaped(bytes)
+    }
+}
+
+/// Only for output with escape sequences of its own, such as colours, whose data is already escaped.
+pub(super) fn print_unescaped(bytes: &[u8]) -> anyhow::Result<()> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
         Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Err(ClosedPipe.into()),
@@ -101,34 +85,91 @@ pub(super) fn print_bytes(bytes: &[u8]) -> anyhow::Result<()> {
 
 /// Writes a line of progress to standard error, if that is a terminal.
 pub(super) fn tell(message: &str) {
-    let mut stderr = io::stderr().lock();
-    if stderr.is_terminal() {
-        // A command does not fail because of its progress.
-        let _ = writeln!(stderr, "{}", named(message));
+    if io::stderr().is_terminal() {
+        note(message);
     }
 }
 
 /// Writes a line beside the result, such as a warning, to standard error.
 pub(super) fn note(message: &str) {
+    prompt(&format!("{message}\n"));
+}
+
+/// Like [`note`], without a line ending.
+pub(super) fn prompt(message: &str) {
     // A command does not fail because of a note.
-    let _ = writeln!(io::stderr().lock(), "{}", named(message));
+    let _ = io::stderr().write_all(escape::text(&named(message)).as_bytes());
 }
 
 impl Format {
-    /// Writes `objects` for programs, or the listing made from them for people.
+    pub(super) fn is_csv(self) -> bool {
+        matches!(self, Format::Csv | Format::Spreadsheet)
+    }
+
+    /// Prints `objects` for programs, or the listing made from them for people.
+    pub(super) fn print<T: Serialize>(self, objects: &T, listing: impl FnOnce(&T) -> Listing) -> anyhow::Result<()> {
+        self.render(Look::of_stdout(), objects, listing)?.print()
+    }
+
+    /// The output of [`Format::print`].
     pub(super) fn render<T: Serialize>(
         self,
         look: Look,
         objects: &T,
         listing: impl FnOnce(&T) -> Listing,
-    ) -> anyhow::Result<String> {
-        Ok(match self {
-            Format::Table => listing(objects).table(look),
-            Format::Compact => listing(objects).compact(look),
-            Format::Csv => listing(objects).csv(),
+    ) -> anyhow::Result<Rendered> {
+        let mut formula = None;
+        let text = match self {
+            // Tables escape their cells before they add colours.
+            Format::Table => return Ok(Rendered { text: listing(objects).table(look), formula }),
+            Format::Compact => return Ok(Rendered { text: listing(objects).compact(look), formula }),
+            Format::Csv => {
+                let listing = listing(objects);
+                formula = listing.formula().map(|text| text.chars().take(40).collect());
+                listing.csv()
+            }
+            Format::Spreadsheet => listing(objects).spreadsheet(),
             Format::Json => serde_json::to_string_pretty(objects)? + "\n",
             Format::Yaml => serde_norway::to_string(objects)?,
-        })
+        };
+        Ok(Rendered { text: if look.terminal { escape::text(&text).into_owned() } else { text }, formula })
+    }
+}
+
+/// Output whose data is escaped as its destination requires.
+#[derive(Debug, Default)]
+pub(super) struct Rendered {
+    text: String,
+    /// The start of the first CSV field that a spreadsheet would evaluate.
+    formula: Option<String>,
+}
+
+impl Rendered {
+    /// A message for people.
+    pub fn message(text: &str) -> Rendered {
+        Rendered { text: escape::text(text).into_owned(), formula: None }
+    }
+
+    pub fn append(&mut self, other: Rendered) {
+        self.text.push_str(&other.text);
+        self.formula = self.formula.take().or(other.formula);
+    }
+
+    pub fn print(self) -> anyhow::Result<()> {
+        self.print_with_advice("`-f spreadsheet` writes a file that is safe to open")
+    }
+
+    /// `advice` ends the warning about a formula.
+    pub fn print_with_advice(self, advice: &str) -> anyhow::Result<()> {
+        if let Some(formula) = self.formula {
+            note(&format!("Warning: a spreadsheet would run {formula:?} as a formula; {advice}"));
+        }
+        print_unescaped(self.text.as_bytes())
+    }
+
+    #[cfg(test)]
+    pub fn into_text(self) -> String {
+        self.text
     }
 }
 
@@ -152,7 +193,7 @@ mod tests {
             }
             listing
         };
-        format.render(Look::PLAIN, &members, listing).unwrap()
+        format.render(Look::PLAIN, &members, listing).unwrap().into_text()
     }
 
     #[test]
@@ -168,9 +209,26 @@ mod tests {
         assert_eq!(rendered(Format::Table), table);
         assert_eq!(rendered(Format::Compact), "NAME   VOTES\nc1     true\na,\"b\"  false\n");
         assert_eq!(rendered(Format::Csv), "c1,true\n\"a,\"\"b\"\"\",false\n");
+        assert_eq!(rendered(Format::Spreadsheet), "\u{feff}NAME,VOTES\r\nc1,true\r\n\"a,\"\"b\"\"\",false\r\n");
         let json: serde_json::Value = serde_json::from_str(&rendered(Format::Json)).unwrap();
         assert_eq!(json[1]["name"], "a,\"b\"");
         assert_eq!(rendered(Format::Yaml), "- name: c1\n  votes: true\n- name: a,\"b\"\n  votes: false\n");
+    }
+
+    #[test]
+    fn no_format_lets_data_control_a_terminal() {
+        let stored = "=\u{1b}[2J\u{9b}\u{202e}";
+        let listing = |text: &&str| {
+            let mut listing = Listing::new([*text]);
+            listing.row([Field::new(*text)]);
+            listing
+        };
+        for format in Format::value_variants() {
+            let shown = format.render(Look::TERMINAL, &stored, listing).unwrap();
+            assert!(shown.text.contains("[2J") && !shown.text.contains(['\u{1b}', '\u{9b}', '\u{202e}']), "{shown:?}");
+            assert_eq!(shown.formula.is_some(), *format == Format::Csv);
+        }
+        assert_eq!(Format::Csv.render(Look::PLAIN, &stored, listing).unwrap().text, format!("{stored}\n"));
     }
 
     #[test]

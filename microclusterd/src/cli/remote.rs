@@ -29,7 +29,7 @@ use tokio::sync::watch;
 
 use super::certificates::read;
 use super::failure::Usage;
-use super::output::{Field, Listing, Look, Output, print, tell};
+use super::output::{Field, Listing, Output, tell};
 use super::secret_file;
 use endpoints::Endpoints;
 use sign_in::Way;
@@ -156,7 +156,7 @@ impl Command {
             Command::List(output) => {
                 let remotes = all()?;
                 let public: Vec<_> = remotes.iter().map(|(name, remote)| remote.public(name)).collect();
-                print(&output.format.render(Look::of_stdout(), &public, |remotes| listing(remotes))?)
+                output.format.print(&public, |remotes| listing(remotes))
             }
             Command::Renew(Renew { name }) => renew(&Remote::dir(&name)?).await,
             Command::Remove(Remove { name }) => {
@@ -336,7 +336,7 @@ impl Remote {
 
     fn read(dir: &Path) -> anyhow::Result<Remote> {
         let path = dir.join(FILE);
-        let text = match fs::read(&path) {
+        let text = match microcluster_client::text::read_file(&path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
                 let name = dir.file_name().unwrap_or_default().to_string_lossy();
                 bail!("there is no remote cluster {name}; `microctl remote list` shows the configured ones");
@@ -344,7 +344,7 @@ impl Remote {
             read => read.with_context(|| format!("cannot read {}", path.display()))?,
         };
         // Without the text of the parser, which may quote the key.
-        let parsed = serde_json::from_slice(&text).ok().map(|remote| Remote { dir: dir.to_owned(), ..remote });
+        let parsed = serde_json::from_str(&text).ok().map(|remote| Remote { dir: dir.to_owned(), ..remote });
         parsed
             .with_context(|| format!("{} is corrupt; delete it and ask an admin for a new invitation", path.display()))
     }

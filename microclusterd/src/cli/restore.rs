@@ -2,7 +2,7 @@
 
 mod source;
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
@@ -11,7 +11,8 @@ use microcluster_client::{Address, BackupDescription, Client, Name, RestoreRepor
 
 use super::backup::{Moment, validated};
 use super::failure::Usage;
-use super::output::{note, whole_seconds};
+use super::output::{note, prompt, whole_seconds};
+use crate::escape;
 
 pub(super) use source::{described, send};
 
@@ -134,17 +135,12 @@ fn tell_of(report: &RestoreReport, members: &[(Name, Address)]) {
 fn show_restored_access(report: &RestoreReport) {
     if !report.restored_access.is_empty() {
         note("the restore brought back this access; remove what should stay revoked:");
-        report.restored_access.iter().for_each(|access| note(&format!("  {}", printable(access))));
+        report.restored_access.iter().for_each(|access| note(&format!("  {}", escape::line(access))));
     }
 }
 
 pub(super) fn show_warnings(warnings: &[String]) {
-    warnings.iter().for_each(|warning| note(&format!("Warning: {}", printable(warning))));
-}
-
-/// Names come from the file, and must not control the terminal.
-fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
+    warnings.iter().for_each(|warning| note(&format!("Warning: {}", escape::line(warning))));
 }
 
 /// Says what is kept, and what happens next.
@@ -178,8 +174,7 @@ pub(super) async fn confirm(what: String) -> anyhow::Result<()> {
 }
 
 fn ask(what: &str) -> anyhow::Result<()> {
-    eprint!("{what} Continue? [y/N] ");
-    io::stderr().flush().ok();
+    prompt(&format!("{what} Continue? [y/N] "));
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).context("cannot read the answer")?;
     match answer.trim().to_ascii_lowercase().as_str() {

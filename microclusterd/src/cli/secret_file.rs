@@ -6,9 +6,10 @@ use std::io::{self, BufRead, IsTerminal, Read};
 use std::path::Path;
 
 use anyhow::Context as _;
-use microcluster_client::Secret;
+use microcluster_client::{Secret, text};
 
 use super::failure::Usage;
+use super::output::prompt;
 
 /// Join tokens and invitations are no longer than this.
 const BYTES_MAX: usize = 64 << 10;
@@ -17,21 +18,23 @@ const BYTES_MAX: usize = 64 << 10;
 pub(super) fn read(path: &Path, what: &str) -> anyhow::Result<Secret> {
     let is_stdin = path == Path::new("-");
     let source = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
-    let (mut bytes, limit) = (Vec::new(), BYTES_MAX as u64 + 1);
     let read = if !is_stdin {
-        File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes))
+        File::open(path).and_then(|file| text::read_to_string(file, BYTES_MAX))
     } else if io::stdin().is_terminal() {
-        eprint!("Paste the {what}: ");
-        io::stdin().lock().take(limit).read_until(b'\n', &mut bytes)
+        prompt(&format!("Paste the {what}: "));
+        let mut line = String::new();
+        io::stdin().lock().take(BYTES_MAX as u64).read_line(&mut line).map(|_| line)
     } else {
-        io::stdin().take(limit).read_to_end(&mut bytes)
+        text::read_to_string(io::stdin(), BYTES_MAX)
     };
-    read.with_context(|| format!("cannot read the {what} from {source}"))?;
-    let text = str::from_utf8(&bytes).ok().filter(|text| text.len() <= BYTES_MAX);
-    match text.map(|text| text.trim_start_matches('\u{feff}').trim()) {
-        Some("") => Err(Usage::new(format!("{source} is empty; it must contain the {what}")).into()),
-        Some(secret) if !secret.contains(char::is_whitespace) => Ok(Secret::new(secret)),
-        _ => Err(Usage::new(format!("{source} must contain only the {what}, on one line")).into()),
+    let not_a_secret = || Usage::new(format!("{source} must contain only the {what}, on one line")).into();
+    if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::FileTooLarge) {
+        return Err(not_a_secret());
+    }
+    match read.with_context(|| format!("cannot read the {what} from {source}"))?.trim() {
+        "" => Err(Usage::new(format!("{source} is empty; it must contain the {what}")).into()),
+        secret if !secret.contains(char::is_whitespace) => Ok(Secret::new(secret)),
+        _ => Err(not_a_secret()),
     }
 }
 
@@ -45,13 +48,16 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let read = |content: &[u8]| {
             std::fs::write(file.path(), content).unwrap();
-            read(file.path(), "token").map_err(|error| error.to_string())
+            read(file.path(), "token").map_err(|error| format!("{error:#}"))
         };
         assert_eq!(read("\u{feff} s3cret\r\n".as_bytes()).unwrap().expose(), "s3cret");
         assert!(read(b" \n").unwrap_err().contains("is empty"));
-        for content in [&b"s3cret\ns3cret"[..], b"s3cret\xff", &b"s3cret".repeat(BYTES_MAX)] {
+        assert_eq!(read(b"\xff\xfes\0\r\0\n\0").unwrap().expose(), "s");
+        let long = b"s3cret".repeat(BYTES_MAX);
+        for (content, reason) in [(&b"s3cret\ns3cret"[..], "only the token"), (b"s3cret\xff", "UTF-8"), (&long, "only")]
+        {
             let error = read(content).unwrap_err();
-            assert!(error.contains("only the token") && !error.contains("s3cret"), "{error}");
+            assert!(error.contains(reason) && !error.contains("s3cret"), "{error}");
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use microcluster_client::{Address, Client, Name, ServerConfig};
 
-use super::output::{Field, Listing, Look, Output, print, tell};
+use super::output::{Field, Listing, Output, tell};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -27,7 +27,7 @@ impl Command {
         match self {
             Command::List(output) => {
                 let servers = client.daemon_servers().await?;
-                print(&output.format.render(Look::of_stdout(), &servers, listing)?)
+                output.format.print(&servers, listing)
             }
             Command::Set(Set { settings }) => {
                 let mut servers = client.daemon_servers().await?;

@@ -1,10 +1,11 @@
 //! `microctl sql`: runs SQL statements and imports CSV files.
 
+mod export;
 mod go_daemon;
 mod hints;
 mod import;
-mod input;
 mod load;
+mod number;
 mod pieces;
 mod prompt;
 mod running;
@@ -17,15 +18,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use microcluster_client::text::Reader;
 use microcluster_client::{Client, SqlRequest, SqlResult, SqlResultType, SqlResults};
 use serde_json::Value;
 
 use super::failure::Usage;
-use super::output::{Field, Format, Listing, Look, Output, note, print, print_bytes};
+use super::output::{Format, Listing, Look, Output, Rendered, note, print, print_bytes};
+use crate::escape;
 
-/// The product's tables and views.
-const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*' \
-     AND name NOT GLOB 'core_*' AND name NOT GLOB 'microcluster_*' ORDER BY name";
+const TABLES: &str =
+    "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*' ORDER BY name";
 const HELP: &str = "\
 End a statement with a semicolon. All statements in one input run as one transaction.
 .tables  list the tables, excluding system tables
@@ -62,7 +64,7 @@ pub struct Arguments {
     import: Option<PathBuf>,
     #[command(flatten)]
     csv: import::Csv,
-    /// With `-f csv`: print a header row with the column names
+    /// With `-f csv`: print a header row with the column names, and quote the strings that look like numbers
     #[arg(long)]
     header: bool,
     /// With `-` or `--import`: load in chunks of about 1 MiB, one transaction each, so that other clients can write in
@@ -100,8 +102,10 @@ impl Arguments {
         let write_timeout = self.timeout.or(is_load.then_some(LOAD_TIMEOUT));
         // The leader may run a write twice: before it is logged, and when it is applied.
         let client = client.timeout(ANSWER_TIMEOUT + write_timeout.unwrap_or_default() * 2);
+        // CSV distinguishes a blob from a string that looks like one.
+        let client = if form.format == Format::Csv { client.tagged_text() } else { client };
         let client = &write_timeout.map_or_else(|| client.clone(), |timeout| client.write_timeout(timeout));
-        if self.header && form.format != Format::Csv {
+        if self.header && !form.format.is_csv() {
             return Err(Usage::new(
                 "--header applies only to `-f csv`: the other formats already include the column names",
             )
@@ -118,7 +122,10 @@ impl Arguments {
             return import::import(client, form, file, table, &self.csv, in_pieces, from_line).await;
         }
         if self.csv != import::Csv::default() {
-            return Err(Usage::new("--separator, --no-header and --empty-text apply only to --import").into());
+            return Err(Usage::new(
+                "options for reading CSV, such as --separator and --no-header, apply only to --import",
+            )
+            .into());
         }
         if in_pieces && query != Some("-") {
             return Err(Usage::new(
@@ -130,11 +137,14 @@ impl Arguments {
         match query {
             Some("-") => load::load(client, form, in_pieces, from_line).await,
             Some(command) if command.starts_with('.') => run(client, command, form).await,
-            Some(query) => match unless_interrupted(run(client, query, form)).await {
-                Some(outcome) => outcome,
-                // The signal ends the process, because only that stops a loop of the shell.
-                None => Ok(signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGINT)?),
-            },
+            Some(query) => {
+                let query = io::read_to_string(Reader::sql(query.as_bytes()))?;
+                match unless_interrupted(run(client, &query, form)).await {
+                    Some(outcome) => outcome,
+                    // The signal ends the process, because only that stops a loop of the shell.
+                    None => Ok(signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGINT)?),
+                }
+            }
             None if io::stdin().is_terminal() && io::stdout().is_terminal() => prompt::run_prompt(client, form).await,
             None => Err(Usage::new("no query: pass one as an argument, or `-` to read it from standard input").into()),
         }
@@ -166,19 +176,9 @@ async fn run(client: &Client, query: &str, form: Form) -> anyhow::Result<()> {
     match query.trim() {
         "" => Err(Usage::new("the query is empty").into()),
         ".dump" if go_daemon::is_go_daemon(client).await? => print(&go_daemon::dump(client).await?),
-        ".dump" => {
-            let mut dump = client.sql_dump_stream().await?;
-            while let Some(chunk) = dump.next().await {
-                print_bytes(&chunk?)?;
-            }
-            Ok(())
-        }
+        ".dump" => print_dump(client).await,
         ".schema" => print(&with_newline(client.sql_dump(true).await?.text)),
-        ".tables" => {
-            let rows = client.sql(&SqlRequest::new(TABLES)).await?.into_iter().filter_map(|result| result.rows);
-            let names = rows.flatten().flatten().map(|name| value_text(&name, form.format) + "\n");
-            print(&names.collect::<String>())
-        }
+        ".tables" => print_tables(client, form).await,
         ".help" => print(HELP),
         command if command.starts_with('.') => {
             Err(Usage::new(format!("unknown command {command}; use .tables, .schema, .dump or .help")).into())
@@ -192,10 +192,6 @@ async fn run(client: &Client, query: &str, form: Form) -> anyhow::Result<()> {
     }
 }
 
-fn print_results(results: &SqlResults, form: Form) -> anyhow::Result<()> {
-    print(&render(results, form, Look::of_stdout())?)
-}
-
 fn with_newline(mut text: String) -> String {
     if !text.is_empty() && !text.ends_with('\n') {
         text.push('\n');
@@ -203,49 +199,64 @@ fn with_newline(mut text: String) -> String {
     text
 }
 
+/// Prints whole lines, because a chunk may end within a character, which could not be escaped for a terminal.
+async fn print_dump(client: &Client) -> anyhow::Result<()> {
+    let (mut dump, mut pending) = (client.sql_dump_stream().await?, Vec::new());
+    while let Some(chunk) = dump.next().await {
+        let chunk = chunk?;
+        let (lines, rest) = chunk.split_at(chunk.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1));
+        if !lines.is_empty() {
+            pending.extend_from_slice(lines);
+            print_bytes(&std::mem::take(&mut pending))?;
+        }
+        pending.extend_from_slice(rest);
+    }
+    print_bytes(&pending)
+}
+
+/// One name on each line, escaped like a table. CSV has the exact names.
+async fn print_tables(client: &Client, form: Form) -> anyhow::Result<()> {
+    let results = client.sql(&SqlRequest::new(TABLES)).await?;
+    let mut rows: Vec<Vec<Value>> = results.into_iter().filter_map(|result| result.rows).flatten().collect();
+    rows.retain(|row| !row.iter().filter_map(Value::as_str).any(is_system_table));
+    if form.format.is_csv() {
+        return form.format.print(&SqlResult::select(vec!["name".into()], rows), |names| export::listing(names, form));
+    }
+    let names = rows.iter().flatten().filter_map(Value::as_str);
+    print(&names.map(|name| format!("{}\n", escape::line(name))).collect::<String>())
+}
+
+/// Whether the name of a table is reserved for the cluster.
+pub(super) fn is_system_table(name: &str) -> bool {
+    ["core_schema", "core_token_records", "core_certificates"].contains(&name)
+        || ["core_cluster_", "microcluster_"].iter().any(|prefix| name.starts_with(prefix))
+}
+
+fn print_results(results: &SqlResults, form: Form) -> anyhow::Result<()> {
+    render(results, form, Look::of_stdout())?.print()
+}
+
 /// The results, one after the other; for programs all of them as one object.
-fn render(results: &SqlResults, form: Form, look: Look) -> anyhow::Result<String> {
+fn render(results: &SqlResults, form: Form, look: Look) -> anyhow::Result<Rendered> {
     let format = form.format;
     if matches!(format, Format::Json | Format::Yaml) {
         return format.render(look, results, |_| Listing::new([""; 0]));
     }
     let results = results.results.as_deref().unwrap_or_default();
-    let mut text = String::new();
+    let mut rendered = Rendered::default();
     for (index, result) in results.iter().enumerate() {
         if results.len() > 1 {
-            // Counted from 0, as the tools of the Go implementation do.
+            // Counted from 0, as the tools of the Go implementation do. A spreadsheet would evaluate the arrow.
             let space = if index > 0 { "\n" } else { "" };
-            text.push_str(&format!("{space}=> Query {index}:\n\n"));
+            let arrow = if format == Format::Spreadsheet { "" } else { "=> " };
+            rendered.append(Rendered::message(&format!("{space}{arrow}Query {index}:\n\n")));
         }
-        match result.kind {
-            SqlResultType::Exec => {
-                text.push_str(&format!("Rows affected: {}\n", result.rows_affected));
-            }
-            SqlResultType::Select => text.push_str(&format.render(look, result, |r| rows(r, form))?),
-        }
+        rendered.append(match result.kind {
+            SqlResultType::Exec => Rendered::message(&format!("Rows affected: {}\n", result.rows_affected)),
+            SqlResultType::Select => format.render(look, result, |result| export::listing(result, form))?,
+        });
     }
-    Ok(text)
-}
-
-fn rows(result: &SqlResult, Form { format, has_header }: Form) -> Listing {
-    let mut listing = Listing::new(result.columns.iter().flatten().map(String::as_str));
-    if has_header {
-        listing.row(result.columns.iter().flatten().map(|name| Field::new(name.clone())));
-    }
-    for row in result.rows.iter().flatten() {
-        listing.row(row.iter().map(|value| Field::new(value_text(value, format))));
-    }
-    listing
-}
-
-fn value_text(value: &Value, format: Format) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        // Other programs read an empty field as NULL.
-        Value::Null if format == Format::Csv => String::new(),
-        Value::Null => "NULL".into(),
-        other => other.to_string(),
-    }
+    Ok(rendered)
 }
 
 #[cfg(test)]
@@ -263,7 +274,7 @@ mod tests {
 
     fn rendered(results: Vec<SqlResult>, format: Format) -> String {
         let form = Form { format, has_header: false };
-        render(&SqlResults { results: Some(results) }, form, Look::PLAIN).unwrap()
+        render(&SqlResults { results: Some(results) }, form, Look::PLAIN).unwrap().into_text()
     }
 
     #[test]
@@ -281,7 +292,7 @@ mod tests {
         assert_eq!(rendered(vec![select()], Format::Csv), "a,9223372036854775807\nx'00ff',\n");
         let form = Form { format: Format::Csv, has_header: true };
         let with_header = render(&SqlResults { results: Some(vec![select()]) }, form, Look::PLAIN).unwrap();
-        assert_eq!(with_header, "k,n\na,9223372036854775807\nx'00ff',\n");
+        assert_eq!(with_header.into_text(), "k,n\na,9223372036854775807\nx'00ff',\n");
     }
 
     #[test]
@@ -299,6 +310,6 @@ mod tests {
         let json: Value = serde_json::from_str(&rendered(vec![select()], Format::Json)).unwrap();
         assert_eq!(json["Results"][0]["rows"][0][1], json!(i64::MAX));
         let form = Form { format: Format::Table, has_header: false };
-        assert_eq!(render(&SqlResults::default(), form, Look::PLAIN).unwrap(), "");
+        assert_eq!(render(&SqlResults::default(), form, Look::PLAIN).unwrap().into_text(), "");
     }
 }

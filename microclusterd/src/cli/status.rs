@@ -13,7 +13,7 @@ use self::details::Details;
 use self::problems::Problem;
 use self::survey::Survey;
 use super::failure::advice;
-use super::output::{Format, Look, print};
+use super::output::{Format, Look, Rendered};
 use super::program::named;
 
 pub(super) use details::upgrade;
@@ -31,7 +31,7 @@ pub struct Arguments {
     #[arg(long)]
     details: bool,
     #[arg(short, long, value_enum, value_name = "FORMAT", hide_possible_values = true)]
-    #[arg(help = "Output format: table, compact, csv (no header), json or yaml; implies --details")]
+    #[arg(help = "Output format: table, compact, csv (no header), spreadsheet, json or yaml; implies --details")]
     format: Option<Format>,
 }
 
@@ -47,7 +47,7 @@ impl Arguments {
                         let details = Details::new(&survey, &problems);
                         format.render(Look::of_stdout(), &details, |details| details.listing(now))?
                     }
-                    None => named(&verdict(&survey, &problems)),
+                    None => Rendered::message(&named(&verdict(&survey, &problems))),
                 };
                 (text, problems.is_empty())
             }
@@ -61,12 +61,12 @@ impl Arguments {
                     Some(format) => {
                         format.render(Look::of_stdout(), &status, |status| details::without_cluster(status, &error))?
                     }
-                    None => named(&without_cluster(&status, &error)),
+                    None => Rendered::message(&named(&without_cluster(&status, &error))),
                 };
                 (text, false)
             }
         };
-        print(&text)?;
+        text.print()?;
         if self.check && !is_fine {
             // The result has said what is wrong.
             exit(1);

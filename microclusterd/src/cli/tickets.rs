@@ -8,7 +8,7 @@ use microcluster_client::{Client, HostAddress, LabelText, Name, TicketRecord, Ti
 
 use super::cluster::{label_pair, labels_text};
 use super::duration::parse_duration;
-use super::output::{Field, Listing, Look, Output, print};
+use super::output::{Field, Listing, Output, print};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -66,14 +66,14 @@ impl Command {
             Command::Add(add) => print(&format!("{}\n", client.add_ticket(&add.request()).await?.expose())),
             Command::List(output) => {
                 let tickets = client.tickets().await?;
-                print(&output.format.render(Look::of_stdout(), &tickets, |tickets| listing(tickets))?)
+                output.format.print(&tickets, |tickets| listing(tickets))
             }
             Command::Show(Show { name, output }) => {
                 let tickets = client.tickets().await?;
                 let Some(ticket) = tickets.iter().find(|ticket| ticket.name == name) else {
                     bail!("there is no ticket {name}; `microctl tickets list` shows the tickets");
                 };
-                print(&output.format.render(Look::of_stdout(), ticket, details)?)
+                output.format.print(ticket, details)
             }
             Command::Revoke(Revoke { name }) => Ok(client.revoke_ticket(&name).await?),
         }

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use microcluster_client::{Client, Name, TokenRecord, TokenRequest};
 
 use super::duration::parse_duration;
-use super::output::{Field, Listing, Look, Output, print};
+use super::output::{Field, Listing, Output, print};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -43,7 +43,7 @@ impl Command {
             }
             Command::List(output) => {
                 let tokens = client.tokens().await?;
-                print(&output.format.render(Look::of_stdout(), &tokens, |t| listing(t))?)
+                output.format.print(&tokens, |t| listing(t))
             }
             Command::Revoke(Revoke { name }) => Ok(client.revoke_token(&name).await?),
         }

@@ -8,9 +8,10 @@ use clap::Args;
 use microcluster_client::{Client, MemberReport, Name, Timestamp};
 
 use super::failure::one_line;
-use super::output::{Field, Listing, Look, print};
+use super::output::{Field, Listing, Look, print_unescaped};
 use super::parse_duration;
 use super::sample::{Sample, bytes, samples};
+use crate::escape;
 
 /// Time between the first two looks, because rates need two.
 const FIRST_INTERVAL: Duration = Duration::from_millis(500);
@@ -37,7 +38,7 @@ impl Arguments {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<()> {
         let is_live = self.count.is_none() && io::stdout().is_terminal();
         if is_live {
-            print(ENTER)?;
+            print_unescaped(ENTER.as_bytes())?;
         }
         let ended = tokio::select! {
             shown = self.show(client, is_live) => shown,
@@ -45,7 +46,7 @@ impl Arguments {
             _ = tokio::signal::ctrl_c() => Ok(()),
         };
         if is_live {
-            print(LEAVE)?;
+            print_unescaped(LEAVE.as_bytes())?;
         }
         ended
     }
@@ -63,14 +64,12 @@ impl Arguments {
                     text
                 }
                 // The daemon may start again.
-                Err(error) if is_live => one_line(&error.into()) + "\n",
+                Err(error) if is_live => format!("{}\n", escape::line(&one_line(&error.into()))),
                 Err(error) => return Err(error.into()),
             };
-            print(&if is_live {
-                format!("{CLEAR}{}Press Ctrl-C to exit.", fitting(&text, terminal_rows()))
-            } else {
-                text
-            })?;
+            let screen =
+                if is_live { format!("{CLEAR}{}Press Ctrl-C to exit.", fitting(&text, terminal_rows())) } else { text };
+            print_unescaped(screen.as_bytes())?;
             shown += 1;
             if self.count.is_some_and(|count| shown >= count) {
                 return Ok(());

@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use microcluster_client::{Client, CredentialRecord, HostAddress, Invitation, Name, Secret, UserRecord, UserRequest};
 
 use super::duration::parse_duration;
-use super::output::{Field, Listing, Look, Output, note, print, tell};
+use super::output::{Field, Listing, Output, note, print, tell};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -90,7 +90,7 @@ impl Command {
             Command::List(output) => {
                 let users = client.users().await?;
                 granted::note_signed_certificates(client).await;
-                print(&output.format.render(Look::of_stdout(), &users, |users| listing(users))?)
+                output.format.print(&users, |users| listing(users))
             }
             Command::Remove(Remove { name, keep_access }) => granted::remove(client, &name, keep_access).await,
             Command::Revoke(Revoke { name, fingerprint }) => {

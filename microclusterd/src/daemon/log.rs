@@ -1,5 +1,6 @@
 //! The daemon's logging: to standard error or a file, as text, JSON or journald lines.
 
+mod escaped;
 mod file;
 mod journald;
 mod levels;
@@ -14,6 +15,7 @@ use clap::{Args, ValueEnum};
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::{Layer, Registry, fmt};
 
+use escaped::Escaped;
 pub(super) use file::LogFile;
 use journald::Journald;
 use levels::{Levels, SetLevels};
@@ -75,11 +77,14 @@ impl Log {
         // The library would report a failed write to standard error on standard error, and panic.
         let layer = fmt::layer().with_writer(writer).log_internal_errors(false);
         match self.log_format {
-            LogFormat::Json => layer.json().boxed(),
-            LogFormat::Journald => layer.with_ansi(false).event_format(Journald::default()).boxed(),
+            LogFormat::Json => layer.json().map_event_format(Escaped).boxed(),
+            LogFormat::Journald => layer.with_ansi(false).event_format(Escaped(Journald::default())).boxed(),
             LogFormat::Text => {
                 let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-                layer.with_ansi(file.is_none() && io::stderr().is_terminal() && !unwanted).boxed()
+                layer
+                    .with_ansi(file.is_none() && io::stderr().is_terminal() && !unwanted)
+                    .map_fmt_fields(Escaped)
+                    .boxed()
             }
         }
     }

@@ -1,12 +1,11 @@
 //! The `microclusterd` binary: the common daemon flags, plus those for the Kubernetes API.
 
-use std::fs;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 use microcluster_apiserver::{ApiServer, AuditPolicy};
-use microcluster_client::Address;
+use microcluster_client::{Address, text};
 
 use super::{Options, parse};
 
@@ -62,5 +61,5 @@ pub fn main() -> ExitCode {
 
 /// Reads the policy at a path.
 fn audit_policy(path: &str) -> anyhow::Result<AuditPolicy> {
-    Ok(AuditPolicy::parse(&fs::read_to_string(path)?)?)
+    Ok(AuditPolicy::parse(&text::read_file(path)?)?)
 }

@@ -1,9 +1,9 @@
-//! Loading SQL files from other tools with `microctl sql -`.
+//! Files that `microctl sql` loads and writes: SQL scripts and CSV.
 
 use std::fmt::Write;
 use std::process::Stdio;
 
-use cluster_tests::{DEADLINE, Daemon, Finished, TestCluster, microctl, microctl_command, microctl_with};
+use cluster_tests::{DEADLINE, Daemon, Finished, TestCluster, finished, microctl, microctl_command, microctl_with};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 
@@ -71,8 +71,9 @@ async fn files_with_other_encodings_and_line_ends_are_loaded() {
     load(daemon, text.as_bytes()).await.done();
     load(daemon, &text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).await.done();
     load(daemon, b"INSERT INTO n VALUES ('x');\n\0\nINSERT INTO n VALUES ('x');\n").await.done();
+    load(daemon, b"-- from an old Mac\rINSERT INTO n VALUES ('y\r');\r").await.done();
     let rows = daemon.sql("SELECT a, count(*) FROM n GROUP BY a ORDER BY a").await;
-    assert_eq!(rows, [[json!("x"), json!(2)], [json!("é"), json!(2)]]);
+    assert_eq!(rows, [[json!("x"), json!(2)], [json!("y\r"), json!(1)], [json!("é"), json!(2)]]);
     for (input, named) in [
         (&b"INSERT INTO n VALUES (1);\n.mode csv\nINSERT INTO n VALUES (2);\n"[..], "line 2: .mode"),
         (b"INSERT INTO n VALUES (1);\nINSERT INTO n VALUES ('\xe9');\n", "line 2: the input is not UTF-8"),
@@ -81,7 +82,7 @@ async fn files_with_other_encodings_and_line_ends_are_loaded() {
         let said = load(daemon, input).await.failed();
         assert!(said.contains(named), "{said}");
     }
-    assert_eq!(count(daemon, "n").await, json!(4));
+    assert_eq!(count(daemon, "n").await, json!(5));
 }
 
 #[tokio::test]
@@ -121,7 +122,7 @@ async fn a_csv_file_goes_in_and_out() {
     assert!(said.stderr.contains("id INTEGER, name TEXT, zip TEXT, price REAL"), "{}", said.stderr);
     assert_eq!(said.done(), "Rows affected: 3\n");
     let exported = microctl(daemon, &["sql", "-f", "csv", "--header", "SELECT * FROM people"]).await.done();
-    assert_eq!(exported, csv.replace("1.50", "1.5"));
+    assert_eq!(exported, csv.replace("1.50", "1.5").replace("10115", "\"10115\""));
     assert_eq!(daemon.sql("SELECT sum(price) FROM people WHERE price > 10").await, [[json!(12.25)]]);
     // The same table again, with semicolons, and columns in another order.
     microctl_with(daemon, &import, "zip;id\r\n04109;4\r\n").await.done();
@@ -140,6 +141,41 @@ async fn a_csv_file_goes_in_and_out() {
     let rest = [&pieces[..], &["--from-line", from]].concat();
     microctl_with(daemon, &rest, &format!("id,name\n{rows}")).await.done();
     assert_eq!(count(daemon, "people").await, json!(4 + 3_990));
+}
+
+#[tokio::test]
+async fn csv_keeps_types_and_warns_about_formulas() {
+    let cluster = TestCluster::start(1).await;
+    let daemon = cluster.any();
+    let values = "(x'00ff'), ('x''00ff'''), (''), (NULL), (9e999), ('Inf'), (1), ('1'), (1.0), ('=1+1')";
+    daemon.sql(&format!("CREATE TABLE a (v); CREATE TABLE b (v); INSERT INTO a VALUES {values}")).await;
+    let exported = microctl(daemon, &["sql", "-f", "csv", "--header", "SELECT * FROM a"]).await;
+    assert!(exported.stderr.contains("\"=1+1\" as a formula; `-f spreadsheet`"), "{}", exported.stderr);
+    microctl_with(daemon, &["sql", "--import", "-", "b"], &exported.done()).await.done();
+    assert_eq!(daemon.sql("SELECT v, typeof(v) FROM b").await, daemon.sql("SELECT v, typeof(v) FROM a").await);
+    let safe = microctl(daemon, &["sql", "-f", "spreadsheet", "SELECT '=1+1' AS a, -1 AS b"]).await;
+    assert_eq!((&*safe.stdout, &*safe.stderr), ("\u{feff}a,b\r\n'=1+1,-1\r\n", ""));
+}
+
+#[tokio::test]
+async fn stored_text_cannot_control_a_terminal() {
+    const NAME: &str = "a\u{1b}]0;x\u{7}\u{202e}";
+    let cluster = TestCluster::start(1).await;
+    let daemon = cluster.any();
+    let insert = format!("INSERT INTO `{NAME}` VALUES ('{NAME}')");
+    daemon.sql(&format!("CREATE TABLE core_post (a); CREATE TABLE `{NAME}` (a UNIQUE); {insert}")).await;
+    let is_escaped = |text: &str| text.contains("a\\u001b]0;x") && !text.contains(['\u{1b}', '\u{7}', '\u{202e}']);
+    assert_eq!(microctl(daemon, &["sql", ".tables"]).await.done(), "a\\u001b]0;x\\u0007\\u202e\ncore_post\n");
+    assert!(is_escaped(&microctl(daemon, &["sql", &insert]).await.failed()));
+    for query in [".tables", ".schema", ".dump", &format!("SELECT * FROM `{NAME}`")] {
+        assert!(microctl(daemon, &["sql", "-f", "csv", query]).await.done().contains(NAME), "a pipe is exact");
+        // `script`, from util-linux, runs a command on a pseudo-terminal.
+        let mut script = tokio::process::Command::new("script");
+        script.args(["-qec", r#""$MICROCTL" sql -f csv "$QUERY""#, "/dev/null"]).stdin(Stdio::null());
+        script.env("MICROCTL", microctl_command().as_std().get_program()).env("QUERY", query);
+        let shown = finished(script.env("SHELL", "/bin/sh").env("MICROCLUSTER_STATE_DIR", daemon.dir())).await.done();
+        assert!(is_escaped(&shown), "{shown:?}");
+    }
 }
 
 #[tokio::test]

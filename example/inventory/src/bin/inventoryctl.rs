@@ -114,7 +114,7 @@ async fn watch(client: &Client) -> anyhow::Result<()> {
     loop {
         let change = changes.next().await?;
         let row = change.row.as_ref().map_or("deleted", |row| row.get());
-        cli::print(&format!("{}\t{}\t{}\t{row}\n", change.number, change.table, change.key))?;
+        cli::print_escaped(&format!("{}\t{}\t{}\t{row}\n", change.number, change.table, change.key))?;
     }
 }
 

@@ -55,7 +55,7 @@ fn main() -> ExitCode {
         match command {
             KvCommand::Get { key } => {
                 let item: Item = client()?.query(Method::GET, &path(&key), ()).await?;
-                println!("{}", item.value);
+                cli::print_escaped(&format!("{}\n", item.value))?;
             }
             KvCommand::Put { key, value, if_revision } => {
                 let revision: i64 = client()?.query(Method::PUT, &path(&key), Put { value, if_revision }).await?;
@@ -65,7 +65,7 @@ fn main() -> ExitCode {
             KvCommand::List { prefix } => {
                 let path = format!("/1.0/kv?prefix={}", encoded(&prefix));
                 for Item { key, value, .. } in client()?.query::<Vec<Item>>(Method::GET, &path, ()).await? {
-                    println!("{key}\t{value}");
+                    cli::print_escaped(&format!("{key}\t{value}\n"))?;
                 }
             }
             KvCommand::Watch { prefix } => watch(&client()?, &prefix).await?,
@@ -83,7 +83,7 @@ async fn watch(client: &Client, prefix: &str) -> anyhow::Result<()> {
         let key: String = serde_json::from_str(change.key.get())?;
         if key.starts_with(prefix) {
             let value = change.row::<Item>()?.map_or_else(|| "(deleted)".into(), |item| item.value);
-            println!("{}\t{key}\t{value}", change.number);
+            cli::print_escaped(&format!("{}\t{key}\t{value}\n", change.number))?;
         }
     }
 }

@@ -1,15 +1,15 @@
 //! `microctl cluster edit`: disaster recovery after permanent quorum loss.
 
 use std::fmt::Write as _;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufRead, IsTerminal, Read, Write};
+use std::fs::{self, OpenOptions};
+use std::io::{self, BufRead, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, bail};
 use microcluster::{App, PreparedRecovery, RaftMember, Recovery};
-use microcluster_client::Role;
+use microcluster_client::{Role, text};
 use tokio::task::spawn_blocking;
 
 use super::super::output::{advise, note, tell};
@@ -27,7 +27,7 @@ and start them all.
 On a terminal the list opens in $VISUAL, $EDITOR or vi. Otherwise it is read from standard input, as YAML or JSON.";
 
 /// Most bytes of a list of members.
-const TEXT_BYTES_MAX: u64 = 4 << 20;
+const TEXT_BYTES_MAX: usize = 4 << 20;
 
 /// Recovers the cluster on the member of a state directory.
 pub async fn run(app: &App) -> anyhow::Result<()> {
@@ -49,17 +49,7 @@ pub async fn run(app: &App) -> anyhow::Result<()> {
 }
 
 fn read(prepared: &PreparedRecovery) -> anyhow::Result<Vec<RaftMember>> {
-    parse(prepared, &text_of(io::stdin().lock()).context("cannot read standard input")?)
-}
-
-/// Reads a text, and refuses one that is too long for a list of members.
-fn text_of(source: impl Read) -> io::Result<String> {
-    let mut text = String::new();
-    source.take(TEXT_BYTES_MAX + 1).read_to_string(&mut text)?;
-    if text.len() as u64 > TEXT_BYTES_MAX {
-        return Err(io::Error::other(format!("the member list must be at most {} MiB", TEXT_BYTES_MAX >> 20)));
-    }
-    Ok(text)
+    parse(prepared, &text::read_to_string(io::stdin(), TEXT_BYTES_MAX).context("cannot read standard input")?)
 }
 
 fn parse(prepared: &PreparedRecovery, text: &str) -> anyhow::Result<Vec<RaftMember>> {
@@ -79,7 +69,7 @@ fn edit(prepared: &PreparedRecovery) -> anyhow::Result<Vec<RaftMember>> {
     let file = Draft::write(&draft(prepared)?)?;
     loop {
         run_editor(&file.0)?;
-        let text = File::open(&file.0).and_then(text_of).context("cannot read the edited list");
+        let text = text::read_file(&file.0).context("cannot read the edited list");
         match text.and_then(|text| parse(prepared, &text)) {
             Ok(members) if members == before => bail!("the list was not edited; nothing was changed"),
             Ok(members) => return Ok(members),
@@ -189,13 +179,6 @@ fn report(recovery: &Recovery, before: &[RaftMember]) -> String {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_text_that_is_too_long_is_refused_and_not_cut() {
-        let text = |bytes| text_of(io::repeat(b' ').take(bytes));
-        assert_eq!(text(TEXT_BYTES_MAX).unwrap().len() as u64, TEXT_BYTES_MAX);
-        assert!(text(u64::MAX).unwrap_err().to_string().contains("at most 4 MiB"));
-    }
 
     #[test]
     fn a_draft_does_not_overwrite_a_file() {

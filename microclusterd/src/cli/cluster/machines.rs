@@ -5,7 +5,7 @@ use clap::Args;
 use microcluster_client::{Approval, Client, Name, RegistrationRecord, RegistrationState};
 
 use super::labels;
-use crate::cli::output::{Field, Listing, Look, Output, note, print, tell};
+use crate::cli::output::{Field, Listing, Output, note, tell};
 
 #[derive(Debug, Args)]
 pub struct Waiting {
@@ -45,7 +45,7 @@ impl Waiting {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let mut machines = registered(client, self.filter.as_deref()).await?;
         machines.retain(|machine| self.refused || machine.state != RegistrationState::Refused);
-        print(&self.output.format.render(Look::of_stdout(), &machines, |machines| listing(machines))?)
+        self.output.format.print(&machines, |machines| listing(machines))
     }
 }
 

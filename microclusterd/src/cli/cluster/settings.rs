@@ -7,7 +7,7 @@ use clap::Args;
 use microcluster_client::{Client, ClusterName, ClusterSettings, ClusterSettingsUpdate, MemberReport, Role};
 
 use crate::cli::duration::{DurationError, parse_duration};
-use crate::cli::output::{Field, Format, Listing, Look, Output, note, print};
+use crate::cli::output::{Field, Format, Listing, Output, note};
 use crate::daemon::voters;
 
 /// The smallest cluster that can survive the loss of a member.
@@ -58,7 +58,7 @@ impl Arguments {
             self.leader_domain.is_none_or(|domain| domain == settings.leader_domain),
             "this member's version does not support a preferred failure domain: upgrade it"
         );
-        print(&self.output.format.render(Look::of_stdout(), &settings, listing)?)
+        self.output.format.print(&settings, listing)
     }
 }
 

@@ -7,7 +7,7 @@ use clap::Args;
 use microcluster_client::{Client, Error, Name, UpgradeMember, UpgradeReport};
 
 use crate::cli::duration::parse_duration;
-use crate::cli::output::{Field, Format, Listing, Look, Output, advise, print};
+use crate::cli::output::{Field, Format, Listing, Output, advise};
 
 /// Pause between two questions of `--wait`.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -40,7 +40,7 @@ impl Arguments {
             report = ask(client, self.wait).await?;
         }
         let format = self.output.format;
-        print(&format.render(Look::of_stdout(), &report, listing)?)?;
+        format.print(&report, listing)?;
         if matches!(format, Format::Table | Format::Compact) {
             advise(&sentences(&report))?;
         }

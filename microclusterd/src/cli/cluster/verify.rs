@@ -8,7 +8,7 @@ use microcluster_client::{Client, Name, TIMEOUT_INIT, Verdict, Verification};
 use tokio::time::Instant;
 
 use crate::cli::duration::parse_duration;
-use crate::cli::output::{Field, Listing, Look, Output, note, print};
+use crate::cli::output::{Field, Listing, Output, note};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a repair retries transient errors, which elections and restarting members cause.
@@ -31,7 +31,7 @@ pub struct Repair {
 /// Succeeds only if every member was compared and all are equal.
 pub(super) async fn verify(client: &Client, output: Output) -> anyhow::Result<()> {
     let verification = client.timeout(TIMEOUT_INIT).verify_database().await?;
-    print(&output.format.render(Look::of_stdout(), &verification, listing)?)?;
+    output.format.print(&verification, listing)?;
     let names = |verdicts: &[Verdict]| {
         let members = verification.members.iter().filter(|member| verdicts.contains(&member.verdict));
         members.map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ")

@@ -1,11 +1,12 @@
 //! The credential that the console uses to connect to the other members.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use microcluster_client::{Address, Client, Fingerprint, Identity, Member, Name, Secret, ServerTrust, UserRequest};
+use microcluster_client::{
+    Address, Client, Fingerprint, Identity, Member, Name, Secret, ServerTrust, UserRequest, text,
+};
 use parking_lot::Mutex;
 
 use crate::cli::context::Context;
@@ -86,7 +87,7 @@ impl Credential {
 }
 
 fn member_identity(dir: &Path) -> std::io::Result<Identity> {
-    Ok(Identity::new(fs::read_to_string(dir.join("server.crt"))?, fs::read_to_string(dir.join("server.key"))?))
+    Ok(Identity::new(text::read_file(dir.join("server.crt"))?, text::read_file(dir.join("server.key"))?))
 }
 
 async fn new_token(client: &Client, user: &Name) -> anyhow::Result<Secret> {

@@ -14,11 +14,10 @@ use serde_json::Value;
 use super::Console;
 use super::answer::Answer;
 use super::session::Caller;
+use crate::cli::sql::is_system_table;
 
 /// Most rows of a result that the page gets.
 const ROWS_MAX: usize = 1_000;
-/// The beginnings of the names of tables that are not those of the product.
-const OF_THE_CLUSTER: [&str; 3] = ["core_", "microcluster_", "apiserver_"];
 /// The first words of all statements of SQLite that are no queries.
 const OTHER_VERBS: [&str; 18] = [
     "ALTER",
@@ -56,7 +55,7 @@ pub(super) async fn tables_list(State(console): State<Arc<Console>>) -> Answer<T
     let client = console.client();
     let (caller, rows) = (Caller::of(&client).await?, rows(&client, SqlRequest::new(TABLES)).await?);
     let names = rows.into_iter().flatten().filter_map(|name| name.as_str().map(str::to_owned));
-    let is_own = |name: &String| OF_THE_CLUSTER.iter().any(|prefix| name.starts_with(prefix));
+    let is_own = |name: &String| is_system_table(name) || name.starts_with("apiserver_");
     let (cluster, product) = names.filter(|name| caller.may_read(name)).partition(is_own);
     Ok(Json(Tables { product, cluster: if caller.is_unrestricted() { cluster } else { Vec::new() } }))
 }

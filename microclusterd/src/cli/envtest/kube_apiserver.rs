@@ -1,13 +1,13 @@
 //! Emulates `kube-apiserver`.
 
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Context as _;
 use microcluster_apiserver::{ApiServer, TestServer, Verdict};
 
 use super::flags::Flags;
+use crate::cli::certificates::read;
 use crate::cli::output::note;
 
 /// The flags that `envtest` always gives, and that this server does not need.
@@ -49,8 +49,4 @@ pub(super) async fn serve(mut flags: Flags, has_controllers: bool) -> anyhow::Re
     ended.await;
     server.stop().await;
     Ok(())
-}
-
-fn read(path: &Path) -> anyhow::Result<String> {
-    fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
 }

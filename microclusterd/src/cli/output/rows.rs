@@ -6,7 +6,7 @@ use serde_norway::Value;
 use super::{Field, Listing};
 
 /// The columns are the fields of all rows, in their order.
-pub(super) fn listing<T: Serialize>(rows: &[T]) -> anyhow::Result<Listing> {
+pub(in crate::cli) fn listing<T: Serialize>(rows: &[T]) -> anyhow::Result<Listing> {
     // Unlike JSON in this program, YAML keeps the order of the fields.
     let rows: Vec<Value> = rows.iter().map(serde_norway::to_value).collect::<Result<_, _>>()?;
     let mut columns: Vec<&str> = Vec::new();

@@ -7,11 +7,14 @@ use comfy_table::presets::{ASCII_FULL_CONDENSED, NOTHING};
 use comfy_table::{Cell, Color, ColumnConstraint, ContentArrangement, Table};
 use microcluster_client::MemberStatus;
 
+use super::csv;
+use crate::escape;
+
 /// What standard output can show.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::cli) struct Look {
     /// Whether tables must fit a terminal.
-    terminal: bool,
+    pub(super) terminal: bool,
     colour: bool,
 }
 
@@ -23,6 +26,8 @@ impl Look {
     /// A file or a pipe.
     #[cfg(test)]
     pub const PLAIN: Look = Look { terminal: false, colour: false };
+    #[cfg(test)]
+    pub const TERMINAL: Look = Look { terminal: true, colour: false };
 
     /// The look for standard output. Only a terminal without `NO_COLOR` gets colour.
     pub fn of_stdout() -> Self {
@@ -46,11 +51,17 @@ pub(in crate::cli) struct Field {
     colour: Option<Color>,
     /// How many characters a terminal shows.
     shown_max: Option<usize>,
+    /// Whether CSV quotes it even if its syntax does not require that.
+    is_quoted: bool,
 }
 
 impl Field {
     pub fn new(text: impl Into<String>) -> Self {
-        Field { text: text.into(), colour: None, shown_max: None }
+        Field { text: text.into(), colour: None, shown_max: None, is_quoted: false }
+    }
+
+    pub fn quoted(text: impl Into<String>) -> Self {
+        Field { is_quoted: true, ..Field::new(text) }
     }
 
     /// A value without a problem.
@@ -116,11 +127,24 @@ impl Listing {
     }
 
     pub fn csv(&self) -> String {
-        let mut text = String::new();
+        let line = |row: &Vec<Field>| {
+            row.iter().map(|field| csv::field(&field.text, field.is_quoted)).collect::<Vec<_>>().join(",") + "\n"
+        };
+        self.rows.iter().map(line).collect()
+    }
+
+    /// The first field that a spreadsheet would evaluate.
+    pub fn formula(&self) -> Option<&str> {
+        self.rows.iter().flatten().map(|field| field.text.as_str()).find(|text| csv::is_formula(text))
+    }
+
+    /// Excel reads a file as UTF-8 only if it has a byte-order mark.
+    pub fn spreadsheet(&self) -> String {
+        let header: Vec<String> = self.header.iter().map(|name| csv::spreadsheet_field(name)).collect();
+        let mut text = format!("\u{feff}{}\r\n", header.join(","));
         for row in &self.rows {
-            let fields: Vec<_> = row.iter().map(|field| csv_field(&field.text)).collect();
-            text.push_str(&fields.join(","));
-            text.push('\n');
+            let fields: Vec<String> = row.iter().map(|field| csv::spreadsheet_field(&field.text)).collect();
+            text.extend([fields.join(",").as_str(), "\r\n"]);
         }
         text
     }
@@ -134,10 +158,10 @@ impl Listing {
         let is_wide = look.terminal && table.width().is_some_and(|width| width >= WIDTH_MIN);
         let arrangement = if is_wide { ContentArrangement::Dynamic } else { ContentArrangement::Disabled };
         table.set_content_arrangement(arrangement);
-        table.set_header(self.header.iter().map(|name| printable(name)));
+        table.set_header(self.header.iter().map(|name| escape::cell(name)));
         for row in &self.rows {
             table.add_row(row.iter().map(|field| {
-                let cell = Cell::new(printable(field.shown(look)));
+                let cell = Cell::new(escape::cell(field.shown(look)));
                 match field.colour {
                     Some(colour) if look.colour => cell.fg(colour),
                     _ => cell,
@@ -153,51 +177,15 @@ impl Listing {
     }
 }
 
-/// A field of comma-separated values, quoted where it must be.
-fn csv_field(text: &str) -> String {
-    if text.contains([',', '"', '\n', '\r']) || text.starts_with(' ') {
-        format!("\"{}\"", text.replace('"', "\"\""))
-    } else {
-        text.to_owned()
-    }
-}
-
-/// Data must not control the terminal: control characters are written as escapes.
-fn printable(text: &str) -> String {
-    if !text.contains(|c: char| c.is_control() && c != '\n') {
-        return text.to_owned();
-    }
-    text.chars().fold(String::with_capacity(text.len()), |mut all, c| {
-        match c {
-            '\n' => all.push('\n'),
-            c if c.is_control() => all.extend(c.escape_default()),
-            c => all.push(c),
-        }
-        all
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn data_cannot_control_the_terminal() {
-        assert_eq!(printable("a\u{1b}[31mb\tc\nd"), "a\\u{1b}[31mb\\tc\nd");
-    }
-
-    #[test]
-    fn values_with_separators_are_quoted() {
-        assert_eq!(csv_field("plain"), "plain");
-        assert_eq!(csv_field("a\nb"), "\"a\nb\"");
-        assert_eq!(csv_field(" a"), "\" a\"");
-    }
-
-    #[test]
     fn only_a_terminal_gets_short_fingerprints() {
         let (mut listing, whole) = (Listing::new(["FINGERPRINT"]), "0123456789abcdef".repeat(4));
         listing.row([Field::fingerprint(&whole)]);
-        assert_eq!(listing.compact(Look { terminal: true, colour: false }), "FINGERPRINT\n0123456789ab\n");
+        assert_eq!(listing.compact(Look::TERMINAL), "FINGERPRINT\n0123456789ab\n");
         assert!(listing.table(Look::PLAIN).contains(&whole) && listing.csv().contains(&whole));
     }
 

@@ -9,6 +9,8 @@ use microcluster_client::{Issuer, Secret};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::escape;
+
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
 /// How the user signs in.
@@ -98,16 +100,11 @@ impl OAuthError {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the issuer returned {}", printable(&self.error))?;
-        self.error_description.iter().try_for_each(|description| write!(f, ": {}", printable(description)))
+        write!(f, "the issuer returned {}", escape::line(&self.error))?;
+        self.error_description.iter().try_for_each(|description| write!(f, ": {}", escape::line(description)))
     }
 }
 
 pub(super) fn form(fields: &[(&str, &str)]) -> String {
     form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish()
-}
-
-/// Replaces the control characters in a string from the issuer, which a terminal would interpret.
-pub(super) fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }

@@ -20,11 +20,12 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::oauth::{Flow, OAuthClient, OAuthError, Refusal, form, printable};
+use super::oauth::{Flow, OAuthClient, OAuthError, Refusal, form};
 use super::tokens::{Account, Tokens};
 use crate::cli::console::has_desktop;
 use crate::cli::failure::one_line;
 use crate::cli::output::note;
+use crate::escape;
 
 /// The ports to which kubelogin has the browser sent back, so that one client at the issuer serves both programs.
 const PORTS: [u16; 2] = [8000, 18000];
@@ -183,7 +184,11 @@ async fn with_code(client: &OAuthClient, endpoint: &str, token_endpoint: &str) -
     let begun: DeviceCode = client.post(endpoint, &fields).await?;
     let link = begun.verification_uri_complete.or(begun.verification_uri).or(begun.verification_url);
     let link = link.context("the issuer returned a device code without a verification URI")?;
-    note(&format!("Sign in on any device, with the code {}:\n  {}", printable(&begun.user_code), printable(&link)));
+    note(&format!(
+        "Sign in on any device, with the code {}:\n  {}",
+        escape::line(&begun.user_code),
+        escape::line(&link)
+    ));
     let grant = [
         ("grant_type", "urn:ietf:params:oauth:grant-type:device_code"),
         ("device_code", &begun.device_code),

@@ -1,11 +1,15 @@
 //! Error hints for input that is not valid SQLite SQL.
 
-use anyhow::{anyhow, bail};
+use std::io::Read;
+
+use anyhow::{Context as _, anyhow, bail};
 use microcluster_client::Error;
 use microcluster_client::sql::statements;
 
-/// The first bytes of files that are compressed: gzip, zstd, xz, bzip2 and zip.
-const COMPRESSED: [&[u8]; 5] = [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh", b"PK\x03\x04"];
+/// The first bytes of files that are compressed: gzip, zstd, xz and bzip2.
+const COMPRESSED: [&[u8]; 4] = [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh"];
+/// The first bytes of a zip archive, such as an .xlsx or .ods file, and of an .xls file.
+const WORKBOOKS: [&[u8]; 2] = [b"PK\x03\x04", b"\xd0\xcf\x11\xe0"];
 
 /// Spaces that word processors and web pages write. SQLite reads them as letters.
 const SPACES: [(char, &str); 5] = [
@@ -25,8 +29,10 @@ const DATABASES: [(&str, &[&str]); 2] = [
 /// The tables with the members, as a dump of a cluster creates them, also that of the Go daemon.
 const MEMBER_TABLES: [&str; 2] = ["CREATE TABLE core_cluster_members", "CREATE TABLE \"core_cluster_members\""];
 
-/// Refuses the first bytes of a file that is no text.
-pub(super) fn refuse_files(bytes: &[u8]) -> anyhow::Result<()> {
+/// Reads and returns the first bytes of a file. Fails if they belong to a known binary format.
+pub(super) fn refuse_binary(file: impl Read) -> anyhow::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    file.take(16).read_to_end(&mut bytes).context("cannot read the input")?;
     if bytes.starts_with(b"SQLite format 3\0") {
         bail!(
             "this is an SQLite file, not an SQL script: `microctl restore FILE` replaces the current tables with its \
@@ -36,7 +42,10 @@ pub(super) fn refuse_files(bytes: &[u8]) -> anyhow::Result<()> {
     if COMPRESSED.iter().any(|begin| bytes.starts_with(begin)) {
         bail!("this is a compressed file: decompress it first, for example with `gunzip -c FILE | microctl sql -`");
     }
-    Ok(())
+    if WORKBOOKS.iter().any(|begin| bytes.starts_with(begin)) {
+        bail!("this is a spreadsheet or a zip archive: save the sheet as CSV, or extract the file");
+    }
+    Ok(bytes)
 }
 
 /// Adds the likely cause to the daemon's refusal of a text.
@@ -100,10 +109,11 @@ mod tests {
 
     #[test]
     fn files_that_are_no_text_are_named() {
-        let refused = |bytes: &[u8]| refuse_files(bytes).unwrap_err().to_string();
+        let refused = |bytes: &[u8]| refuse_binary(bytes).unwrap_err().to_string();
         assert!(refused(b"SQLite format 3\0\x10").contains("microctl restore"));
         assert!(refused(b"\x1f\x8b\x08").contains("gunzip"));
-        refuse_files(b"SELECT 1").unwrap();
+        assert!(refused(b"PK\x03\x04").contains("as CSV"));
+        assert_eq!(refuse_binary(&b"SELECT 1"[..]).unwrap(), b"SELECT 1");
     }
 
     #[test]

@@ -1,31 +1,36 @@
 //! `microctl sql --import FILE TABLE`: imports a CSV file into a table, and creates the table if needed.
 //!
-//! The file is read in two passes. `survey` validates it and infers the column types, so an invalid value is reported
-//! before anything is written. `statements` then converts it to an SQL script with the same line numbers. The daemon's
-//! errors therefore refer to lines of the CSV file, and a large file is loaded like a large script.
+//! `survey` validates the whole file and infers the column types, so an invalid value is reported before anything is
+//! written. `statements` then converts it to an SQL script with the same line numbers. The daemon's errors therefore
+//! refer to lines of the CSV file, and a large file is loaded like a large script.
 
+mod columns;
+mod profile;
+mod records;
+mod rows;
 mod statements;
 mod survey;
+mod values;
 
 use std::fs::File;
 use std::io::{self, Cursor, Read, Seek};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use microcluster_client::{Client, SqlRequest, SqlResult, SqlResults};
 use serde_json::{Value, json};
 
-use super::input::Input;
 use super::load::{Load, place};
 use super::pieces::REQUEST_BYTES_MAX;
-use super::{Form, render};
-use crate::cli::failure::Usage;
-use crate::cli::output::{Look, note, print};
+use super::{Form, hints, print_results};
+use crate::cli::output::note;
+use crate::escape;
+use columns::{COLUMNS, Column, Table};
 use statements::Statements;
-use survey::{Column, Survey};
+use survey::Survey;
 
-/// How to read a file whose form is not clear.
+/// How to read a file that is ambiguous.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(super) struct Csv {
     /// With `--import`: the field separator, or `tab` [default: detected from the first line]
@@ -37,12 +42,31 @@ pub(super) struct Csv {
     /// With `--import`: import empty fields as empty strings instead of NULL
     #[arg(long)]
     empty_text: bool,
+    /// With `--import`: import fields with this text, such as `NA` or `\N`, as NULL
+    #[arg(long, value_name = "TEXT")]
+    null: Option<String>,
+    /// With `--import`: `keep` or `skip` rows without any value [default: keep them if `-f csv` could have written
+    /// them]
+    #[arg(long, value_enum, value_name = "ACTION", hide_possible_values = true)]
+    empty_rows: Option<EmptyRows>,
+    /// With `--import`: read numbers with a decimal comma, such as 1.234,50
+    #[arg(long)]
+    decimal_comma: bool,
+    /// With `--import`: store a value that does not fit its column's type as SQLite does, as text or rounded
+    #[arg(long)]
+    as_is: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum EmptyRows {
+    Keep,
+    Skip,
 }
 
 fn separator(text: &str) -> Result<u8, String> {
     match text.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),
-        [character] if character.is_ascii_punctuation() || *character == b'\t' => Ok(*character),
+        [character] if records::is_separator(*character) => Ok(*character),
         _ => Err("expected one character, such as `;`, or `tab`".to_owned()),
     }
 }
@@ -57,70 +81,68 @@ pub(super) async fn import(
     in_pieces: bool,
     from_line: usize,
 ) -> anyhow::Result<()> {
-    let mut file = open(path)?;
+    let file = open(path)?;
     let existing = columns(client, table).await?;
-    let survey = Survey::of(&file, csv, table, existing.as_deref())?;
+    let table = Table { name: table, columns: existing.as_deref() };
+    let survey = Survey::of(&file, csv, table)?;
     if existing.is_none() {
-        let columns: Vec<String> =
-            survey.columns.iter().map(|column| format!("{} {}", column.name, column.kind)).collect();
-        note(&format!("Creating the table {table} with {}", columns.join(", ")));
+        let columns = survey.columns.iter().flatten().map(|column| format!("{} {}", column.name, column.declared_type));
+        let columns = columns.collect::<Vec<_>>().join(", ");
+        note(&escape::line(&format!("Creating the table {} with {columns}", table.name)));
     }
-    if survey.empty_rows > 0 {
-        note(&format!("Skipping {} empty rows", survey.empty_rows));
-    }
-    file.rewind()?;
-    let (mut text, handle) = (Vec::new(), file.try_clone().ok());
-    let mut source = Statements::new(file, survey, csv, table, existing.is_none())?;
+    survey.notes.iter().for_each(|text| note(&escape::line(text)));
+    let (mut source, mut text) = (Statements::new(&file, survey, table)?, Vec::new());
     source.by_ref().take(REQUEST_BYTES_MAX as u64 + 1).read_to_end(&mut text)?;
     if in_pieces || text.len() > REQUEST_BYTES_MAX {
-        return Load::begin(client.clone(), form, from_line, handle)
-            .await?
-            .run_all(Input::new(Cursor::new(text).chain(source)))
-            .await;
+        let load = Load::begin(client.clone(), form, from_line, Some(file)).await?;
+        return load.run_all(Cursor::new(text).chain(source)).await;
     }
-    let sent = client.sql(&SqlRequest::new(String::from_utf8(text)?)).await;
-    let results = sent.map_err(|error| {
-        let message = error.to_string();
-        match place(&message) {
-            Some((line, message)) => anyhow!("line {line}: {message}; nothing was imported"),
-            None => error.into(),
-        }
-    })?;
-    let rows = results.results.iter().flatten().map(|result| result.rows_affected).sum();
-    let all = SqlResults { results: Some(vec![SqlResult::exec(rows)]) };
-    print(&render(&all, form, Look::of_stdout())?)
+    let mut rows = 0;
+    if !text.is_empty() {
+        let sent = client.sql(&SqlRequest::new(String::from_utf8(text)?)).await;
+        let results = sent.map_err(|error| {
+            let message = error.to_string();
+            match place(&message) {
+                Some((line, message)) => anyhow!("line {line}: {message}; nothing was imported"),
+                None => error.into(),
+            }
+        })?;
+        rows = results.results.iter().flatten().map(|result| result.rows_affected).sum();
+    }
+    print_results(&SqlResults { results: Some(vec![SqlResult::exec(rows)]) }, form)
 }
 
-/// The file; standard input is copied, because it can be read only once.
+/// The file, or a copy of a pipe, because the import reads it several times.
 fn open(path: &Path) -> anyhow::Result<File> {
-    if path != Path::new("-") {
-        return File::open(path).with_context(|| format!("cannot open {}", path.display()));
-    }
-    let mut copy = tempfile::tempfile().context("cannot copy standard input")?;
-    io::copy(&mut io::stdin(), &mut copy).context("cannot copy standard input")?;
-    copy.rewind()?;
-    Ok(copy)
-}
-
-/// The columns of a table that can be written; `None` if there is no such table.
-async fn columns(client: &Client, table: &str) -> anyhow::Result<Option<Vec<Column>>> {
-    let sql = "SELECT name, type, hidden FROM pragma_table_xinfo(?1) ORDER BY cid";
-    let tables = client.sql(&SqlRequest::new(sql).with_parameters(vec![json!({ "text": table })])).await?;
-    let rows: Vec<Vec<Value>> = tables.into_iter().flat_map(|result| result.rows.unwrap_or_default()).collect();
-    if rows.is_empty() {
-        return Ok(None);
-    }
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let columns = rows.iter().filter(|row| row[2] == 0).map(|row| Column { name: text(&row[0]), kind: text(&row[1]) });
-    let columns: Vec<Column> = columns.collect();
-    if columns.is_empty() {
-        Err(Usage::new(format!("{table} has no writable columns")).into())
+    let copy = |source: &mut dyn Read| -> io::Result<File> {
+        let mut copy = tempfile::tempfile()?;
+        io::copy(source, &mut copy)?;
+        copy.rewind()?;
+        Ok(copy)
+    };
+    let file = if path == Path::new("-") {
+        copy(&mut io::stdin()).context("cannot copy standard input")?
     } else {
-        Ok(Some(columns))
-    }
+        let opened =
+            File::open(path).and_then(|mut file| if file.metadata()?.is_file() { Ok(file) } else { copy(&mut file) });
+        opened.with_context(|| format!("cannot read {}", path.display()))?
+    };
+    hints::refuse_binary(&file)?;
+    Ok(file)
 }
 
-/// A name in SQL.
-fn identifier(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
+/// The columns of a table; `None` if there is no such table.
+async fn columns(client: &Client, table: &str) -> anyhow::Result<Option<Vec<Column>>> {
+    let select = async |sql: &str| {
+        let results = client.sql(&SqlRequest::new(sql).with_parameters(vec![json!({ "text": table })])).await?;
+        anyhow::Ok(results.into_iter().flat_map(|result| result.rows.unwrap_or_default()).collect::<Vec<Vec<Value>>>())
+    };
+    let rows = select(COLUMNS).await?;
+    // Only the type ANY depends on it.
+    let has_any = rows.iter().any(|row| Column::from_row(row, false).declared_type.eq_ignore_ascii_case("ANY"));
+    let is_strict = has_any && !select("SELECT 1 FROM pragma_table_list(?1) WHERE strict").await?.is_empty();
+    Ok((!rows.is_empty()).then(|| rows.iter().map(|row| Column::from_row(row, is_strict)).collect()))
 }
+
+#[cfg(test)]
+mod tests;

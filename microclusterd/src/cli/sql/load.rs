@@ -1,31 +1,34 @@
 //! `microctl sql -`: runs a script from standard input, as one transaction or, if it is large, in chunks.
 
 use std::fs::File;
-use std::io::{self, Read, Seek};
+use std::io::{self, Cursor, Read, Seek};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
+use microcluster_client::text::Reader;
 use microcluster_client::{Client, Error, SqlRequest, SqlResult, SqlResultType, SqlResults};
 use serde_json::Value;
 
-use super::input::Input;
 use super::pieces::{Piece, Pieces, REQUEST_BYTES_MAX};
-use super::text::{not_utf8, refuse_invalid_in};
-use super::{Form, hints, render, run};
-use crate::cli::output::{Look, print, tell};
+use super::text::refuse_invalid_in;
+use super::{Form, hints, print_results, run};
+use crate::cli::output::{note, tell};
 use crate::cli::progress::Progress;
 
 /// How long a piece is retried while the cluster answers 503, and the pause between two tries unless the daemon names
 /// one.
 const RETRIES_DURATION: Duration = Duration::from_secs(120);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Bytes that are read at a time.
+const PART_BYTES: u64 = 1 << 20;
 /// How many rows with a missing parent an error names.
 const ORPHANS_SHOWN: usize = 3;
 
 /// Runs the statements on standard input. Texts up to 16 MiB are one transaction unless `in_pieces` is set.
 pub(super) async fn load(client: &Client, form: Form, in_pieces: bool, from_line: usize) -> anyhow::Result<()> {
-    let mut input = Input::new(io::stdin());
+    let start = tokio::task::spawn_blocking(|| hints::refuse_binary(io::stdin())).await??;
+    let mut input = Reader::sql(Cursor::new(start).chain(io::stdin()));
     let mut text = Vec::new();
     let mut is_whole = false;
     while !is_whole && text.len() <= REQUEST_BYTES_MAX && (text.is_empty() || !in_pieces) {
@@ -34,18 +37,17 @@ pub(super) async fn load(client: &Client, form: Form, in_pieces: bool, from_line
         is_whole = part.is_empty();
         text.extend(part);
     }
-    hints::refuse_files(&text)?;
     if text.len() > REQUEST_BYTES_MAX || in_pieces && !text.is_empty() {
         let file = io::stdin().as_fd().try_clone_to_owned().ok().map(File::from);
         return Load::begin(client.clone(), form, from_line, file).await?.run(input, text).await;
     }
-    let text = String::from_utf8(text).map_err(|e| not_utf8(e.as_bytes(), 1, e.utf8_error()))?;
+    let text = String::from_utf8(text)?;
     if matches!(text.trim(), ".dump" | ".schema") {
         return run(client, &text, form).await;
     }
     refuse_invalid_in(&text)?;
     if text.trim().is_empty() {
-        crate::cli::output::note("The script is empty, so nothing was run.");
+        note("The script is empty, so nothing was run.");
         return Ok(());
     }
     // The remaining NUL bytes are between statements. SQLite would stop reading there.
@@ -94,14 +96,14 @@ impl Load {
         })
     }
 
-    /// Runs a whole text.
-    pub async fn run_all<R: Read + Send + 'static>(self, input: Input<R>) -> anyhow::Result<()> {
+    /// Runs a whole text, which must be valid UTF-8.
+    pub async fn run_all<R: Read + Send + 'static>(self, input: R) -> anyhow::Result<()> {
         let (input, part) = read(input).await?;
         self.run(input, part).await
     }
 
     /// Runs the text whose first bytes are `part`.
-    async fn run<R>(mut self, mut input: Input<R>, mut part: Vec<u8>) -> anyhow::Result<()>
+    async fn run<R>(mut self, mut input: R, mut part: Vec<u8>) -> anyhow::Result<()>
     where
         R: Read + Send + 'static,
     {
@@ -123,7 +125,7 @@ impl Load {
         self.progress.clear();
         ran?;
         let all = SqlResults { results: Some(vec![SqlResult::exec(self.rows_affected)]) };
-        print(&render(&all, self.form, Look::of_stdout())?)?;
+        print_results(&all, self.form)?;
         if self.pieces.foreign_keys_were_off() { check_foreign_keys(&self.client).await } else { Ok(()) }
     }
 
@@ -137,9 +139,9 @@ impl Load {
             let rows = results.into_iter().filter(|result| result.kind == SqlResultType::Select).collect::<Vec<_>>();
             if !rows.is_empty() {
                 self.progress.clear();
-                let text = render(&SqlResults { results: Some(rows) }, self.form, Look::of_stdout())?;
+                let printed = print_results(&SqlResults { results: Some(rows) }, self.form);
                 // A closed pipe is an error too, because the rest of the text is not loaded.
-                print(&text).map_err(|error| anyhow!("{error:#}; {}", self.next_step()))?;
+                printed.map_err(|error| anyhow!("{error:#}; {}", self.next_step()))?;
             }
             let position = self.file.as_mut().and_then(|file| file.stream_position().ok());
             self.progress
@@ -226,14 +228,17 @@ async fn check_foreign_keys(client: &Client) -> anyhow::Result<()> {
     bail!("the script was loaded, but it violates foreign keys: {orphans}{more}; PRAGMA foreign_key_check lists them")
 }
 
-/// Reads on a thread that may block.
-async fn read<R: Read + Send + 'static>(mut input: Input<R>) -> anyhow::Result<(Input<R>, Vec<u8>)> {
-    let (input, part) = tokio::task::spawn_blocking(move || {
-        let part = input.read();
-        (input, part)
+/// Reads the next part of the text on a thread that may block. It is empty at the end.
+async fn read<R: Read + Send + 'static>(mut input: R) -> anyhow::Result<(R, Vec<u8>)> {
+    let read = move || {
+        let mut part = Vec::new();
+        input.by_ref().take(PART_BYTES).read_to_end(&mut part).map(|_| (input, part))
+    };
+    tokio::task::spawn_blocking(read).await?.map_err(|error| match error.kind() {
+        // The message names the line.
+        io::ErrorKind::InvalidData => error.into(),
+        _ => anyhow::Error::new(error).context("cannot read the input"),
     })
-    .await?;
-    Ok((input, part.context("cannot read standard input")?))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use anyhow::bail;
 use microcluster_client::sql::{Span, Splitter};
 
-use super::text::{Kind, Setting, kind, not_utf8, only_adds, refuse_invalid};
+use super::text::{Kind, Setting, kind, only_adds, refuse_invalid};
 
 /// A piece with this many bytes ends at the end of its last line. Other clients can write between two pieces.
 const PIECE_BYTES: usize = 1 << 20;
@@ -113,7 +113,7 @@ impl Pieces {
     fn take(&mut self, span: Span) -> anyhow::Result<Option<Piece>> {
         let Span { start, end, line } = span;
         let bytes = &self.text[start - self.offset..end - self.offset];
-        let text = std::str::from_utf8(bytes).map_err(|e| not_utf8(bytes, line, e))?;
+        let text = std::str::from_utf8(bytes)?;
         refuse_invalid(text, line)?;
         match kind(text) {
             // Left out, because each piece is a transaction of its own.

@@ -2,11 +2,11 @@
 
 use microcluster_client::{Client, RunningStatement, StatementKind};
 
-use crate::cli::output::{Field, Format, Listing, Look, print};
+use crate::cli::output::{Field, Format, Listing, print};
 
 pub(super) async fn list(client: &Client, format: Format) -> anyhow::Result<()> {
     let running = client.running_statements().await?;
-    print(&format.render(Look::of_stdout(), &running, |running| listing(running))?)
+    format.print(&running, |running| listing(running))
 }
 
 pub(super) async fn cancel(client: &Client, id: &str) -> anyhow::Result<()> {

@@ -1,9 +1,8 @@
 //! Classifies and validates SQL statements before they are sent to the daemon.
 
 use std::fmt;
-use std::str::Utf8Error;
 
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use microcluster_client::sql::statements;
 
 /// The kind of a statement in a long text.
@@ -107,12 +106,6 @@ pub(super) fn refuse_invalid(statement: &str, line: usize) -> anyhow::Result<()>
 /// Like [`refuse_invalid`], for all statements of a text.
 pub(super) fn refuse_invalid_in(text: &str) -> anyhow::Result<()> {
     statements(text).try_for_each(|statement| refuse_invalid(statement.text, statement.line))
-}
-
-/// The error for bytes that are not UTF-8. `line` is that of the first byte.
-pub(super) fn not_utf8(bytes: &[u8], line: usize, error: Utf8Error) -> anyhow::Error {
-    let line = line + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
-    anyhow!("line {line}: the input is not UTF-8; convert it, for example with iconv -f WINDOWS-1252 -t UTF-8")
 }
 
 #[cfg(test)]

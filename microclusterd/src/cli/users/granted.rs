@@ -5,6 +5,7 @@ use microcluster_client::{Client, Name, Timestamp};
 use serde::Deserialize;
 
 use crate::cli::output::note;
+use crate::escape;
 
 /// A client certificate that the API server has signed.
 #[derive(Deserialize)]
@@ -19,7 +20,7 @@ pub(super) async fn remove(client: &Client, name: &Name, keep_access: bool) -> a
     let removal = client.remove_user_with(name, keep_access).await?;
     note(&format!("removed the user {name} and revoked their credentials"));
     for grant in removal.withdrawn {
-        note(&format!("withdrew {}", grant.escape_debug()));
+        note(&format!("withdrew {}", escape::line(&grant)));
     }
     if keep_access {
         note(&format!("kept any role bindings and signed certificates: the next user named {name} gets that access"));
@@ -39,7 +40,7 @@ pub(super) async fn note_signed_certificates(client: &Client) {
         Err(error) => return note(&format!("cannot list the certificates that the API server has signed: {error}")),
     };
     for SignedCertificate { user, fingerprint, expires_at } in certificates {
-        let user = user.escape_debug();
+        let user = escape::line(&user);
         note(&format!("the API server accepts the signed certificate {fingerprint:.12} for {user} until {expires_at}"));
     }
 }

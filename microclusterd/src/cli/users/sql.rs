@@ -3,7 +3,7 @@
 use clap::{ArgGroup, Args, Subcommand};
 use microcluster_client::{Client, SqlGrant, SqlPermissions, TablePattern};
 
-use crate::cli::output::{Field, Listing, Look, Output, print, tell};
+use crate::cli::output::{Field, Listing, Output, tell};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -54,7 +54,7 @@ impl Command {
             }
             Command::List(output) => {
                 let grants = client.sql_grants().await?;
-                print(&output.format.render(Look::of_stdout(), &grants, |grants| listing(grants))?)
+                output.format.print(&grants, |grants| listing(grants))
             }
             Command::Revoke(Revoke { group }) => Ok(client.revoke_sql(&group).await?),
         }

@@ -86,7 +86,6 @@ fn remembers_that_foreign_keys_were_off() {
 #[test]
 fn refusals_name_the_line() {
     assert!(refused(b"SELECT 1;\n.mode csv\nSELECT 2;").starts_with("line 2: .mode"));
-    assert!(refused(b"SELECT 1;\nSELECT '\n\xe4';").starts_with("line 3: the input is not UTF-8"));
     assert!(refused(b"BEGIN;\nROLLBACK; -- due to errors\n").starts_with("line 2: the script ends with ROLLBACK"));
     let row = format!("INSERT INTO t VALUES ('{}');", "x".repeat(1 << 20));
     assert!(refused(row.repeat(17).as_bytes()).starts_with("line 1: more than 16 MiB of statements on one line"));

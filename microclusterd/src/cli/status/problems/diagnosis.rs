@@ -92,13 +92,11 @@ fn upgrade_in(members: &[MemberReport]) -> Option<String> {
 
 fn slow_write(write: &RunningStatement) -> Problem {
     let mut what = format!("{} s on {}", write.elapsed_ms / 1_000, write.member);
-    // The statement is a client's text, and may contain terminal escapes.
-    let printable = |text: &str| text.replace(char::is_control, " ");
     if !write.client.is_empty() {
-        what += &format!(" for {}", printable(&write.client));
+        what += &format!(" for {}", write.client);
     }
     if !write.sql.is_empty() {
-        what += &format!(" ({:.80})", printable(&write.sql));
+        what += &format!(" ({:.80})", write.sql);
     }
     match write.kind {
         StatementKind::Apply => Problem::SlowApply { what },

@@ -1,0 +1,214 @@
+//! Converts a CSV field to the value for a column. A field that does not fit is an error, and each change is reported.
+
+use std::fmt;
+
+use super::Csv;
+use super::records::Cell;
+use crate::cli::sql::export::{is_blank, is_blob};
+use crate::cli::sql::number::{Number, Numeric};
+
+/// Which fields of a file are quoted, and therefore what quotes mean.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Quoting {
+    /// A quoted field is a string.
+    Strings,
+    /// Quotes only distinguish an empty string from NULL.
+    AllValues,
+    /// Quotes mean nothing.
+    AllFields,
+}
+
+/// What a column is for, from its declared type. It refines SQLite's type affinity.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Text,
+    Blob,
+    /// No affinity.
+    Any,
+    /// Integers and reals.
+    Number,
+    Real,
+    Boolean,
+    /// Such as DATE or JSON: it holds strings, but SQLite converts those that look like numbers.
+    Other,
+}
+
+impl Kind {
+    pub fn of(declared: &str, is_strict: bool) -> Kind {
+        let declared = declared.to_ascii_uppercase();
+        let has = |parts: &[&str]| parts.iter().any(|part| declared.contains(part));
+        match declared.as_str() {
+            "" => Kind::Any,
+            "ANY" if is_strict => Kind::Any,
+            _ if has(&["INT"]) => Kind::Number,
+            _ if has(&["CHAR", "CLOB", "TEXT"]) => Kind::Text,
+            _ if has(&["BLOB"]) => Kind::Blob,
+            _ if has(&["REAL", "FLOA", "DOUB"]) => Kind::Real,
+            _ if has(&["BOOL"]) => Kind::Boolean,
+            _ if has(&["DEC", "NUM", "MONEY"]) => Kind::Number,
+            _ => Kind::Other,
+        }
+    }
+
+    fn is_numeric(self) -> bool {
+        matches!(self, Kind::Number | Kind::Real | Kind::Boolean)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Value<'a> {
+    Null,
+    Text(&'a str),
+    /// An SQL literal.
+    Blob(&'a str),
+    Number(Numeric),
+}
+
+/// The SQL literal.
+impl fmt::Display for Value<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Value::Null => f.write_str("NULL"),
+            // SQLite would stop reading the statement at the NUL.
+            Value::Text(text) if text.contains('\0') => {
+                f.write_str("CAST(x'")?;
+                text.bytes().try_for_each(|byte| write!(f, "{byte:02x}"))?;
+                f.write_str("' AS TEXT)")
+            }
+            Value::Text(text) => write!(f, "'{}'", text.replace('\'', "''")),
+            Value::Blob(literal) => f.write_str(literal),
+            Value::Number(number) => write!(f, "{number}"),
+        }
+    }
+}
+
+/// A conversion that the user may not expect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Change {
+    Blob,
+    Boolean,
+    /// The file quotes all fields, so it cannot distinguish an empty string from NULL.
+    QuotedNull,
+    EmptyNumber,
+    Spelling,
+}
+
+impl Change {
+    pub fn explanation(self) -> &'static str {
+        match self {
+            Change::Blob => "as a blob; quote such a value to keep it a string",
+            Change::Boolean => "as 1 or 0; --as-is keeps the words",
+            Change::QuotedNull => "as NULL, because the file quotes every field; --empty-text keeps empty strings",
+            Change::EmptyNumber => "as NULL; --as-is keeps empty strings",
+            Change::Spelling => "as a number; a TEXT column keeps the spelling",
+        }
+    }
+}
+
+/// Why a field does not fit its column.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Misfit {
+    NotNumber,
+    NotBoolean,
+    Comma,
+    Rounded,
+    Code,
+}
+
+impl Misfit {
+    pub fn explanation(self) -> &'static str {
+        match self {
+            Misfit::NotNumber => {
+                "is not a number; correct it, or pass --null if it means NULL, or --as-is to store it as text"
+            }
+            Misfit::NotBoolean => {
+                "is not a boolean; correct it, or pass --null if it means NULL, or --as-is to store it as text"
+            }
+            Misfit::Comma => {
+                "is not a number; pass --decimal-comma if that is a decimal comma, or remove the thousands separators"
+            }
+            Misfit::Rounded => "would be rounded; import it into a TEXT column, or pass --as-is to accept that",
+            Misfit::Code => "would become a number; import it into a TEXT column, or pass --as-is to accept that",
+        }
+    }
+}
+
+/// How the fields of one file are read.
+#[derive(Debug, Clone)]
+pub(super) struct Rules {
+    pub quoting: Quoting,
+    pub options: Csv,
+}
+
+type Converted<'a> = (Value<'a>, Option<Change>);
+
+impl Rules {
+    pub fn convert<'a>(&self, cell: &'a Cell, kind: Kind) -> Result<Converted<'a>, Misfit> {
+        let text = cell.text.as_str();
+        let is_checked = kind.is_numeric() && !self.options.as_is;
+        Ok(match text {
+            _ if self.is_null_marker(cell) => (Value::Null, None),
+            "" if self.options.empty_text => (Value::Text(""), None),
+            "" if !cell.is_quoted => (Value::Null, None),
+            "" if self.quoting == Quoting::AllFields => {
+                (Value::Null, (!kind.is_numeric()).then_some(Change::QuotedNull))
+            }
+            _ if is_checked && is_blank(text) => (Value::Null, cell.is_quoted.then_some(Change::EmptyNumber)),
+            _ if is_blob(text) && (!cell.is_quoted || kind == Kind::Blob && !self.is_string(cell)) => {
+                (Value::Blob(text), (!matches!(kind, Kind::Blob | Kind::Any)).then_some(Change::Blob))
+            }
+            _ if kind == Kind::Text => (Value::Text(text), None),
+            _ => return self.convert_number(cell, kind),
+        })
+    }
+
+    /// For a column in which a field may be a number.
+    fn convert_number<'a>(&self, cell: &'a Cell, kind: Kind) -> Result<Converted<'a>, Misfit> {
+        let text = cell.text.as_str();
+        let unchanged = Ok((Value::Text(text), None));
+        let Some(number) = self.number(cell) else {
+            return match boolean(text, kind) {
+                _ if self.options.as_is || !kind.is_numeric() => unchanged,
+                Some(flag) => Ok((Value::Number(Numeric::Integer(flag.into())), Some(Change::Boolean))),
+                None if kind == Kind::Boolean => Err(Misfit::NotBoolean),
+                None if !self.options.decimal_comma && Number::parse_with_comma(text).is_some() => Err(Misfit::Comma),
+                None => Err(Misfit::NotNumber),
+            };
+        };
+        let fits = if kind == Kind::Real { number.fits_real() } else { number.is_exact };
+        match kind {
+            Kind::Any | Kind::Blob if self.is_string(cell) || !number.is_plain || !fits => unchanged,
+            _ if !fits && !self.options.as_is => Err(Misfit::Rounded),
+            Kind::Other if !number.is_plain && !self.options.as_is => Err(Misfit::Code),
+            _ => {
+                let is_respelled =
+                    !number.is_plain || !kind.is_numeric() && (number.has_trailing_zero || number.is_infinite());
+                Ok((Value::Number(number.value), is_respelled.then_some(Change::Spelling)))
+            }
+        }
+    }
+
+    /// Whether quotes mark a field as a string.
+    pub fn is_string(&self, cell: &Cell) -> bool {
+        cell.is_quoted && self.quoting == Quoting::Strings
+    }
+
+    /// Whether a field is the text from `--null`.
+    pub fn is_null_marker(&self, cell: &Cell) -> bool {
+        !self.is_string(cell) && self.options.null.as_ref() == Some(&cell.text)
+    }
+
+    pub fn number(&self, cell: &Cell) -> Option<Number> {
+        let parse = if self.options.decimal_comma { Number::parse_with_comma } else { Number::parse };
+        // SQLite itself never reads a string as infinity.
+        parse(&cell.text).filter(|number| !(number.is_infinite() && number.is_exact && self.is_string(cell)))
+    }
+}
+
+fn boolean(text: &str, kind: Kind) -> Option<bool> {
+    match (text.trim_ascii().to_ascii_lowercase().as_str(), kind) {
+        ("true", Kind::Boolean | Kind::Number) | ("t" | "yes" | "y" | "on", Kind::Boolean) => Some(true),
+        ("false", Kind::Boolean | Kind::Number) | ("f" | "no" | "n" | "off", Kind::Boolean) => Some(false),
+        _ => None,
+    }
+}
