@@ -119,7 +119,7 @@ pub mod testing;
 #[cfg(all(doc, not(feature = "test-util")))]
 pub mod testing {}
 
-pub use api::{Caller, ClientAddress, Notification, OwnAuditLine, Revocation};
+pub use api::{Caller, ClientAddress, ClientCertificates, Notification, OwnAuditLine, Revocation};
 pub use app::{App, AppError};
 pub use axum;
 pub use backup::{
@@ -155,7 +155,7 @@ pub use state::{Connect, LazyDatabase, MemberClient, State};
 pub use tokio::signal::unix::SignalKind;
 pub use tokio_util::sync::CancellationToken;
 #[doc(hidden)]
-pub use web::{Web, WebError};
+pub use web::{Web, WebError, WebTls};
 
 // Runs the example in the README as a doctest. The crate `cluster-tests` runs those of the handbook, because the
 // package does not contain the handbook.

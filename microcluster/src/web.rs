@@ -6,19 +6,20 @@ mod trust;
 use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{PROXY_AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::{BodyExt, Full};
-use hyper_rustls::HttpsConnector;
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector};
 use hyper_util::client::legacy::{self, Client, ResponseFuture};
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::CertificateError;
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::time::timeout;
 
 use proxy::Connector;
@@ -37,6 +38,18 @@ const AGENT: &str = concat!("microcluster/", env!("CARGO_PKG_VERSION"));
 pub struct Web {
     client: Client<HttpsConnector<Connector>, Full<Bytes>>,
     connector: Connector,
+}
+
+/// The TLS settings of a [`Web`] client.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct WebTls {
+    /// The trusted CA certificates. The system's CAs are trusted if there are none.
+    pub authorities: Vec<CertificateDer<'static>>,
+    /// The client's certificate chain and private key.
+    pub identity: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
+    /// The name to verify in place of the URL's host. With one, only HTTPS is allowed.
+    pub server_name: Option<ServerName<'static>>,
 }
 
 /// Why a request failed. Messages omit the path and query, because these can contain secrets.
@@ -82,7 +95,7 @@ impl Web {
     fn open(authorities: Option<&Path>, proxies: Option<Matcher>) -> Result<Web, WebError> {
         let failed = |reason| WebError::Authorities { path: authorities.unwrap_or(Path::new("")).to_owned(), reason };
         let certificates = authorities.map(read_certificates).transpose().map_err(failed)?.unwrap_or_default();
-        Web::build(certificates, Connector::new(proxies)).map_err(failed)
+        Web::build(WebTls { authorities: certificates, ..WebTls::default() }, Connector::new(proxies)).map_err(failed)
     }
 
     /// Creates a client that trusts these CA certificates, or the system's CAs if there are none. This
@@ -91,14 +104,28 @@ impl Web {
     /// # Errors
     /// Fails if the TLS library supports no usable protocol version.
     pub fn trusting(certificates: Vec<CertificateDer<'static>>) -> Result<Web, String> {
-        Web::build(certificates, Connector::new(None))
+        Web::with_tls(WebTls { authorities: certificates, ..WebTls::default() })
     }
 
-    fn build(certificates: Vec<CertificateDer<'static>>, connector: Connector) -> Result<Web, String> {
-        let config = trust::client_config(certificates).map_err(|error| error.to_string())?;
+    /// Like [`Web::trusting`], with a client certificate or another server name.
+    ///
+    /// # Errors
+    /// Fails if the private key is unusable, or does not belong to the certificate.
+    pub fn with_tls(tls: WebTls) -> Result<Web, String> {
+        Web::build(tls, Connector::new(None))
+    }
+
+    fn build(tls: WebTls, connector: Connector) -> Result<Web, String> {
+        let config = trust::client_config(tls.authorities, tls.identity).map_err(|error| error.to_string())?;
+        let https = match tls.server_name {
+            Some(name) => {
+                HttpsConnector::new(connector.clone(), config, true, Arc::new(FixedServerNameResolver::new(name)))
+            }
+            None => HttpsConnector::from((connector.clone(), config)),
+        };
         let mut builder = Client::builder(TokioExecutor::new());
         builder.pool_idle_timeout(IDLE_MAX).pool_timer(TokioTimer::new()).pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
-        Ok(Web { client: builder.build(HttpsConnector::from((connector.clone(), config))), connector })
+        Ok(Web { client: builder.build(https), connector })
     }
 
     /// Sends a request without a timeout or size limit, for callers that enforce their own.

@@ -1,6 +1,7 @@
 //! The authenticated identity of a request's caller.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use base64::Engine;
@@ -11,6 +12,7 @@ use http::{HeaderName, HeaderValue};
 use microcluster_client::{Fingerprint, NOTIFICATION_USER_AGENT, Name};
 
 use super::context::RequestContext;
+use super::openapi::Describe;
 use super::routes::{Connection, ListenerKind, Peer};
 use crate::cluster::User;
 use crate::error::Error;
@@ -68,6 +70,35 @@ pub struct Notification(pub bool);
 /// `None` on the control socket, where clients have no address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientAddress(pub Option<SocketAddr>);
+
+/// An extractor for the TLS certificates that the client presented, for handlers that verify them against a CA.
+///
+/// The daemon has checked only that the client holds the private key of the first certificate. It has not verified the
+/// issuers, the dates or the key usage.
+///
+/// ```
+/// use microcluster::{ClientCertificates, Json};
+///
+/// async fn chain_length(certificates: ClientCertificates) -> Json<usize> {
+///     Json(certificates.chain().len())
+/// }
+/// ```
+#[doc(alias = "mtls")]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientCertificates(Option<Arc<[Vec<u8>]>>);
+
+impl ClientCertificates {
+    pub(crate) fn new(chain: impl IntoIterator<Item = Vec<u8>>) -> ClientCertificates {
+        ClientCertificates(Some(chain.into_iter().collect()))
+    }
+
+    /// The certificates in DER: the client's own, followed by any intermediates. Empty if the client presented none, on
+    /// the control socket, and in a request that another member forwarded.
+    #[must_use]
+    pub fn chain(&self) -> &[Vec<u8>] {
+        self.0.as_deref().unwrap_or_default()
+    }
+}
 
 /// Marks a request that a member forwarded, and names the caller. It counts only in requests of members.
 pub(super) const PASSED_ON: HeaderName = HeaderName::from_static("microcluster-passed-on");
@@ -147,6 +178,18 @@ impl<S: Sync> FromRequestParts<S> for ClientAddress {
         }))
     }
 }
+
+impl<S: Sync> FromRequestParts<S> for ClientCertificates {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<ClientCertificates, Error> {
+        let connection = &RequestContext::of(&parts.extensions)?.connection;
+        // The connection of a forwarded request has the certificate of a member, not that of the caller.
+        Ok(if parts.headers.contains_key(PASSED_ON) { ClientCertificates::default() } else { connection.chain.clone() })
+    }
+}
+
+impl Describe for ClientCertificates {}
 
 impl<S: Sync> FromRequestParts<S> for Notification {
     type Rejection = Error;

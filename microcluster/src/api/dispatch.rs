@@ -28,6 +28,7 @@ use super::authenticator::Authenticator;
 use super::body::{self, bound, drain_refused};
 use super::checks::{check, find_caller, is_on_socket, repeat_check};
 use super::context::{RequestContext, RequestId, SqlClient};
+use super::cors::{self, AllowedOrigin};
 use super::endless::{end_when, is_endless};
 use super::envelope::log_error;
 use super::forward::{self, Outcome};
@@ -60,6 +61,8 @@ pub(crate) struct Api {
     /// Numbers the requests.
     requests: Arc<AtomicU64>,
     run: u32,
+    /// The origins whose pages may use this listener. Without any, responses have no CORS headers.
+    origins: Arc<[AllowedOrigin]>,
     state: State,
     tasks: Tasks,
 }
@@ -111,7 +114,13 @@ impl Api {
         let (state, tasks) = (state.clone(), tasks.clone());
         let meter = Arc::new(Meter::new(state.metrics(), "unknown"));
         let router = router.fallback(move |request| unknown_path(meter.clone(), request));
-        Api { router, fixed: Arc::new(fixed), requests: Arc::default(), run: rand::random(), state, tasks }
+        let (fixed, origins) = (Arc::new(fixed), Arc::default());
+        Api { router, fixed, requests: Arc::default(), run: rand::random(), origins, state, tasks }
+    }
+
+    /// Lets pages from these origins use the routes.
+    pub fn with_origins(self, origins: &[AllowedOrigin]) -> Api {
+        Api { origins: origins.into(), ..self }
     }
 
     /// Whether this daemon trusts the certificate as that of a member or a joiner.
@@ -153,6 +162,9 @@ impl Api {
             let mut context = self.context(connection);
             let (id, peer) = (context.id, context.connection.peer);
             let (method, uri) = (request.method().clone(), request.uri().clone());
+            // Boxed, because few listeners need it, and it would make the future of every request larger.
+            let cors = (!self.origins.is_empty())
+                .then(|| Box::new(cors::response_headers(&self.origins, &method, request.headers())));
             let mut response = match self.fixed.get(uri.path()) {
                 Some(routes) if method != Method::HEAD => routes.call(&mut context, &mut request).await,
                 _ => {
@@ -165,6 +177,9 @@ impl Api {
                 tracing::error_span!("request", %id, %peer, %method, path = %uri.path()).in_scope(|| log_error(&error));
             }
             response.headers_mut().insert(REQUEST_ID, id.header());
+            for (name, value) in cors.iter().flat_map(|headers| headers.iter()) {
+                response.headers_mut().append(name, value.clone());
+            }
             Ok(response)
         }
     }
@@ -521,6 +536,7 @@ mod tests {
         let connection = Connection {
             listener: ListenerKind::Tls,
             certificate: None,
+            chain: Default::default(),
             peer: Peer::Unknown,
             body_timeout: Duration::from_millis(500),
             stream_owner: Default::default(),

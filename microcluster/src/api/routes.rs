@@ -14,7 +14,7 @@ use http::{HeaderMap, Method, Uri};
 use microcluster_client::Fingerprint;
 
 use super::admission::ConnectionSlot;
-use super::caller::Caller;
+use super::caller::{Caller, ClientCertificates};
 use super::closing::StreamOwner;
 use super::groups::Users;
 use super::openapi::Operation;
@@ -53,6 +53,8 @@ pub(crate) struct Connection {
     pub listener: ListenerKind,
     /// The certificate whose key the client has proven to own.
     pub certificate: Option<Fingerprint>,
+    /// That certificate, and the intermediates that the client sent with it.
+    pub chain: ClientCertificates,
     /// The client, for the log.
     pub peer: Peer,
     /// How long the body of a request may take.

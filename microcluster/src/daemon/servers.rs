@@ -236,7 +236,7 @@ impl Servers {
         let config = certificate.clone().map(|certificate| tls::server_config(Resolver(certificate))).transpose();
         let config = config.map_err(|source| OpenServerError::Tls { name: name.clone(), source })?;
         let requests = Tasks::new("requests of a server");
-        let api = Api::of(server.routes.iter().cloned(), &self.state, &requests);
+        let api = Api::of(server.routes.iter().cloned(), &self.state, &requests).with_origins(&server.origins);
         let listener = match config {
             Some(config) => Listener::tls(tcp, config, ListenerKind::Additional, api),
             None => Listener::plain(tcp, api),

@@ -6,7 +6,9 @@ use std::time::Duration;
 use microcluster_client::{Address, AddressError, Name, NameError};
 
 use super::server::{OwnListener, Place, Server};
-use crate::api::Route;
+use crate::api::{AllowedOrigin, OriginError, Route};
+use crate::error::Chain;
+use crate::tls::{PairFiles, PairFilesError};
 
 /// Names that the daemon uses itself.
 const RESERVED: [&str; 4] = ["cluster", "core", "server", "unix"];
@@ -36,6 +38,8 @@ pub(crate) struct Additional {
     pub without_tls: bool,
     pub pre_init: bool,
     pub drain_timeout: Option<Duration>,
+    pub named: Vec<PairFiles>,
+    pub origins: Vec<AllowedOrigin>,
     pub routes: Vec<Route>,
 }
 
@@ -65,6 +69,10 @@ pub(crate) enum DescriptionError {
         "the server {name} has a dedicated certificate, which it cannot use without TLS: remove one of the two options"
     )]
     UnusedCertificate { name: Name },
+    #[error("an SNI certificate of the server {name} is unusable: {}", Chain(.error))]
+    Named { name: Name, error: Box<PairFilesError> },
+    #[error("the server {name} has an invalid CORS setting: {source}")]
+    Origin { name: Name, source: OriginError },
     #[error(
         "the endpoint {path} of the server {name} is for members, which a server without TLS cannot authenticate: \
          give its action Access::Open or a check"
@@ -129,6 +137,11 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
                     .try_for_each(|path| paths.add(&name, path))?;
                 let address = check_address(&name, own)?;
                 address.map_or(Ok(()), |address| check_free(&name, address, &described))?;
+                if let Some(error) = own.named.iter().find_map(|files| files.load().err()) {
+                    return Err(DescriptionError::Named { name, error: Box::new(error) });
+                }
+                let origins: Result<Vec<_>, _> = own.origins.iter().map(|text| AllowedOrigin::parse(text)).collect();
+                let origins = origins.map_err(|source| DescriptionError::Origin { name: name.clone(), source })?;
                 described.additional.push(Additional {
                     name,
                     address,
@@ -136,6 +149,8 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
                     without_tls: own.without_tls,
                     pre_init: server.pre_init,
                     drain_timeout: own.drain_timeout,
+                    named: own.named.clone(),
+                    origins,
                     routes: server.routes(),
                 });
             }
@@ -162,7 +177,7 @@ fn check_resources(name: &Name, server: &Server) -> Result<(), DescriptionError>
         if let Place::Own(own) = &server.place
             && own.without_tls
         {
-            if own.dedicated {
+            if own.dedicated || !own.named.is_empty() {
                 return Err(DescriptionError::UnusedCertificate { name: name.clone() });
             }
             if let Some(path) = resources.for_members() {

@@ -1,9 +1,11 @@
 //! An application's servers: extensions of the Core API, and servers with their own listener.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::resources::Resources;
 use crate::api::{ListenerKind, Route};
+use crate::tls::PairFiles;
 
 /// An application's HTTP server. Create one with [`Server::core_api`] or [`Server::listen`].
 ///
@@ -46,6 +48,10 @@ pub(crate) struct OwnListener {
     /// The server speaks plain HTTP.
     pub without_tls: bool,
     pub drain_timeout: Option<Duration>,
+    /// The key pairs for clients that ask for their names.
+    pub named: Vec<PairFiles>,
+    /// The origins for CORS; parsed when the daemon starts.
+    pub origins: Vec<String>,
 }
 
 /// A server that shares the Core API's listeners: the cluster address and, with
@@ -111,8 +117,14 @@ impl Server {
     /// Server::listen("127.0.0.1:9443").serve_unix();
     /// ```
     pub fn listen(address: impl Into<String>) -> AdditionalServer {
-        let listener =
-            OwnListener { address: address.into(), dedicated: false, without_tls: false, drain_timeout: None };
+        let listener = OwnListener {
+            address: address.into(),
+            dedicated: false,
+            without_tls: false,
+            drain_timeout: None,
+            named: Vec::new(),
+            origins: Vec::new(),
+        };
         AdditionalServer { listener, pre_init: false, resources: Vec::new() }
     }
 
@@ -157,6 +169,26 @@ impl AdditionalServer {
     /// Generates a self-signed certificate for this server in `certificates/` at the first start.
     pub fn dedicated_certificate(mut self) -> AdditionalServer {
         self.listener.dedicated = true;
+        self
+    }
+
+    /// Presents the key pair in these PEM files to clients that ask for one of the certificate's DNS names (SNI). An
+    /// exact name takes precedence over a wildcard. Other clients get the server's usual certificate.
+    ///
+    /// The daemon does not start if the files are unusable. It reloads them every 2 seconds, and keeps the current pair
+    /// while they are unusable.
+    pub fn sni_certificate(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> AdditionalServer {
+        self.listener.named.push(PairFiles { certificate: certificate.into(), key: key.into() });
+        self
+    }
+
+    /// Lets web pages from this origin use the server (CORS): `https://ui.example.org`, or `https://*.example.org` for
+    /// all subdomains. `*` allows every origin, but without the browser's cookies and client certificates.
+    ///
+    /// The daemon answers preflight requests, and adds the CORS headers to all responses, including errors. It does not
+    /// start if an origin is invalid.
+    pub fn cors_origin(mut self, origin: impl Into<String>) -> AdditionalServer {
+        self.listener.origins.push(origin.into());
         self
     }
 

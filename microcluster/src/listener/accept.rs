@@ -20,7 +20,7 @@ use super::proxy_protocol::Proxies;
 use super::running::Running;
 use super::serve::Server;
 use super::spare_files::SpareFiles;
-use crate::api::{Connection, ConnectionUser, ListenerKind, Peer, StreamOwner, user_key};
+use crate::api::{ClientCertificates, Connection, ConnectionUser, ListenerKind, Peer, StreamOwner, user_key};
 use crate::fair_share::ClientKey;
 use crate::tasks::Tasks;
 
@@ -85,7 +85,10 @@ pub(super) async fn tls_loop(listener: TcpListener, acceptor: TlsAcceptor, kind:
             let Some(slot) = slots.take(class, running) else {
                 return tracing::debug!(peer = %address, ?class, "rejected a connection: too many are open");
             };
-            let connection = Connection { certificate, ..connection(&server, kind, Peer::Network(address), &slot) };
+            let presented = stream.get_ref().1.peer_certificates().unwrap_or_default();
+            let chain = ClientCertificates::new(presented.iter().map(|certificate| certificate.to_vec()));
+            let connection =
+                Connection { certificate, chain, ..connection(&server, kind, Peer::Network(address), &slot) };
             if let Some(user) = user {
                 connection.user.note(&user);
             }
@@ -117,6 +120,7 @@ fn connection(server: &Server, listener: ListenerKind, peer: Peer, slot: &Arc<Sl
     Connection {
         listener,
         certificate: None,
+        chain: ClientCertificates::default(),
         peer,
         body_timeout: server.limits.body,
         stream_owner: StreamOwner::default(),

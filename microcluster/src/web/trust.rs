@@ -6,7 +6,7 @@ use microcluster_client::{crypto_provider, verify_server_certificate};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
@@ -19,7 +19,10 @@ struct Trusted {
 }
 
 /// TLS that trusts these certificates, or the authorities of the system if there are none. Blocks.
-pub(super) fn client_config(certificates: Vec<CertificateDer<'static>>) -> Result<ClientConfig, Error> {
+pub(super) fn client_config(
+    certificates: Vec<CertificateDer<'static>>,
+    identity: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
+) -> Result<ClientConfig, Error> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(match certificates.is_empty() {
         true => rustls_native_certs::load_native_certs().certs,
@@ -28,7 +31,11 @@ pub(super) fn client_config(certificates: Vec<CertificateDer<'static>>) -> Resul
     let provider = crypto_provider();
     let trusted = Trusted { certificates, roots, algorithms: provider.signature_verification_algorithms };
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(trusted)).with_no_client_auth())
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(trusted));
+    match identity {
+        Some((chain, key)) => builder.with_client_auth_cert(chain, key),
+        None => Ok(builder.with_no_client_auth()),
+    }
 }
 
 impl ServerCertVerifier for Trusted {

@@ -14,6 +14,21 @@ use crate::state::{Measurements, State};
 
 /// GET `/core/1.0/metrics`
 pub(crate) async fn metrics_show(state: State) -> Result<Response, Error> {
+    Ok(([(CONTENT_TYPE, metrics::TEXT)], state.metrics_text().await?).into_response())
+}
+
+impl State {
+    /// Returns the metrics of the daemon, the application and its modules in the Prometheus text format, as
+    /// `/core/1.0/metrics` does. To serve them on a route of your own, [`metrics`](crate::metrics()) is simpler.
+    ///
+    /// # Errors
+    /// Fails if a metric cannot be encoded.
+    pub async fn metrics_text(&self) -> Result<String, Error> {
+        collect(self.clone()).await
+    }
+}
+
+async fn collect(state: State) -> Result<String, Error> {
     // For this answer alone, so that values that are gone do not stay. The metrics of the state count on.
     let (core, product) = (Metrics::default(), Metrics::default());
     metrics::process::measure(&core);
@@ -47,6 +62,5 @@ pub(crate) async fn metrics_show(state: State) -> Result<Response, Error> {
         measurements.run(&state, &product).await;
     }
     let text = Metrics::text(&[&core, state.metrics(), &product]);
-    let text = text.map_err(|_| Error::internal("cannot encode the metrics"))?;
-    Ok(([(CONTENT_TYPE, metrics::TEXT)], text).into_response())
+    text.map_err(|_| Error::internal("cannot encode the metrics"))
 }

@@ -1,4 +1,5 @@
-//! Selects an additional server's certificate: its own, otherwise the cluster's, otherwise the daemon's.
+//! Selects an additional server's certificate: the one for the requested server name, otherwise its own, otherwise the
+//! cluster's, otherwise the daemon's.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::error::Chain;
 use crate::extension::Additional;
 use crate::state::State;
 use crate::tasks::blocking;
-use crate::tls::{self, Generate, KeyPair, SharedPair};
+use crate::tls::{self, Generate, KeyPair, PairFiles, SharedPair};
 
 pub(super) struct ServerCertificate {
     name: Name,
@@ -22,6 +23,15 @@ pub(super) struct ServerCertificate {
     dedicated: bool,
     dedicated_pair: RwLock<Option<KeyPair>>,
     /// The problem with the files that was logged last.
+    logged: RwLock<String>,
+    named: Vec<Named>,
+}
+
+/// A key pair for the clients that ask for one of its names.
+struct Named {
+    files: PairFiles,
+    /// `None` if the files have been unusable since the server opened.
+    pair: RwLock<Option<KeyPair>>,
     logged: RwLock<String>,
 }
 
@@ -43,13 +53,18 @@ impl ServerCertificate {
         })
         .await??;
         let (name, state) = (server.name.clone(), state.clone());
-        Ok(ServerCertificate {
+        let named =
+            |files: &PairFiles| Named { files: files.clone(), pair: RwLock::default(), logged: RwLock::default() };
+        let certificate = ServerCertificate {
             name,
             state,
             dedicated,
             dedicated_pair: RwLock::new(dedicated_pair),
             logged: RwLock::default(),
-        })
+            named: server.named.iter().map(named).collect(),
+        };
+        certificate.reload_named().await;
+        Ok(certificate)
     }
 
     /// Reads the certificate again. If it cannot be used, this is logged and the one in use is kept.
@@ -57,15 +72,33 @@ impl ServerCertificate {
         let (dir, name) = (self.state.dir().clone(), self.name.clone());
         match blocking("server certificate", move || tls::load(&dir, name.as_str())).await {
             Ok(Ok(pair)) => self.set(pair),
-            Ok(Err(e)) => self.log_problem(Chain(&e).to_string()),
+            Ok(Err(e)) => self.log_problem(&self.logged, Chain(&e).to_string()),
             Err(lost) => tracing::error!(error = %lost, "cannot reload a certificate"),
+        }
+        self.reload_named().await;
+    }
+
+    async fn reload_named(&self) {
+        for named in &self.named {
+            let files = named.files.clone();
+            match blocking("SNI certificate", move || files.load()).await {
+                Ok(Ok(pair)) => {
+                    let fingerprint = pair.fingerprint();
+                    if named.pair.write().replace(pair).is_some_and(|old| old.fingerprint() != fingerprint) {
+                        tracing::info!(server = %self.name, %fingerprint, "a server has a new SNI certificate");
+                    }
+                    named.logged.write().clear();
+                }
+                Ok(Err(e)) => self.log_problem(&named.logged, Chain(&e).to_string()),
+                Err(lost) => tracing::error!(error = %lost, "cannot reload a certificate"),
+            }
         }
     }
 
     fn set(&self, pair: Option<KeyPair>) {
         if self.dedicated && pair.is_none() {
             let path = self.state.dir().key_pair(self.name.as_str()).certificate;
-            return self.log_problem(format!("{} and its key are missing", path.display()));
+            return self.log_problem(&self.logged, format!("{} and its key are missing", path.display()));
         }
         let mut current = self.dedicated_pair.write();
         let fingerprint = |pair: &Option<KeyPair>| pair.as_ref().map(KeyPair::fingerprint);
@@ -77,13 +110,18 @@ impl ServerCertificate {
     }
 
     /// Logs a problem once.
-    fn log_problem(&self, problem: String) {
-        let mut logged = self.logged.write();
+    fn log_problem(&self, logged: &RwLock<String>, problem: String) {
+        let mut logged = logged.write();
         if *logged != problem {
             let server = &self.name;
             tracing::error!(%server, error = problem, "a certificate cannot be used; keeping the current one");
             *logged = problem;
         }
+    }
+
+    fn for_server_name(&self, name: &str) -> Option<KeyPair> {
+        let pairs: Vec<KeyPair> = self.named.iter().filter_map(|named| named.pair.read().clone()).collect();
+        tls::for_server_name(&pairs, name).cloned()
     }
 
     fn current(&self) -> KeyPair {
@@ -99,8 +137,9 @@ impl ServerCertificate {
 pub(super) struct Resolver(pub Arc<ServerCertificate>);
 
 impl ResolvesServerCert for Resolver {
-    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.0.current().certified())
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let named = hello.server_name().and_then(|name| self.0.for_server_name(name));
+        Some(named.unwrap_or_else(|| self.0.current()).certified())
     }
 }
 

@@ -1,0 +1,62 @@
+//! Key pairs in an operator's files, which a server presents to the clients that ask for their names (SNI).
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use microcluster_client::Secret;
+
+use super::key_pair::{KeyPair, KeyPairError};
+
+/// The PEM files of a key pair.
+#[derive(Clone, Debug)]
+pub(crate) struct PairFiles {
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PairFilesError {
+    #[error("cannot read {}", .path.display())]
+    Read { path: PathBuf, source: io::Error },
+    #[error("{} cannot be used", .path.display())]
+    KeyPair { path: PathBuf, source: KeyPairError },
+    #[error("{} has no DNS name, so no client can ask for it", .path.display())]
+    NoName { path: PathBuf },
+}
+
+impl PairFiles {
+    /// Blocks.
+    pub fn load(&self) -> Result<KeyPair, PairFilesError> {
+        let read =
+            |path: &Path| fs::read_to_string(path).map_err(|source| PairFilesError::Read { path: path.into(), source });
+        let (certificate, key) = (read(&self.certificate)?, Secret::new(read(&self.key)?));
+        let path = self.certificate.clone();
+        match KeyPair::parse(&certificate, &key) {
+            Ok(pair) if pair.certificate.names().is_empty() => Err(PairFilesError::NoName { path }),
+            Ok(pair) => Ok(pair),
+            Err(source) => Err(PairFilesError::KeyPair { path, source }),
+        }
+    }
+}
+
+/// The first pair with this server name, or else the first with a wildcard that covers it.
+pub(crate) fn for_server_name<'a>(pairs: &'a [KeyPair], name: &str) -> Option<&'a KeyPair> {
+    let carrying = |name: &str| pairs.iter().find(|pair| pair.certificate.carries(name));
+    carrying(name).or_else(|| carrying(&format!("*.{}", name.split_once('.')?.1)))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exact_name_beats_a_wildcard_which_covers_one_label() {
+        let pairs = ["*.example.org", "api.example.org"].map(|name| KeyPair::generate_for(name, &[]).unwrap());
+        let chosen = |name| for_server_name(&pairs, name).map(|pair| pair.certificate.names()[0].as_str());
+        assert_eq!(chosen("API.example.org"), Some("api.example.org"));
+        assert_eq!(chosen("www.example.org"), Some("*.example.org"));
+        assert_eq!([chosen("a.b.example.org"), chosen("example.org"), chosen("localhost")], [None; 3]);
+    }
+}
