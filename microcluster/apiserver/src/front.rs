@@ -5,13 +5,16 @@ pub(crate) mod api_server;
 pub(crate) mod beside;
 pub(crate) mod collector;
 pub(crate) mod daemon_errors;
+pub(crate) mod endpoint;
 pub(crate) mod gate;
 pub(crate) mod handler;
 pub(crate) mod health;
 #[cfg(feature = "kube")]
 pub(crate) mod kube_client;
+pub(crate) mod member_tasks;
 pub(crate) mod permissions;
 pub(crate) mod product_kinds;
+pub(crate) mod settings;
 pub(crate) mod statuses;
 pub(crate) mod stored_roles;
 #[cfg(feature = "test-server")]

@@ -31,6 +31,7 @@ pub use front::beside::by_roles;
 pub use front::kube_client::Kube;
 pub use front::permissions::Permissions;
 pub use front::product_kinds::Kinds;
+pub use front::settings::ServerVersion;
 #[cfg(feature = "test-server")]
 pub use front::test_server::{TestServer, TestServerBuilder, TestServerError};
 pub use kind::definition::Write;
@@ -40,6 +41,7 @@ pub use store::source::Source;
 pub use who::admission::{Admit, Change};
 pub use who::audit::{AuditPolicy, AuditPolicyError};
 pub use who::caller::Requester;
+pub use who::host::{HostCluster, HostClusterError};
 pub use who::invocation::Invocation;
 pub use who::sign_in::{Question, SignIn, Verdict};
 pub use wire::field_error::{Cause, FieldError};

@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 pub(crate) mod catalog;
 pub(crate) mod discovery;
+pub(crate) mod exposure;
 pub(crate) mod list;
 pub(crate) mod openapi;
 pub(crate) mod paths;

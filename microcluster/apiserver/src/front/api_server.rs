@@ -1,5 +1,7 @@
 //! The builder that an application uses to serve the Kubernetes API.
 
+mod configuration;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
@@ -18,10 +20,12 @@ use serde::Serialize;
 use serde_json::Value;
 use tower::{Layer, Service as TowerService};
 
+use crate::front::endpoint::{self, SERVER};
 use crate::front::gate::Gate;
 use crate::front::handler::Service;
 use crate::front::product_kinds::{self, Kinds};
-use crate::front::{beside, collector, daemon_errors, statuses, stored_roles, user_access};
+use crate::front::settings::Settings;
+use crate::front::{beside, collector, daemon_errors, member_tasks, statuses, stored_roles, user_access};
 use crate::kind::definition::Builtin;
 use crate::store::kinds::services;
 #[cfg(feature = "kube")]
@@ -38,8 +42,6 @@ use crate::wire::limits::Limits;
 #[cfg(feature = "kube")]
 use crate::wire::refused::Refused;
 
-/// The name of the server, for `microctl servers`.
-const SERVER: &str = "apiserver";
 /// Bodies that are so many times as large as the limit are refused before they are read. Smaller ones that are still
 /// too large get an answer that clients of Kubernetes understand.
 const REFUSED_FACTOR: usize = 64;
@@ -47,6 +49,8 @@ const REFUSED_FACTOR: usize = 64;
 const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often old events are deleted.
 const EVENTS_INTERVAL: Duration = Duration::from_secs(60);
+/// How often an aggregated server deletes its unused namespaces.
+const NAMESPACES_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A Kubernetes-compatible API server that stores its objects in the replicated database.
 ///
@@ -73,6 +77,7 @@ pub struct ApiServer {
     authorize: Option<Authorize>,
     resources: Vec<Resources>,
     layers: Layers,
+    settings: Settings,
 }
 
 /// Put around all resources of the server, the innermost first.
@@ -191,7 +196,7 @@ impl ApiServer {
         self
     }
 
-    /// Wraps all network requests in a `tower` layer, for example for CORS or tracing. The layer added last sees a
+    /// Wraps all network requests in a `tower` layer, for example for tracing. The layer added last sees a
     /// request first. In-process clients bypass the layers.
     ///
     /// ```
@@ -292,13 +297,15 @@ impl From<ApiServer> for Module {
                 Endpoint::new("certificates")
                     .get(action(user_access::certificates_list).access(Access::group("admins"))),
             )
+            .endpoint(Endpoint::new("endpoint").get(action(endpoint::endpoint_show).proxy_target()))
             .endpoint(Endpoint::new("kinds").get(kinds_list))
             .endpoint(Endpoint::new("signing-key").post(action(signing_key_rotate).access(Access::group("admins"))));
         let mut paths: Vec<String> = api.resources.iter().flat_map(Resources::paths).collect();
         paths.retain(|path| !path.ends_with('/'));
-        let service = Service::new(api.limits, api.builtin, paths.clone(), api.is_bare);
+        let service = Service::new(api.limits, api.builtin, paths.clone(), api.is_bare, api.settings.clone());
+        let gate = Arc::new(Gate::new(service, api.audit, api.authenticate, api.authorize));
         let refused = api.limits.body_bytes.saturating_mul(REFUSED_FACTOR);
-        let module = Module::new(ApiServer::MODULE)
+        let mut module = member_tasks::add(Module::new(ApiServer::MODULE), &gate)
             .schema(objects::schema())
             // The tables of the last release: the later updates add rows and triggers, and the tables of admission.
             .serves_schema_since(4)
@@ -307,10 +314,11 @@ impl From<ApiServer> for Module {
             .access_query(objects::ACCESS)
             .access_query(objects::CERTIFICATE_ACCESS)
             .on_user_removal(user_access::withdraw)
-            .history(service.history())
-            .shared(Arc::new(Gate::new(service, api.audit, api.authenticate, api.authorize)))
+            .history(gate.service.history())
+            .shared(gate.clone())
             .part(Arc::new(api.kinds))
             .take_parts::<Kinds>(move |kinds| {
+                gate.check_settings()?;
                 beside::check_paths(&paths)?;
                 product_kinds::check(kinds, api.builtin)
             })
@@ -322,12 +330,20 @@ impl From<ApiServer> for Module {
             .job("apiserver.events", EVENTS_INTERVAL, collector::expire_events)
             .measure(measure)
             .server("apiserver.address", Server::core_api().serve_unix().resources(status_routes));
+        if api.settings.host.is_some() {
+            module = module.job("apiserver.namespaces", NAMESPACES_INTERVAL, collector::delete_unused_namespaces);
+        }
         match api.address {
             Some(address) => {
+                let Settings { sni_certificates, cors_origins, .. } = api.settings;
+                let mut server = cors_origins.into_iter().fold(Server::listen(address), AdditionalServer::cors_origin);
+                for (certificate, key) in sni_certificates {
+                    server = server.sni_certificate(certificate, key);
+                }
                 let status_routes = api.resources.into_iter().map(beside::beside_objects);
                 let all = [resources(refused)].into_iter().chain(status_routes);
                 let layered = all.map(|resources| api.layers.0.iter().fold(resources, |inner, layer| layer(inner)));
-                module.server(SERVER, layered.fold(Server::listen(address), AdditionalServer::resources))
+                module.server(SERVER, layered.fold(server, AdditionalServer::resources))
             }
             None => module,
         }
@@ -358,7 +374,7 @@ async fn serve(
 async fn collect(state: State) -> Result<()> {
     let Some(gate) = state.shared::<Gate>().filter(|gate| !gate.service.is_bare) else { return Ok(()) };
     gate.kinds(&state);
-    collector::collect(&gate.service.registry, &state).await
+    collector::collect(&gate.service.registry, &state, gate.rights.host.is_some()).await
 }
 
 /// Writes the status of quotas, policies and requests for certificates.
@@ -387,7 +403,8 @@ async fn provide_accounts(state: State) -> Result<()> {
     if gate.service.registry.builtin == Builtin::Kubernetes {
         services::provide_kubernetes(&objects::Store::new(state.database()?)).await?;
     }
-    if gate.service.is_bare { Ok(()) } else { accounts::provide_defaults(&state).await }
+    // The namespaces of an aggregated server stand for those of the host, which has the accounts.
+    if gate.service.is_bare || gate.rights.host.is_some() { Ok(()) } else { accounts::provide_defaults(&state).await }
 }
 
 /// Adds what the metrics show of this moment.
@@ -421,8 +438,7 @@ async fn release(state: State) -> Result<()> {
 
 /// GET /apiserver/1.0/address: where the API server of a member listens now.
 async fn address_show(state: State) -> Result<Json<Address>> {
-    let address = state.servers().into_iter().find(|(name, _)| *name == SERVER).map(|(_, address)| address);
-    Ok(Json(address.ok_or_else(|| Error::not_found("this member has no API server"))?))
+    Ok(Json(endpoint::listen_address(&state).ok_or_else(|| Error::not_found("this member has no API server"))?))
 }
 
 /// POST /apiserver/1.0/signing-key: replaces the key for service account tokens, which revokes all of them.

@@ -1,6 +1,9 @@
 //! Garbage collector: deletes objects whose owners are gone, and empties terminating namespaces. Runs on one member.
 //!
 //! Database triggers maintain its work queue, so a new leader resumes where the previous one stopped.
+//!
+//! In an aggregated cluster, the host's collector alone handles the custom kinds, because only it sees all owners and
+//! dependents.
 
 mod owners;
 
@@ -19,6 +22,7 @@ use crate::verb::catalog::Catalog;
 use crate::verb::registry::Registry;
 use crate::verb::served::Served;
 use crate::verb::write::{self, Target};
+use crate::who::host::is_delegated;
 use crate::wire::failure::{Failure, Result};
 use crate::wire::object::{finalizers, map};
 use crate::wire::worker;
@@ -41,11 +45,19 @@ type Failed = HashMap<String, (Instant, Duration)>;
 struct Collector {
     store: Store,
     kinds: Arc<Catalog>,
+    is_aggregated: bool,
 }
 
 /// Collects for as long as this member runs the jobs.
-pub(crate) async fn collect(registry: &Registry, state: &State) -> microcluster::Result<()> {
+pub(crate) async fn collect(registry: &Registry, state: &State, has_host: bool) -> microcluster::Result<()> {
     let store = Store::new(state.database()?);
+    if has_host {
+        store.mark_aggregated().await?;
+    } else if store.is_aggregated().await? {
+        tracing::warn!(
+            "the cluster is aggregated, but this member has no host cluster; custom kinds are not collected"
+        );
+    }
     tokio::select! {
         () = state.cancelled() => Ok(()),
         result = collect_all(registry, &store) => result.map_err(|failure| microcluster::Error::internal(failure.to_string())),
@@ -75,7 +87,8 @@ async fn collect_all(registry: &Registry, store: &Store) -> Result<()> {
             tokio::time::sleep(PAUSE).await;
             continue;
         }
-        let collector = Collector { store: store.clone(), kinds: registry.all(store).await? };
+        let (kinds, is_aggregated) = (registry.all(store).await?, store.is_aggregated().await?);
+        let collector = Collector { store: store.clone(), kinds, is_aggregated };
         let mut done = Vec::new();
         for item in due {
             match worker::spare(collector.look(&item)).await {
@@ -109,6 +122,11 @@ pub(crate) async fn expire_events(state: State) -> microcluster::Result<()> {
     }
 }
 
+/// Deletes the empty stand-ins for the namespaces of a host cluster.
+pub(crate) async fn delete_unused_namespaces(state: State) -> microcluster::Result<()> {
+    Ok(Store::new(state.database()?).delete_unused_namespaces().await?)
+}
+
 impl Collector {
     /// Does what there is to do about an object. `false` if it has to look again.
     async fn look(&self, item: &Collectable) -> Result<bool> {
@@ -116,7 +134,7 @@ impl Collector {
         let found = self.store.find(uid).await?.filter(|found| found.is_deleting);
         // A reference can be wrong although its owner is there.
         let Some(found) = found else { return self.delete_dependents(uid, item.is_gone).await };
-        let Some(target) = self.target(&found.resource, &found.stored.namespace) else { return Ok(true) };
+        let Some(target) = self.own_target(&found.resource, &found.stored.namespace) else { return Ok(true) };
         let object = target.served.show(&found.stored)?;
         let has = |finalizer| finalizers(&object).contains(&finalizer);
         if has(ORPHAN) {
@@ -165,6 +183,16 @@ impl Collector {
         write::release(target, &namespace.stored, finish).await
     }
 
+    /// Whether the owners and dependents in this API group are left to a host cluster.
+    fn is_left_to_host(&self, group: &str) -> bool {
+        self.is_aggregated && is_delegated(group)
+    }
+
+    /// `None` also for a kind that is left to a host cluster.
+    fn own_target(&self, resource: &str, namespace: &str) -> Option<Target> {
+        self.target(resource, namespace).filter(|target| !self.is_left_to_host(&target.served.kind.group))
+    }
+
     /// `None` if clients cannot use the kind.
     fn target(&self, resource: &str, namespace: &str) -> Option<Target> {
         // Some kinds show the objects of another one.
@@ -184,6 +212,25 @@ mod tests {
     use super::*;
     use crate::ApiServer;
     use crate::store::objects::{Condition, Freshness, Place};
+
+    #[cfg(feature = "test-server")]
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_empty_implicit_namespaces_are_unused() {
+        // Bare, so that no namespace gets a service account.
+        let cluster = Cluster::start(1, |builder| builder.module(ApiServer::new().bare(true))).await;
+        let state = cluster.member(0).state();
+        let store = Store::new(state.database().unwrap());
+        let namespace = |name| Place { resource: NAMESPACES, namespace: "", name };
+        for (name, body) in [("empty", "{}"), ("used", "{}"), ("explicit", r#"{"metadata":{"managedFields":[]}}"#)] {
+            store.create(namespace(name), name, body.into(), Condition::None).await.unwrap().unwrap();
+        }
+        let secret = Place { resource: "secrets", namespace: "used", name: "s" };
+        store.create(secret, "s", "{}".into(), Condition::None).await.unwrap().unwrap();
+        delete_unused_namespaces(state.clone()).await.unwrap();
+        for (name, is_there) in [("empty", false), ("used", true), ("explicit", true), ("default", true)] {
+            assert_eq!(store.read(Freshness::Newest, namespace(name)).await.unwrap().is_some(), is_there, "{name}");
+        }
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn events_expire_an_hour_after_their_last_change() {

@@ -5,10 +5,11 @@ use std::sync::{Arc, OnceLock};
 use futures_util::StreamExt as _;
 use microcluster::axum::body::Body;
 use microcluster::axum::extract::{FromRequestParts as _, Request};
+use microcluster::axum::http::header::AUTHORIZATION;
 use microcluster::axum::http::request::Parts;
 use microcluster::axum::http::{HeaderName, HeaderValue, Method, StatusCode};
 use microcluster::axum::response::{IntoResponse as _, Response};
-use microcluster::{Caller, Revocation, State};
+use microcluster::{Caller, ClientCertificates, Revocation, State};
 use serde::Deserialize as _;
 use serde_json::Value;
 
@@ -18,10 +19,12 @@ use crate::front::health::health;
 use crate::front::product_kinds::ProductKinds;
 use crate::front::websocket::Socket;
 use crate::store::accounts;
-use crate::store::objects::Store;
+use crate::store::objects::{NAMESPACES, Store};
 use crate::who::admission::Admission;
 use crate::who::audit::{AuditPolicy, NotAllowed};
+use crate::who::authority::AuthorityFile;
 use crate::who::caller::Requester;
+use crate::who::host::Host;
 use crate::who::own_action::OwnAction;
 use crate::who::rights::{Action, Review, Rights, Roles, answer_review};
 use crate::who::sign_in::{Authenticate, Authorize};
@@ -51,7 +54,7 @@ pub(crate) struct SignedIn(pub Arc<Requester>);
 pub(crate) struct Gate {
     pub service: Service,
     audit: AuditPolicy,
-    checks: Arc<Checks>,
+    pub checks: Arc<Checks>,
     pub rights: Arc<Rights>,
     kinds: OnceLock<ProductKinds>,
 }
@@ -64,9 +67,18 @@ impl Gate {
         authorize: Option<Authorize>,
     ) -> Gate {
         let (builtin, history) = (service.registry.builtin, service.history().clone());
-        let rights = Arc::new(Rights::new(builtin, authorize));
-        let checks = Arc::new(Checks { builtin, authenticate, rights: rights.clone(), history });
+        let host = service.settings.host.clone().map(Host::new).map(Arc::new);
+        let client_ca = service.settings.client_ca.clone().map(AuthorityFile::new).map(Arc::new);
+        let rights = Arc::new(Rights::new(builtin, authorize, host));
+        let checks = Arc::new(Checks { builtin, authenticate, client_ca, rights: rights.clone(), history });
         Gate { service, audit, checks, rights, kinds: OnceLock::new() }
+    }
+
+    /// Checks the builder's settings when the daemon starts, and loads the client CA.
+    pub fn check_settings(&self) -> Result<(), String> {
+        self.service.settings.check()?;
+        self.service.exposure.check()?;
+        self.checks.client_ca.iter().try_for_each(|file| file.reload())
     }
 
     /// Answers a request.
@@ -84,7 +96,7 @@ impl Gate {
         response
     }
 
-    async fn pass(&self, state: State, caller: &Caller, parts: Parts, mut body: Body) -> Response {
+    async fn pass(&self, state: State, caller: &Caller, mut parts: Parts, mut body: Body) -> Response {
         let own = parts.extensions.get::<OwnAction>();
         let path = if own.is_some() { Path::Unknown } else { Path::parse(parts.uri.path()) };
         // The registry needs the conversions of the product before it reads a definition.
@@ -97,10 +109,23 @@ impl Gate {
         let known = parts.extensions.get::<SignedIn>().map(|user| Requester::clone(&user.0));
         let own = match known {
             Some(user) => Ok(Identity { user, proof: Proof::Given }),
-            None => self.checks.authenticate(&state, caller, &parts.headers).await,
+            None => {
+                let chain = match self.checks.has_authorities() {
+                    // In-process clients have no connection.
+                    true => ClientCertificates::from_request_parts(&mut parts, &()).await.unwrap_or_default(),
+                    false => ClientCertificates::default(),
+                };
+                self.checks.authenticate(&state, caller, &chain, &parts.headers).await
+            }
         };
         let own = match own {
             Ok(own) => own,
+            // As in Kubernetes, clients without credentials may read the version.
+            Err(failure)
+                if path == Path::Version && failure.code == StatusCode::FORBIDDEN && is_anonymous(caller, &parts) =>
+            {
+                return handler::serve(&self.service, &state, path, parts, body).await;
+            }
             // The daemon writes the line into the audit log, and not too many of them.
             Err(failure) => return refuse(failure, &parts),
         };
@@ -162,8 +187,20 @@ impl Gate {
             return handler::run(&self.service, &state, own_action, parts, body).await;
         }
         let Path::Resource(resource) = &path else {
+            // Discovery depends on the user.
+            parts.extensions.insert(user);
             return handler::serve(&self.service, &state, path, parts, body).await;
         };
+        if let Some(reason) = self.service.exposure.hides(user.is_from_host, &resource.group, &resource.plural) {
+            let answer = handler::nothing(&format!("{}: {reason}", parts.uri.path()));
+            return respond(Ok(answer), Encoding::Json, &parts.headers);
+        }
+        if self.rights.host.is_some()
+            && !parts.method.is_safe()
+            && let Err(failure) = Box::pin(prepare_aggregated_write(&state, &parts.method, resource)).await
+        {
+            return refuse(failure, &parts);
+        }
         if let Some(review) = Review::at(resource) {
             let answer = Box::pin(self.review(&state, &user, review, resource, &parts, body)).await;
             return respond(answer, Encoding::Json, &parts.headers);
@@ -226,6 +263,19 @@ impl Gate {
             kinds
         })
     }
+}
+
+/// Keeps this server from deleting objects whose namespaces and owners belong to the host.
+async fn prepare_aggregated_write(state: &State, method: &Method, path: &ResourcePath) -> Result<()> {
+    if method == Method::DELETE && path.group.is_empty() && path.plural == NAMESPACES {
+        return Err(Failure::method_not_allowed("this server is aggregated; delete the namespace in its host cluster"));
+    }
+    // For each write, because a restore can remove the mark.
+    Store::new(state.database()?).mark_aggregated().await
+}
+
+fn is_anonymous(caller: &Caller, parts: &Parts) -> bool {
+    *caller == Caller::Anonymous && !parts.headers.contains_key(AUTHORIZATION)
 }
 
 /// Whose token a review is about, and for which audiences it is.

@@ -14,12 +14,14 @@ use microcluster::{Metrics, State};
 use serde_json::{Value, json};
 
 use crate::ApiServer;
+use crate::front::settings::Settings;
 use crate::kind::definition::{Builtin, Write};
 use crate::kind::table;
 use crate::store::accounts::create_token;
 use crate::store::kinds::certificates;
 use crate::store::kinds::pods::PODS;
 use crate::store::objects::{ACCOUNTS, ADMISSION_SINCE, Change, Freshness, NAMESPACES, Store, history};
+use crate::verb::exposure::Exposure;
 use crate::verb::list::{columns, list};
 use crate::verb::registry::Registry;
 use crate::verb::served::Served;
@@ -52,14 +54,17 @@ pub(crate) struct Service {
     history: History<Change>,
     requests: Requests,
     paths: Vec<String>,
+    pub settings: Settings,
+    pub exposure: Exposure,
 }
 
 impl Service {
     /// `paths` are those of the product's own resources.
-    pub fn new(limits: Limits, builtin: Builtin, paths: Vec<String>, is_bare: bool) -> Service {
+    pub fn new(limits: Limits, builtin: Builtin, paths: Vec<String>, is_bare: bool, settings: Settings) -> Service {
         let (registry, places) = (Arc::new(Registry::new(builtin)), Places::new(&limits));
         let (configurations, requests) = (Configurations::default(), Requests::default());
-        Service { registry, is_bare, configurations, limits, places, history: history(limits.history), requests, paths }
+        let (history, exposure) = (history(limits.history), Exposure::new(settings.disabled.clone()));
+        Service { registry, is_bare, configurations, limits, places, history, requests, paths, settings, exposure }
     }
 
     /// Does the work of a request that is no watch, if there is a place for it.
@@ -118,8 +123,8 @@ pub(crate) async fn serve(service: &Service, state: &State, path: Path, parts: P
     let encoding = accept.as_ref().map_or(Encoding::Json, |accept| accept.encoding);
     let answer = match (accept, &path) {
         (Ok(accept), _) => answer(service, state, &parts, &path, accept, body).await,
-        // Documents of OpenAPI have types of their own.
-        (Err(_), Path::OpenApiV2 | Path::OpenApiV3 | Path::OpenApiV3Group(..)) => {
+        // The metrics and the documents of OpenAPI have types of their own.
+        (Err(_), Path::Metrics | Path::OpenApiV2 | Path::OpenApiV3 | Path::OpenApiV3Group(..)) => {
             let accept = Accept { encoding: Encoding::Json, form: Form::Object };
             answer(service, state, &parts, &path, accept, body).await
         }
@@ -483,6 +488,6 @@ impl Request<'_> {
 }
 
 /// Clients that look for a kind take plain text for "there is no such path".
-fn nothing(path: &str) -> Answer {
+pub(crate) fn nothing(path: &str) -> Answer {
     Answer { status: StatusCode::NOT_FOUND, ..Answer::text(format!("there is nothing at {path}\n")) }
 }

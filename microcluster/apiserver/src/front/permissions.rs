@@ -40,6 +40,7 @@ impl Permissions {
 
     /// Returns whether `user` may perform `verb` on the named cluster-scoped object or, without a name, on all objects
     /// of the kind. `resource` is the plural name with subresource and group, such as `hosts/status.fleet.example`.
+    /// Always `false` for a [user of a host cluster](Requester::is_from_host).
     #[must_use]
     pub fn allow(&self, user: &Requester, verb: &str, resource: &str, name: Option<&str>) -> bool {
         let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));

@@ -3,6 +3,7 @@
 
 mod accounts;
 mod admission;
+mod aggregation;
 mod certificates;
 mod changes;
 mod computed;

@@ -6,11 +6,14 @@ use std::sync::{Arc, OnceLock};
 use microcluster::axum::body::Bytes;
 
 use crate::kind::definition::{Kind, KindVersion, priority};
+use crate::who::rights::{REVIEWS, ReviewKind};
 
 /// The kinds, in the order of their groups and plural names.
 #[derive(Debug)]
 pub(crate) struct Catalog {
     kinds: Vec<Arc<Kind>>,
+    /// The kinds without objects, which only discovery lists.
+    pub reviews: Vec<&'static ReviewKind>,
     /// The document of OpenAPI 2 in JSON and in protobuf, compressed, once a client has asked for it.
     pub openapi_v2: [OnceLock<Bytes>; 2],
 }
@@ -18,7 +21,19 @@ pub(crate) struct Catalog {
 impl Catalog {
     pub fn new(mut kinds: Vec<Arc<Kind>>) -> Catalog {
         kinds.sort_by(|one, other| (&one.group, &one.names.plural).cmp(&(&other.group, &other.names.plural)));
-        Catalog { kinds, openapi_v2: Default::default() }
+        Catalog { kinds, reviews: REVIEWS.iter().collect(), openapi_v2: Default::default() }
+    }
+
+    /// The kinds whose group and plural name `keeps` accepts.
+    pub fn only(&self, keeps: impl Fn(&str, &str) -> bool) -> Catalog {
+        let kinds = self.kinds.iter().filter(|kind| keeps(&kind.group, &kind.names.plural)).cloned().collect();
+        let reviews = self.reviews.iter().copied().filter(|review| keeps(review.group, review.plural)).collect();
+        Catalog { kinds, reviews, openapi_v2: Default::default() }
+    }
+
+    /// Whether the group without a name has kinds.
+    pub fn has_core(&self) -> bool {
+        !self.of_group("").is_empty()
     }
 
     /// The groups with kinds. The one without a name comes first.

@@ -10,16 +10,18 @@ use crate::store::kinds::certificates;
 use crate::store::kinds::pods::PODS;
 use crate::store::objects::{ACCOUNTS, NAMESPACES};
 use crate::verb::catalog::Catalog;
-use crate::who::rights::{REVIEWS, ReviewKind};
+use crate::who::rights::ReviewKind;
 use crate::wire::object::api_version;
 
 const VERBS: [&str; 8] = ["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"];
 const PART_VERBS: &[&str] = &["get", "patch", "update"];
 const CREATE: &[&str] = &["create"];
 
-/// `/api`: the versions of the group without a name.
-pub(crate) fn core_versions() -> Value {
-    json!({"kind": "APIVersions", "versions": ["v1"]})
+/// `/api`: the versions of the group without a name, and the server's address for all clients.
+pub(crate) fn core_versions(kinds: &Catalog, address: Option<String>) -> Value {
+    let addresses: Vec<Value> =
+        address.iter().map(|address| json!({"clientCIDR": "0.0.0.0/0", "serverAddress": address})).collect();
+    json!({"kind": "APIVersions", "versions": kinds.versions(""), "serverAddressByClientCIDRs": addresses})
 }
 
 /// `/apis`
@@ -59,7 +61,7 @@ pub(crate) fn resources(kinds: &Catalog, group: &str, version: &str) -> Option<V
             resources.push(entry);
         }
     }
-    resources.extend(reviews(group, version).map(|review| {
+    resources.extend(reviews(kinds, group, version).map(|review| {
         json!({
             "name": review.plural,
             "singularName": review.kind.to_lowercase(),
@@ -77,7 +79,7 @@ pub(crate) fn resources(kinds: &Catalog, group: &str, version: &str) -> Option<V
 
 /// Groups with all their resources in one answer. `is_core` chooses between `/api` and `/apis`.
 pub(crate) fn aggregated(kinds: &Catalog, is_core: bool, meta: &str) -> Value {
-    let names = if is_core { vec![""] } else { all_groups(kinds) };
+    let names = if is_core { Vec::from_iter(kinds.has_core().then_some("")) } else { all_groups(kinds) };
     let items = names.into_iter().map(|group| {
         let versions: Vec<Value> = all_versions(kinds, group)
             .into_iter()
@@ -85,7 +87,7 @@ pub(crate) fn aggregated(kinds: &Catalog, is_core: bool, meta: &str) -> Value {
                 let served = kinds.served(group, version);
                 let mut resources: Vec<Value> =
                     served.map(|(kind, served)| aggregated_resource(kind, served, version)).collect();
-                resources.extend(reviews(group, version).map(aggregated_review));
+                resources.extend(reviews(kinds, group, version).map(aggregated_review));
                 json!({"version": version, "resources": resources, "freshness": "Current"})
             })
             .collect();
@@ -199,20 +201,21 @@ fn aggregated_review(review: &ReviewKind) -> Value {
 }
 
 /// The questions about rights that clients can ask in a group.
-fn reviews(group: &str, version: &str) -> impl Iterator<Item = &'static ReviewKind> {
-    REVIEWS.iter().filter(move |review| review.group == group && version == "v1")
+fn reviews(kinds: &Catalog, group: &str, version: &str) -> impl Iterator<Item = &'static ReviewKind> {
+    kinds.reviews.iter().copied().filter(move |review| review.group == group && version == "v1")
 }
 
 /// The named groups, also those that have questions alone.
 pub(crate) fn all_groups(kinds: &Catalog) -> Vec<&str> {
     let mut names: Vec<&str> = kinds.groups().filter(|name| !name.is_empty()).collect();
-    names.extend(REVIEWS.iter().map(|review| review.group));
+    names.extend(kinds.reviews.iter().map(|review| review.group));
     names.sort_unstable();
     names.dedup();
     // Of two kinds with one name, kubectl takes the first. So a client's definition hides no kind of the server, but a
     // product can have members of its own.
     let is_own = |name: &str| {
-        REVIEWS.iter().any(|review| review.group == name) || kinds.of_group(name).iter().any(|kind| kind.is_builtin())
+        kinds.reviews.iter().any(|review| review.group == name)
+            || kinds.of_group(name).iter().any(|kind| kind.is_builtin())
     };
     names.sort_by_cached_key(|name| (*name == CLUSTER_GROUP, !is_own(name)));
     names
@@ -220,7 +223,7 @@ pub(crate) fn all_groups(kinds: &Catalog) -> Vec<&str> {
 
 pub(crate) fn all_versions<'a>(kinds: &'a Catalog, group: &str) -> Vec<&'a str> {
     let versions = kinds.versions(group);
-    if versions.is_empty() && reviews(group, "v1").next().is_some() { vec!["v1"] } else { versions }
+    if versions.is_empty() && reviews(kinds, group, "v1").next().is_some() { vec!["v1"] } else { versions }
 }
 
 fn add_lists(entry: &mut Value, kind: &Kind) {

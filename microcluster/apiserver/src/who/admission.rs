@@ -170,8 +170,9 @@ pub(crate) struct Candidate<'a> {
 }
 
 impl Admission {
-    /// Checks the right to create, if a patch or an update makes a new object.
+    /// Checks a new object's namespace in the host cluster, and the right to create if a patch or an update makes it.
     pub async fn check_creation(&self) -> Result<()> {
+        self.rights.check_host_namespace(&self.action).await?;
         match self.action.verb.as_str() {
             "patch" | "update" => {
                 let create = Action { verb: "create".into(), ..self.action.clone() };

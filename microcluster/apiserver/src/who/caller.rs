@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 use crate::wire::failure::{Failure, Result};
 
 /// The groups whose users may do everything. Members and the control socket are in the first one.
-const MASTERS: &str = "system:masters";
+pub(crate) const MASTERS: &str = "system:masters";
 const ADMINS: &str = "admins";
 /// The group of all users that have proven who they are.
 const AUTHENTICATED: &str = "system:authenticated";
@@ -41,8 +41,9 @@ pub struct Requester {
     pub uid: String,
     /// The groups of the user.
     pub groups: Vec<String>,
-    /// Extra attributes supplied by an impersonating client.
+    /// Extra attributes supplied by an impersonating client or by the host cluster.
     pub extra: BTreeMap<String, Vec<String>>,
+    pub(crate) is_from_host: bool,
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Requester {
@@ -91,6 +92,21 @@ impl Requester {
         self.groups.iter().any(|joined| joined == group)
     }
 
+    /// Returns whether this is a user of the host cluster of an [aggregated](crate::ApiServer::aggregated) server. Such
+    /// a user's name and groups are the host's, even if this cluster has the same ones.
+    #[must_use]
+    pub fn is_from_host(&self) -> bool {
+        self.is_from_host
+    }
+
+    /// The same name and groups as a user whom the host cluster has authenticated.
+    pub(crate) fn in_host(mut self) -> Requester {
+        if self.name != ANONYMOUS && !self.is_in(UNAUTHENTICATED) && !self.is_in(AUTHENTICATED) {
+            self.groups.push(AUTHENTICATED.to_owned());
+        }
+        Requester { is_from_host: true, ..self }
+    }
+
     /// The groups that a user is in because of the name: service accounts have groups of their own.
     pub(crate) fn groups_by_name(&self) -> Vec<String> {
         if self.name == ANONYMOUS {
@@ -104,17 +120,22 @@ impl Requester {
 
     /// Whether the user may do everything, whatever the roles say.
     pub(crate) fn may_everything(&self) -> bool {
-        self.is_in(MASTERS) || self.is_in(ADMINS)
+        self.is_in_own(MASTERS) || self.is_in_own(ADMINS)
     }
 
     /// Whether this is a member or the daemon itself.
     pub(crate) fn is_member(&self) -> bool {
-        self.is_in(MASTERS)
+        self.is_in_own(MASTERS)
     }
 
     /// Whether the user may read, whatever the roles say.
     pub(crate) fn may_read(&self) -> bool {
-        self.is_in(VIEWERS)
+        self.is_in_own(VIEWERS)
+    }
+
+    /// Whether the user is in a group of this cluster, not in a host's group of the same name.
+    fn is_in_own(&self, group: &str) -> bool {
+        !self.is_from_host && self.is_in(group)
     }
 
     /// The user that the headers name, if the caller wants to act for another one.
@@ -137,7 +158,7 @@ impl Requester {
         match names.as_slice() {
             [] if groups.is_empty() && extra.is_empty() && uid.is_empty() => Ok(None),
             [name] if !name.is_empty() => {
-                let mut user = Requester { name: name.clone(), uid, groups, extra };
+                let mut user = Requester { name: name.clone(), uid, groups, extra, is_from_host: false };
                 for group in user.groups_by_name() {
                     if !user.is_in(&group) {
                         user.groups.push(group);

@@ -3,6 +3,7 @@
 mod action;
 mod built_in;
 mod cluster_roles;
+mod delegated;
 mod grant;
 mod loader;
 mod node;
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 
 use crate::kind::definition::Builtin;
 use crate::who::caller::Requester;
+use crate::who::host::Host;
 use crate::who::sign_in::{Authorize, Verdict};
 use crate::wire::failure::{Failure, Result};
 use loader::Loader;
@@ -47,6 +49,8 @@ pub(crate) struct Rights {
     loader: Arc<Loader>,
     /// The product's own check, which comes first.
     own: Option<Authorize>,
+    /// In aggregated mode, decides for its own users.
+    pub host: Option<Arc<Host>>,
 }
 
 #[derive(Debug)]
@@ -60,8 +64,8 @@ struct Known {
 }
 
 impl Rights {
-    pub fn new(builtin: Builtin, own: Option<Authorize>) -> Rights {
-        Rights { own, loader: Arc::new(Loader::new(builtin)), known: Mutex::default() }
+    pub fn new(builtin: Builtin, own: Option<Authorize>, host: Option<Arc<Host>>) -> Rights {
+        Rights { own, host, loader: Arc::new(Loader::new(builtin)), known: Mutex::default() }
     }
 
     /// Sets the application's namespaced kinds, before the first request.
@@ -99,6 +103,9 @@ impl Rights {
     pub async fn allows(&self, state: &State, user: &Requester, action: &Action) -> Result<bool> {
         if let Some(decided) = self.ask_product(state, user, action).await? {
             return Ok(decided);
+        }
+        if user.is_from_host {
+            return Box::pin(self.ask_host(user, action)).await;
         }
         // Most callers need no roles, so no query either.
         let database = state.database()?;

@@ -4,11 +4,14 @@
 
 mod access;
 mod accounts;
+mod aggregated;
 mod audit;
+mod authority;
 mod beside;
 mod certificates;
 mod collector;
 mod compare;
+mod configuration;
 mod conversion;
 mod costs;
 mod depth;

@@ -33,9 +33,14 @@ impl Api {
 
     /// A client that has nothing but a token.
     pub fn with_token(member: &Member, address: Address, token: &str) -> Api {
+        Api(Api::anonymous(member, address).0.bearer(token))
+    }
+
+    /// A client without credentials.
+    pub fn anonymous(member: &Member, address: Address) -> Api {
         let trust = std::fs::read_to_string(member.dir().join("cluster.crt")).expect("a file of the member");
         let trust = ServerTrust::pinned_pem(&trust).expect("a certificate");
-        Api(Client::tls(address, None, &trust).expect("a client").bearer(token))
+        Api(Client::tls(address, None, &trust).expect("a client"))
     }
 
     /// A client with a certificate and its key.

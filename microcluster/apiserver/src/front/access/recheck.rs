@@ -1,7 +1,7 @@
 //! Checks an open request again whenever something that admitted it changes.
 //!
 //! A request subscribes to the history topics of its own service account, Secret, roles and bindings, so other changes
-//! cost it nothing. Only the application's authenticator and authorizer are polled.
+//! cost it nothing. Only the application's authenticator and authorizer, the client CA and the host cluster are polled.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use futures_util::future::OptionFuture;
 use microcluster::axum::http::{HeaderMap, StatusCode};
 use microcluster::changes::Follower;
 use microcluster::db::Watch;
-use microcluster::{Caller, State};
+use microcluster::{Caller, ClientCertificates, State};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Checks, Identity, Proof};
@@ -23,7 +23,7 @@ use crate::wire::failure::{Failure, Result};
 /// The wait before a check, plus up to twice as much at random. It merges bursts of changes, spreads the checks of many
 /// streams, and lets most writes finish without one.
 const DELAY: Duration = Duration::from_millis(400);
-/// How often the application's authenticator and authorizer are asked again.
+/// How often the checks that report no changes run again.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// A request is stopped if its access cannot be confirmed for this long after a change.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -68,11 +68,15 @@ impl Checks {
     }
 
     fn is_polled(&self, caller: &Caller, identity: &Identity) -> bool {
-        self.reauthenticates_by_application(caller, identity) || (self.rights.has_own() && !identity.user.is_member())
+        self.polls_authentication(caller, identity) || (self.rights.has_own() && !identity.user.is_member())
     }
 
-    fn reauthenticates_by_application(&self, caller: &Caller, identity: &Identity) -> bool {
-        !matches!(identity.proof, Proof::Given) && self.authenticator(caller).is_some()
+    fn polls_authentication(&self, caller: &Caller, identity: &Identity) -> bool {
+        match identity.proof {
+            Proof::Given => false,
+            Proof::External(_) => true,
+            _ => self.authenticator(caller).is_some(),
+        }
     }
 }
 
@@ -115,7 +119,7 @@ impl Admitted {
                     as_of = Instant::now();
                 }
                 // Frequent changes of the roles must not keep postponing the next poll of the authenticator.
-                let is_polled = self.checks.reauthenticates_by_application(&self.caller, &self.identity);
+                let is_polled = self.checks.polls_authentication(&self.caller, &self.identity);
                 self.check(cause != Cause::Roles || is_polled, Some(as_of)).await
             };
             match checked.await {
@@ -129,7 +133,11 @@ impl Admitted {
     async fn check(&mut self, authenticates: bool, as_of: Option<Instant>) -> Result<()> {
         let Admitted { checks, state, caller, headers, identity, action } = self;
         if authenticates && !matches!(identity.proof, Proof::Given) {
-            let current = checks.authenticate(state, caller, headers).await?;
+            let chain = match &identity.proof {
+                Proof::External(chain) => chain.clone(),
+                _ => ClientCertificates::default(),
+            };
+            let current = checks.authenticate(state, caller, &chain, headers).await?;
             if current.user.name != identity.user.name {
                 return Err(Failure::unauthorized("the credential now belongs to another user"));
             }
@@ -151,7 +159,7 @@ impl Admitted {
                 Some("apiserver_keys")
             }
             Proof::Certificate { .. } => Some("apiserver_certificates"),
-            Proof::Daemon | Proof::Given | Proof::Application => None,
+            Proof::Daemon | Proof::Given | Proof::Application | Proof::External(_) => None,
         };
         topics.sort_unstable();
         topics.dedup();
@@ -163,7 +171,9 @@ impl Admitted {
     async fn next_cause(&self, subscription: &mut Subscription) -> Cause {
         let checks = &self.checks;
         // An impersonated user is subject to the authorizer even if the caller is not.
-        let is_polled = checks.rights.has_own() || checks.reauthenticates_by_application(&self.caller, &self.identity);
+        let is_polled = checks.rights.has_own()
+            || self.identity.user.is_from_host
+            || checks.polls_authentication(&self.caller, &self.identity);
         tokio::select! {
             biased;
             cause = subscription.next() => cause,

@@ -75,7 +75,7 @@ impl Collector {
         while let Some(last) = page.last() {
             let mut changed = Vec::new();
             for Dependent { found, .. } in &page {
-                let Some(target) = self.target(&found.resource, &found.stored.namespace) else { continue };
+                let Some(target) = self.own_target(&found.resource, &found.stored.namespace) else { continue };
                 let object = without_owners(target.served.show(&found.stored)?, |reference| reference["uid"] == owner);
                 changed.push((found.clone(), target.served.to_body(&object, None)?));
             }
@@ -90,7 +90,7 @@ impl Collector {
         let Some(Found { resource, stored, .. }) = dependents.first().map(|first| &first.found) else {
             return Ok(true);
         };
-        let Some(target) = self.target(resource, &stored.namespace) else { return Ok(true) };
+        let Some(target) = self.own_target(resource, &stored.namespace) else { return Ok(true) };
         let (mut free, mut changed, mut is_done) = (Vec::new(), Vec::new(), true);
         let mut failed = None;
         for dependent in dependents.iter().filter(|dependent| !dependent.found.is_deleting) {
@@ -130,7 +130,10 @@ impl Collector {
                 owners.found.insert(uid.into(), self.store.find(uid).await?.map(Seen::new));
             }
             let found = owners.found.get(uid).and_then(Option::as_ref);
+            let group = text(reference, "/apiVersion").split_once('/').map_or("", |(group, _)| group);
             states.push(match found {
+                // The host may have orphaned the dependents, but cannot see this one.
+                _ if self.is_left_to_host(group) => Owner::Present,
                 None if owners.gone.as_deref() == Some(uid) => Owner::Absent,
                 found => self.owner(reference, found, &dependent.found.stored.namespace),
             });

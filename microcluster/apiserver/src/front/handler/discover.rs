@@ -1,30 +1,36 @@
-//! Handles version, discovery and OpenAPI requests.
+//! Handles version, metrics, discovery and OpenAPI requests.
 
-use microcluster::axum::http::header::ACCEPT;
+use microcluster::axum::http::header::{ACCEPT, HOST};
 use serde_json::{Value, json};
 
 use super::{Request, nothing};
+use crate::front::endpoint;
 use crate::verb::catalog::Catalog;
 use crate::verb::openapi::Format;
 use crate::verb::{discovery, openapi, paths};
+use crate::who::caller::Requester;
 use crate::wire::answer::{Answer, Content};
 use crate::wire::failure::Result;
 use crate::wire::request::{Form, Path};
 use crate::wire::worker;
 
-/// The version of Kubernetes whose API this is.
-const MINOR: &str = "37";
+const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// About how much discovery says of a kind.
 const DISCOVERY_BYTES: usize = 400;
 
 impl Request<'_> {
     pub(super) async fn discover(&self, path: &Path) -> Result<Answer> {
         match path {
-            Path::Version => return Ok(Answer::ok(version())),
+            Path::Version => return Ok(Answer::ok(self.service.settings.version.to_json())),
+            Path::Metrics => {
+                let content = Content::Text(METRICS_TYPE, self.state.metrics_text().await?);
+                return Ok(Answer { content, ..Answer::text("") });
+            }
             Path::Unknown => return Ok(nothing(self.parts.uri.path())),
             _ => {}
         }
-        let kinds = self.service.registry.all(&self.store).await?;
+        let is_from_host = self.parts.extensions.get::<Requester>().is_some_and(Requester::is_from_host);
+        let kinds = self.service.exposure.view(is_from_host, self.service.registry.all(&self.store).await?);
         let answer_bytes = match path {
             Path::Root | Path::Groups | Path::OpenApiV3 => kinds.len() * DISCOVERY_BYTES,
             Path::GroupVersion(group, _) => kinds.of_group(group).len() * DISCOVERY_BYTES,
@@ -40,7 +46,7 @@ impl Request<'_> {
             (Path::Groups, Form::Groups(meta)) => {
                 return Ok(aggregated(discovery::aggregated(&kinds, false, meta), meta));
             }
-            (Path::CoreVersions, _) => Some(discovery::core_versions()),
+            (Path::CoreVersions, _) => Some(discovery::core_versions(&kinds, self.address())),
             (Path::Groups, _) => Some(discovery::groups(&kinds)),
             (Path::Group(group), _) => discovery::group(&kinds, group),
             (Path::GroupVersion(group, version), _) => discovery::resources(&kinds, group, version),
@@ -50,6 +56,14 @@ impl Request<'_> {
             _ => None,
         };
         Ok(document.map_or_else(|| nothing(self.parts.uri.path()), Answer::ok))
+    }
+
+    /// Where clients reach this server. Without a listener of the daemon, that is where this client has reached it.
+    fn address(&self) -> Option<String> {
+        let listens = || endpoint::reachable_address(self.state).map(|address| address.to_string());
+        let host = self.parts.headers.get(HOST).and_then(|host| host.to_str().ok());
+        let requested = host.or(self.parts.uri.authority().map(|authority| authority.as_str()));
+        self.service.settings.advertised_address.clone().or_else(listens).or(requested.map(Into::into))
     }
 
     /// Clients in Go ask for protobuf.
@@ -70,18 +84,4 @@ fn aggregated(groups: Value, meta: &str) -> Answer {
         _ => "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList",
     };
     Answer { content: Content::Text(content_type, groups.to_string()), ..Answer::text("") }
-}
-
-fn version() -> Value {
-    json!({
-        "major": "1",
-        "minor": MINOR,
-        "gitVersion": format!("v1.{MINOR}.0+microcluster-{}", env!("CARGO_PKG_VERSION")),
-        "gitCommit": "",
-        "gitTreeState": "clean",
-        "buildDate": "1970-01-01T00:00:00Z",
-        "goVersion": "",
-        "compiler": "rustc",
-        "platform": format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
-    })
 }

@@ -29,6 +29,7 @@ pub(crate) enum Review {
 }
 
 /// A kind of questions, for discovery.
+#[derive(Debug)]
 pub(crate) struct ReviewKind {
     pub group: &'static str,
     pub plural: &'static str,

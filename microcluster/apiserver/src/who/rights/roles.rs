@@ -138,8 +138,11 @@ impl RolesBuilder {
 }
 
 impl Roles {
-    /// Whether the user may do this.
+    /// Whether the user may do this. Only the host cluster can allow its users anything.
     pub fn allow(&self, user: &Requester, action: &Action) -> bool {
+        if user.is_from_host {
+            return false;
+        }
         by_group(user).any(|rule| rule.allows(action))
             || self.rules(user, action.namespace()).any(|rule| rule.allows(action))
     }

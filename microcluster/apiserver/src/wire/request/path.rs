@@ -9,6 +9,7 @@ use percent_encoding::percent_decode_str;
 pub(crate) enum Path {
     Root,
     Version,
+    Metrics,
     /// `/livez`, `/readyz`, `/healthz`, or one check below them.
     Health,
     /// `/api`
@@ -55,6 +56,7 @@ impl Path {
         match *segments {
             [""] => Path::Root,
             ["version"] => Path::Version,
+            ["metrics"] => Path::Metrics,
             ["livez" | "readyz" | "healthz", ..] => Path::Health,
             ["api"] => Path::CoreVersions,
             ["apis"] => Path::Groups,

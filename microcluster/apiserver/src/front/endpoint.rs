@@ -1,0 +1,106 @@
+//! Tells `microctl` how clients reach and verify this member's API server, and which groups a host can register.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+
+use microcluster::client::Address;
+use microcluster::{Error, Json, Result, Shared, State};
+use serde::Serialize;
+use x509_parser::extensions::GeneralName;
+
+use crate::front::gate::Gate;
+use crate::store::objects::Store;
+use crate::who::authority::parse_certificates;
+
+/// The name of the server, for `microctl servers` and `microctl certificates`.
+pub(crate) const SERVER: &str = "apiserver";
+
+#[derive(Serialize)]
+pub(crate) struct Description {
+    advertised_address: Option<String>,
+    /// For clients that ask for no name of an SNI certificate.
+    certificate: Certificate,
+    sni_certificates: Vec<Certificate>,
+    is_aggregated: bool,
+    /// The versions of each custom group, the preferred one first.
+    delegated_groups: BTreeMap<String, Vec<String>>,
+}
+
+#[derive(Serialize)]
+struct Certificate {
+    /// DNS names and IP addresses.
+    names: Vec<String>,
+    /// What a client has to trust, in PEM: the CA if it is known, or else the certificate with its chain.
+    trust: String,
+}
+
+/// GET /apiserver/1.0/endpoint
+pub(crate) async fn endpoint_show(state: State, Shared(gate): Shared<Gate>) -> Result<Json<Description>> {
+    let (service, dir) = (&gate.service, state.state_dir());
+    let own = dir.join("certificates").join(SERVER);
+    let stem = if read(&own.with_extension("crt")).await?.is_some() { own } else { dir.join("cluster") };
+    let mut certificate = Certificate::read(&stem.with_extension("crt")).await?;
+    certificate.trust = read(&stem.with_extension("ca")).await?.unwrap_or(certificate.trust);
+    let mut sni_certificates = Vec::new();
+    for (path, _) in &service.settings.sni_certificates {
+        sni_certificates.push(Certificate::read(path).await?);
+    }
+    gate.kinds(&state);
+    let kinds = service.exposure.view(true, service.registry.all(&Store::new(state.database()?)).await?);
+    let versions = |group: &str| kinds.versions(group).into_iter().map(str::to_owned).collect();
+    Ok(Json(Description {
+        advertised_address: service.settings.advertised_address.clone(),
+        certificate,
+        sni_certificates,
+        is_aggregated: service.settings.host.is_some(),
+        delegated_groups: kinds.groups().map(|group| (group.to_owned(), versions(group))).collect(),
+    }))
+}
+
+/// Where this member's API server listens now.
+pub(crate) fn listen_address(state: &State) -> Option<Address> {
+    state.servers().into_iter().find(|(name, _)| *name == SERVER).map(|(_, address)| address)
+}
+
+/// The listen address, with the member's own IP address in place of a wildcard.
+pub(crate) fn reachable_address(state: &State) -> Option<SocketAddr> {
+    let listens = listen_address(state)?;
+    let ip = if listens.ip().is_unspecified() { state.address()?.ip() } else { listens.ip() };
+    Some(SocketAddr::new(ip, listens.port()))
+}
+
+impl Certificate {
+    async fn read(path: &Path) -> Result<Certificate> {
+        let unusable = |reason: &str| Error::unavailable(format!("cannot use {}: {reason}", path.display()));
+        let trust = read(path).await?.ok_or_else(|| unusable("it does not exist"))?;
+        if trust.contains("PRIVATE KEY") {
+            return Err(unusable("it contains a private key"));
+        }
+        let chain = parse_certificates(&trust).map_err(|reason| unusable(&reason))?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(&chain[0]).map_err(|e| unusable(&e.to_string()))?;
+        let alternatives = parsed.subject_alternative_name().map_err(|e| unusable(&e.to_string()))?;
+        let names = alternatives.iter().flat_map(|names| &names.value.general_names).filter_map(name).collect();
+        Ok(Certificate { names, trust })
+    }
+}
+
+fn name(name: &GeneralName<'_>) -> Option<String> {
+    match name {
+        GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            Some(v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from)).ok()?.to_string())
+        }
+        _ => None,
+    }
+}
+
+async fn read(path: &Path) -> Result<Option<String>> {
+    match tokio::fs::read_to_string(path).await {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(Error::unavailable(format!("cannot read {}: {error}", path.display()))),
+    }
+}
