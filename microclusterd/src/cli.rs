@@ -1,6 +1,10 @@
 //! The commands and options of `microctl`, for reuse in an application's own CLI.
 
+<<<<<<< HEAD
 mod application_output;
+=======
+mod apiservice;
+>>>>>>> cd204273 (microclusterd: add the API server's flags and microctl apiservice)
 mod backup;
 mod bench;
 mod certificates;
@@ -10,6 +14,7 @@ mod context;
 mod debug;
 mod demo;
 mod duration;
+mod endpoint;
 #[cfg(feature = "apiserver")]
 mod envtest;
 mod events;
@@ -47,7 +52,11 @@ use clap::{Parser, Subcommand};
 
 use crate::daemon::DemoDaemon;
 
+<<<<<<< HEAD
 pub use application_output::{Format, Output, print, print_escaped};
+=======
+pub use apiservice::Arguments as ApiService;
+>>>>>>> cd204273 (microclusterd: add the API server's flags and microctl apiservice)
 pub use context::Context;
 pub use debug::Arguments as DebugArchive;
 pub use duration::{DurationError, parse_duration};
@@ -82,6 +91,8 @@ enum MicroctlCommand {
     Demo(demo::Arguments),
     /// Print a kubeconfig for the Kubernetes API server, with a new token that is valid for 30 days
     Kubeconfig(kubeconfig::Arguments),
+    /// Print the APIService, Service and role bindings that register an aggregated API server with its host cluster
+    Apiservice(apiservice::Arguments),
     /// Provide an API server for Kubernetes operator tests: print a KUBEBUILDER_ASSETS directory, or run a command
     #[cfg(feature = "apiserver")]
     Envtest(envtest::Arguments),
@@ -214,6 +225,7 @@ pub fn main() -> ExitCode {
         MicroctlCommand::Debug(arguments) => block_on(arguments.run(&context)),
         MicroctlCommand::Demo(arguments) => block_on(arguments.run()),
         MicroctlCommand::Kubeconfig(arguments) => block_on(async { arguments.run(&context).await }),
+        MicroctlCommand::Apiservice(arguments) => block_on(async { arguments.run(&context).await }),
         #[cfg(feature = "apiserver")]
         MicroctlCommand::Envtest(arguments) => arguments.main(),
         MicroctlCommand::Shell(command) => block_on(async { command.run::<Microctl>() }),

@@ -1,5 +1,7 @@
 //! The flags, logging setup and main loop of `microclusterd`, for reuse in an application's own daemon.
 
+#[cfg(feature = "apiserver")]
+mod api_server;
 mod environment;
 mod log;
 #[cfg(feature = "profiler")]

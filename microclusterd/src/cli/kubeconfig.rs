@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
@@ -14,11 +14,10 @@ use microcluster_client::{
 use serde_json::{Value, json};
 
 use super::Context;
+use super::endpoint::Endpoint;
 use super::output::{note, print};
 use super::remote::chosen_issuer;
 
-/// The name in the cluster's certificate.
-const CERTIFICATE_NAME: &str = "cluster.microcluster";
 /// How long another member may take to tell its address.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 const TOKEN_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -28,7 +27,7 @@ const CREDENTIALS_MAX: usize = 32;
 /// The `kubeconfig` command, for applications with a Kubernetes API server.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Address at which clients reach the API server, if it differs from the listen address
+    /// Address at which clients reach the API server, if it differs from the advertised address
     #[arg(long, value_name = "HOST:PORT")]
     server: Option<String>,
     /// User to issue the token for; a user that does not exist is created in the admins group
@@ -50,28 +49,15 @@ impl Arguments {
         let status = client.status().await?;
         let mut servers = Vec::new();
         for member in client.cluster_members().await? {
-            let is_own = member.name.as_str() == status.name;
-            let at = if is_own { client.clone() } else { client.target(member.name.clone()).timeout(MEMBER_TIMEOUT) };
-            let address = match (&self.server, is_own) {
-                (Some(server), true) => Ok(server.clone()),
-                _ => address(&at, member.address).await,
-            };
-            match address {
-                Ok(address) if is_own => servers.insert(0, (member.name, address)),
-                Ok(address) => servers.push((member.name, address)),
-                Err(error) if is_own => {
-                    return Err(error)
-                        .context("this member has no API server: start the daemon with --apiserver ADDRESS");
-                }
-                // Members that do not answer get no context.
-                Err(_) => {}
+            if member.name.as_str() == status.name {
+                let cluster = cluster(context, &client, member.address, self.server.clone()).await?;
+                servers.insert(0, (member.name, cluster));
+                continue;
             }
+            let other = client.target(member.name.clone()).timeout(MEMBER_TIMEOUT);
+            // Members that do not answer get no context.
+            servers.extend(cluster(context, &other, member.address, None).await.map(|cluster| (member.name, cluster)));
         }
-        let Some(state_dir) = context.local_dir() else {
-            bail!("run this command on a member's machine with --state-dir DIR");
-        };
-        let path = state_dir.join("cluster.crt");
-        let authority = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let (user, credential) = match &self.issuer {
             Some(name) => {
                 let issuer = chosen_issuer(&client, name.as_ref()).await?;
@@ -79,7 +65,7 @@ impl Arguments {
             }
             None => (self.user.clone(), json!({"token": new_token(&client, &self.user).await?.expose()})),
         };
-        print(&serde_norway::to_string(&config(&authority, &servers, &user, &credential))?)
+        print(&serde_norway::to_string(&config(&servers, &user, &credential))?)
     }
 }
 
@@ -131,10 +117,35 @@ fn plug_in(issuer: &Issuer) -> Value {
     }})
 }
 
-/// Where clients reach the API server of a member.
-async fn address(client: &Client, member: Address) -> anyhow::Result<String> {
-    let listens: Address = client.query(Method::GET, "/apiserver/1.0/address", ()).await?;
-    Ok(reachable_address(listens, member).to_string())
+/// How clients reach and verify the API server of a member. `server` overrides its address.
+async fn cluster(context: &Context, client: &Client, member: Address, server: Option<String>) -> anyhow::Result<Value> {
+    let endpoint = Endpoint::of(client).await?;
+    let server = match server.or_else(|| endpoint.as_ref()?.advertised_address.clone()) {
+        Some(server) => server,
+        None => {
+            let listens = client.query(Method::GET, "/apiserver/1.0/address", ()).await;
+            let listens =
+                listens.context("this member has no API server: start the daemon with --apiserver ADDRESS")?;
+            reachable_address(listens, member).to_string()
+        }
+    };
+    let endpoint = endpoint.map_or_else(|| endpoint_of_older_member(context), Ok)?;
+    let host = server.rsplit_once(':').map_or(server.as_str(), |(host, _)| host).trim_matches(['[', ']']);
+    let authority = STANDARD.encode(&endpoint.certificate.trust);
+    let mut cluster = json!({"server": format!("https://{server}"), "certificate-authority-data": authority});
+    let name = endpoint.server_name(host)?;
+    if name != host {
+        cluster["tls-server-name"] = name.into();
+    }
+    Ok(cluster)
+}
+
+/// Members before 0.1.5 do not describe their certificate.
+fn endpoint_of_older_member(context: &Context) -> anyhow::Result<Endpoint> {
+    let state_dir = context.local_dir().context("run this command on a member's machine with --state-dir DIR")?;
+    let path = state_dir.join("cluster.crt");
+    let certificate = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(Endpoint::with_cluster_certificate(certificate))
 }
 
 /// Where clients reach a server that `listens` on the machine of a member with this cluster address.
@@ -146,16 +157,9 @@ pub(super) fn reachable_address(listens: Address, member: Address) -> std::net::
 }
 
 /// The file, with a context for each member. The first one is used.
-fn config(authority: &[u8], servers: &[(Name, String)], user: &Name, credential: &Value) -> Value {
-    let authority = STANDARD.encode(authority);
-    let cluster = |(name, server): &(Name, String)| {
-        json!({"name": name, "cluster": {
-            "server": format!("https://{server}"),
-            "tls-server-name": CERTIFICATE_NAME,
-            "certificate-authority-data": authority,
-        }})
-    };
-    let context = |(name, _): &(Name, String)| json!({"name": name, "context": {"cluster": name, "user": user}});
+fn config(servers: &[(Name, Value)], user: &Name, credential: &Value) -> Value {
+    let cluster = |(name, cluster): &(Name, Value)| json!({"name": name, "cluster": cluster});
+    let context = |(name, _): &(Name, Value)| json!({"name": name, "context": {"cluster": name, "user": user}});
     json!({
         "apiVersion": "v1",
         "kind": "Config",

@@ -12,6 +12,7 @@ mod go_programs;
 mod hardening;
 mod http;
 mod idempotency;
+mod kubernetes;
 mod languages;
 mod log;
 mod openapi;

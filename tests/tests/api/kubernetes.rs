@@ -1,0 +1,90 @@
+//! The commands that describe the Kubernetes API server to its clients and to a host cluster.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use cluster_tests::{Authority, Daemon, TestCluster, address_free, eventually, microctl};
+use http::Request;
+use microcluster_client::{Client, ServerTrust};
+use serde_json::json;
+
+/// The first value of a field in a YAML text.
+fn field<'a>(yaml: &'a str, name: &str) -> &'a str {
+    let value = yaml.lines().find_map(|line| line.trim_start().strip_prefix(name)?.strip_prefix(": "));
+    value.unwrap_or_else(|| panic!("no {name} in {yaml}"))
+}
+
+fn decoded(text: &str) -> String {
+    String::from_utf8(STANDARD.decode(text).unwrap()).unwrap()
+}
+
+#[tokio::test]
+async fn a_kubeconfig_verifies_the_operators_certificates() {
+    let (mut daemon, address) = (Daemon::new("c1"), address_free());
+    daemon.arguments(["--apiserver", &address.to_string(), "--apiserver-advertise", "api.example:443"]);
+    let cluster = TestCluster::of(vec![daemon]).await;
+    let daemon = &cluster.members[0];
+    assert!(microctl(daemon, &["apiservice", "fleet"]).await.failed().contains("--host-cluster"));
+    for (name, host) in [("cluster", "db.example"), ("apiserver", "*.kube.example")] {
+        let pair = Authority::new().sign(host, -1, 30);
+        daemon.client().set_certificate(&name.parse().unwrap(), &pair).await.unwrap();
+        let config = microctl(daemon, &["kubeconfig"]).await.done();
+        assert_eq!(field(&config, "server"), "https://api.example:443");
+        let certificate = decoded(field(&config, "certificate-authority-data"));
+        let trust = ServerTrust::Authority { certificate, name: field(&config, "tls-server-name").into() };
+        eventually("the kubeconfig verifies the server", async || {
+            let request = Request::get("/livez").body(Bytes::new()).unwrap();
+            Client::tls(address, None, &trust).unwrap().forward(request).await
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn apiservice_registers_each_custom_version_under_a_name_of_the_certificate() {
+    let (dir, authority, address) = (tempfile::tempdir().unwrap(), Authority::new(), address_free());
+    let file = |name: &str, text: &str| {
+        std::fs::write(dir.path().join(name), text).unwrap();
+        dir.path().join(name).display().to_string()
+    };
+    // Nothing listens there: the command has to work before the host knows the server.
+    let host = json!({"server": format!("https://{}", address_free()), "certificate-authority": "ca.crt"});
+    let kubeconfig = json!({
+        "current-context": "c", "contexts": [{"name": "c", "context": {"cluster": "h", "user": "u"}}],
+        "clusters": [{"name": "h", "cluster": host}], "users": [{"name": "u", "user": {"token": "t"}}],
+    });
+    let (ca, kubeconfig) = (file("ca.crt", authority.pem()), file("kubeconfig", &kubeconfig.to_string()));
+    let pair = authority.sign("fleet.shop.svc", -1, 30);
+    let pair = format!("{},{}", file("service.crt", &pair.cert), file("service.key", pair.key.expose()));
+    let mut daemon = Daemon::new("c1");
+    let address_text = address.to_string();
+    daemon.arguments([
+        "--apiserver",
+        &address_text,
+        "--host-cluster",
+        &kubeconfig,
+        "--apiserver-sni-certificate",
+        &pair,
+    ]);
+    daemon.start_again().await;
+    daemon.bootstrap().await;
+    let schema = json!({"openAPIV3Schema": {"type": "object"}});
+    let version = |name: &str| json!({"name": name, "served": true, "storage": name == "v1", "schema": schema});
+    let definition = json!({"metadata": {"name": "hosts.fleet.example"}, "spec": {
+        "group": "fleet.example", "scope": "Namespaced", "names": {"plural": "hosts", "kind": "Host"},
+        "versions": [version("v1beta1"), version("v1")],
+    }});
+    let request = Request::post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions");
+    let request = request.header("content-type", "application/json").body(definition.to_string().into()).unwrap();
+    let member = Client::tls(address, Some(&daemon.identity()), &daemon.trust()).unwrap();
+    assert_eq!(member.forward(request).await.unwrap().status(), 201);
+
+    assert!(microctl(&daemon, &["apiservice", "fleet"]).await.failed().contains("fleet.default.svc"));
+    let printed = microctl(&daemon, &["apiservice", "fleet", "-n", "shop", "--ca", &ca]).await.done();
+    let services: Vec<&str> = printed.split("---\n").filter(|object| object.contains("kind: APIService")).collect();
+    let ranks: Vec<_> = services.iter().map(|one| (field(one, "name"), field(one, "versionPriority"))).collect();
+    assert_eq!(ranks, [("v1.fleet.example", "2"), ("v1beta1.fleet.example", "1")]);
+    assert_eq!(decoded(field(services[0], "caBundle")), authority.pem());
+    assert_eq!(field(services[0], "port"), address.port().to_string());
+    assert!(daemon.log().contains("admission policies, webhooks and quotas do not apply"));
+}
