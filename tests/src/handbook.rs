@@ -43,5 +43,9 @@ struct Monitoring;
 struct Resources;
 #[doc = include_str!("../../doc/controllers.md")]
 struct Controllers;
+#[doc = include_str!("../../doc/aggregation.md")]
+struct Aggregation;
+#[doc = include_str!("../../doc/api-server-settings.md")]
+struct ApiServerSettings;
 #[doc = include_str!("../../doc/envtest.md")]
 struct Envtest;
