@@ -1,10 +1,9 @@
 //! Key pairs in an operator's files, which a server presents to the clients that ask for their names (SNI).
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use microcluster_client::Secret;
+use microcluster_client::{Secret, text};
 
 use super::key_pair::{KeyPair, KeyPairError};
 
@@ -29,7 +28,7 @@ impl PairFiles {
     /// Blocks.
     pub fn load(&self) -> Result<KeyPair, PairFilesError> {
         let read =
-            |path: &Path| fs::read_to_string(path).map_err(|source| PairFilesError::Read { path: path.into(), source });
+            |path: &Path| text::read_file(path).map_err(|source| PairFilesError::Read { path: path.into(), source });
         let (certificate, key) = (read(&self.certificate)?, Secret::new(read(&self.key)?));
         let path = self.certificate.clone();
         match KeyPair::parse(&certificate, &key) {

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use microcluster::client::Address;
+use microcluster::client::{Address, text};
 use microcluster::{Error, Json, Result, Shared, State};
 use serde::Serialize;
 use x509_parser::extensions::GeneralName;
@@ -98,8 +98,10 @@ fn name(name: &GeneralName<'_>) -> Option<String> {
 }
 
 async fn read(path: &Path) -> Result<Option<String>> {
-    match tokio::fs::read_to_string(path).await {
-        Ok(text) => Ok(Some(text)),
+    let owned = path.to_owned();
+    let read = tokio::task::spawn_blocking(move || text::read_file(owned)).await;
+    match read.unwrap_or_else(|lost| Err(io::Error::other(lost))) {
+        Ok(pem) => Ok(Some(pem)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(Error::unavailable(format!("cannot read {}: {error}", path.display()))),
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster::ClientCertificates;
-use microcluster::client::crypto_provider;
+use microcluster::client::{crypto_provider, text};
 use parking_lot::RwLock;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
@@ -76,7 +76,7 @@ impl AuthorityFile {
     /// Reads the file, and keeps the current CAs if it is unusable. Blocks.
     pub fn reload(&self) -> Result<(), String> {
         let unusable = |reason: String| format!("cannot use the client CA file {}: {reason}", self.path.display());
-        let pem = std::fs::read_to_string(&self.path).map_err(|error| unusable(error.to_string()))?;
+        let pem = text::read_file(&self.path).map_err(|error| unusable(error.to_string()))?;
         if self.current().is_none_or(|current| current.pem != pem) {
             *self.current.write() = Some(Arc::new(Authority::parse(&pem).map_err(unusable)?));
             tracing::info!(path = %self.path.display(), "loaded the API server's client CAs");

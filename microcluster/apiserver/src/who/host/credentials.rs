@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{env, fmt, fs};
+use std::{env, fmt};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use microcluster::axum::http::{HeaderValue, Uri};
+use microcluster::client::text::read_file;
 use microcluster::{Web, WebTls};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
@@ -116,7 +117,7 @@ fn read_account(server: &str, dir: &Path) -> Result<Settings, String> {
 fn read_kubeconfig(path: &Path) -> Result<Settings, String> {
     // Without the parser's message, because it may quote a token.
     let config: Value =
-        serde_norway::from_str(&fs::read_to_string(path).map_err(|error| error.to_string())?).map_err(|error| {
+        serde_norway::from_str(&read_file(path).map_err(|error| error.to_string())?).map_err(|error| {
             match error.location() {
                 Some(location) => format!("it is not valid YAML, at line {}", location.line()),
                 None => "it is not valid YAML".to_owned(),
@@ -168,12 +169,14 @@ fn entry<'a>(config: &'a Value, kind: &str, name: &str) -> Result<&'a Value, Str
 }
 
 fn read(path: &Path) -> Result<String, String> {
-    fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+    read_file(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn directory() -> tempfile::TempDir {
