@@ -1,10 +1,7 @@
 //! The commands and options of `microctl`, for reuse in an application's own CLI.
 
-<<<<<<< HEAD
-mod application_output;
-=======
 mod apiservice;
->>>>>>> cd204273 (microclusterd: add the API server's flags and microctl apiservice)
+mod application_output;
 mod backup;
 mod bench;
 mod certificates;
@@ -52,11 +49,8 @@ use clap::{Parser, Subcommand};
 
 use crate::daemon::DemoDaemon;
 
-<<<<<<< HEAD
-pub use application_output::{Format, Output, print, print_escaped};
-=======
 pub use apiservice::Arguments as ApiService;
->>>>>>> cd204273 (microclusterd: add the API server's flags and microctl apiservice)
+pub use application_output::{Format, Output, print, print_escaped};
 pub use context::Context;
 pub use debug::Arguments as DebugArchive;
 pub use duration::{DurationError, parse_duration};
