@@ -129,12 +129,23 @@ impl Checker<'_> {
         if let Some(name) = dotted.filter(|name| self.environment.has_prefix_of(name)) {
             return self.name(expression, &name);
         }
-        let operand = self.check(operand)?;
+        let operand = self.operand_of(operand, field)?;
         let inner = operand.result.unwrapped();
         let field = &declared_name(inner, field);
         let value = self.part(&operand, field_type(expression, inner, field)?);
         let result = operand.result.wrapping(value, optional);
         Ok(Node::new(NodeKind::Field { operand: Box::new(operand), name: field.into(), optional }, result))
+    }
+
+    /// Checks the operand of a field. The prefix of a name such as `variables.size` is a map with that one entry, so
+    /// that `has` and `.?` work on it.
+    fn operand_of(&mut self, operand: &Expression, field: &str) -> Result<Node, CompileError> {
+        let dotted = self.dotted(operand).map(|prefix| format!("{prefix}.{field}"));
+        let Some(name) = dotted.filter(|name| self.environment.has_prefix_of(name)) else { return self.check(operand) };
+        let value = self.name(operand, &name)?;
+        let key = Node::new(NodeKind::Constant(Value::Text(Text::from(field.to_owned()))), Type::string());
+        let result = Type::map(value.result.clone());
+        Ok(Node::new(NodeKind::Map(vec![(key, value, false)]), result))
     }
 
     fn index(

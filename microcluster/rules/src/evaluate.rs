@@ -161,7 +161,12 @@ impl<'a, 'b> Machine<'a, 'b> {
     fn call(&mut self, call: &'a crate::checker::Call) -> Evaluated<'a> {
         let mut values = Vec::with_capacity(call.arguments.len());
         for argument in &call.arguments {
-            values.push(self.evaluate(argument)?);
+            let value = self.evaluate(argument)?;
+            // A dynamically typed value that is no optional counts as present.
+            if call.is_lazy && values.is_empty() && !matches!(value, Value::Optional(_)) {
+                return Ok(value);
+            }
+            values.push(value);
             if call.is_lazy && matches!(values[..], [Value::Optional(Some(_))]) {
                 break;
             }

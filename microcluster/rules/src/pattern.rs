@@ -98,6 +98,12 @@ impl Translation<'_> {
             'S' => self.written.push_str(r"[^\t\n\x0c\r ]"),
             'b' if !in_class => self.written.push_str(r"(?-u:\b)"),
             'Q' if !in_class => self.quoted(),
+            // Go has no backreferences, so these are octal numbers.
+            '0'..='7' if next == '0' || self.rest.peek().is_some_and(|digit| digit.is_digit(8)) => {
+                let more = [(); 2].map(|()| self.rest.next_if(|digit| digit.is_digit(8)));
+                let digits = [next].into_iter().chain(more.into_iter().flatten()).filter_map(|digit| digit.to_digit(8));
+                self.written.push_str(&format!("\\x{{{:x}}}", digits.fold(0, |code, digit| code * 8 + digit)));
+            }
             '<' | '>' => self.written.push(next),
             next => self.written.extend(['\\', next]),
         }
@@ -206,6 +212,8 @@ mod tests {
             (r"^[^\s]$", "é", true),
             (r"\bfoo\b", "a foo b", true),
             (r"a\Bb", "ab", true),
+            (r"^[^\0]+$", "a\0", false),
+            (r"^\101\0128$", "A\n8", true),
             ("[[x]", "[", true),
             ("^[a&&b]$", "&", true),
             ("^[+--]$", ",", true),
@@ -222,7 +230,7 @@ mod tests {
             let compiled = pattern.parse::<Pattern>().unwrap_or_else(|error| panic!("{pattern}: {error}"));
             assert_eq!(compiled.is_match(text), expected, "{pattern} in {text}");
         }
-        for bad in ["(", "a(?=b)", "x{1001}", "x**", "(?x)x", "[a", "\\", "a{3,2}", "(a{1000}){1000}"] {
+        for bad in ["(", r"(a)\1", "a(?=b)", "x{1001}", "x**", "(?x)x", "[a", "\\", "a{3,2}", "(a{1000}){1000}"] {
             assert!(bad.parse::<Pattern>().is_err(), "{bad}");
         }
     }

@@ -58,7 +58,7 @@ impl Checker<'_> {
         let Some((operand, field)) = selected(argument) else {
             return Err(argument.error("'has' takes a field, such as 'self.name'"));
         };
-        let operand = self.check(operand)?;
+        let operand = self.operand_of(operand, field)?;
         let field = &declared_name(operand.result.unwrapped(), field);
         field_type(argument, operand.result.unwrapped(), field)?;
         Ok(Node::new(NodeKind::Has { operand: Box::new(operand), name: field.into() }, Type::bool()))
