@@ -173,6 +173,34 @@ fn no_room_of_the_api_server_uses_one_above_it() {
     assert!(wrong.is_empty(), "rooms that use one above them:\n{}", wrong.join("\n"));
 }
 
+/// The parent file declares these modules from the highest to the lowest.
+#[test]
+fn the_api_servers_write_path_has_no_import_cycle() {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("apiserver/src");
+    let mut wrong = Vec::new();
+    for parent in ["verb/write", "verb/write/admit"] {
+        let folder = source.join(parent);
+        let order = names_after("mod ", &fs::read_to_string(folder.with_extension("rs")).expect("a source file"));
+        let place = |name: &str| order.iter().position(|module| module == name);
+        let mut files = Vec::new();
+        collect(&folder, &mut files);
+        for file in files {
+            let relative = file.strip_prefix(&folder).expect("it is below the folder");
+            let first = Path::new(relative.components().next().expect("it has a name").as_os_str());
+            let module = first.file_stem().and_then(|stem| stem.to_str()).expect("a name in UTF-8");
+            let text = fs::read_to_string(&file).expect("a source file");
+            let mut used = names_after(&format!("crate::{}::", parent.replace('/', "::")), &text);
+            if relative.components().count() == 1 {
+                used.extend(names_after("super::", &text));
+            }
+            // An item of the parent has no place, and so counts as the highest.
+            let above = used.into_iter().filter(|used| place(used) < place(module));
+            wrong.extend(above.map(|used| format!("{parent}/{}: uses {used}", relative.display())));
+        }
+    }
+    assert!(wrong.is_empty(), "modules that use one above them:\n{}", wrong.join("\n"));
+}
+
 #[test]
 fn uses_are_found() {
     let text = "use crate::db::{self, Error};\nfn f() { crate::state::State::x(); }\npub use crate::{tls, token::JoinToken};\n";

@@ -25,6 +25,9 @@ pub(super) struct ApiServerOptions {
     /// Additional resource kinds for the Kubernetes API; use the same value on all members
     #[arg(long, value_name = "SET", env = "MICROCLUSTERD_KINDS", requires = "apiserver")]
     kinds: Option<KindSet>,
+    /// Keep deleted pods until their node has stopped them, and claims while they are in use; set it on all members
+    #[arg(long, env = "MICROCLUSTERD_GRACEFUL_DELETION", requires = "kinds")]
+    graceful_deletion: bool,
     /// Kubernetes audit policy file, which selects the Kubernetes API requests that --audit-log records
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_AUDIT_POLICY", requires = "apiserver")]
     #[arg(value_parser = audit_policy)]
@@ -101,9 +104,13 @@ impl ApiServerOptions {
         let disabled = if self.apiserver_disable.is_empty() { "none".into() } else { self.apiserver_disable.join(",") };
         let builder = builder
             .uniform_setting("--kinds", kinds)
+            .uniform_setting("--graceful-deletion", if self.graceful_deletion { "set" } else { "none" })
             .uniform_setting("--host-cluster", if self.host_cluster.is_some() { "set" } else { "none" })
             .uniform_setting("--apiserver-disable", disabled);
         api = api.listen(address.to_string()).limits(self.limits()).audit_policy(self.audit_policy.unwrap_or_default());
+        if self.graceful_deletion {
+            api = api.graceful_deletion();
+        }
         api = self.host_cluster.into_iter().fold(api, ApiServer::aggregated);
         api = self.apiserver_client_ca.into_iter().fold(api, ApiServer::client_ca);
         api = self.apiserver_sni_certificate.into_iter().fold(api, |api, (cert, key)| api.sni_certificate(cert, key));

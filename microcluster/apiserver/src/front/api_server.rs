@@ -27,10 +27,11 @@ use crate::front::product_kinds::{self, Kinds};
 use crate::front::settings::Settings;
 use crate::front::{beside, collector, daemon_errors, member_tasks, statuses, stored_roles, user_access};
 use crate::kind::definition::Builtin;
-use crate::store::kinds::services;
+use crate::store::kinds::{priorities, services};
 #[cfg(feature = "kube")]
 use crate::store::source::Source;
 use crate::store::{accounts, objects};
+use crate::verb::write::Features;
 use crate::who::admission::Admit;
 use crate::who::audit::AuditPolicy;
 use crate::who::caller;
@@ -71,6 +72,7 @@ pub struct ApiServer {
     kinds: Kinds,
     builtin: Builtin,
     is_bare: bool,
+    pub(super) features: Features,
     limits: Limits,
     audit: AuditPolicy,
     authenticate: Option<Authenticate>,
@@ -111,6 +113,16 @@ impl ApiServer {
     /// webhooks, admission policies and resource quotas.
     pub fn kubernetes_kinds(self) -> ApiServer {
         ApiServer { builtin: Builtin::Kubernetes, ..self }
+    }
+
+    /// Makes deletions wait for nodes and controllers, as in Kubernetes. Use it on all members, and only with
+    /// [`ApiServer::kubernetes_kinds`] and something that acts as the kubelets.
+    ///
+    /// - A deleted pod on a node stays `Terminating` until a client deletes it with a grace period of 0.
+    /// - New claims and volumes get a finalizer, which keeps them until they are no longer in use.
+    /// - A disruption budget blocks evictions even before a controller has written its status.
+    pub fn graceful_deletion(self) -> ApiServer {
+        ApiServer { features: Features { is_graceful: true, ..self.features }, ..self }
     }
 
     /// Does only what `kube-apiserver` does without other programs.
@@ -302,7 +314,8 @@ impl From<ApiServer> for Module {
             .endpoint(Endpoint::new("signing-key").post(action(signing_key_rotate).access(Access::group("admins"))));
         let mut paths: Vec<String> = api.resources.iter().flat_map(Resources::paths).collect();
         paths.retain(|path| !path.ends_with('/'));
-        let service = Service::new(api.limits, api.builtin, paths.clone(), api.is_bare, api.settings.clone());
+        let mut service = Service::new(api.limits, api.builtin, paths.clone(), api.is_bare, api.settings.clone());
+        service.features = api.features;
         let gate = Arc::new(Gate::new(service, api.audit, api.authenticate, api.authorize));
         let refused = api.limits.body_bytes.saturating_mul(REFUSED_FACTOR);
         let mut module = member_tasks::add(Module::new(ApiServer::MODULE), &gate)
@@ -374,7 +387,7 @@ async fn serve(
 async fn collect(state: State) -> Result<()> {
     let Some(gate) = state.shared::<Gate>().filter(|gate| !gate.service.is_bare) else { return Ok(()) };
     gate.kinds(&state);
-    collector::collect(&gate.service.registry, &state, gate.rights.host.is_some()).await
+    collector::collect(&gate.service.registry, gate.service.features, &state, gate.rights.host.is_some()).await
 }
 
 /// Writes the status of quotas, policies and requests for certificates.
@@ -397,11 +410,12 @@ async fn maintain_roles(state: State) -> Result<()> {
     Ok(())
 }
 
-/// Gives each namespace a service account, and `default` the service that Kubernetes has there.
+/// Gives each namespace a service account, and creates the service and the priority classes that Kubernetes has.
 async fn provide_accounts(state: State) -> Result<()> {
     let Some(gate) = state.shared::<Gate>() else { return Ok(()) };
     if gate.service.registry.builtin == Builtin::Kubernetes {
-        services::provide_kubernetes(&objects::Store::new(state.database()?)).await?;
+        let store = objects::Store::new(state.database()?);
+        tokio::try_join!(services::provide_kubernetes(&store), priorities::provide_system(&store))?;
     }
     // The namespaces of an aggregated server stand for those of the host, which has the accounts.
     if gate.service.is_bare || gate.rights.host.is_some() { Ok(()) } else { accounts::provide_defaults(&state).await }

@@ -21,7 +21,7 @@ use crate::store::objects::{Collectable, Found, NAMESPACES, Store};
 use crate::verb::catalog::Catalog;
 use crate::verb::registry::Registry;
 use crate::verb::served::Served;
-use crate::verb::write::{self, Target};
+use crate::verb::write::{self, Features, Target};
 use crate::who::host::is_delegated;
 use crate::wire::failure::{Failure, Result};
 use crate::wire::object::{finalizers, map};
@@ -46,10 +46,16 @@ struct Collector {
     store: Store,
     kinds: Arc<Catalog>,
     is_aggregated: bool,
+    features: Features,
 }
 
 /// Collects for as long as this member runs the jobs.
-pub(crate) async fn collect(registry: &Registry, state: &State, has_host: bool) -> microcluster::Result<()> {
+pub(crate) async fn collect(
+    registry: &Registry,
+    features: Features,
+    state: &State,
+    has_host: bool,
+) -> microcluster::Result<()> {
     let store = Store::new(state.database()?);
     if has_host {
         store.mark_aggregated().await?;
@@ -60,11 +66,13 @@ pub(crate) async fn collect(registry: &Registry, state: &State, has_host: bool) 
     }
     tokio::select! {
         () = state.cancelled() => Ok(()),
-        result = collect_all(registry, &store) => result.map_err(|failure| microcluster::Error::internal(failure.to_string())),
+        result = collect_all(registry, features, &store) => {
+            result.map_err(|failure| microcluster::Error::internal(failure.to_string()))
+        }
     }
 }
 
-async fn collect_all(registry: &Registry, store: &Store) -> Result<()> {
+async fn collect_all(registry: &Registry, features: Features, store: &Store) -> Result<()> {
     let (mut changed, mut failed) = (store.watch_collectable(), Failed::new());
     loop {
         let now = Instant::now();
@@ -88,7 +96,7 @@ async fn collect_all(registry: &Registry, store: &Store) -> Result<()> {
             continue;
         }
         let (kinds, is_aggregated) = (registry.all(store).await?, store.is_aggregated().await?);
-        let collector = Collector { store: store.clone(), kinds, is_aggregated };
+        let collector = Collector { store: store.clone(), kinds, is_aggregated, features };
         let mut done = Vec::new();
         for item in due {
             match worker::spare(collector.look(&item)).await {
@@ -200,7 +208,7 @@ impl Collector {
         // Another member, or an earlier start, may have served more kinds than this one.
         let kind = self.kinds.iter().find(is_stored).or_else(|| Builtin::Kubernetes.kinds().iter().find(is_stored))?;
         let served = Served::stored(kind.clone())?;
-        Some(Target::new(self.store.clone(), served, namespace))
+        Some(Target { features: self.features, ..Target::new(self.store.clone(), served, namespace) })
     }
 }
 

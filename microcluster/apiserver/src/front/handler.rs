@@ -27,7 +27,7 @@ use crate::verb::registry::Registry;
 use crate::verb::served::Served;
 use crate::verb::watch::watch;
 use crate::verb::write::admit::{Admitter, Configurations};
-use crate::verb::write::{self, Part, Patch, Target};
+use crate::verb::write::{self, Features, Part, Patch, Target};
 use crate::who::admission::Admission;
 use crate::who::caller::Requester;
 use crate::who::invocation::{Invocation, ObjectAction};
@@ -48,6 +48,7 @@ pub(crate) struct Service {
     pub registry: Arc<Registry>,
     /// Whether the server does only what `kube-apiserver` does alone: no controllers, and no implicit namespaces.
     pub is_bare: bool,
+    pub features: Features,
     configurations: Configurations,
     pub limits: Limits,
     places: Places,
@@ -64,7 +65,20 @@ impl Service {
         let (registry, places) = (Arc::new(Registry::new(builtin)), Places::new(&limits));
         let (configurations, requests) = (Configurations::default(), Requests::default());
         let (history, exposure) = (history(limits.history), Exposure::new(settings.disabled.clone()));
-        Service { registry, is_bare, configurations, limits, places, history, requests, paths, settings, exposure }
+        let features = Features::default();
+        Service {
+            registry,
+            is_bare,
+            features,
+            configurations,
+            limits,
+            places,
+            history,
+            requests,
+            paths,
+            settings,
+            exposure,
+        }
     }
 
     /// Does the work of a request that is no watch, if there is a place for it.
@@ -225,7 +239,8 @@ impl Request<'_> {
         // Reading an object is what clients do most, and its future is small. Larger ones are on the heap, so that each
         // request does not copy the room for them.
         let admitter = if write.is_some() { self.admitter().await? } else { None };
-        let target = Target { store, served, namespace: namespace.clone().unwrap_or_default(), admitter };
+        let features = self.service.features;
+        let target = Target { store, served, namespace: namespace.clone().unwrap_or_default(), admitter, features };
         let Some(name) = name else { return Box::pin(self.collection(&target, namespace, body)).await };
         let (kind, version) = (&target.served.kind, target.served.version());
         match subresource.as_deref() {
@@ -238,6 +253,7 @@ impl Request<'_> {
             Some("ephemeralcontainers") if kind.resource == PODS => {
                 self.object(&target, name, Part::EphemeralContainers, body).await
             }
+            Some("resize") if kind.resource == PODS => self.object(&target, name, Part::Resize, body).await,
             Some(action @ ("binding" | "eviction")) if kind.resource == PODS => {
                 Box::pin(self.place_pod(&target, name, action, body)).await
             }

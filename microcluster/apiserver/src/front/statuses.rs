@@ -1,5 +1,5 @@
-//! Status controller for quota usage, policy type checks and the certificates of approved signing requests. Runs on one
-//! member and never blocks a write.
+//! Status controller for quota usage, policy type checks and the certificates of approved signing requests. It also
+//! releases deleted claims and volumes. Runs on one member and never blocks a write.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -67,7 +67,7 @@ async fn look(service: &Service, store: &Store, changed: Option<&[(String, Strin
     if has_changed(QUOTAS) {
         store.forget_charges().await?;
     }
-    Ok(())
+    write::release_unused(store, has_changed).await
 }
 
 /// The status of a policy with the warnings for its expressions.

@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use crate::ApiServer;
-use crate::store::kinds::{namespaces, services};
+use crate::store::kinds::{namespaces, priorities, services};
 use crate::store::objects::Store;
 use crate::wire::failure::Subject;
 use credentials::Credentials;
@@ -57,6 +57,7 @@ pub struct TestServer {
 pub struct TestServerBuilder {
     api: ApiServer,
     has_controllers: bool,
+    disabled_plugins: Vec<String>,
     address: Option<SocketAddr>,
     parent_dir: Option<PathBuf>,
     certificate: Option<(String, String)>,
@@ -137,6 +138,14 @@ impl TestServerBuilder {
         TestServerBuilder { has_controllers, ..self }
     }
 
+    /// Switches off a built-in admission plugin, by its name in Kubernetes: `DefaultTolerationSeconds`, `Priority` or
+    /// `StorageObjectInUseProtection`. Other names have no effect.
+    #[doc(alias = "disable_admission_plugins")]
+    pub fn without_admission_plugin(mut self, name: impl Into<String>) -> TestServerBuilder {
+        self.disabled_plugins.push(name.into());
+        self
+    }
+
     /// Also serves an application's kinds and admission rules.
     pub fn api(self, api: ApiServer) -> TestServerBuilder {
         TestServerBuilder { api, ..self }
@@ -180,7 +189,11 @@ impl TestServerBuilder {
 
         let parent = self.parent_dir.unwrap_or_else(std::env::temp_dir);
         let dir = TempDir::new_in(&parent).map_err(failed(format!("create a directory in {}", parent.display())))?;
-        let api = self.api.kubernetes_kinds().bare(!self.has_controllers);
+        let mut api = self.api.kubernetes_kinds().graceful_deletion().bare(!self.has_controllers);
+        let skips = |plugin: &str| self.disabled_plugins.iter().any(|name| name == plugin);
+        api.features.skips_priority = skips("Priority");
+        api.features.skips_protection = skips("StorageObjectInUseProtection");
+        api.features.skips_tolerations = skips("DefaultTolerationSeconds");
         let daemon = Daemon::builder(dir.path()).stop_signals([]).module(api).start().await;
         let daemon = daemon.map_err(failed("start its daemon"))?;
         bootstrap(&App::new(dir.path())).await.map_err(failed("bootstrap its cluster"))?;
@@ -209,7 +222,8 @@ async fn provide(state: &State) -> Result<(), Cause> {
     for namespace in ["kube-node-lease", "kube-public"] {
         namespaces::provide(&store, Subject::default(), namespace, false).await?;
     }
-    Ok(services::provide_kubernetes(&store).await?)
+    tokio::try_join!(services::provide_kubernetes(&store), priorities::provide_system(&store))?;
+    Ok(())
 }
 
 fn failed<E: Into<Cause>>(step: impl Into<String>) -> impl FnOnce(E) -> TestServerError {

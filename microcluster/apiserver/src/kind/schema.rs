@@ -48,6 +48,7 @@ use declare::Costs;
 use node::Node;
 
 pub(crate) use declare::object_type;
+pub(crate) use defaults::Nulls;
 pub(crate) use parts::{Parts, Shape};
 
 /// The schema of one version of a kind.
@@ -114,14 +115,22 @@ impl Schema {
     ///
     /// Defaults that would add more than 16 MiB are skipped.
     pub fn apply_defaults(&self, object: &mut Value) {
-        self.complete(object);
+        self.complete(object, Nulls::Drop);
     }
 
     /// The same. `false` if there was no room for all defaults.
-    pub(crate) fn complete(&self, object: &mut Value) -> bool {
+    pub(crate) fn complete(&self, object: &mut Value, nulls: Nulls) -> bool {
         let mut room = defaults::Room::new();
-        defaults::apply(&self.root, object, &mut room);
+        defaults::apply(&self.root, object, nulls, &mut room);
         !room.is_full()
+    }
+
+    /// The value that an object gets for a missing top-level field.
+    pub(crate) fn default_of(&self, field: &str) -> Option<Value> {
+        let node = self.root.properties.get(field)?;
+        let mut value = node.default.clone()?;
+        defaults::apply(node, &mut value, Nulls::Drop, &mut defaults::Room::new());
+        Some(value)
     }
 
     /// Validates an object and, for an update, the transition from `old`. Values that an update leaves unchanged are

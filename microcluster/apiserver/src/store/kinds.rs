@@ -5,7 +5,10 @@ mod data;
 mod defaults;
 pub(crate) mod namespaces;
 pub(crate) mod pods;
+pub(crate) mod prepare;
+pub(crate) mod priorities;
 pub(crate) mod quotas;
+pub(crate) mod resources;
 pub(crate) mod services;
 mod strategic;
 mod workloads;
@@ -37,24 +40,12 @@ pub(crate) fn check_input(kind: &Kind, object: &Value) -> Result<()> {
     }
 }
 
-/// Sets the defaults that depend on other fields.
+/// Sets the defaults that depend on other fields, and converts input fields such as `stringData`.
 pub(crate) fn apply_defaults(kind: &Kind, object: &mut Value) {
-    if let Some(of) = kind.object_type().filter(|_| !kind.is_definition()) {
-        of.visit(object, &defaults::apply);
-    }
-}
-
-/// Sets what the server decides in a new object, or in a changed one.
-pub(crate) fn complete(kind: &Kind, object: &mut Value, old: Option<&Value>) {
-    let Some(of) = kind.object_type().filter(|_| !kind.is_definition()) else { return };
-    apply_defaults(kind, object);
-    match of.name {
-        "ConfigMap" => data::complete_config_map(object),
-        "Job" if old.is_none() => workloads::select_pods_of_job(object),
-        "Namespace" => namespaces::complete(object, old),
-        "Secret" => data::complete_secret(object),
-        "Service" => services::complete(object, old),
-        _ => {}
+    match kind.object_type() {
+        _ if kind.is_definition() => crate::kind::definition::complete(object),
+        Some(of) => of.visit(object, &defaults::apply),
+        None => {}
     }
 }
 
@@ -68,7 +59,7 @@ pub(crate) fn check(kind: &Kind, object: &Value, old: Option<&Value>) -> Vec<Fie
         "ConfigMap" => data::check_config_map(object, old),
         "Namespace" => namespaces::check(object, old),
         "Pod" if old.is_none() => [workloads::check(of.name, object), pods::check_certificates(object)].concat(),
-        "ResourceQuota" if old.is_none_or(|old| old["spec"] != object["spec"]) => quotas::check(object),
+        "ResourceQuota" if old.is_none_or(|old| old["spec"] != object["spec"]) => quotas::check(object, old),
         "Secret" => data::check_secret(object, old),
         "Service" => services::check(object, old),
         name => workloads::check(name, object),

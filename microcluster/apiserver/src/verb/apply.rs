@@ -10,6 +10,7 @@ mod part;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
+mod versions;
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -20,10 +21,12 @@ use serde_json::{Value, json};
 use crate::kind::schema::Schema;
 use crate::verb::served::Served;
 use crate::wire::object::{self, now};
+use crate::wire::types::{Shape, Type};
 use compare::{Difference, compare, named};
 use fields::Fields;
 use managers::{Manager, ManagerId, Operation};
-pub(crate) use merge::merge as merge_fields;
+pub(crate) use merge::{first_atomic, merge as merge_fields};
+pub(crate) use versions::translate_fields;
 
 /// The owner of the fields that an object had before it was applied for the first time.
 const BEFORE_APPLY: &str = "before-first-apply";
@@ -80,7 +83,8 @@ pub(crate) fn record(served: &Served, writer: Writer<'_>, old: Option<&Value>, n
         return;
     }
     let id = writer.id(Operation::Update);
-    let is_changed = update(served, &id, old, new, &mut managers) || is_changed;
+    let blank = old.is_none().then(|| blank_object(served)).flatten();
+    let is_changed = update(served, &id, old.or(blank.as_ref()), new, &mut managers) || is_changed;
     let metadata = object::metadata(new);
     match present {
         Some(present) if !is_changed => drop(metadata.insert("managedFields".into(), present.clone())),
@@ -119,15 +123,26 @@ pub(crate) fn apply(
 
 /// Whether the objects differ in nothing but the times of their managers.
 pub(crate) fn is_same(one: &Value, other: &Value) -> bool {
-    let split = |object: &Value| {
-        let mut object = object.clone();
-        let managers = object::metadata(&mut object).remove("managedFields");
-        let mut managers = managers.as_ref().and_then(managers::parse).unwrap_or_default();
+    let is_equal_without = |one: &Value, other: &Value, ignored: &str| {
+        let count =
+            |object: &Value| object.as_object().into_iter().flatten().filter(|(field, _)| *field != ignored).count();
+        let mut fields = one.as_object().into_iter().flatten();
+        count(one) == count(other) && fields.all(|(field, value)| field == ignored || other.get(field) == Some(value))
+    };
+    let managers = |object: &Value| {
+        let mut managers = managers::parse(&object["metadata"]["managedFields"]).unwrap_or_default();
         managers.iter_mut().for_each(|manager| manager.time.clear());
         managers.sort_by(|one, other| (&one.id, &one.version).cmp(&(&other.id, &other.version)));
-        (object, managers)
+        managers
     };
-    split(one) == split(other)
+    is_equal_without(&one["metadata"], &other["metadata"], "managedFields")
+        && is_equal_without(one, other, "metadata")
+        && (one["metadata"]["managedFields"] == other["metadata"]["managedFields"] || managers(one) == managers(other))
+}
+
+/// Whether a value is a valid `managedFields`.
+pub(crate) fn is_valid_record(entries: &Value) -> bool {
+    managers::parse(entries).is_some()
 }
 
 fn merge(
@@ -163,7 +178,7 @@ fn merge(
     }
     merge::keep_nulls(&mut merged, config);
 
-    let mut change = Change::new(served, Some(current), &merged);
+    let mut change = Change::new(served, &id, Some(current), &merged);
     let mut conflicts = Conflicts::default();
     for manager in &mut managers {
         let Some(difference) = change.in_version(&manager.version) else { continue };
@@ -197,7 +212,7 @@ fn changeable(served: &Served, writer: Writer<'_>, object: &Value) -> Value {
 /// Gives the fields that differ to the manager, and takes them from all others. The result tells if there were any.
 fn update(served: &Served, id: &ManagerId, old: Option<&Value>, new: &Value, managers: &mut Vec<Manager>) -> bool {
     let version = served.api_version();
-    let mut change = Change::new(served, old, new);
+    let mut change = Change::new(served, id, old, new);
     if change.in_version(&version).is_none_or(Difference::is_empty) {
         return false;
     }
@@ -229,12 +244,15 @@ struct Change<'a> {
     served: &'a Served,
     old: Option<&'a Value>,
     new: &'a Value,
+    /// Whether the server discards the status of the new object, so that the request cannot own it.
+    ignores_status: bool,
     differences: HashMap<String, Difference>,
 }
 
 impl<'a> Change<'a> {
-    fn new(served: &'a Served, old: Option<&'a Value>, new: &'a Value) -> Change<'a> {
-        Change { served, old, new, differences: HashMap::new() }
+    fn new(served: &'a Served, id: &ManagerId, old: Option<&'a Value>, new: &'a Value) -> Change<'a> {
+        let ignores_status = served.version().has_status && !["approval", "status"].contains(&id.subresource.as_str());
+        Change { served, old, new, ignores_status, differences: HashMap::new() }
     }
 
     /// The object in a version of the kind, if the product converts between them.
@@ -257,6 +275,10 @@ impl<'a> Change<'a> {
             difference.set.is_member = false;
             difference.set.subtract(&SERVER_FIELDS);
             difference.removed.subtract(&SERVER_FIELDS);
+            if self.ignores_status {
+                difference.set.remove("f:status");
+                difference.removed.remove("f:status");
+            }
             self.differences.insert(version.into(), difference);
         }
         self.differences.get(version)
@@ -267,6 +289,24 @@ impl Writer<'_> {
     fn id(self, operation: Operation) -> ManagerId {
         ManagerId { name: self.manager.into(), operation, subresource: self.subresource.into() }
     }
+}
+
+/// What every object of a built-in kind has before a client sets anything, and what its creator thus does not own.
+fn blank_object(served: &Served) -> Option<Value> {
+    fn blank(of: &Type) -> Value {
+        let present = of.fields.iter().filter(|field| field.shape == Shape::Plain).filter_map(|field| {
+            let value = field.object().map(blank).or_else(|| field.is_always.then(|| field.zero()).flatten())?;
+            Some((field.name, value))
+        });
+        let implied = match of.name {
+            "NamespaceSpec" => Some(("finalizers", json!(["kubernetes"]))),
+            "PodSpec" => Some(("containers", Value::Null)),
+            _ => None,
+        };
+        present.chain(implied).collect()
+    }
+    served.kind.object_type()?;
+    Type::find(&served.api_version(), &served.kind.names.kind).map(blank)
 }
 
 /// The schema of `shop.example/v1`.

@@ -124,6 +124,7 @@ fn parts<'a>(kind: &'a Kind, version: &KindVersion) -> impl Iterator<Item = Part
         (kind.resource == PODS).then_some(binding),
         (kind.resource == PODS).then_some(PartOf { name: "ephemeralcontainers", ..status }),
         (kind.resource == PODS).then_some(eviction),
+        (kind.resource == PODS).then_some(PartOf { name: "resize", ..status }),
         version.has_status.then_some(status),
         version.scale.is_some().then_some(scale),
         (kind.resource == ACCOUNTS).then_some(token),

@@ -149,12 +149,15 @@ impl Served {
         TextKey { event, kind: self.kind.clone(), version: self.index }
     }
 
-    /// Drops the fields that stored objects do not have, if the request names another version.
-    pub fn drop_unstored(&self, object: &mut Value) {
+    /// If the request names another version than stored objects have, drops the fields that these lack, and sets their
+    /// defaults.
+    pub fn fit_to_storage(&self, object: &mut Value) {
         let stored = self.kind.version(&self.kind.storage).filter(|stored| stored.name != self.version().name);
         // The conversion decides what becomes of the fields.
         if let Some(stored) = stored.filter(|_| !self.kind.is_converted()) {
             stored.schema.prune(object);
+            stored.schema.apply_defaults(object);
+            self.version().schema.prune(object);
         }
     }
 

@@ -17,8 +17,8 @@ use crate::store::objects::{Change, Changes, Freshness, Key, Query, Store, Store
 use crate::verb::list::columns;
 use crate::verb::served::Served;
 use crate::wire::answer::{Answer, Content};
-use crate::wire::failure::Result;
-use crate::wire::request::{Accept, Form, IncludeObject, Parameters};
+use crate::wire::failure::{Failure, Result};
+use crate::wire::request::{Accept, Encoding, Form, IncludeObject, Parameters};
 use crate::wire::worker;
 
 /// The longest time that a client can ask for.
@@ -68,6 +68,9 @@ pub(crate) async fn watch(
     accept: Accept,
     timeout: Duration,
 ) -> Result<Answer> {
+    if accept.encoding == Encoding::Yaml {
+        return Err(Failure::not_acceptable("application/json"));
+    }
     let options = parameters.for_watch()?;
     let selector = Selector::parse(&options.labels, &options.fields, &served.version().selectable)?;
     let has_end = options.sends_initial == Some(true);

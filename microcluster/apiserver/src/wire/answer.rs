@@ -19,7 +19,7 @@ use crate::wire::request::Encoding;
 const COMPRESSED_MIN: usize = 128 << 10;
 /// The largest number of warnings in an answer, because clients limit their headers.
 const WARNINGS_MAX: usize = 32;
-const WARNING_BYTES_MAX: usize = 256;
+const WARNING_CHARACTERS_MAX: usize = 256;
 
 /// An answer that succeeded.
 #[derive(Debug)]
@@ -176,7 +176,7 @@ fn with_headers(status: StatusCode, content_type: &'static str, body: Body, warn
 
 pub(crate) fn add_warnings(headers: &mut HeaderMap, warnings: &[String]) {
     for warning in warnings.iter().take(WARNINGS_MAX) {
-        if let Ok(value) = HeaderValue::from_str(&quoted(warning)) {
+        if let Ok(value) = HeaderValue::from_bytes(quoted(warning).as_bytes()) {
             headers.append(WARNING, value);
         }
     }
@@ -184,8 +184,8 @@ pub(crate) fn add_warnings(headers: &mut HeaderMap, warnings: &[String]) {
 
 /// A warning as the header has it: with a code, and as a text in quotes.
 fn quoted(warning: &str) -> String {
-    let is_plain = |character: &char| character.is_ascii() && !character.is_ascii_control();
-    let text: String = warning.chars().filter(is_plain).take(WARNING_BYTES_MAX).collect();
+    let is_plain = |character: &char| !character.is_control();
+    let text: String = warning.chars().filter(is_plain).take(WARNING_CHARACTERS_MAX).collect();
     format!("299 - \"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
@@ -234,6 +234,6 @@ mod tests {
 
     #[test]
     fn a_warning_is_one_quoted_line() {
-        assert_eq!(quoted("a \"b\"\nü \\"), "299 - \"a \\\"b\\\" \\\\\"");
+        assert_eq!(quoted("a \"b\"\nü \\"), "299 - \"a \\\"b\\\"ü \\\\\"");
     }
 }

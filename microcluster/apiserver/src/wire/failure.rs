@@ -188,6 +188,13 @@ impl Failure {
         Failure { retry_after: Some(1), ..failure }
     }
 
+    /// A disruption budget does not allow an eviction now.
+    pub fn disruption_budget(cause: &str, retry_after: Option<u32>) -> Failure {
+        let details = Some(Box::new(json!({"causes": [{"reason": "DisruptionBudget", "message": cause}]})));
+        let failure = Failure::too_many("Cannot evict pod as it would violate the pod's disruption budget.");
+        Failure { details, retry_after, ..failure }
+    }
+
     /// The request took too long. Clients repeat it.
     pub fn timeout(message: impl Into<String>) -> Failure {
         Failure::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", message)

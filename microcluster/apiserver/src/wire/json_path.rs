@@ -177,12 +177,12 @@ fn field(text: &str) -> Result<(Step, &str), PathError> {
     }
 }
 
-/// What is between two brackets.
+/// What is between two brackets. Nothing stands for the first item.
 fn bracket(text: &str) -> Result<Step, PathError> {
     if text == "*" {
         return Ok(Step::All);
     }
-    if let Ok(index) = text.parse() {
+    if let Ok(index) = if text.is_empty() { Ok(0) } else { text.parse() } {
         return Ok(Step::Item(index));
     }
     if let Some(inside) = text.strip_prefix("?(").and_then(|text| text.strip_suffix(')')) {
@@ -238,7 +238,8 @@ fn filter(text: &str) -> Result<Step, PathError> {
     if path.contains("?(") {
         return Err(wrong("filters cannot be nested"));
     }
-    Ok(Step::Filter { path: JsonPath::parse(path)?, test })
+    let path = if path.is_empty() { JsonPath(Vec::new()) } else { JsonPath::parse(path)? };
+    Ok(Step::Filter { path, test })
 }
 
 /// The parts of a text between separators that are not in quotes.
@@ -291,13 +292,15 @@ mod tests {
     #[test]
     fn paths_find_values() {
         let object = json!({
-            "spec": {"a.b": 1, "list": [{"n": "x"}, {"n": "y"}]},
+            "spec": {"a.b": 1, "tags": ["a", "b"], "list": [{"n": "x"}, {"n": "y"}]},
             "conditions": [{"type": "Ready", "status": "True"}, {"type": "Old", "status": "False"}],
         });
         for (path, expected) in [
             (".spec.a\\.b", json!([1])),
             (".spec['a.b']", json!([1])),
             (".spec.list[*].n", json!(["x", "y"])),
+            (".spec.list[].n", json!(["x"])),
+            (".spec.tags[?(@ == \"b\")]", json!(["b"])),
             (".spec.list[1].n", json!(["y"])),
             (".spec.list[-2].n", json!(["x"])),
             (".conditions[?(@.type==\"Ready\")].status", json!(["True"])),

@@ -67,6 +67,22 @@ pub(crate) fn provide(object: &mut Value, path: &[&str], value: impl Into<Value>
     }
 }
 
+/// Adds to the list in a field. A value of another type stays, and validation rejects it later.
+pub(crate) fn append(owner: &mut Value, list: &str, item: Value) {
+    provide(owner, &[list], json!([]));
+    if let Some(Value::Array(list)) = owner.get_mut(list) {
+        list.push(item);
+    }
+}
+
+/// Adds a condition to the status, in place of one with the same type.
+pub(crate) fn set_condition(object: &mut Value, condition: Value) {
+    let others = items(&object["status"]["conditions"]).iter().filter(|other| other["type"] != condition["type"]);
+    let mut conditions: Vec<Value> = others.cloned().collect();
+    conditions.push(condition);
+    map(object, "status").insert("conditions".into(), conditions.into());
+}
+
 pub(crate) fn name(object: &Value) -> &str {
     text(object, "/metadata/name")
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use microcluster::Web;
-use microcluster::axum::body::{Body, to_bytes};
-use microcluster::axum::http::header::{ACCEPT, CONTENT_TYPE};
-use microcluster::axum::http::{Request, Uri};
+use microcluster::axum::body::{Body, Bytes, to_bytes};
+use microcluster::axum::http::header::{ACCEPT, CONTENT_TYPE, LOCATION, RETRY_AFTER};
+use microcluster::axum::http::{HeaderMap, Request, StatusCode, Uri};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
@@ -23,6 +23,8 @@ use crate::{Cause, FieldError};
 /// The most calls of one webhook at the same time. Requests that wait for a webhook have no other limit.
 const CALLS_MAX: usize = 200;
 const ANSWER_BYTES_MAX: usize = 32 << 20;
+/// The most retries and redirects of one call.
+const REPETITIONS_MAX: usize = 10;
 
 /// The server of a webhook, as a `clientConfig` names it.
 #[derive(Debug)]
@@ -43,6 +45,13 @@ pub(crate) enum CallError {
     Failed(String),
 }
 
+/// How a webhook asks for the request again.
+#[derive(Debug, PartialEq, Eq)]
+enum Repetition {
+    After(Duration),
+    At(String),
+}
+
 impl Endpoint {
     pub fn new(config: &Value) -> Endpoint {
         let bundle = text(config, "/caBundle").to_owned();
@@ -52,6 +61,11 @@ impl Endpoint {
     /// What is wrong with the `clientConfig`. Other programs often fill in the certificates later, so any will do.
     pub fn error(&self) -> Option<FieldError> {
         self.url.as_ref().err().cloned().map(|error| error.within("clientConfig"))
+    }
+
+    /// Whether the `caBundle` is missing or contains a certificate.
+    pub fn has_usable_bundle(&self) -> bool {
+        certificates(&self.bundle).is_ok()
     }
 
     /// Posts a review, and returns the answer.
@@ -66,16 +80,49 @@ impl Endpoint {
 
     async fn post(&self, url: &Uri, review: &Value, timeout: Duration) -> Result<Value, String> {
         let client = self.client.get_or_init(|| client(&self.bundle)).as_ref().map_err(Clone::clone)?;
-        let request = Request::post(format!("{url}?timeout={}s", timeout.as_secs()));
-        let request = request.header(CONTENT_TYPE, "application/json").header(ACCEPT, "application/json");
-        let request = request.body(review.to_string().into()).map_err(|error| causes(&error))?;
-        let (head, body) = client.start(request).await.map_err(|error| causes(&error))?.into_parts();
-        let body = to_bytes(Body::new(body), ANSWER_BYTES_MAX).await.map_err(|error| causes(&error))?;
-        if !head.status.is_success() {
-            return Err(format!("the response is {}: {:.200}", head.status, String::from_utf8_lossy(&body).trim()));
-        }
+        let (mut url, review) = (format!("{url}?timeout={}s", timeout.as_secs()), Bytes::from(review.to_string()));
+        let mut repetitions = 0;
+        let body = loop {
+            let request =
+                Request::post(&url).header(CONTENT_TYPE, "application/json").header(ACCEPT, "application/json");
+            let request = request.body(review.clone()).map_err(|error| causes(&error))?;
+            let sent_to = request.uri().clone();
+            let (head, body) = client.start(request).await.map_err(|error| causes(&error))?.into_parts();
+            let body = to_bytes(Body::new(body), ANSWER_BYTES_MAX).await.map_err(|error| causes(&error))?;
+            if head.status.is_success() {
+                break body;
+            }
+            match repetition(&sent_to, head.status, &head.headers).filter(|_| repetitions < REPETITIONS_MAX) {
+                Some(Repetition::After(pause)) => tokio::time::sleep(pause.min(timeout)).await,
+                Some(Repetition::At(location)) => url = location,
+                None => {
+                    return Err(format!(
+                        "the response is {}: {:.200}",
+                        head.status,
+                        String::from_utf8_lossy(&body).trim()
+                    ));
+                }
+            }
+            repetitions += 1;
+        };
         worker::announce(body.len()).await;
         serde_json::from_slice(&body).map_err(|error| format!("the response is not valid JSON: {error}"))
+    }
+}
+
+/// A review contains whole objects, so a redirect must not lead to plain HTTP.
+fn repetition(url: &Uri, status: StatusCode, headers: &HeaderMap) -> Option<Repetition> {
+    if status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error() {
+        let seconds = headers.get(RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
+        return Some(Repetition::After(Duration::from_secs(seconds)));
+    }
+    let is_redirect = matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
+    match headers.get(LOCATION).filter(|_| is_redirect)?.to_str().ok()? {
+        location if location.starts_with("https://") => Some(Repetition::At(location.into())),
+        path if path.starts_with('/') && !path.starts_with("//") => {
+            Some(Repetition::At(format!("https://{}{path}", url.authority()?)))
+        }
+        _ => None,
     }
 }
 
@@ -105,12 +152,16 @@ fn url(config: &Value) -> Result<Uri, FieldError> {
 }
 
 fn client(bundle: &str) -> Result<Web, String> {
+    Web::trusting(certificates(bundle)?)
+}
+
+fn certificates(bundle: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let bundle = STANDARD.decode(bundle).map_err(|error| format!("the caBundle is not valid base64: {error}"))?;
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(&bundle).flatten().collect();
     if certificates.is_empty() && !bundle.is_empty() {
         return Err("the caBundle contains no PEM certificate".into());
     }
-    Web::trusting(certificates)
+    Ok(certificates)
 }
 
 /// The error with its causes. Programs look for `connection refused`, so the words of the system get small letters.
@@ -124,6 +175,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_webhook_can_ask_for_a_retry_or_redirect_over_https() {
+        let asked = |status: u16, header, value: &str| {
+            let headers = HeaderMap::from_iter([(header, value.parse().ok()?)]);
+            repetition(&Uri::from_static("https://a:1/b"), StatusCode::from_u16(status).ok()?, &headers)
+        };
+        assert_eq!(asked(503, RETRY_AFTER, "2"), Some(Repetition::After(Duration::from_secs(2))));
+        assert_eq!(asked(307, LOCATION, "/c"), Some(Repetition::At("https://a:1/c".into())));
+        assert_eq!([asked(403, RETRY_AFTER, "2"), asked(307, LOCATION, "http://a/c")], [None, None]);
+    }
 
     #[test]
     fn a_webhook_has_an_https_url_or_a_service() {

@@ -22,7 +22,7 @@ fn respond(_: &str, request: &Value) -> Value {
         converted["metadata"]["uid"] = json!("changed");
         match object["cm"].as_i64() {
             Some(cm) => converted["mm"] = json!(cm * 10),
-            None => converted["cm"] = json!(object["mm"].as_i64().unwrap_or_default() / 10),
+            None => converted["cm"] = json!(object["mm"].as_i64().map(|mm| mm / 10)),
         }
         converted
     };
@@ -72,6 +72,14 @@ async fn a_webhook_converts_and_its_failure_spares_the_stored_version() {
     assert_eq!([&list["items"][0]["mm"], &list["items"][1]["mm"]], [20, 30]);
     assert_eq!(server.requests("/").len(), calls + 1);
     assert_eq!(patch(&api, &format!("{NEW}/a"), MERGE, json!({"mm": 40})).await.1["mm"], 40);
+
+    // A manager that moves to the other version loses what it no longer applies.
+    let (apply, manager) = ("application/apply-patch+yaml", "c?fieldManager=ops");
+    let old = json!({"apiVersion": "shop.example/v1", "kind": "Box", "cm": 5});
+    assert_eq!(patch(&api, &format!("{OLD}/{manager}"), apply, old).await.0, 201);
+    let new = json!({"apiVersion": "shop.example/v2", "kind": "Box"});
+    let (status, applied) = patch(&api, &format!("{NEW}/{manager}"), apply, new).await;
+    assert_eq!((status, &applied["mm"]), (200, &Value::Null));
 
     // An update that changes nothing moves `a` to the new version for storage. `b` keeps the old one.
     let change = json!({"spec": {"versions": versions("v2")}});

@@ -58,7 +58,10 @@ async fn check(topic: &str, requests: &str) {
 /// The cases of a topic whose answers differ from the recorded ones.
 async fn differing(topic: &str, requests: &str) -> Vec<String> {
     let address = address_free();
-    let cluster = Cluster::start(1, move |builder| builder.module(ApiServer::new().listen(address.to_string()))).await;
+    // `steps` was recorded from the whole kube-apiserver 1.34.3, with the admission plugins of envtest.
+    let server =
+        if topic == "steps" { ApiServer::new().kubernetes_kinds().graceful_deletion() } else { ApiServer::new() };
+    let cluster = Cluster::start(1, move |builder| builder.module(server.clone().listen(address.to_string()))).await;
     let api = Api::new(cluster.member(0), address);
     let (mut saved, mut values, mut wrong) = (HashMap::new(), Values::default(), Vec::new());
     for line in requests.lines() {
@@ -114,4 +117,4 @@ macro_rules! topics {
         )*
     };
 }
-topics!(create read update patch apply delete discovery status definitions cluster versions schema watch);
+topics!(create read update patch apply delete discovery status definitions cluster versions schema watch steps);

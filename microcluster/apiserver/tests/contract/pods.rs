@@ -1,11 +1,15 @@
-//! Service account injection into pods, and pods whose owner is deleted.
+//! Service account injection into pods, and the deletion of pods and of what they use.
 
-use microcluster::testing::eventually;
+use microcluster::testing::{Cluster, address_free, eventually};
+use microcluster_apiserver::ApiServer;
 use serde_json::{Value, json};
 
-use crate::workloads::start;
+use crate::send::Api;
+use crate::workloads::{patch, start};
 
 const PODS: &str = "/api/v1/namespaces/a/pods";
+const CLAIMS: &str = "/api/v1/namespaces/a/persistentvolumeclaims";
+const MERGE: &str = "application/merge-patch+json";
 
 fn pod_spec() -> Value {
     json!({"containers": [{"name": "web", "image": "web:1"}]})
@@ -56,6 +60,67 @@ async fn a_replication_controller_leaves_its_pods_unless_the_client_names_a_poli
         })
         .await;
     }
+}
+
+fn claim(name: &str) -> Value {
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    json!({"metadata": {"name": name}, "spec": spec})
+}
+
+fn placed_pod(name: &str, node: &str) -> Value {
+    let mut pod = json!({"metadata": {"name": name}, "spec": pod_spec()});
+    pod["spec"]["nodeName"] = node.into();
+    pod["spec"]["volumes"] = json!([{"name": "data", "persistentVolumeClaim": {"claimName": name}}]);
+    pod
+}
+
+async fn wait_until_gone(api: &Api, path: &str) {
+    eventually("the object is gone", async || match api.call("GET", path, Value::Null).await {
+        (404, _) => Ok(()),
+        (_, object) => Err(object),
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn by_default_no_deletion_waits_for_a_node_or_a_controller() {
+    let (_cluster, api) = start().await;
+    assert_eq!(api.create(CLAIMS, claim("p")).await["metadata"]["finalizers"], Value::Null);
+    let budgets = "/apis/policy/v1/namespaces/a/poddisruptionbudgets";
+    api.create(budgets, json!({"metadata": {"name": "b"}, "spec": {"selector": {}, "minAvailable": 1}})).await;
+    let evict = async |name: &str| {
+        let path = format!("{PODS}/{name}");
+        api.create(PODS, placed_pod(name, "n")).await;
+        assert_eq!(patch(&api, &format!("{path}/status"), MERGE, json!({"status": {"phase": "Running"}})).await.0, 200);
+        let evicted = api.call("POST", &format!("{path}/eviction"), json!({"metadata": {"name": name}})).await;
+        (evicted.0, api.call("GET", &path, Value::Null).await.0)
+    };
+    assert_eq!(evict("p").await, (201, 404));
+    let observed = json!({"status": {"observedGeneration": 1, "desiredHealthy": 1}});
+    assert_eq!(patch(&api, &format!("{budgets}/b/status"), MERGE, observed).await.0, 200);
+    assert_eq!(evict("q").await, (429, 200));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_graceful_deletion_a_namespace_waits_for_the_nodes_that_exist() {
+    let address = address_free();
+    let server = ApiServer::new().kubernetes_kinds().graceful_deletion().listen(address.to_string());
+    let cluster = Cluster::start(1, move |builder| builder.module(server.clone())).await;
+    let api = Api::new(cluster.member(0), address);
+    api.create("/api/v1/nodes", json!({"metadata": {"name": "present"}})).await;
+    // Claims are released in the order of their names.
+    for (name, node) in [("running", "present"), ("stray", "missing")] {
+        api.create(CLAIMS, claim(name)).await;
+        api.create(PODS, placed_pod(name, node)).await;
+    }
+    assert_eq!(api.call("DELETE", "/api/v1/namespaces/a", Value::Null).await.0, 200);
+    wait_until_gone(&api, &format!("{CLAIMS}/stray")).await;
+    let metadata =
+        async |path: &str| api.call("GET", &format!("{path}/running"), Value::Null).await.1["metadata"].take();
+    assert_eq!(metadata(PODS).await["deletionGracePeriodSeconds"], 30);
+    assert_eq!(metadata(CLAIMS).await["finalizers"], json!(["kubernetes.io/pvc-protection"]));
+    assert_eq!(api.call("DELETE", &format!("{PODS}/running?gracePeriodSeconds=0"), Value::Null).await.0, 200);
+    wait_until_gone(&api, "/api/v1/namespaces/a").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

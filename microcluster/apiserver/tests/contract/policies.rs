@@ -46,6 +46,7 @@ async fn a_policy_denies_warns_and_audits() {
                 "messageExpression": "'fewer than ' + string(variables.least)",
             },
             {"expression": "!has(object.spec.replica)"},
+            {"expression": "has(variables.least) && params.data.orValue({}).size() == variables.?least.orValue(0) - 1"},
         ],
         "auditAnnotations": [{"key": "replicas", "valueExpression": "string(object.spec.replicas)"}],
     });
@@ -96,6 +97,16 @@ async fn a_policy_mutates() {
     assert_eq!([&containers[0]["name"], &containers[1]["name"]], ["web", "proxy"]);
     assert_eq!(containers[1]["imagePullPolicy"], "Always");
     assert_eq!(api.call("DELETE", &format!("{DEPLOYMENTS}/web"), Value::Null).await.0, 200);
+
+    let arguments = sidecar.replace("name: 'proxy', image: 'proxy'", "name: 'web', args: ['b']");
+    let mutations = json!([{"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": arguments}}]);
+    let path = format!("{GROUP}/mutatingadmissionpolicies/p");
+    assert_eq!(patch(&api, &path, MERGE, json!({"spec": {"mutations": mutations}})).await.0, 200);
+    let mut with_arguments = deployment();
+    with_arguments["spec"]["template"]["spec"]["containers"][0]["args"] = json!(["a"]);
+    let failure = (403, "may not mutate atomic arrays, maps or structs: .spec.template.spec.containers[0].args");
+    api.expect_failure("POST", DEPLOYMENTS, with_arguments, failure).await;
+    api.create(DEPLOYMENTS, deployment()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -65,7 +65,10 @@ async fn a_hundred_clients_on_three_members_get_exactly_the_quota() {
 async fn a_quota_counts_what_is_in_use_now() {
     let (_cluster, api) = start().await;
     assert_eq!(refusal(api.call("POST", QUOTAS, quota(json!({"cpus": "1"}))).await), (422, "spec.hard[cpus]".into()));
-    let hard = json!({"cpu": "1", "services.loadbalancers": "0", "count/leases.coordination.k8s.io": "1"});
+    let hard = json!({
+        "cpu": "1", "services.loadbalancers": "0", "count/leases.coordination.k8s.io": "1",
+        "gold.storageclass.storage.k8s.io/requests.storage": "0",
+    });
     api.create(QUOTAS, quota(hard)).await;
     api.expect_failure("POST", PODS, pod("p", json!({})), (403, "failed quota: q: must specify cpu for: web")).await;
     let large = |name| pod(name, json!({"cpu": "600m"}));
@@ -74,6 +77,14 @@ async fn a_quota_counts_what_is_in_use_now() {
     let exceeded = "pods \"r\" is forbidden: exceeded quota: q, requested: cpu=600m, used: cpu=600m, limited: cpu=1";
     api.expect_failure("POST", &format!("{PODS}?dryRun=All"), large("r"), (403, exceeded)).await;
     api.create("/api/v1/namespaces/b/pods", large("r")).await;
+    for (resources, reason) in [(json!({}), "must specify cpu"), (json!({"limits": {"cpu": "2"}}), "requested: cpu=2")]
+    {
+        let mut whole = pod("w", json!({}));
+        whole["spec"]["resources"] = resources;
+        api.expect_failure("POST", PODS, whole, (403, reason)).await;
+    }
+    let resized = patch(&api, &format!("{PODS}/p/resize"), MERGE, pod("p", json!({"cpu": "2"}))).await;
+    assert_eq!(resized.0, 403, "{resized:?}");
     assert_eq!(patch(&api, &format!("{PODS}/p/status"), MERGE, json!({"status": {"phase": "Succeeded"}})).await.0, 200);
     api.create(PODS, large("r")).await;
 
@@ -81,6 +92,11 @@ async fn a_quota_counts_what_is_in_use_now() {
     api.create(services, json!({"metadata": {"name": "s"}, "spec": {"ports": [{"port": 80}]}})).await;
     assert_eq!(patch(&api, &format!("{services}/s"), MERGE, json!({"spec": {"type": "LoadBalancer"}})).await.0, 403);
     assert_eq!(patch(&api, &format!("{services}/s"), MERGE, json!({"spec": {"type": "NodePort"}})).await.0, 200);
+
+    let metadata = json!({"name": "c", "annotations": {"volume.beta.kubernetes.io/storage-class": "gold"}});
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    let claim = json!({"metadata": metadata, "spec": spec});
+    api.expect_failure("POST", "/api/v1/namespaces/a/persistentvolumeclaims", claim, (403, "exceeded quota")).await;
 
     let (leases, lease) =
         ("/apis/coordination.k8s.io/v1/namespaces/a/leases", |name| json!({"metadata": {"name": name}}));

@@ -26,9 +26,18 @@ fn respond(path: &str, request: &Value) -> Value {
         }
         "/add" => patched(json!([
             {"op": "add", "path": "/data/added", "value": "yes"},
-            {"op": "add", "path": "/metadata/namespace", "value": "other"},
             {"op": "add", "path": "/unknown", "value": 1},
         ])),
+        "/move" => patched(json!([{"op": "add", "path": "/metadata/namespace", "value": "other"}])),
+        "/resolve" => {
+            patched(json!([{"op": "replace", "path": "/data/password", "value": STANDARD.encode("resolved")}]))
+        }
+        "/disown" => patched(json!([{"op": "remove", "path": "/metadata/managedFields"}])),
+        "/sidecar" => patched(json!([
+            {"op": "add", "path": "/spec/tolerations/-", "value": {"key": "a", "operator": "Exists"}},
+            {"op": "add", "path": "/spec/containers/-", "value": {"name": "proxy", "image": "proxy"}},
+        ])),
+        "/untyped" => json!({"allowed": true, "patch": STANDARD.encode("[]")}),
         "/double" => patched(json!([{"op": "replace", "path": "/spec/replicas", "value": 6}])),
         "/check" if data["bad"].is_null() => json!({"allowed": true, "warnings": ["looked at"]}),
         "/check" | "/deny" => {
@@ -101,6 +110,32 @@ async fn webhooks_change_and_refuse_objects() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn webhooks_run_after_defaults_and_ownership_and_validate_what_is_allocated() {
+    let ((_cluster, api), server) = (start().await, WebhookServer::start(respond).await);
+    let mutators = [("/add", "configmaps"), ("/resolve", "secrets"), ("/sidecar", "pods"), ("/disown", "services")];
+    api.create(MUTATING, configuration(mutators.map(|(path, resource)| webhook(&server, path, resource)))).await;
+    let validators = [("/check", "services"), ("/double", "deployments")];
+    api.create(VALIDATING, configuration(validators.map(|(path, resource)| webhook(&server, path, resource)))).await;
+    let create = async |plural: &str, field: &str, value: Value| {
+        api.create(&format!("/api/v1/namespaces/a/{plural}"), json!({"metadata": {"name": "x"}, field: value})).await
+    };
+
+    let secret = create("secrets", "stringData", json!({"password": "reference"})).await;
+    assert_eq!(secret["data"]["password"], STANDARD.encode("resolved"));
+    let map = create("configmaps", "data", json!({"a": "1"})).await;
+    assert_eq!(map["metadata"]["managedFields"][0]["fieldsV1"], json!({"f:data": {".": {}, "f:a": {}}}));
+    assert_eq!(patch(&api, &format!("{MAPS}/x"), MERGE, json!({"data": {"added": null}})).await.1, map);
+    let pod = create("pods", "spec", json!({"containers": [{"name": "web", "image": "web"}]})).await;
+    assert_eq!(pod["spec"]["tolerations"][2]["key"], "a");
+    assert_eq!(pod["spec"]["containers"][1]["volumeMounts"][0]["name"], pod["spec"]["volumes"][0]["name"]);
+    let service = create("services", "spec", json!({"type": "NodePort", "ports": [{"port": 80}]})).await;
+    assert_eq!(server.requests("/check")[0]["object"]["spec"], service["spec"]);
+    assert_eq!(service["metadata"]["managedFields"], Value::Null);
+    let failure = (500, "validating webhook may not return response.patch");
+    api.expect_failure("POST", "/apis/apps/v1/namespaces/a/deployments", deployment(), failure).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_broken_webhook_is_named_and_can_be_removed() {
     let ((_cluster, api), server) = (start().await, WebhookServer::start(respond).await);
     let mut plain = webhook(&server, "/deny", "*");
@@ -113,6 +148,8 @@ async fn a_broken_webhook_is_named_and_can_be_removed() {
     for (index, (called, failure)) in [
         ("/deny", (403, "denied the request")),
         ("/wrong-patch", (500, "its patch cannot be applied")),
+        ("/move", (400, "the object has the namespace \"other\"")),
+        ("/untyped", (500, "but not response.patchType")),
         ("/nonsense", (500, "the response is not valid JSON")),
         ("/other-uid", (500, "`kubectl edit mutatingwebhookconfiguration shop`")),
         ("/hang", (500, "no response within 1 s")),
@@ -134,7 +171,7 @@ async fn a_broken_webhook_is_named_and_can_be_removed() {
         broken["failurePolicy"] = json!("Ignore");
         assert_eq!(patch(&api, &path, MERGE, json!({"webhooks": [broken]})).await.0, 200);
         let status = api.call("POST", MAPS, map(&format!("m{index}"), "a")).await.0;
-        assert_eq!(status, if index < 2 { failure.0 } else { 201 }, "{called}");
+        assert_eq!(status, if index < 3 { failure.0 } else { 201 }, "{called}");
         assert_eq!(api.call("DELETE", &path, Value::Null).await.0, 200);
     }
     api.create(MAPS, map("m", "a")).await;

@@ -112,6 +112,12 @@ async fn a_deployment_is_patched_and_scaled() {
     assert_eq!((&containers[0]["image"], &containers[1]["imagePullPolicy"]), (&json!("web:1"), &json!("Always")));
     assert_eq!(patched["metadata"]["generation"], 2);
 
+    // A list with one key twice is no change either.
+    let mut twice = patched.clone();
+    twice["spec"]["template"]["spec"]["containers"][0]["env"] = json!([{"name": "A", "value": "1"}, {"name": "A"}]);
+    let (_, twice) = api.call("PUT", &path, twice).await;
+    assert_eq!(api.call("PUT", &format!("{path}?fieldManager=other"), twice.clone()).await, (200, twice));
+
     // Server-side apply tells containers apart by their names.
     let mut config = json!({"apiVersion": "apps/v1", "kind": "Deployment"});
     config["spec"]["template"]["spec"]["containers"] = json!([{"name": "proxy", "image": "proxy:1"}]);

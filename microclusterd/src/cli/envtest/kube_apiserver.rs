@@ -11,10 +11,9 @@ use crate::cli::certificates::read;
 use crate::cli::output::note;
 
 /// The flags that `envtest` always gives, and that this server does not need.
-const NEEDLESS: [&str; 10] = [
+const NEEDLESS: [&str; 9] = [
     "advertise-address",
     "allow-privileged",
-    "disable-admission-plugins",
     "etcd-servers",
     "insecure-bind-address",
     "insecure-port",
@@ -41,6 +40,9 @@ pub(super) async fn serve(mut flags: Flags, has_controllers: bool) -> anyhow::Re
     }
     if flags.take("authorization-mode").is_some_and(|modes| modes.split(',').any(|mode| mode == "AlwaysAllow")) {
         server = server.api(ApiServer::new().authorize(|_| async { Ok(Verdict::Allow) }));
+    }
+    for plugin in flags.take_list("disable-admission-plugins") {
+        server = server.without_admission_plugin(plugin);
     }
     for name in flags.names().filter(|name| !NEEDLESS.contains(name)) {
         note(&format!("Warning: --{name} has no effect on the `microctl envtest` server"));

@@ -107,7 +107,7 @@ impl Collector {
                 Verdict::Forget(object) => {
                     changed.push((dependent.found.clone(), target.served.to_body(&object, None)?));
                 }
-                Verdict::Delete { in_foreground: false, object } if is_free(&target.served.kind, &object) => {
+                Verdict::Delete { in_foreground: false, object } if is_free(&target, &object) => {
                     free.push(&dependent.found.stored);
                 }
                 Verdict::Delete { in_foreground, object } => {

@@ -37,6 +37,11 @@ impl ConversionWebhook {
         errors.map(|error| error.within("spec.conversion.webhook"))
     }
 
+    /// Whether the `caBundle` is missing or contains a certificate.
+    pub fn has_usable_bundle(&self) -> bool {
+        self.endpoint.has_usable_bundle()
+    }
+
     /// Converts objects to an `apiVersion`, with one call.
     pub async fn convert(&self, objects: Vec<Value>, to: &str) -> Result<Vec<Value>> {
         let Some(first) = objects.first() else { return Ok(objects) };

@@ -93,6 +93,10 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
         refuse("spec.versions", Cause::Invalid, &message);
     }
     if let Some(old) = old.filter(|old| super::names::is_established(old)) {
+        if super::names::has_usable_bundle(old) && !super::names::has_usable_bundle(definition) {
+            let message = "unable to load root certificates: it must contain a PEM certificate";
+            refuse("spec.conversion.webhookClientConfig.caBundle", Cause::Invalid, message);
+        }
         for field in ["scope", "names.kind"] {
             let pointer = format!("/spec/{}", field.replace('.', "/"));
             if definition.pointer(&pointer) != old.pointer(&pointer) {

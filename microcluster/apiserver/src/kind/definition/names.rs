@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use serde_json::{Value, json};
 
 use super::Names;
+use crate::kind::conversion::ConversionWebhook;
 use crate::wire::object::{now, text};
 
 /// Sets the status of a definition: its accepted names, its conditions, and the versions that stored objects can have.
@@ -26,14 +27,17 @@ pub(crate) fn accept<'a>(definition: &mut Value, taken: impl IntoIterator<Item =
         None => ("True", "NoConflicts", "no conflicts found".to_owned()),
         Some(name) => ("False", "NameConflict", format!("another kind of the group has the name {name:?}")),
     };
-    let established = if conflict.is_none() || was_established { "True" } else { "False" };
+    let (established, why, explanation) = match conflict {
+        Some(_) if !was_established => ("False", "NotAccepted", "not all names are accepted"),
+        None if !was_established && !has_usable_bundle(definition) => {
+            ("False", "InvalidCABundle", "the caBundle of the conversion webhook contains no certificate")
+        }
+        _ => ("True", "InitialNamesAccepted", "the names were accepted"),
+    };
     let before = definition["status"]["conditions"].as_array().cloned().unwrap_or_default();
     let mut conditions = vec![
         condition("NamesAccepted", names, reason, &message, &before),
-        match established {
-            "True" => condition("Established", "True", "InitialNamesAccepted", "the names were accepted", &before),
-            _ => condition("Established", "False", "NotAccepted", "not all names are accepted", &before),
-        },
+        condition("Established", established, why, explanation, &before),
     ];
     let is_other = |condition: &&Value| !["NamesAccepted", "Established"].contains(&text(condition, "/type"));
     conditions.extend(before.iter().filter(is_other).cloned());
@@ -61,6 +65,11 @@ pub(crate) fn is_established(definition: &Value) -> bool {
 /// Whether the definition has got all its names.
 pub(crate) fn has_names(definition: &Value) -> bool {
     is_true(definition, "NamesAccepted")
+}
+
+/// Whether the conversion webhook, if any, has no `caBundle` or one with a certificate.
+pub(super) fn has_usable_bundle(definition: &Value) -> bool {
+    ConversionWebhook::of(definition).is_none_or(|webhook| webhook.has_usable_bundle())
 }
 
 fn is_true(definition: &Value, kind: &str) -> bool {

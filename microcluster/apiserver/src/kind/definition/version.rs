@@ -146,6 +146,8 @@ fn parse_columns(columns: &Value, errors: &mut Vec<FieldError>) -> Vec<Column> {
         }
         let value = match JsonPath::parse(text(column, "/jsonPath")) {
             Ok(path) => ColumnValue::Path(path),
+            // Kubernetes checks only the dot. An empty column is better than a kind that cannot be installed.
+            Err(_) if text(column, "/jsonPath").starts_with('.') => ColumnValue::Cell(|_| Value::Null),
             Err(error) => {
                 errors.push(wrong_path(format!("{place}.jsonPath"), column, "jsonPath", error.to_string()));
                 continue;
@@ -156,7 +158,7 @@ fn parse_columns(columns: &Value, errors: &mut Vec<FieldError>) -> Vec<Column> {
             type_name: type_name.into(),
             format: text(column, "/format").into(),
             description: match text(column, "/description") {
-                "" => format!("The value at {}", text(column, "/jsonPath")),
+                "" => format!("Custom resource definition column (in JSONPath format): {}", text(column, "/jsonPath")),
                 own => own.into(),
             },
             priority: column["priority"].as_i64().unwrap_or_default(),

@@ -1,6 +1,6 @@
 //! Applies default values to missing fields.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::node::{Additional, Node};
 use super::{prune, rules, structure, values};
@@ -10,6 +10,13 @@ use crate::{Cause, FieldError};
 /// The most bytes that defaults add to an object. A default for the elements of a list counts for each of them, so a
 /// short body could become very large.
 const ADDED_MAX: usize = 16 << 20;
+
+/// What happens to a `null` that is not allowed and has no default.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Nulls {
+    Drop,
+    Keep,
+}
 
 /// Counts what defaults add.
 pub(super) struct Room(usize);
@@ -30,7 +37,7 @@ impl Room {
 }
 
 /// Sets the defaults, as long as there is room for them.
-pub(super) fn apply(node: &Node, value: &mut Value, room: &mut Room) {
+pub(super) fn apply(node: &Node, value: &mut Value, nulls: Nulls, room: &mut Room) {
     if room.is_full() {
         return;
     }
@@ -38,7 +45,7 @@ pub(super) fn apply(node: &Node, value: &mut Value, room: &mut Room) {
         Value::Object(fields) => {
             for (name, node) in &node.properties {
                 match (fields.get(name), &node.default) {
-                    (Some(Value::Null), None) if !node.nullable => {
+                    (Some(Value::Null), None) if !node.nullable && nulls == Nulls::Drop => {
                         fields.remove(name);
                     }
                     (Some(Value::Null), _) if node.nullable => {}
@@ -50,13 +57,14 @@ pub(super) fn apply(node: &Node, value: &mut Value, room: &mut Room) {
             }
             if let Some(Additional::Node(node)) = &node.additional {
                 let default = node.default.as_ref();
-                fields.retain(|_, value| !value.is_null() || node.nullable || default.is_some());
+                fields
+                    .retain(|_, value| !value.is_null() || node.nullable || default.is_some() || nulls == Nulls::Keep);
                 let missing = fields.values_mut().filter(|value| value.is_null() && !node.nullable);
                 missing.for_each(|value| *value = default.map(|default| room.copy(node, default)).unwrap_or_default());
             }
             for (name, value) in fields.iter_mut() {
                 if let Some(node) = node.field(name) {
-                    apply(node, value, room);
+                    apply(node, value, nulls, room);
                 }
             }
         }
@@ -66,7 +74,7 @@ pub(super) fn apply(node: &Node, value: &mut Value, room: &mut Room) {
                 if let Some(default) = node.default.as_ref().filter(|_| item.is_null() && !node.nullable) {
                     *item = room.copy(node, default);
                 }
-                apply(node, item, room);
+                apply(node, item, nulls, room);
             }
         }
         _ => {}
@@ -84,15 +92,37 @@ fn check_below(node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let Some(default) = &node.default {
         check_default(node, default, &Path::Field(path, "default"), errors);
     }
-    let properties = Path::Field(path, "properties");
+    let (properties, is_embedded) = (Path::Field(path, "properties"), node.embedded);
     for (name, node) in &node.properties {
-        check_below(node, &Path::Key(&properties, name), errors);
+        let path = Path::Key(&properties, name);
+        match is_embedded && name == "metadata" {
+            true => check_metadata(node, &path, &[], errors),
+            false => check_below(node, &path, errors),
+        }
     }
     if let Some(Additional::Node(node)) = &node.additional {
         check_below(node, &Path::Field(path, "additionalProperties"), errors);
     }
     if let Some(node) = &node.items {
         check_below(node, &Path::Field(path, "items"), errors);
+    }
+}
+
+/// The metadata of an embedded resource has its fields whether the schema declares them or not. `fields` lead from the
+/// metadata to the node.
+fn check_metadata(node: &Node, path: &Path<'_>, fields: &[&str], errors: &mut Vec<FieldError>) {
+    if let Some(default) = &node.default {
+        let path = Path::Field(path, "default");
+        values::check(node, default, None, &path, errors);
+        let metadata = fields.iter().rev().fold(default.clone(), |inner, field| json!({*field: inner}));
+        let mut faults = Vec::new();
+        structure::check_metadata(&metadata, &Path::Field(&Path::Root, "metadata"), &mut faults);
+        let explain = |fault| path.error(Cause::Invalid, format!("must result in valid metadata: {fault}"));
+        errors.extend(faults.into_iter().map(explain));
+    }
+    let properties = Path::Field(path, "properties");
+    for (name, node) in &node.properties {
+        check_metadata(node, &Path::Key(&properties, name), &[fields, &[name.as_str()]].concat(), errors);
     }
 }
 

@@ -4,12 +4,35 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::node::List;
+use super::node::{List, Node};
 use super::structure::key;
 
 pub(super) struct FormerItems<'a> {
     keys: &'a [String],
     items: BTreeMap<String, &'a Value>,
+}
+
+/// Whether a value equals its former one. The order of a list with keys does not count.
+pub(super) fn is_unchanged(node: &Node, new: &Value, old: &Value) -> bool {
+    match (new, old, node.items.as_deref()) {
+        _ if !node.has_structure => new == old,
+        (Value::Object(new), Value::Object(old), _) => {
+            let is_same = |(name, new): (&String, &Value)| {
+                old.get(name)
+                    .is_some_and(|old| node.field(name).map_or(new == old, |node| is_unchanged(node, new, old)))
+            };
+            new.len() == old.len() && new.iter().all(is_same)
+        }
+        (Value::Array(items), Value::Array(before), Some(item_node)) if matches!(node.list, List::Map(_)) => {
+            // Each former item counts once.
+            let FormerItems { keys, items: mut left } = FormerItems::new(&node.list, Some(old));
+            let is_same = |item: &Value| {
+                key(item, keys).and_then(|key| left.remove(&key)).is_some_and(|old| is_unchanged(item_node, item, old))
+            };
+            items == before || (items.len() == before.len() && items.iter().all(is_same))
+        }
+        _ => new == old,
+    }
 }
 
 impl<'a> FormerItems<'a> {

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::node::{List, Node};
-use crate::kind::metadata::wrong_types;
+use crate::kind::metadata::{self, wrong_types};
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::field_path::Path;
+use crate::wire::object::{items, name, text};
+use crate::wire::validation::{is_dns_label, is_qualified_name};
 use crate::{Cause, FieldError};
 
 /// What is wrong with an object, unless its former state was wrong in such a way too: then a request may change other
@@ -88,19 +90,48 @@ fn check_embedded(fields: &Map<String, Value>, path: &Path<'_>, errors: &mut Vec
                 let is_kind = text.bytes().all(|next| next.is_ascii_alphanumeric() || next == b'-');
                 if name == "kind" && !is_kind {
                     errors.push(path.error(Cause::Invalid, "must consist of letters, digits and '-'"));
+                } else if text.matches('/').count() > 1 {
+                    errors.push(path.error(Cause::Invalid, "must be VERSION or GROUP/VERSION"));
                 }
             }
             None | Some(Value::String(_)) => errors.push(path.error(Cause::Required, "is missing")),
             Some(_) => errors.push(path.error(Cause::TypeInvalid, "must be of type string")),
         }
     }
-    let path = Path::Field(path, "metadata");
-    match fields.get("metadata") {
-        None => {}
-        Some(Value::Object(metadata)) => {
-            let wrong = wrong_types(metadata);
-            errors.extend(wrong.map(|name| Path::Field(&path, name).error(Cause::TypeInvalid, "has the wrong type")));
-        }
-        Some(_) => errors.push(path.error(Cause::TypeInvalid, "must be of type object")),
+    if let Some(metadata) = fields.get("metadata") {
+        check_metadata(metadata, &Path::Field(path, "metadata"), errors);
+    }
+}
+
+/// The metadata of an embedded resource needs no name, and its name only has to fit into a URL.
+pub(super) fn check_metadata(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    let Value::Object(fields) = value else {
+        return errors.push(path.error(Cause::TypeInvalid, "must be of type object"));
+    };
+    let before = errors.len();
+    errors.extend(
+        wrong_types(fields).map(|name| Path::Field(path, name).error(Cause::TypeInvalid, "has the wrong type")),
+    );
+    if errors.len() > before {
+        return;
+    }
+    let mut object = json!({"metadata": value});
+    if name(&object).is_empty() {
+        object["metadata"]["name"] = "unnamed".into();
+    }
+    errors.extend(metadata::check(&object, true).into_iter().map(|error| {
+        let field = error.field.strip_prefix("metadata.").unwrap_or(&error.field);
+        Path::Field(path, field).error(error.cause, error.message.as_str())
+    }));
+    let namespace = text(value, "/namespace");
+    let is_finalizer = |name: &Value| name.as_str().is_some_and(is_qualified_name);
+    let faults = [
+        ("finalizers", items(&value["finalizers"]).iter().all(is_finalizer), "must be qualified names"),
+        ("generateName", !text(value, "/generateName").contains(['/', '%']), "may not contain '/' or '%'"),
+        ("generation", value["generation"].as_i64().unwrap_or_default() >= 0, "must not be negative"),
+        ("namespace", namespace.is_empty() || is_dns_label(namespace), "must be a lowercase RFC 1123 label"),
+    ];
+    for (field, _, message) in faults.into_iter().filter(|(_, is_valid, _)| !is_valid) {
+        errors.push(Path::Field(path, field).error(Cause::Invalid, message));
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::Schema;
+use super::{Nulls, Schema};
 use crate::{Cause, FieldError};
 
 fn parse(spec: Value) -> Result<Schema, Vec<FieldError>> {
@@ -210,7 +210,7 @@ fn defaults_and_errors_have_a_limit() {
     }}))
     .unwrap();
     let with = |count: usize| json!({"spec": {"notes": vec![json!({}); count]}});
-    assert!(schema.complete(&mut with(100)) && !schema.complete(&mut with(1_000_000)));
+    assert!(schema.complete(&mut with(100), Nulls::Drop) && !schema.complete(&mut with(1_000_000), Nulls::Drop));
     // Each of these once was compared with each of the others.
     assert_eq!(schema.validate(&json!({"spec": {"choices": vec!["e4999"; 100_000]}}), None), []);
     let errors = schema.validate(&json!({"spec": {"choices": vec!["other"; 100_000]}}), None);

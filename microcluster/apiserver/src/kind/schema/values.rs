@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Number, Value};
 
-use super::former::FormerItems;
+use super::former::{FormerItems, is_unchanged};
 use super::node::{Bound, Kind, Limits, Node, Sizes, is_whole};
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::field_path::Path;
@@ -20,14 +20,16 @@ pub(super) fn check(node: &Node, value: &Value, old: Option<&Value>, path: &Path
         return;
     }
     check_all(node, value, old, path, errors);
-    if errors.len() > before && old == Some(value) {
+    if errors.len() > before && old.is_some_and(|old| is_unchanged(node, value, old)) {
         errors.truncate(before);
     }
 }
 
 fn check_all(node: &Node, value: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let Some(wanted) = refused_type(node, value) {
-        errors.push(path.error(Cause::TypeInvalid, format!("must be of type {wanted}")));
+        let found = Kind::ALL.into_iter().find(|(_, kind)| kind.takes(value)).map_or("null", |(name, _)| name);
+        let message = format!("Invalid value: {found:?}: {} in body must be of type {wanted}: {found:?}", path.shown());
+        errors.push(path.error(Cause::TypeInvalid, message));
         return;
     }
     if let Some(limits) = &node.limits {
@@ -37,7 +39,9 @@ fn check_all(node: &Node, value: &Value, old: Option<&Value>, path: &Path<'_>, e
         Value::Object(fields) => {
             for (name, value) in fields {
                 if let Some(node) = node.field(name) {
-                    let old = old.and_then(|old| old.get(name));
+                    // The stored object has the type of the request only by conversion.
+                    let is_type = matches!(path, Path::Root) && (name == "apiVersion" || name == "kind");
+                    let old = old.and_then(|old| old.get(name)).filter(|_| !is_type);
                     check(node, value, old, &Path::Field(path, name), errors);
                 }
             }
@@ -60,7 +64,7 @@ fn refused_type(node: &Node, value: &Value) -> Option<&'static str> {
         return None;
     }
     if node.int_or_string {
-        return (!is_whole(value) && !value.is_string()).then_some("integer or string");
+        return (!is_whole(value) && !value.is_string()).then_some("integer,string");
     }
     node.kind.filter(|kind| !kind.takes(value)).map(Kind::name)
 }
@@ -131,7 +135,7 @@ fn text_error(limits: &Limits, text: &str) -> Option<(Cause, String)> {
     }
     let format = limits.format.as_ref()?;
     let invalid = format.is_valid.is_some_and(|is_valid| !is_valid(text));
-    invalid.then(|| (Cause::TypeInvalid, format!("must be of type {}", format.name)))
+    invalid.then(|| (Cause::TypeInvalid, format!("must be of type {}: {}", format.name, shown_value(&text.into()))))
 }
 
 /// The first thing that is wrong with a number.

@@ -5,12 +5,15 @@
 
 use serde_json::{Value, json};
 
-use crate::wire::object::{items, items_mut, provide, text};
+use super::{data, namespaces, resources, services};
+use crate::wire::object::{as_map, items_mut, name, provide, text};
 use crate::wire::types::Type;
 
 /// Sets the defaults of one object, without those of the objects within it.
 pub(super) fn apply(of: &Type, object: &mut Value) {
+    resources::round(object, quantity_maps(of.name));
     match of.name {
+        "ConfigMap" => data::complete_config_map(object),
         "Container" | "EphemeralContainerCommon" => {
             let policy = pull_policy(text(object, "/image"));
             provide(object, &["imagePullPolicy"], policy);
@@ -20,6 +23,7 @@ pub(super) fn apply(of: &Type, object: &mut Value) {
         "DeviceSubRequest" | "ExactDeviceRequest" if object["allocationMode"] != "All" => {
             provide(object, &["count"], 1)
         }
+        "HorizontalPodAutoscalerBehavior" => scaling_rules(object),
         "ImageVolumeSource" => {
             let policy = pull_policy(text(object, "/reference"));
             provide(object, &["pullPolicy"], policy);
@@ -30,6 +34,8 @@ pub(super) fn apply(of: &Type, object: &mut Value) {
             inherit_entries(object, "default", "defaultRequest");
             inherit_entries(object, "min", "defaultRequest");
         }
+        "LoadBalancerIngress" if !object["ip"].is_null() => provide(object, &["ipMode"], "VIP"),
+        "Namespace" if !name(object).is_empty() => namespaces::complete(object, None),
         "NetworkPolicySpec" => {
             let types = if object["egress"].is_null() { json!(["Ingress"]) } else { json!(["Ingress", "Egress"]) };
             provide(object, &["policyTypes"], types);
@@ -53,12 +59,26 @@ pub(super) fn apply(of: &Type, object: &mut Value) {
             inherit(object, "/spec/template/metadata/labels", &["spec", "selector"]);
             inherit(object, "/spec/template/metadata/labels", &["metadata", "labels"]);
         }
+        "Secret" => data::complete_secret(object),
         "ServicePort" => inherit(object, "/port", &["targetPort"]),
+        "ServiceSpec" => service(object),
         "Subject" if object["kind"] != "ServiceAccount" => provide(object, &["apiGroup"], "rbac.authorization.k8s.io"),
         "Volume" if object.as_object().is_some_and(|fields| fields.len() == 1) => {
             provide(object, &["emptyDir"], json!({}));
         }
         _ => {}
+    }
+}
+
+/// The maps of a type whose quantities are rounded.
+fn quantity_maps(of: &str) -> &'static [&'static str] {
+    match of {
+        "LimitRangeItem" => &["default", "defaultRequest", "max", "maxLimitRequestRatio", "min"],
+        "NodeStatus" | "PersistentVolumeClaimStatus" | "PersistentVolumeSpec" => &["allocatable", "capacity"],
+        "PodSpec" => &["overhead"],
+        "ResourceQuotaSpec" | "ResourceQuotaStatus" => &["hard", "used"],
+        "ResourceRequirements" | "VolumeResourceRequirements" => &["limits", "requests"],
+        _ => &[],
     }
 }
 
@@ -121,23 +141,36 @@ fn pod(pod: &mut Value) {
             }
         }
     }
-    let class = quality_of_service(spec);
-    provide(pod, &["status", "qosClass"], class);
+    resources::default_pod_requests(spec);
 }
 
-fn quality_of_service(spec: &Value) -> &'static str {
-    let containers = items(&spec["containers"]).iter().chain(items(&spec["initContainers"]));
-    let amounts = containers.flat_map(|container| {
-        ["cpu", "memory"]
-            .map(|name| (&container["resources"]["requests"][name], &container["resources"]["limits"][name]))
-    });
-    if amounts.clone().all(|(request, _)| request.is_null()) {
-        "BestEffort"
-    } else if amounts.clone().all(|(request, limit)| !limit.is_null() && request == limit) {
-        "Guaranteed"
+fn service(spec: &mut Value) {
+    if spec["sessionAffinity"] == "ClientIP" {
+        provide(spec, &["sessionAffinityConfig", "clientIP", "timeoutSeconds"], 10_800);
     } else {
-        "Burstable"
+        as_map(spec).remove("sessionAffinityConfig");
     }
+    if spec["type"] == "ExternalName" {
+        as_map(spec).remove("internalTrafficPolicy");
+    } else {
+        provide(spec, &["internalTrafficPolicy"], "Cluster");
+    }
+    if services::is_load_balancer(spec) {
+        provide(spec, &["allocateLoadBalancerNodePorts"], true);
+    }
+    if services::is_external(spec) {
+        provide(spec, &["externalTrafficPolicy"], "Cluster");
+    }
+}
+
+/// The rules of an autoscaler that has a `behavior`.
+fn scaling_rules(behavior: &mut Value) {
+    let policy = |unit: &str, value: u32| json!({"type": unit, "value": value, "periodSeconds": 15});
+    provide(behavior, &["scaleUp", "policies"], json!([policy("Pods", 4), policy("Percent", 100)]));
+    provide(behavior, &["scaleUp", "selectPolicy"], "Max");
+    provide(behavior, &["scaleUp", "stabilizationWindowSeconds"], 0);
+    provide(behavior, &["scaleDown", "policies"], json!([policy("Percent", 100)]));
+    provide(behavior, &["scaleDown", "selectPolicy"], "Max");
 }
 
 #[cfg(test)]

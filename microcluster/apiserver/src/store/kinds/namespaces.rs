@@ -46,8 +46,7 @@ pub(crate) fn plain(name: &str) -> Value {
 
 pub(super) fn complete(object: &mut Value, old: Option<&Value>) {
     let namespace = name(object).to_owned();
-    let labels = map(object, "metadata").entry("labels").or_insert_with(|| json!({}));
-    labels[NAME_LABEL] = namespace.into();
+    map(&mut object["metadata"], "labels").insert(NAME_LABEL.into(), namespace.into());
     // Only the deletion and the path `finalize` change them. The schema refuses a wrong spec.
     if let (Some(old), None | Some(Value::Object(_))) = (old, object.get("spec")) {
         map(object, "spec").insert("finalizers".into(), old["spec"]["finalizers"].clone());

@@ -1,16 +1,18 @@
 //! Resource quotas: computes the usage of a namespace, and checks whether a write fits.
 
+mod check;
 mod usage;
 
 use microcluster::db::rusqlite;
-use microcluster_rules::formats::{canonical_quantity, quantity_nanos};
+use microcluster_rules::formats::quantity_nanos;
 use serde_json::{Map, Value, json};
 
+use super::resources::{Amounts, ONE, add, show};
 use crate::store::objects::{Charge, Place, QUOTAS, Snapshot, Store};
 use crate::wire::failure::{Failure, Result, Subject};
-use crate::wire::object::{items, name};
-use crate::{Cause, FieldError};
-use usage::{Amounts, ONE, SCOPES, amounts, counted_kind, is_in_scope, is_measured, unspecified, usage};
+use crate::wire::object::name;
+pub(super) use check::check;
+use usage::{CLASS_ANNOTATION, counted_kind, is_in_scope, is_measured, unspecified, usage};
 
 /// A whole limit, in the unit of shares. Shares make limits of all sizes and units fit one counter.
 const WHOLE: f64 = (1 << 24) as f64;
@@ -23,7 +25,8 @@ pub(crate) async fn charge(
     old: Option<&Value>,
     new: &Value,
 ) -> Result<Option<Charge>> {
-    if old.is_some_and(|old| !is_measured(place.resource) || old["spec"] == new["spec"]) {
+    let class = |object: &'_ Value| object["metadata"]["annotations"][CLASS_ANNOTATION].clone();
+    if old.is_some_and(|old| !is_measured(place.resource) || (old["spec"] == new["spec"] && class(old) == class(new))) {
         return Ok(None);
     }
     if !store.has_quotas(place.namespace).await? {
@@ -51,27 +54,6 @@ pub(crate) async fn status(store: &Store, namespace: &str, quota: Value) -> Resu
         Ok(status)
     };
     store.measure(namespace, read).await
-}
-
-/// What is wrong with the limits and the scopes of a quota.
-pub(super) fn check(quota: &Value) -> Vec<FieldError> {
-    let mut errors = Vec::new();
-    for (key, limit) in amounts(&quota["spec"]["hard"]) {
-        let mut refuse = |message| errors.push(FieldError::new(format!("spec.hard[{key}]"), Cause::Invalid, message));
-        if counted_kind(&key).is_none() && !key.contains('/') {
-            refuse("must be a standard resource type or fully qualified, such as count/deployments.apps");
-        } else if limit < 0 {
-            refuse("must be greater than or equal to 0");
-        }
-    }
-    let selected = items(&quota["spec"]["scopeSelector"]["matchExpressions"]).iter().map(|scope| &scope["scopeName"]);
-    for scope in items(&quota["spec"]["scopes"]).iter().chain(selected) {
-        if !SCOPES.iter().any(|known| scope == known) {
-            let message = format!("{scope} is not one of the scopes {}", SCOPES.join(", "));
-            errors.push(FieldError::new("spec.scopes", Cause::NotSupported, message));
-        }
-    }
-    errors
 }
 
 /// The charge of a write, or the reason why a quota refuses it, in the words of Kubernetes.
@@ -130,7 +112,7 @@ fn used(snapshot: &Snapshot<'_>, quota: &Value, resource: &str) -> rusqlite::Res
     let mut sums = Amounts::new();
     snapshot.each(resource, |object| {
         if is_in_scope(quota, resource, &object) {
-            usage::add(&mut sums, usage(resource, &object));
+            add(&mut sums, usage(resource, &object));
         }
     })?;
     Ok(sums)
@@ -142,11 +124,4 @@ fn limits(quota: &Value) -> impl Iterator<Item = (&String, &Value)> {
 
 fn amount(amounts: &Amounts, key: &str) -> i128 {
     amounts.get(key).copied().unwrap_or_default()
-}
-
-/// An amount in binary units if its limit has them.
-fn show(nanos: i128, limit: &Value) -> String {
-    let is_binary = limit.as_str().is_some_and(|limit| limit.ends_with('i')) && nanos % (1024 * ONE) == 0;
-    let text = if is_binary { format!("{}Ki", nanos / (1024 * ONE)) } else { format!("{nanos}n") };
-    canonical_quantity(&text).unwrap_or(text)
 }

@@ -1,6 +1,6 @@
 //! Services. Each is allocated a unique cluster IP and node ports, although nothing listens on them.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 
@@ -22,37 +22,34 @@ const NODE_PORTS: Range<u32> = 30_000..32_768;
 /// The address of a service that wants none.
 const HEADLESS: &str = "None";
 
-/// Sets the defaults of the type of a service. What the server has given it stays, as long as its type needs that.
-pub(super) fn complete(service: &mut Value, old: Option<&Value>) {
+/// Whether a service with this spec has some field.
+type Needs = fn(&Value) -> bool;
+
+/// The fields that only some services have, and whether the server allocates them.
+const DEPENDENT: [(&str, Needs, bool); 8] = [
+    ("allocateLoadBalancerNodePorts", is_load_balancer, false),
+    ("clusterIP", has_address, true),
+    ("clusterIPs", has_address, false),
+    ("externalTrafficPolicy", is_external, false),
+    ("healthCheckNodePort", has_health_check, true),
+    ("ipFamilies", has_address, true),
+    ("ipFamilyPolicy", has_address, true),
+    ("loadBalancerClass", is_load_balancer, false),
+];
+
+/// Keeps what the server has allocated if an update omits it. If the type changes, drops the fields of the former type
+/// that the client has left as they were.
+pub(super) fn carry_over(service: &mut Value, old: &Value) {
     let Some(spec) = service.get_mut("spec").filter(|spec| spec.is_object()) else { return };
-    let old = old.map_or(&Value::Null, |old| &old["spec"]);
-    if spec["sessionAffinity"] == "ClientIP" {
-        provide(spec, &["sessionAffinityConfig", "clientIP", "timeoutSeconds"], 10_800);
-    } else {
-        remove(spec, &["sessionAffinityConfig"]);
-    }
-    if spec["type"] == "ExternalName" {
-        remove(spec, &["clusterIP", "clusterIPs", "internalTrafficPolicy", "ipFamilies", "ipFamilyPolicy"]);
-    } else {
-        for address in [spec["clusterIPs"][0].clone(), old["clusterIP"].clone()] {
-            provide(spec, &["clusterIP"], address);
+    let old = &old["spec"];
+    for (field, needs, is_allocated) in DEPENDENT.into_iter().filter(|(_, needs, _)| needs(old)) {
+        if !needs(spec) && spec[field] == old[field] {
+            remove(spec, &[field]);
+        } else if needs(spec) && is_allocated {
+            provide(spec, &[field], old[field].clone());
         }
-        let family = if text(spec, "/clusterIP").contains(':') { "IPv6" } else { "IPv4" };
-        provide(spec, &["internalTrafficPolicy"], "Cluster");
-        provide(spec, &["ipFamilies"], json!([family]));
-        provide(spec, &["ipFamilyPolicy"], "SingleStack");
     }
-    if spec["type"] == "LoadBalancer" {
-        provide(spec, &["allocateLoadBalancerNodePorts"], true);
-    } else {
-        remove(spec, &["allocateLoadBalancerNodePorts"]);
-    }
-    if is_on_nodes(spec) || !spec["externalIPs"].is_null() {
-        provide(spec, &["externalTrafficPolicy"], "Cluster");
-    } else {
-        remove(spec, &["externalTrafficPolicy"]);
-    }
-    let (is_on_nodes, given) = (is_on_nodes(spec), node_ports(spec));
+    let (is_on_nodes, is_balanced, given) = (is_on_nodes(spec), is_load_balancer(spec), node_ports(spec));
     for port in items_mut(spec, "ports") {
         let former = items(&old["ports"]).iter().find(|former| former["name"] == port["name"]);
         match former.and_then(|former| former["nodePort"].as_u64()) {
@@ -60,6 +57,9 @@ pub(super) fn complete(service: &mut Value, old: Option<&Value>) {
             Some(number) if !is_on_nodes && port["nodePort"] == number => remove(port, &["nodePort"]),
             _ => {}
         }
+    }
+    if !is_balanced && is_load_balancer(old) {
+        map(service, "status").insert("loadBalancer".into(), json!({}));
     }
 }
 
@@ -98,8 +98,8 @@ pub(super) fn check(service: &Value, old: Option<&Value>) -> Vec<FieldError> {
     errors
 }
 
-/// Gives a valid service the address and the ports that it lacks. The write has to meet the returned condition, because
-/// another member may give away the same ones meanwhile.
+/// Gives a service the address and the ports that it lacks. The write has to meet the returned condition, because
+/// another member may give away the same ones meanwhile. This runs before validation, so any field can have any type.
 pub(crate) async fn allocate(
     store: &Store,
     kind: &Kind,
@@ -107,16 +107,21 @@ pub(crate) async fn allocate(
     old: Option<&Value>,
 ) -> Result<Condition> {
     let (subject, namespace) = (kind.content(name(service)), text(service, "/metadata/namespace").to_owned());
-    let spec = &service["spec"];
+    let Some(spec) = service.get_mut("spec").filter(|spec| spec.is_object() && has_address(spec)) else {
+        return Ok(Condition::None);
+    };
+    let listed = spec["clusterIPs"][0].clone();
+    provide(spec, &["clusterIP"], listed);
     let wants_ports = is_on_nodes(spec) && spec["allocateLoadBalancerNodePorts"] != false;
     let lacks_port = wants_ports && items(&spec["ports"]).iter().any(|port| port["nodePort"].is_null());
+    let lacks_health_check = has_health_check(spec) && spec["healthCheckNodePort"].is_null();
     let is_same = |old: &Value| old["clusterIP"] == spec["clusterIP"] && node_ports(old) == node_ports(spec);
-    let is_complete = !lacks_port && !spec["clusterIP"].is_null() && old.is_some_and(|old| is_same(&old["spec"]));
-    if spec["type"] == "ExternalName" {
-        return Ok(Condition::None);
-    }
-    if is_complete {
-        list_address(service);
+    if !lacks_port
+        && !lacks_health_check
+        && !spec["clusterIP"].is_null()
+        && old.is_some_and(|old| is_same(&old["spec"]))
+    {
+        list_address(spec);
         return Ok(Condition::None);
     }
     let (addresses, mut ports) = store.service_addresses(&namespace, &subject.name).await?;
@@ -127,21 +132,34 @@ pub(crate) async fn allocate(
     if addresses.contains(text(spec, "/clusterIP")) {
         return Err(taken("spec.clusterIP".into(), "IP"));
     }
-    let is_taken = |port: &Value| port["nodePort"].as_u64().is_some_and(|number| ports.contains(&number));
-    if let Some(index) = items(&spec["ports"]).iter().position(is_taken) {
+    let is_taken = |number: &Value| number.as_u64().is_some_and(|number| ports.contains(&number));
+    if let Some(index) = items(&spec["ports"]).iter().position(|port| is_taken(&port["nodePort"])) {
         return Err(taken(format!("spec.ports[{index}].nodePort"), "port"));
+    }
+    let health_check = &spec["healthCheckNodePort"];
+    let is_own = !health_check.is_null() && items(&spec["ports"]).iter().any(|port| port["nodePort"] == *health_check);
+    if is_own || is_taken(health_check) {
+        return Err(taken("spec.healthCheckNodePort".into(), "port"));
     }
     ports.extend(node_ports(spec));
     let full = |what: &str| Failure::forbidden(format!("all {what} are in use: delete a service that has one"));
     let mut candidates = from_random(ADDRESSES).map(|bits| Ipv4Addr::from_bits(bits).to_string());
     let address = candidates.find(|address| !addresses.contains(address)).ok_or_else(|| full("addresses"))?;
-    provide(service, &["spec", "clusterIP"], address);
-    list_address(service);
-    let mut free = from_random(NODE_PORTS).filter(|number| !ports.contains(&u64::from(*number)));
-    for port in items_mut(&mut service["spec"], "ports") {
-        if wants_ports && port["nodePort"].is_null() {
-            provide(port, &["nodePort"], free.next().ok_or_else(|| full("node ports"))?);
-        }
+    provide(spec, &["clusterIP"], address);
+    list_address(spec);
+    let mut free = from_random(NODE_PORTS).map(u64::from).filter(|number| !ports.contains(number));
+    // The protocols of one port share its node port.
+    let given =
+        items(&spec["ports"]).iter().filter_map(|port| Some((port["port"].as_u64(), port["nodePort"].as_u64()?)));
+    let mut shared: HashMap<Option<u64>, u64> = given.collect();
+    for port in items_mut(spec, "ports").iter_mut().filter(|port| wants_ports && port["nodePort"].is_null()) {
+        let number =
+            shared.get(&port["port"].as_u64()).copied().or_else(|| free.next()).ok_or_else(|| full("node ports"))?;
+        shared.insert(port["port"].as_u64(), number);
+        provide(port, &["nodePort"], number);
+    }
+    if lacks_health_check {
+        provide(spec, &["healthCheckNodePort"], free.next().ok_or_else(|| full("node ports"))?);
     }
     Ok(Condition::AddressesFree)
 }
@@ -161,8 +179,8 @@ pub(crate) async fn provide_kubernetes(store: &Store) -> Result<()> {
         },
         "spec": {"clusterIP": "10.96.0.1", "ports": [{"name": "https", "port": 443, "targetPort": 6443}]},
     });
-    complete(&mut service, None);
-    list_address(&mut service);
+    service["spec"]["internalTrafficPolicy"] = "Cluster".into();
+    list_address(&mut service["spec"]);
     store.create(place, &uid, service.to_string(), Condition::AddressesFree).await.map(drop)
 }
 
@@ -172,10 +190,39 @@ fn from_random(range: Range<u32>) -> impl Iterator<Item = u32> {
     (first..range.end).chain(range.start..first)
 }
 
-/// A service has one address here, also if it asks for one of each family.
-fn list_address(service: &mut Value) {
-    let addresses = json!([service["spec"]["clusterIP"]]);
-    map(service, "spec").insert("clusterIPs".into(), addresses);
+/// Lists the address with its family. A service has one address here, also if it asks for one of each family.
+fn list_address(spec: &mut Value) {
+    // Validation rejects another list.
+    if spec["clusterIPs"].is_null() || spec["clusterIPs"][0] == spec["clusterIP"] {
+        spec["clusterIPs"] = json!([spec["clusterIP"]]);
+    }
+    // Without an address and a selector, a service can have endpoints of both families.
+    if spec["clusterIP"] == HEADLESS && spec["selector"].is_null() && spec["ipFamilies"].is_null() {
+        provide(spec, &["ipFamilyPolicy"], "RequireDualStack");
+        if spec["ipFamilyPolicy"] != "SingleStack" {
+            spec["ipFamilies"] = json!(["IPv4", "IPv6"]);
+        }
+    }
+    let family = if text(spec, "/clusterIP").contains(':') { "IPv6" } else { "IPv4" };
+    provide(spec, &["ipFamilies"], json!([family]));
+    provide(spec, &["ipFamilyPolicy"], "SingleStack");
+}
+
+fn has_address(spec: &Value) -> bool {
+    spec["type"] != "ExternalName"
+}
+
+pub(super) fn is_load_balancer(spec: &Value) -> bool {
+    spec["type"] == "LoadBalancer"
+}
+
+/// Whether clients outside of the cluster can reach the service.
+pub(super) fn is_external(spec: &Value) -> bool {
+    is_on_nodes(spec) || (has_address(spec) && !spec["externalIPs"].is_null())
+}
+
+fn has_health_check(spec: &Value) -> bool {
+    is_load_balancer(spec) && spec["externalTrafficPolicy"] == "Local"
 }
 
 fn is_on_nodes(spec: &Value) -> bool {
@@ -183,7 +230,8 @@ fn is_on_nodes(spec: &Value) -> bool {
 }
 
 fn node_ports(spec: &Value) -> HashSet<u64> {
-    items(&spec["ports"]).iter().filter_map(|port| port["nodePort"].as_u64()).collect()
+    let ports = items(&spec["ports"]).iter().map(|port| &port["nodePort"]);
+    ports.chain([&spec["healthCheckNodePort"]]).filter_map(Value::as_u64).collect()
 }
 
 fn remove(object: &mut Value, fields: &[&str]) {

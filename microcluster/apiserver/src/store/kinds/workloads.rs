@@ -6,30 +6,9 @@ use serde_json::Value;
 
 use crate::kind::label_text::label_text;
 use crate::kind::selector::Selector;
-use crate::wire::object::{items, name, provide, text};
+use crate::wire::object::{items, name, text};
 use crate::wire::validation::is_dns_label;
 use crate::{Cause, FieldError};
-
-/// Labels the pods of a new job with its uid, and selects them by that, unless the job has a selector of its own.
-pub(super) fn select_pods_of_job(job: &mut Value) {
-    // A generated name comes later.
-    if job["spec"]["manualSelector"] == true || name(job).is_empty() {
-        return;
-    }
-    let (name, uid) = (name(job).to_owned(), text(job, "/metadata/uid").to_owned());
-    // A job without labels of its own has those of its pods.
-    let shares_labels = job["metadata"]["labels"] == job["spec"]["template"]["metadata"]["labels"];
-    for prefix in ["", "batch.kubernetes.io/"] {
-        for (label, value) in [("job-name", name.as_str()), ("controller-uid", uid.as_str())] {
-            let label = format!("{prefix}{label}");
-            provide(job, &["spec", "template", "metadata", "labels", &label], value);
-            if shares_labels {
-                provide(job, &["metadata", "labels", &label], value);
-            }
-        }
-    }
-    provide(job, &["spec", "selector", "matchLabels", "batch.kubernetes.io/controller-uid"], uid);
-}
 
 /// What is wrong with an object of the kind with this name.
 pub(super) fn check(kind: &str, object: &Value) -> Vec<FieldError> {

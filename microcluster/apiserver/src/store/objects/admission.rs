@@ -34,6 +34,12 @@ impl Store {
         Ok(self.database.query(Consistency::Linearizable, sql, [resource, string], stored).await?)
     }
 
+    /// The objects of a kind that are being deleted, as this member has them.
+    pub async fn deleting(&self, resource: &str) -> Result<Vec<Stored>> {
+        let sql = "SELECT version, namespace, name, body FROM apiserver_objects WHERE resource = ?1 AND deleting = 1";
+        Ok(self.database.query(Consistency::Local, sql, [resource], stored).await?)
+    }
+
     /// The newest version, and the kinds and namespaces that have changed after a version. `None` in their place if the
     /// history has lost some of these changes.
     pub async fn changed_after(&self, version: i64) -> Result<(i64, Option<Vec<(String, String)>>)> {

@@ -1,6 +1,6 @@
 //! Computes the field set of an object, and the fields in which two objects differ.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 
 use serde_json::{Map, Value};
 
@@ -83,13 +83,19 @@ pub(super) fn compare(shape: Shape<'_>, old: Option<&Value>, new: Option<&Value>
         }
     }
 
-    let mut old_elements: HashMap<String, &Value> = elements(shape, old).collect();
+    if new.is_some_and(Value::is_array) && old == new {
+        return difference;
+    }
+    // Built-in kinds allow a key several times. Such elements are compared in their order.
+    let mut old_elements: HashMap<String, VecDeque<&Value>> = HashMap::new();
+    elements(shape, old).for_each(|(name, old)| old_elements.entry(name).or_default().push_back(old));
     for (name, new) in elements(shape, new) {
-        let below = compare(shape.element(), old_elements.remove(&name), Some(new));
+        let below = compare(shape.element(), old_elements.get_mut(&name).and_then(VecDeque::pop_front), Some(new));
         difference.insert(|| name, below);
     }
-    for (name, old) in old_elements {
-        difference.insert(|| name, compare(shape.element(), Some(old), None));
+    for (name, left) in old_elements {
+        let Some(old) = left.front() else { continue };
+        difference.insert(|| name, compare(shape.element(), Some(*old), None));
     }
     difference
 }

@@ -50,6 +50,11 @@ impl Fields {
         }
     }
 
+    /// Removes a part with all fields below it.
+    pub fn remove(&mut self, part: &str) {
+        self.parts.remove(part);
+    }
+
     pub fn part(&self, name: &str) -> Option<&Fields> {
         self.parts.get(name)
     }

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use super::fields::Fields;
 use super::part::{element_name, field_name};
 use crate::kind::schema::{Parts, Shape};
+use crate::wire::field_path::Path;
 
 /// Sets the fields of the applied value. All others stay.
 pub(crate) fn merge(shape: Shape<'_>, present: &mut Value, applied: &Value) {
@@ -26,6 +27,33 @@ pub(crate) fn merge(shape: Shape<'_>, present: &mut Value, applied: &Value) {
         (Parts::Fields, Value::Object(present), Value::Null) if !present.is_empty() => {}
         (Parts::Elements | Parts::Keyed(_), Value::Array(present), Value::Null) if !present.is_empty() => {}
         (_, present, applied) => *present = applied.clone(),
+    }
+}
+
+/// The path of the first list or map in the applied value that a merge replaces as a whole. With `present`, only one
+/// that differs from a present value counts.
+pub(crate) fn first_atomic(
+    shape: Shape<'_>,
+    applied: &Value,
+    present: Option<&Value>,
+    path: &Path<'_>,
+) -> Option<String> {
+    match (shape.parts(applied), applied) {
+        (Parts::Single, Value::Array(_) | Value::Object(_)) => {
+            present.is_none_or(|present| !present.is_null() && present != applied).then(|| path.shown())
+        }
+        (_, Value::Object(fields)) => fields.iter().find_map(|(name, value)| {
+            first_atomic(shape.field(name), value, present.map(|present| &present[name]), &Path::Field(path, name))
+        }),
+        (parts, Value::Array(list)) => {
+            let (shape, elements) = (shape.element(), present.and_then(Value::as_array).into_iter().flatten());
+            let named: HashMap<_, _> = elements.map(|element| (element_name(parts, shape, element), element)).collect();
+            list.iter().enumerate().find_map(|(index, value)| {
+                let element = named.get(&element_name(parts, shape, value)).copied().unwrap_or(&Value::Null);
+                first_atomic(shape, value, present.map(|_| element), &Path::Index(path, index))
+            })
+        }
+        _ => None,
     }
 }
 

@@ -1,17 +1,19 @@
 //! Server-side apply: creates an object from a configuration, or merges the configuration into the existing object.
 
 use microcluster::axum::http::StatusCode;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::create::create_applied;
-use super::update::{Change, Lost, check_name, check_versions, settle};
-use super::{ATTEMPTS_MAX, Part, Target, Unknown, check_growth, check_type, prune, set_namespace};
+use super::create::check_open;
+use super::decode::{Unknown, check_growth, check_name, check_type, prune, set_namespace};
+use super::part::Part;
+use super::steps::{Current, Origin, Steps};
+use super::target::{ATTEMPTS_MAX, Target};
 use crate::store::kinds;
-use crate::store::objects::{Freshness, Stored};
+use crate::store::objects::Freshness;
 use crate::verb::apply::{self, Conflict};
 use crate::wire::answer::{Answer, Written};
 use crate::wire::failure::{Failure, Result};
-use crate::wire::object::{metadata, name};
+use crate::wire::object::{metadata, name, text};
 use crate::wire::request::{Document, FieldValidation, WriteParameters};
 use crate::{Cause, FieldError};
 
@@ -39,7 +41,7 @@ pub(super) async fn apply_config(
         metadata(&mut config).insert("name".into(), wanted.into());
     }
     check_name(&config, wanted)?;
-    set_namespace(target, &mut config)?;
+    set_namespace(&target.namespace, &mut config)?;
     let mut warnings: Vec<String> = target.served.deprecation().into_iter().collect();
     warnings.extend(check_fields(target, &mut config, &repeated, options.field_validation)?);
     warnings.extend(kinds::warning(&target.served.kind));
@@ -47,14 +49,14 @@ pub(super) async fn apply_config(
 
     for _ in 0..ATTEMPTS_MAX {
         let stored = target.find(Freshness::Newest, wanted).await?;
-        let lost = stored.as_ref().map(|stored| Lost::of(target, stored));
-        let (status, changed) = match stored {
-            Some(stored) => (StatusCode::OK, change(target, part, &options, stored, &config).await?),
-            None if part == Part::Object => (StatusCode::CREATED, create_applied(target, &options, &config).await?),
+        let current = stored.map(|stored| Current::new(target, stored)).transpose()?;
+        let (status, changed) = match &current {
+            Some(current) => (StatusCode::OK, change(target, part, &options, current, &config).await?),
+            None if part == Part::Object => (StatusCode::CREATED, Box::pin(create(target, &options, &config)).await?),
             None => return Err(Failure::not_found(target.subject(wanted))),
         };
         if let Some(written) = changed {
-            warnings.extend(lost.into_iter().flat_map(|lost| lost.warnings(target, &written)));
+            warnings.extend(current.iter().flat_map(|current| current.lost_fields(target, &written)));
             return Ok(Answer { status, warnings, ..Answer::written(written) });
         }
     }
@@ -83,25 +85,31 @@ pub(super) async fn change(
     target: &Target,
     part: Part,
     options: &WriteParameters,
-    stored: Stored,
+    current: &Current,
     config: &Value,
 ) -> Result<Option<Written>> {
-    let current = target.served.show(&stored)?;
-    let new = apply(target, options, part, &current, config)?;
-    check_growth(&stored, &current, &new)?;
-    check_versions(target, &stored, &current, &new)?;
-    settle(target, part, options, Change { stored, current, new, is_applied: true }, None).await
+    let translated = apply::translate_fields(&target.served, part.writer(options), &current.object).await?;
+    let new = apply(target, options, part, translated.as_ref().unwrap_or(&current.object), config)?;
+    check_growth(&current.stored, &current.object, &new)?;
+    current.check_versions(target, &new)?;
+    Ok(Steps { target, part, options, current: Some(current), origin: &Origin::Applied }.run(new).await?.written())
+}
+
+/// Creates an object from the configuration. `None` if there is one with this name now.
+async fn create(target: &Target, options: &WriteParameters, config: &Value) -> Result<Option<Written>> {
+    check_open(target).await?;
+    if !text(config, "/metadata/uid").is_empty() {
+        let reason = "no object has the uid given in the configuration";
+        return Err(Failure::conflict(target.subject(name(config)), reason));
+    }
+    let (part, origin) = (Part::Object, &Origin::Applied);
+    let new = apply(target, options, part, &json!({}), config)?;
+    Ok(Steps { target, part, options, current: None, origin }.run(new).await?.written())
 }
 
 /// Merges the configuration into an object. Conflicts become an error that names each field and its manager.
-pub(super) fn apply(
-    target: &Target,
-    options: &WriteParameters,
-    part: Part,
-    current: &Value,
-    config: &Value,
-) -> Result<Value> {
-    let merged = apply::apply(&target.served, options.writer(part), options.force, current, config);
+fn apply(target: &Target, options: &WriteParameters, part: Part, current: &Value, config: &Value) -> Result<Value> {
+    let merged = apply::apply(&target.served, part.writer(options), options.force, current, config);
     merged.map_err(|conflicts| {
         let count = conflicts.count();
         let conflicts = conflicts.first(CONFLICTS_MAX);

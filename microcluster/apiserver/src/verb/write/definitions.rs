@@ -2,15 +2,14 @@
 
 use serde_json::Value;
 
-use super::{ATTEMPTS_MAX, Target, delete};
+use super::target::{ATTEMPTS_MAX, Target};
 use crate::FieldError;
 use crate::kind::definition;
 use crate::store::objects::{CLEANUP, Freshness, Place, Store};
-use crate::verb::registry::read_kind;
 use crate::wire::failure::Result;
 use crate::wire::object::{finalizers, is_deleting, map, name, text};
 
-pub(super) use crate::kind::definition::{complete, terminate};
+pub(super) use crate::kind::definition::terminate;
 
 /// What is wrong with a complete definition on this server.
 pub(super) fn check(target: &Target, new: &Value, old: Option<&Value>) -> Vec<FieldError> {
@@ -32,16 +31,6 @@ pub(super) fn keep_finalizer(current: &Value, new: &mut Value) {
     let mut kept: Vec<Value> = finalizers(new).into_iter().map(Into::into).collect();
     kept.push(CLEANUP.into());
     map(new, "metadata").insert("finalizers".into(), kept.into());
-}
-
-/// Deletes the objects of a kind whose definition is being deleted. Objects with finalizers are only marked, and the
-/// definition goes with the last one of them.
-pub(super) async fn delete_objects(store: &Store, resource: &str) -> Result<()> {
-    while store.clean_up(resource).await? > 0 {}
-    match read_kind(store, resource).await? {
-        Some(kind) => delete::mark_all(store, kind).await,
-        None => accept_again(store, resource.split_once('.').map_or("", |(_, group)| group)).await,
-    }
 }
 
 /// Accepts definitions of a group whose names have become free.

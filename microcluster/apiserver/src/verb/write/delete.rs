@@ -1,24 +1,48 @@
-//! Deletes objects. An object with finalizers is only marked, and is removed together with its last finalizer.
+//! Deletes objects. An object with finalizers is only marked, and is removed together with its last finalizer. A pod
+//! with a grace period is only marked too, and its node removes it.
 
 use std::sync::Arc;
 
 use microcluster::axum::http::StatusCode;
 use serde_json::{Value, json};
 
-use super::{ATTEMPTS_MAX, Target, definitions};
+use super::definitions;
+use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::definition::{Kind, Trait};
 use crate::kind::selector::Selector;
-use crate::store::kinds::namespaces;
-use crate::store::objects::{CLEANUP, Freshness, Key, NAMESPACES, Page, Query, Store, Stored};
+use crate::store::kinds::pods::{self, PODS};
+use crate::store::kinds::{namespaces, priorities};
+use crate::store::objects::{CLEANUP, Freshness, NAMESPACES, Page, Place, Store, Stored};
+use crate::verb::registry::read_kind;
 use crate::verb::served::Served;
 use crate::wire::answer::{Answer, Content};
 use crate::wire::failure::{Failure, Result};
-use crate::wire::object::{finalizers, is_deleting, map, text, timestamp};
+use crate::wire::object::{finalizers, is_deleting, map, parse_time, text, timestamp};
 use crate::wire::request::{DeleteOptions, ListParameters};
 
 /// The most bytes of the objects in the answer to the deletion of a collection. Beyond that, the answer is only that it
 /// is done, which is as good for clients.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
+
+/// The kinds whose deletion Kubernetes answers with the object, and not with a `Status`.
+const RETURNED: [&str; 16] = [
+    "csidrivers.storage.k8s.io",
+    "csinodes.storage.k8s.io",
+    "deviceclasses.resource.k8s.io",
+    "persistentvolumeclaims",
+    "persistentvolumes",
+    PODS,
+    "podtemplates",
+    "resourceclaims.resource.k8s.io",
+    "resourceclaimtemplates.resource.k8s.io",
+    "resourcequotas",
+    "resourceslices.resource.k8s.io",
+    "serviceaccounts",
+    "services",
+    "storageclasses.storage.k8s.io",
+    "volumeattachments.storage.k8s.io",
+    "volumeattributesclasses.storage.k8s.io",
+];
 
 /// The options of a client, with the propagation policy of the kind if they name none.
 pub(crate) fn with_default_policy(kind: &Kind, options: DeleteOptions) -> DeleteOptions {
@@ -52,7 +76,7 @@ pub(crate) async fn delete_collection(
     // As text, because values take several times as much memory.
     let (mut items, mut count, mut after) = (Vec::new(), 0, None);
     loop {
-        let page = page(target, &selector, after, list.limit.map(|limit| limit - count)).await?;
+        let page = target.page(&selector, after, list.limit.map(|limit| limit - count)).await?;
         delete_page(target, &page, options).await?;
         for stored in &page.objects {
             if items.len() <= ANSWER_BYTES_MAX {
@@ -85,7 +109,7 @@ pub(crate) async fn delete_collection(
 pub(crate) async fn delete_all(target: &Target) -> Result<()> {
     let (mut after, mut failed) = (None, None);
     loop {
-        let page = page(target, &Selector::default(), after, None).await?;
+        let page = target.page(&Selector::default(), after, None).await?;
         // The other pages go on.
         failed = delete_page(target, &page, &DeleteOptions::default()).await.err().or(failed);
         after = page.objects.last().map(Stored::key);
@@ -103,7 +127,7 @@ async fn delete_page(target: &Target, page: &Page, options: &DeleteOptions) -> R
     let is_simple = !options.dry_run && options.finalizer.is_none() && !has_rules && !target.is_reviewed();
     for stored in &page.objects {
         match target.served.show(stored) {
-            Ok(object) if is_simple && is_free(&target.served.kind, &object) => free.push(stored),
+            Ok(object) if is_simple && is_free(target, &object) => free.push(stored),
             Ok(_) => failed = delete_again(target, &stored.name, options).await.err().or(failed),
             Err(failure) => failed = Some(failure),
         }
@@ -117,8 +141,18 @@ async fn delete_page(target: &Target, page: &Page, options: &DeleteOptions) -> R
 }
 
 /// Whether a deletion can take the object away at once.
-pub(crate) fn is_free(kind: &Kind, object: &Value) -> bool {
-    finalizers(object).is_empty() && !kind.is_definition() && !namespaces::has_content(kind, object)
+pub(crate) fn is_free(target: &Target, object: &Value) -> bool {
+    let kind = &target.served.kind;
+    let may_run = target.features.is_graceful && kind.resource == PODS && !object["spec"]["nodeName"].is_null();
+    finalizers(object).is_empty() && !may_run && !kind.is_definition() && !namespaces::has_content(kind, object)
+}
+
+/// Whether an object is being deleted, and waits for nothing: no finalizer, no content and no node.
+pub(super) fn is_released(kind: &Kind, object: &Value) -> bool {
+    is_deleting(object)
+        && finalizers(object).is_empty()
+        && pods::grace_seconds(object) == 0
+        && !namespaces::has_content(kind, object)
 }
 
 /// Deletes free objects of a kind together. `false` if some of them have changed meanwhile, and are still there.
@@ -146,7 +180,7 @@ pub(crate) async fn finalize(target: &Target, name: &str, body: &Value) -> Resul
         let current = target.served.show(&stored)?;
         let mut object = current.clone();
         change(&mut object);
-        target.validate(Some(&current), &object, false).await?;
+        target.review(Some(&current), &object, false).await?;
         if release(target, &stored, change).await? {
             return Ok(Answer::ok(object));
         }
@@ -159,15 +193,14 @@ pub(crate) async fn finalize(target: &Target, name: &str, body: &Value) -> Resul
 pub(crate) async fn release(target: &Target, stored: &Stored, change: impl FnOnce(&mut Value)) -> Result<bool> {
     let mut object = target.served.show(stored)?;
     change(&mut object);
-    let is_deleting = is_deleting(&object);
-    if is_deleting && finalizers(&object).is_empty() && !namespaces::has_content(&target.served.kind, &object) {
+    if is_released(&target.served.kind, &object) {
         return remove(target, stored).await;
     }
     let body = target.served.to_body(&object, Some(stored))?;
     let place = target.place(&stored.name);
-    let is_replaced = target.store.replace(place, stored.version, is_deleting, body).await?.is_some();
+    let is_replaced = target.store.replace(place, stored.version, is_deleting(&object), body).await?.is_some();
     if is_replaced && definitions::is_emptying(target, &object) {
-        definitions::delete_objects(&target.store, &stored.name).await?;
+        delete_objects(&target.store, &stored.name).await?;
     }
     Ok(is_replaced)
 }
@@ -181,15 +214,25 @@ pub(super) async fn remove(target: &Target, stored: &Stored) -> Result<bool> {
     Ok(is_deleted)
 }
 
+/// Deletes the objects of a kind whose definition is being deleted. Objects with finalizers are only marked, and the
+/// definition goes with the last one of them.
+pub(super) async fn delete_objects(store: &Store, resource: &str) -> Result<()> {
+    while store.clean_up(resource).await? > 0 {}
+    match read_kind(store, resource).await? {
+        Some(kind) => mark_all(store, kind).await,
+        None => definitions::accept_again(store, resource.split_once('.').map_or("", |(_, group)| group)).await,
+    }
+}
+
 /// Marks all objects of a kind whose definition is being deleted.
-pub(super) async fn mark_all(store: &Store, kind: Arc<Kind>) -> Result<()> {
+async fn mark_all(store: &Store, kind: Arc<Kind>) -> Result<()> {
     let Some(served) = Served::stored(kind) else { return Ok(()) };
     // The objects go with their definition, whatever the rules for them say.
     let store = store.clone().with_admission(None);
     let mut target = Target::new(store, served, "");
     let mut after = None;
     loop {
-        let page = page(&target, &Selector::default(), after, None).await?;
+        let page = target.page(&Selector::default(), after, None).await?;
         for stored in &page.objects {
             target.namespace.clone_from(&stored.namespace);
             delete_again(&target, &stored.name, &DeleteOptions::default()).await?;
@@ -202,22 +245,6 @@ pub(super) async fn mark_all(store: &Store, kind: Arc<Kind>) -> Result<()> {
     }
 }
 
-async fn page(target: &Target, selector: &Selector, after: Option<Key>, limit: Option<usize>) -> Result<Page> {
-    let accepting = selector.clone();
-    let query = Query {
-        resource: target.served.kind.resource.clone(),
-        namespace: Some(target.namespace.clone()).filter(|namespace| !namespace.is_empty()),
-        name: selector.name.clone(),
-        after,
-        version: None,
-        limit,
-        accepts: move |body: &str| accepting.accepts(body),
-    };
-    let mut page = target.store.list(Freshness::Newest, query).await?;
-    target.convert_stored(&mut page.objects).await?;
-    Ok(page)
-}
-
 /// Deletes an object of a list. It may be gone already.
 async fn delete_again(target: &Target, name: &str, options: &DeleteOptions) -> Result<()> {
     match Box::pin(delete(target, name, options)).await {
@@ -227,7 +254,7 @@ async fn delete_again(target: &Target, name: &str, options: &DeleteOptions) -> R
 }
 
 /// Deletes or marks an object, and returns the answer. `None` if it has changed meanwhile.
-async fn delete_stored(target: &Target, stored: &Stored, options: &DeleteOptions) -> Result<Option<Value>> {
+pub(super) async fn delete_stored(target: &Target, stored: &Stored, options: &DeleteOptions) -> Result<Option<Value>> {
     let kind = &target.served.kind;
     let (name, place) = (stored.name.as_str(), target.place(&stored.name));
     let mut object = target.served.show(stored)?;
@@ -253,31 +280,25 @@ async fn delete_stored(target: &Target, stored: &Stored, options: &DeleteOptions
         kept.push(own.into());
     }
     namespaces::check_deletion(kind, name)?;
+    priorities::check_deletion(kind, name)?;
     target.mutate(Some(&object), &mut Value::Null, options.dry_run).await?;
-    target.admit(Some(&object), None, options.dry_run).await?;
-    target.validate(Some(&object), &Value::Null, options.dry_run).await?;
+    target.run_rules(Some(&object), None, options.dry_run).await?;
+    target.review(Some(&object), &Value::Null, options.dry_run).await?;
+    let (grace, was_deleting) = (grace_period(target, &object, options).await?, is_deleting(&object));
+    let is_removed = kept.is_empty() && grace == 0 && !namespaces::has_content(kind, &object);
+    let is_marked = !was_deleting || finalizers(&object).len() != kept.len() || grace != pods::grace_seconds(&object);
+    if is_marked && (!is_removed || kind.resource == PODS) {
+        mark(target, &mut object, kept, grace, options);
+    }
+    if is_removed {
+        let is_returned = kind.is_builtin() && RETURNED.contains(&kind.resource.as_str());
+        let answer = if is_returned { object } else { target.served.deleted(name, &uid) };
+        return Ok((options.dry_run || remove(target, stored).await?).then_some(answer));
+    }
     if options.dry_run {
-        return Ok(Some(target.served.deleted(name, &uid)));
+        return Ok(Some(object));
     }
-    if kept.is_empty() && !namespaces::has_content(kind, &object) {
-        return Ok(remove(target, stored).await?.then(|| target.served.deleted(name, &uid)));
-    }
-    let was_deleting = is_deleting(&object);
-    if !was_deleting || finalizers(&object).len() != kept.len() {
-        let generation = object["metadata"]["generation"].as_i64();
-        let metadata = map(&mut object, "metadata");
-        metadata.insert("finalizers".into(), kept.into());
-        if !was_deleting {
-            metadata.insert("deletionTimestamp".into(), timestamp(target.store.now()).into());
-            metadata.insert("deletionGracePeriodSeconds".into(), 0.into());
-            if let Some(generation) = generation {
-                metadata.insert("generation".into(), (generation + 1).into());
-            }
-            namespaces::mark(kind, &mut object);
-            if kind.is_definition() {
-                definitions::terminate(&mut object);
-            }
-        }
+    if is_marked {
         let body = target.to_body(&object, Some(stored)).await?;
         let version = target.store.replace(place, stored.version, true, body).await?;
         let Some(version) = version else { return Ok(None) };
@@ -285,7 +306,48 @@ async fn delete_stored(target: &Target, stored: &Stored, options: &DeleteOptions
     }
     // A repeated deletion continues after a crash.
     if definitions::is_emptying(target, &object) {
-        definitions::delete_objects(&target.store, name).await?;
+        delete_objects(&target.store, name).await?;
     }
     Ok(Some(object))
+}
+
+/// The seconds that a node gets to stop the object. 0 for all but pods.
+async fn grace_period(target: &Target, object: &Value, options: &DeleteOptions) -> Result<i64> {
+    if !target.features.is_graceful || target.served.kind.resource != PODS {
+        return Ok(0);
+    }
+    let seconds = pods::grace_period(object, options.grace_seconds);
+    // The garbage collector does not wait for a node that does not exist, because nothing would end the wait.
+    let node = Place { resource: "nodes", namespace: "", name: text(object, "/spec/nodeName") };
+    let is_abandoned =
+        seconds > 0 && target.store.admission.is_none() && target.store.read(Freshness::Newest, node).await?.is_none();
+    Ok(if is_abandoned { 0 } else { seconds })
+}
+
+/// Shows that an object is being deleted, and what it waits for.
+fn mark(target: &Target, object: &mut Value, finalizers: Vec<String>, grace: i64, options: &DeleteOptions) {
+    let (kind, now, was_deleting) = (&target.served.kind, target.store.now(), is_deleting(object));
+    // A shorter period counts from the first deletion too.
+    let seconds = |count: i64| time::Duration::seconds(count.min(i32::MAX.into()));
+    let deadline = parse_time(text(object, "/metadata/deletionTimestamp"));
+    let begun = deadline.and_then(|deadline| deadline.checked_sub(seconds(pods::grace_seconds(object)))).unwrap_or(now);
+    let generation = object["metadata"]["generation"].as_i64();
+    let metadata = map(object, "metadata");
+    match finalizers.is_empty() {
+        true => metadata.remove("finalizers"),
+        false => metadata.insert("finalizers".into(), finalizers.into()),
+    };
+    metadata.insert("deletionTimestamp".into(), timestamp(begun.saturating_add(seconds(grace))).into());
+    metadata.insert("deletionGracePeriodSeconds".into(), grace.into());
+    if was_deleting {
+        return;
+    }
+    metadata.extend(generation.map(|generation| ("generation".into(), (generation + 1).into())));
+    namespaces::mark(kind, object);
+    if kind.is_definition() {
+        definitions::terminate(object);
+    }
+    if options.is_eviction {
+        pods::mark_evicted(object, now);
+    }
 }

@@ -2,12 +2,20 @@
 
 use serde_json::Value;
 
+use super::apply::apply_config;
+use super::decode::{Unknown, check_growth, check_name, check_type, drop_unknown, set_namespace};
+use super::part::Part;
+use super::steps::{Current, Origin, Steps};
+use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::definition::Kind;
+use crate::kind::metadata;
 use crate::store::kinds;
+use crate::wire::answer::Answer;
 use crate::wire::failure::{Failure, Result};
 use crate::wire::patch::{OPERATIONS_MAX, apply, merge};
-use crate::wire::request::{Document, parse_json, parse_yaml};
+use crate::wire::request::{Document, FieldValidation, WriteParameters, parse_json, parse_yaml};
 use crate::wire::types::Type;
+use crate::{Cause, FieldError};
 
 /// A patch of one of the supported types.
 #[derive(Clone, Debug)]
@@ -24,6 +32,49 @@ pub(crate) enum Edit {
     /// A merge patch that knows the keys of lists.
     Strategic(Document, Option<&'static Type>),
     Json(Vec<Value>),
+}
+
+/// Applies a patch. If the object changes meanwhile, the patch is applied again, unless it names a version.
+pub(crate) async fn patch(
+    target: &Target,
+    name: &str,
+    part: Part,
+    options: WriteParameters,
+    patch: &Patch,
+) -> Result<Answer> {
+    let edit = match patch {
+        Patch::Edit(edit) => edit,
+        Patch::Apply(config) => return apply_config(target, name, part, options, config).await,
+    };
+    for _ in 0..ATTEMPTS_MAX {
+        let current = Current::read(target, name).await?;
+        let mut new = current.object.clone();
+        edit.apply(&mut new)?;
+        check_growth(&current.stored, &current.object, &new)?;
+        let origin = Origin::from(check_type(&target.served, &new)?);
+        check_name(&new, name)?;
+        set_namespace(&target.namespace, &mut new)?;
+        let mut warnings: Vec<String> = target.served.deprecation().into_iter().collect();
+        warnings.extend(unknown_of_patch(target, &mut new, edit, options.field_validation)?);
+        warnings.extend(metadata::unite_owners(&mut new));
+        current.check_versions(target, &new)?;
+        let steps = Steps { target, part, options: &options, current: Some(&current), origin: &origin };
+        if let Some(changed) = steps.run(new).await?.written() {
+            warnings.extend(current.lost_fields(target, &changed));
+            return Ok(Answer { warnings, ..Answer::written(changed) });
+        }
+    }
+    Err(Failure::modified(target.subject(name)))
+}
+
+fn unknown_of_patch(target: &Target, new: &mut Value, edit: &Edit, validation: FieldValidation) -> Result<Vec<String>> {
+    drop_unknown(&target.served, new, edit.repeated(), validation).map_err(|unknown| match unknown {
+        Unknown::Fields(message) => {
+            let error = FieldError::new("patch", Cause::Invalid, format!("strict decoding error: {message}"));
+            Failure::patch(error.to_string(), vec![error])
+        }
+        Unknown::Failure(failure) => failure,
+    })
 }
 
 impl Patch {

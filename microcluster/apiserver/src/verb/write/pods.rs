@@ -3,11 +3,14 @@
 use microcluster::axum::http::StatusCode;
 use serde_json::{Value, json};
 
-use super::update::{Change, check_name, settle};
-use super::{ATTEMPTS_MAX, Part, Target, delete};
+use super::budgets::{self, Disruption};
+use super::decode::check_name;
+use super::delete::{delete, delete_stored};
+use super::part::Part;
+use super::steps::{Current, Origin, Steps};
+use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::metadata;
 use crate::store::kinds::pods;
-use crate::store::objects::Freshness;
 use crate::wire::answer::Answer;
 use crate::wire::failure::{Failure, Result};
 use crate::wire::object::{is_deleting, map, text};
@@ -23,18 +26,19 @@ pub(crate) async fn bind(target: &Target, name: &str, options: WriteParameters, 
         return Err(Failure::invalid(target.served.kind.content(name), vec![error]));
     }
     for _ in 0..ATTEMPTS_MAX {
-        let stored = target.read(Freshness::Newest, name).await?;
-        let current = target.served.show(&stored)?;
+        let current = Current::read(target, name).await?;
         let conflict = |reason: String| Err(Failure::conflict(target.subject(name), &format!("pod {name} {reason}")));
-        match (text(&current, "/metadata/uid"), text(&current, "/spec/nodeName")) {
+        match (text(&current.object, "/metadata/uid"), text(&current.object, "/spec/nodeName")) {
             (present, _) if !uid.is_empty() && uid != present => {
                 return Err(Failure::other_uid(target.subject(name), uid, present));
             }
-            _ if is_deleting(&current) => return conflict("is being deleted, cannot be assigned to a host".into()),
+            _ if is_deleting(&current.object) => {
+                return conflict("is being deleted, cannot be assigned to a host".into());
+            }
             (_, "") => {}
             (_, other) => return conflict(format!("is already assigned to node {other:?}")),
         }
-        let mut new = current.clone();
+        let mut new = current.object.clone();
         pods::assign(&mut new, node, target.store.now());
         // Webhooks pass facts about the node to the pod in this way.
         for field in ["annotations", "labels"] {
@@ -43,21 +47,33 @@ pub(crate) async fn bind(target: &Target, name: &str, options: WriteParameters, 
             }
         }
         metadata::normalize(&mut new)?;
-        let change = Change { stored, current, new, is_applied: false };
-        if settle(target, Part::Binding, &options, change, None).await?.is_some() {
+        let steps =
+            Steps { target, part: Part::Binding, options: &options, current: Some(&current), origin: &Origin::Sent };
+        if steps.run(new).await?.written().is_some() {
             return Ok(done());
         }
     }
     Err(Failure::modified(target.subject(name)))
 }
 
-/// Deletes a pod with the options that an `Eviction` has.
+/// Deletes a pod with the options that an `Eviction` has, if its disruption budget allows that.
 pub(crate) async fn evict(target: &Target, name: &str, options: WriteParameters, eviction: &Value) -> Result<Answer> {
     check_name(eviction, name)?;
     let eviction = target.admit_part(("policy/v1", "Eviction"), name, None, eviction, options.dry_run).await?;
     let mut deletion = delete_options(&eviction["deleteOptions"])?;
     deletion.dry_run |= options.dry_run;
-    delete(&Target { admitter: None, ..target.clone() }, name, &deletion).await.map(|_| done())
+    deletion.is_eviction = true;
+    let target = &Target { admitter: None, ..target.clone() };
+    for _ in 0..ATTEMPTS_MAX {
+        let Current { stored, object } = Current::read(target, name).await?;
+        match budgets::charge(target, &object, deletion.dry_run).await? {
+            Disruption::Charged => return delete(target, name, &deletion).await.map(|_| done()),
+            // That holds only for this version of the pod.
+            Disruption::Free if delete_stored(target, &stored, &deletion).await?.is_some() => return Ok(done()),
+            Disruption::Free | Disruption::Stale => {}
+        }
+    }
+    Err(Failure::too_many("the pod or its disruption budget keeps changing; try again"))
 }
 
 fn done() -> Answer {

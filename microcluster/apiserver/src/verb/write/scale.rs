@@ -2,8 +2,11 @@
 
 use serde_json::{Map, Value, json};
 
-use super::update::{Change, settle};
-use super::{ATTEMPTS_MAX, Part, Patch, Target, apply};
+use super::apply;
+use super::part::Part;
+use super::patch::Patch;
+use super::steps::{Current, Origin, Steps};
+use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::definition::{Column, ColumnValue, Scale};
 use crate::kind::label_text::label_text;
 use crate::kind::table;
@@ -76,16 +79,17 @@ async fn change(
 ) -> Result<Answer> {
     let scale = scale_of(target)?;
     for _ in 0..ATTEMPTS_MAX {
-        let stored = target.read(Freshness::Newest, name).await?;
-        let current = target.served.show(&stored)?;
-        let wanted = changed(show(scale, &current))?;
-        check(target, &stored, &wanted)?;
-        let wanted = target.admit_part(SCALE, name, Some(&show(scale, &current)), &wanted, options.dry_run).await?;
-        let replicas = check(target, &stored, &wanted)?;
-        let mut new = current.clone();
+        let current = Current::read(target, name).await?;
+        let old = show(scale, &current.object);
+        let wanted = changed(old.clone())?;
+        check(target, &current.stored, &wanted)?;
+        let wanted = target.admit_part(SCALE, name, Some(&old), &wanted, options.dry_run).await?;
+        let replicas = check(target, &current.stored, &wanted)?;
+        let mut new = current.object.clone();
         set(&mut new, &scale.replicas, replicas.into());
-        let change = Change { stored, current, new, is_applied: false };
-        if let Some(written) = settle(target, Part::Scale, &options, change, None).await? {
+        let steps =
+            Steps { target, part: Part::Scale, options: &options, current: Some(&current), origin: &Origin::Sent };
+        if let Some(written) = steps.run(new).await?.written() {
             return Ok(Answer::ok(show(scale, &written.object)));
         }
     }
@@ -101,16 +105,16 @@ async fn apply_scale(target: &Target, name: &str, options: WriteParameters, want
     let mut wanted = wanted.clone();
     provide(&mut wanted, &["metadata", "name"], name);
     for _ in 0..ATTEMPTS_MAX {
-        let stored = target.read(Freshness::Newest, name).await?;
-        check(target, &stored, &wanted)?;
-        let old = show(scale, &target.served.show(&stored)?);
+        let current = Current::read(target, name).await?;
+        check(target, &current.stored, &wanted)?;
+        let old = show(scale, &current.object);
         let mut new = old.clone();
         new["spec"] = wanted["spec"].clone();
         let new = target.admit_part(SCALE, name, Some(&old), &new, options.dry_run).await?;
-        let replicas = check(target, &stored, &new)?;
+        let replicas = check(target, &current.stored, &new)?;
         let mut config = json!({});
         set(&mut config, &scale.replicas, replicas.into());
-        if let Some(written) = apply::change(target, Part::Scale, &options, stored, &config).await? {
+        if let Some(written) = apply::change(target, Part::Scale, &options, &current, &config).await? {
             return Ok(Answer::ok(show(scale, &written.object)));
         }
     }

@@ -249,6 +249,10 @@ impl Parameters {
         if let Some(policy) = self.get("propagationPolicy") {
             options.insert("propagationPolicy".into(), policy.into());
         }
+        if let Some(seconds) = self.get("gracePeriodSeconds") {
+            let seconds = seconds.parse::<i64>().map_or_else(|_| seconds.into(), Value::from);
+            options.insert("gracePeriodSeconds".into(), seconds);
+        }
         if self.get("orphanDependents").is_some() {
             options.insert("orphanDependents".into(), self.flag("orphanDependents").into());
         }
@@ -283,6 +287,10 @@ pub(crate) struct DeleteOptions {
     pub is_background: bool,
     pub uid: Option<String>,
     pub version: Option<String>,
+    /// The grace period for a pod, in place of its own.
+    pub grace_seconds: Option<i64>,
+    /// Whether an `Eviction` has asked for the deletion.
+    pub is_eviction: bool,
 }
 
 /// Reads `DeleteOptions`.
@@ -311,6 +319,10 @@ pub(crate) fn delete_options(options: &Value) -> Result<DeleteOptions> {
         }
     };
     refuse("DeleteOptions", causes)?;
+    let grace = &options["gracePeriodSeconds"];
+    if !grace.is_null() && !grace.is_i64() {
+        return Err(Failure::bad_request("gracePeriodSeconds must be an integer"));
+    }
     let precondition = |field: &str| options["preconditions"][field].as_str().map(Into::into);
     let is_background = policy == Some("Background");
     Ok(DeleteOptions {
@@ -319,6 +331,8 @@ pub(crate) fn delete_options(options: &Value) -> Result<DeleteOptions> {
         is_background,
         uid: precondition("uid"),
         version: precondition("resourceVersion"),
+        grace_seconds: grace.as_i64(),
+        is_eviction: false,
     })
 }
 

@@ -225,7 +225,7 @@
 - type: policy/v1.PodDisruptionBudget
   plural: poddisruptionbudgets
   short: [pdb]
-  traits: [status, generation, needs-version, not-enforced]
+  traits: [status, generation, needs-version]
   columns:
     - [Min Available, "{.spec.minAvailable|N/A}"]
     - [Max Unavailable, "{.spec.maxUnavailable|N/A}"]

@@ -4,7 +4,7 @@ use microcluster_rules::{Budget, EvaluationError};
 use serde_json::Value;
 
 use super::FieldRule;
-use crate::kind::schema::former::FormerItems;
+use crate::kind::schema::former::{FormerItems, is_unchanged};
 use crate::kind::schema::node::Node;
 use crate::kind::schema::values::shown_value;
 use crate::wire::field_error::ERRORS_MAX;
@@ -21,7 +21,7 @@ const MESSAGE_MAX: usize = 5 * 1024;
 pub(in crate::kind::schema) fn run(root: &Node, new: &Value, old: Option<&Value>, errors: &mut Vec<FieldError>) {
     let mut run = Run { budget: OBJECT_BUDGET, errors };
     // The run ends early when its budget is empty; the last error says so.
-    run.value(root, new, old, old.map(|old| (new, old)), &Path::Root).unwrap_or_default();
+    run.value(root, new, old, old.map(|old| (root, new, old)), &Path::Root).unwrap_or_default();
 }
 
 /// Runs the rules of a part of an object that is new.
@@ -38,8 +38,8 @@ struct Run<'e> {
 /// The budget of the object is empty, or there are enough errors.
 struct Exhausted;
 
-/// A value and its former one: that of the rule, or of the nearest value around it that has a former one.
-type Pair<'a> = Option<(&'a Value, &'a Value)>;
+/// A schema, a value and its former one: those of the rule, or of the nearest value around it that has a former one.
+type Pair<'a> = Option<(&'a Node, &'a Value, &'a Value)>;
 
 impl Run<'_> {
     fn value(
@@ -54,7 +54,7 @@ impl Run<'_> {
             return Ok(());
         }
         let old = old.filter(|old| !old.is_null());
-        let pair = old.map(|old| (new, old)).or(around);
+        let pair = old.map(|old| (node, new, old)).or(around);
         for rule in &node.rules {
             self.rule(rule, new, old, pair, path)?;
         }
@@ -97,7 +97,7 @@ impl Run<'_> {
             return Err(Exhausted);
         }
         // A rule that compares with the former value always counts. Others are for what has changed.
-        let is_unchanged = || !rule.uses_former && pair.is_some_and(|(new, old)| new == old);
+        let is_exempt = || !rule.uses_former && pair.is_some_and(|(node, new, old)| is_unchanged(node, new, old));
         let values = [("self", new), ("oldSelf", old.unwrap_or(new))];
         let values = &values[..1 + usize::from(old.is_some())];
         match self.evaluate(&rule.rule, values) {
@@ -106,7 +106,7 @@ impl Run<'_> {
                 self.errors.push(path.error(Cause::Invalid, "call cost exceeds limit for the rules of this object"));
                 return Err(Exhausted);
             }
-            _ if is_unchanged() => {}
+            _ if is_exempt() => {}
             Ok(_) => {
                 let message = self.message(rule, values);
                 let mut error = path.error(rule.cause, message);

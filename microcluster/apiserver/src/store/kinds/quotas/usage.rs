@@ -1,33 +1,21 @@
 //! Computes the quota usage of one object.
 
-use std::collections::BTreeMap;
-
 use microcluster_rules::formats::quantity_nanos;
 use serde_json::Value;
 
 use crate::store::kinds::pods::PODS;
+use crate::store::kinds::resources::{Amounts, ONE, add, has_pod_resources, merge, pod_amounts};
 use crate::store::kinds::services::SERVICES;
 use crate::wire::object::{items, text};
 
-/// Amounts in billionths, by the keys that quotas have.
-pub(super) type Amounts = BTreeMap<String, i128>;
-
-pub(super) const ONE: i128 = 1_000_000_000;
-pub(super) const SCOPES: [&str; 7] = [
-    "BestEffort",
-    "CrossNamespacePodAffinity",
-    "NotBestEffort",
-    "NotTerminating",
-    "PriorityClass",
-    "Terminating",
-    "VolumeAttributesClass",
-];
-
 const CLAIMS: &str = "persistentvolumeclaims";
 /// The kinds whose number also has a key without `count/`.
-const PLAIN: [&str; 7] = ["configmaps", CLAIMS, PODS, "replicationcontrollers", "resourcequotas", "secrets", SERVICES];
-const COMPUTE: [&str; 3] = ["cpu", "ephemeral-storage", "memory"];
+pub(super) const PLAIN: [&str; 7] =
+    ["configmaps", CLAIMS, PODS, "replicationcontrollers", "resourcequotas", "secrets", SERVICES];
+pub(super) const COMPUTE: [&str; 3] = ["cpu", "ephemeral-storage", "memory"];
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
+/// The older way to name the class of a claim, which takes precedence.
+pub(super) const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 const DEVICE_CLAIMS: &str = "resourceclaims.resource.k8s.io";
 const OF_DEVICE_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
 /// The most devices that one claim can get.
@@ -79,7 +67,8 @@ pub(super) fn usage(resource: &str, object: &Value) -> Amounts {
         CLAIMS => {
             let storage = quantity_nanos(text(spec, "/resources/requests/storage")).unwrap_or_default().max(0);
             usage.insert("requests.storage".into(), storage);
-            if let Some(class) = spec["storageClassName"].as_str() {
+            let annotated = object["metadata"]["annotations"][CLASS_ANNOTATION].as_str();
+            if let Some(class) = annotated.or(spec["storageClassName"].as_str()) {
                 usage.insert(format!("{class}{OF_CLASS}{CLAIMS}"), ONE);
                 usage.insert(format!("{class}{OF_CLASS}requests.storage"), storage);
             }
@@ -106,7 +95,7 @@ fn devices(request: &Value) -> Amounts {
 /// The keys for processors and memory that some containers of a pod do not name, each with these containers.
 pub(super) fn unspecified<'a>(resource: &str, pod: &Value, keys: impl Iterator<Item = &'a str>) -> Option<String> {
     let spec = &pod["spec"];
-    let missing = keys.filter(|_| resource == PODS && spec["resources"].is_null()).filter_map(|key| {
+    let missing = keys.filter(|_| resource == PODS && !has_pod_resources(spec)).filter_map(|key| {
         let (list, name) = key.split_once('.').unwrap_or(("requests", key));
         let containers = items(&spec["containers"]).iter().chain(items(&spec["initContainers"]));
         let without = containers.filter(|container| container["resources"][list][name].is_null());
@@ -158,50 +147,6 @@ fn looks_at_other_namespaces(affinity: &Value) -> bool {
         let mut terms = required.chain(preferred.map(|weighted| &weighted["podAffinityTerm"]));
         terms.any(|term| !term["namespaces"].is_null() || !term["namespaceSelector"].is_null())
     })
-}
-
-/// The most that the containers of a pod need at one time. `list` is `requests` or `limits`.
-fn pod_amounts(spec: &Value, list: &str) -> Amounts {
-    let of = |owner: &Value| {
-        let mut amounts = amounts(&owner["resources"][list]);
-        // A negative amount would make room for other containers.
-        amounts.retain(|_, amount| *amount >= 0);
-        amounts
-    };
-    let (mut running, mut peak) = (Amounts::new(), Amounts::new());
-    // These start one after the other. Only those that restart keep running.
-    for container in items(&spec["initContainers"]) {
-        let mut with_container = running.clone();
-        add(&mut with_container, of(container));
-        if container["restartPolicy"] == "Always" {
-            running.clone_from(&with_container);
-        }
-        merge(&mut peak, with_container, i128::max);
-    }
-    items(&spec["containers"]).iter().for_each(|container| add(&mut running, of(container)));
-    merge(&mut peak, running, i128::max);
-    peak.extend(of(spec));
-    let mut overhead = amounts(&spec["overhead"]);
-    overhead.retain(|key, amount| *amount >= 0 && (list == "requests" || peak.contains_key(key)));
-    add(&mut peak, overhead);
-    peak
-}
-
-/// Reads a map of quantities.
-pub(super) fn amounts(map: &Value) -> Amounts {
-    let entries = map.as_object().into_iter().flatten();
-    entries.filter_map(|(key, amount)| Some((key.clone(), quantity_nanos(amount.as_str()?)?))).collect()
-}
-
-pub(super) fn add(sums: &mut Amounts, amounts: Amounts) {
-    merge(sums, amounts, i128::saturating_add);
-}
-
-fn merge(into: &mut Amounts, amounts: Amounts, combine: fn(i128, i128) -> i128) {
-    for (key, amount) in amounts {
-        let entry = into.entry(key).or_default();
-        *entry = combine(*entry, amount);
-    }
 }
 
 #[cfg(test)]

@@ -3,19 +3,31 @@
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
-use super::Admitter;
-use crate::store::kinds::{self, namespaces};
-use crate::store::objects::{Freshness, NAMESPACES, Place};
+use crate::kind::schema::Nulls;
+use crate::store::kinds::namespaces;
+use crate::store::objects::{Freshness, NAMESPACES, Place, Store};
+use crate::verb::apply::is_valid_record;
+use crate::verb::registry::Registry;
 use crate::verb::served::Served;
-use crate::verb::write::{Target, apply_defaults, check_depth, prune};
+use crate::verb::write::decode::{apply_defaults, check_depth, prune, set_namespace};
+use crate::who::admission::Admission;
 use crate::who::rights::user_info;
 use crate::wire::failure::{Failure, Result, Subject};
 use crate::wire::object::{copy, map, text};
 
 /// One attempt to write an object. The new object is not a field, because mutators change it.
-pub(super) struct Attempt<'a> {
-    pub admitter: &'a Admitter,
-    pub target: &'a Target,
+pub(crate) struct Attempt<'a> {
+    pub admission: &'a Admission,
+    /// For the kinds of the parameters of policies.
+    pub registry: &'a Registry,
+    /// The options of the request, without their type.
+    pub options: &'a Value,
+    /// Whether the server stands in for a bare `kube-apiserver` in a test.
+    pub is_bare: bool,
+    pub store: &'a Store,
+    pub served: &'a Served,
+    /// Empty for kinds without namespaces.
+    pub namespace: &'a str,
     pub operation: &'static str,
     /// Empty if the server has yet to generate the name.
     pub name: String,
@@ -23,7 +35,7 @@ pub(super) struct Attempt<'a> {
     pub is_dry_run: bool,
     /// Whether the objects have the type of a subresource, such as `Scale`.
     pub is_part: bool,
-    pub namespace: OnceCell<Value>,
+    pub namespace_object: OnceCell<Value>,
 }
 
 /// The attempt in the version of the kind that a webhook or a policy asks for.
@@ -39,15 +51,15 @@ pub(super) struct View {
 
 impl Attempt<'_> {
     pub fn subresource(&self) -> &str {
-        self.admitter.admission.subresource.as_deref().unwrap_or_default()
+        self.admission.subresource.as_deref().unwrap_or_default()
     }
 
     pub fn subject(&self) -> Subject {
-        self.target.subject(&self.name)
+        self.served.kind.subject(&self.name)
     }
 
     pub fn warn(&self, warning: String) {
-        let warnings = &mut self.admitter.admission.remarks.lock().warnings;
+        let warnings = &mut self.admission.remarks.lock().warnings;
         // A request can make several attempts.
         if !warnings.contains(&warning) {
             warnings.push(warning);
@@ -55,26 +67,26 @@ impl Attempt<'_> {
     }
 
     pub fn annotate(&self, key: String, value: String) {
-        self.admitter.admission.remarks.lock().annotations.insert(key, value);
+        self.admission.remarks.lock().annotations.insert(key, value);
     }
 
     /// The namespace of the object; null for a kind without namespaces.
-    pub async fn namespace(&self) -> Result<&Value> {
-        let name = &self.target.namespace;
+    pub async fn namespace_object(&self) -> Result<&Value> {
+        let name = self.namespace;
         if name.is_empty() {
             return Ok(&Value::Null);
         }
         let read = async {
             let place = Place { resource: NAMESPACES, namespace: "", name };
-            let stored = self.target.store.read(Freshness::Newest, place).await?;
+            let stored = self.store.read(Freshness::Newest, place).await?;
             // The first object creates its namespace.
             let namespace = stored.and_then(|stored| serde_json::from_str(&stored.body).ok());
             Ok(namespace.unwrap_or_else(|| namespaces::plain(name)))
         };
-        self.namespace.get_or_try_init(|| read).await
+        self.namespace_object.get_or_try_init(|| read).await
     }
 
-    pub async fn view(&self, served: Served, new: &Value) -> Result<View> {
+    pub(super) async fn view(&self, served: Served, new: &Value) -> Result<View> {
         let old = self.old.unwrap_or(&Value::Null);
         let (object, old) = match self.is_part {
             true => (new.clone(), old.clone()),
@@ -90,35 +102,26 @@ impl Attempt<'_> {
             let kind = &served.kind;
             json!({"group": kind.group, "version": served.version().name, "resource": kind.names.plural})
         };
-        let mut options = self.admitter.options.clone();
+        let mut options = self.options.clone();
         options["apiVersion"] = "meta.k8s.io/v1".into();
         options["kind"] = format!("{}{}Options", &self.operation[..1], self.operation[1..].to_lowercase()).into();
         let mut request = json!({
             "kind": kind_of(&served),
             "resource": resource_of(&served),
-            "requestKind": kind_of(&self.target.served),
-            "requestResource": resource_of(&self.target.served),
+            "requestKind": kind_of(self.served),
+            "requestResource": resource_of(self.served),
             "operation": self.operation,
-            "userInfo": user_info(&self.admitter.admission.user),
+            "userInfo": user_info(&self.admission.user),
             "dryRun": self.is_dry_run,
             "options": options,
         });
-        let namespace = if served.kind.resource == NAMESPACES { &self.name } else { &self.target.namespace };
+        let namespace = if served.kind.resource == NAMESPACES { self.name.as_str() } else { self.namespace };
         let (name, part) = (self.name.as_str(), self.subresource());
         let texts = [("name", name), ("namespace", namespace), ("subResource", part), ("requestSubResource", part)];
         for (field, value) in texts.into_iter().filter(|(_, value)| !value.is_empty()) {
             request[field] = value.into();
         }
         Ok(View { served, object, old, request })
-    }
-
-    /// Sets the defaults, which each mutator may rely on.
-    pub fn complete(&self, object: &mut Value) -> Result<()> {
-        if !self.is_part && !object.is_null() {
-            apply_defaults(&self.target.served, object)?;
-            kinds::apply_defaults(&self.target.served.kind, object);
-        }
-        Ok(())
     }
 
     /// The result of a mutator in the version of the request, without changes of what the path names.
@@ -131,16 +134,23 @@ impl Attempt<'_> {
         }
         check_depth(&mutated, Some(before))?;
         if !self.is_part {
-            mutated = self.target.served.convert(&mutated).await?;
-            prune(&self.target.served, &mut mutated)?;
+            mutated = self.served.convert(&mutated).await?;
+            prune(self.served, &mut mutated)?;
         }
         ["apiVersion", "kind"].into_iter().for_each(|field| copy(field, before, &mut mutated));
         map(&mut mutated, "metadata");
-        let is_name_free = self.admitter.admission.action.verb == "create" && !self.is_part;
-        for field in ["namespace", "managedFields"].into_iter().chain((!is_name_free).then_some("name")) {
-            copy(field, &before["metadata"], &mut mutated["metadata"]);
+        let is_name_free = self.admission.action.verb == "create" && !self.is_part;
+        let fixed = [(!is_name_free).then_some("name"), self.is_part.then_some("namespace")];
+        fixed.into_iter().flatten().for_each(|field| copy(field, &before["metadata"], &mut mutated["metadata"]));
+        if !mutated["metadata"].get("managedFields").is_none_or(is_valid_record) {
+            self.warn("admission has made metadata.managedFields invalid, so that change is discarded".into());
+            copy("managedFields", &before["metadata"], &mut mutated["metadata"]);
         }
-        self.complete(&mut mutated)?;
+        if !self.is_part {
+            set_namespace(self.namespace, &mut mutated)?;
+            // The next mutator may rely on the defaults.
+            apply_defaults(self.served, &mut mutated, Nulls::Drop)?;
+        }
         Ok(mutated)
     }
 }

@@ -6,17 +6,20 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use microcluster_rules::Type;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
-use super::policy::{Binding, Policy};
+use super::binding::Binding;
+use super::errors::Errors;
+use super::expression::{environment, untyped_environment};
+use super::policy::Policy;
 use super::webhook::Webhook;
 use crate::FieldError;
 use crate::kind::definition::Kind;
 use crate::store::objects::{Store, Stored};
 use crate::wire::failure::Result;
-use crate::wire::field_error::Cause;
-use crate::wire::object::{items, text};
+use crate::wire::object::text;
 use crate::wire::worker;
 
 pub(super) const GROUP: &str = "admissionregistration.k8s.io";
@@ -52,10 +55,6 @@ pub(super) enum Mutator {
     Webhook(Box<Webhook>),
 }
 
-/// Collects what is wrong with an object while it is read.
-#[derive(Default)]
-pub(super) struct Errors(Vec<FieldError>);
-
 impl Configurations {
     /// The configuration with all changes that this member has answered.
     pub async fn current(&self, store: &Store) -> Result<Arc<Configuration>> {
@@ -74,6 +73,7 @@ impl Configurations {
 
 impl Configuration {
     fn new(objects: &[(String, Stored)]) -> Configuration {
+        let names = untyped_environment();
         let of = |kind: &'static str| {
             let stored = objects.iter().filter(move |(resource, _)| resource == kind);
             stored.map(|(_, stored)| {
@@ -81,7 +81,8 @@ impl Configuration {
             })
         };
         let bindings = |policies, bindings| {
-            let policies = of(policies).map(|(name, policy)| (name, Policy::parse(&policy, &mut Errors::default())));
+            let policies =
+                of(policies).map(|(name, policy)| (name, Policy::parse(&policy, &names, &mut Errors::default())));
             let policies: HashMap<String, Arc<Policy>> = policies.map(|(name, policy)| (name, policy.into())).collect();
             let bound = of(bindings).filter_map(|(_, binding)| {
                 let policy = policies.get(text(&binding, "/spec/policyName"))?.clone();
@@ -91,7 +92,8 @@ impl Configuration {
             bound.sort_by(|one, other| one.policy.name.cmp(&other.policy.name));
             bound
         };
-        let webhooks = |kind| of(kind).flat_map(|(_, object)| Webhook::parse_all(&object, &mut Errors::default()));
+        let webhooks =
+            |kind| of(kind).flat_map(|(_, object)| Webhook::parse_all(&object, &names, &mut Errors::default()));
         let policies = bindings(MUTATING_POLICIES, MUTATING_BINDINGS).into_iter().map(Box::new).map(Mutator::Policy);
         Configuration {
             mutators: policies.chain(webhooks(MUTATING_WEBHOOKS).map(Box::new).map(Mutator::Webhook)).collect(),
@@ -114,44 +116,14 @@ impl Mutator {
     }
 }
 
-impl Errors {
-    pub fn add(&mut self, field: impl Into<String>, cause: Cause, message: impl Into<String>) {
-        self.0.push(FieldError::new(field, cause, message));
-    }
-
-    /// Reads a part of an object. `field` is the path of that part.
-    pub fn within<T>(&mut self, field: &str, read: impl FnOnce(&mut Errors) -> T) -> T {
-        let mut inner = Errors::default();
-        let part = read(&mut inner);
-        self.0.extend(inner.0.into_iter().map(|error| error.within(field)));
-        part
-    }
-
-    /// Reads each element of the list in a field.
-    pub fn each<T>(&mut self, parent: &Value, field: &str, mut read: impl FnMut(&Value, &mut Errors) -> T) -> Vec<T> {
-        let elements = items(&parent[field]).iter().enumerate();
-        elements
-            .map(|(index, element)| self.within(&format!("{field}[{index}]"), |errors| read(element, errors)))
-            .collect()
-    }
-
-    /// Refuses the list in a field if it is empty, or has other texts than the known ones.
-    pub fn require_some_of(&mut self, parent: &Value, field: &str, known: &[&str]) {
-        let given = items(&parent[field]);
-        if given.is_empty() || !given.iter().all(|value| known.iter().any(|known| value == known)) {
-            self.add(field, Cause::NotSupported, format!("must contain values from {}", known.join(", ")));
-        }
-    }
-}
-
 /// What is wrong with a webhook configuration, a policy or a binding. Other objects have no such errors.
 pub(crate) fn check(kind: &Kind, object: &Value) -> Vec<FieldError> {
-    let mut errors = Errors::default();
+    let (mut errors, names) = (Errors::default(), || environment(Type::any()));
     match kind.resource.as_str() {
         _ if !kind.is_builtin() => {}
-        VALIDATING_POLICIES | MUTATING_POLICIES => drop(Policy::parse(object, &mut errors)),
+        VALIDATING_POLICIES | MUTATING_POLICIES => drop(Policy::parse(object, &names(), &mut errors)),
         VALIDATING_BINDINGS | MUTATING_BINDINGS => drop(Binding::parse(object, Arc::default(), &mut errors)),
-        VALIDATING_WEBHOOKS | MUTATING_WEBHOOKS => drop(Webhook::parse_all(object, &mut errors)),
+        VALIDATING_WEBHOOKS | MUTATING_WEBHOOKS => drop(Webhook::parse_all(object, &names(), &mut errors)),
         _ => {}
     }
     errors.0

@@ -7,7 +7,7 @@ use microcluster_rules::{Budget, Environment, EvaluationError, Rule, Type};
 use serde_json::{Value, json};
 
 use super::attempt::{Attempt, View};
-use super::configuration::Errors;
+use super::errors::Errors;
 use crate::Cause;
 use crate::who::caller::Requester;
 use crate::who::rights::Action;
@@ -40,11 +40,52 @@ pub(super) struct Scope<'a> {
     cost_left: u64,
 }
 
-/// The names that all expressions have. `object` is the type of the objects.
+/// The names that all expressions have, with the types that Kubernetes declares. `object` is the type of the objects.
 pub(super) fn environment(object: Type) -> Environment {
-    let names = ["request", "params", "namespaceObject", "authorizer"].into_iter();
-    let environment = names.fold(Environment::new().for_admission(), |names, name| names.with(name, Type::any()));
-    environment.with("object", object.clone()).with("oldObject", object)
+    let texts = |names: &[&'static str]| names.iter().map(|name| (*name, Type::string())).collect::<Vec<_>>();
+    let with =
+        |names: &[&'static str], others: Vec<(&'static str, Type)>| Type::object([texts(names), others].concat());
+    let (list, map) = (|| Type::list(Type::string()), || Type::map(Type::string()));
+    let (kind, resource) =
+        (with(&["group", "version", "kind"], vec![]), with(&["group", "version", "resource"], vec![]));
+    let request = with(
+        &["name", "namespace", "operation", "requestSubResource", "subResource"],
+        vec![
+            ("dryRun", Type::bool()),
+            ("kind", kind.clone()),
+            ("options", Type::any()),
+            ("requestKind", kind),
+            ("requestResource", resource.clone()),
+            ("resource", resource),
+            ("userInfo", with(&["uid", "username"], vec![("extra", Type::map(list())), ("groups", list())])),
+        ],
+    );
+    let metadata = with(
+        &["UID", "generateName", "name", "namespace", "resourceVersion"],
+        vec![
+            ("annotations", map()),
+            ("creationTimestamp", Type::timestamp()),
+            ("deletionGracePeriodSeconds", Type::int()),
+            ("deletionTimestamp", Type::timestamp()),
+            ("finalizers", list()),
+            ("generation", Type::int()),
+            ("labels", map()),
+        ],
+    );
+    let condition = with(&["message", "reason", "status", "type"], vec![("lastTransitionTime", Type::timestamp())]);
+    let namespace = Type::object([
+        ("metadata", metadata),
+        ("spec", Type::object([("finalizers", list())])),
+        ("status", with(&["phase"], vec![("conditions", Type::list(condition))])),
+    ]);
+    let names = untyped_environment().with("request", request).with("namespaceObject", namespace);
+    names.with("object", object.clone()).with("oldObject", object)
+}
+
+/// The same names without types, for stored expressions: an earlier release has accepted any field.
+pub(super) fn untyped_environment() -> Environment {
+    let names = ["authorizer", "namespaceObject", "object", "oldObject", "params", "request"].into_iter();
+    names.fold(Environment::new().for_admission(), |names, name| names.with(name, Type::any()))
 }
 
 impl Expression {
@@ -60,10 +101,9 @@ impl Expression {
     }
 
     /// Compiles the `matchConditions` of a policy or a webhook.
-    pub fn parse_conditions(source: &Value, errors: &mut Errors) -> Vec<Expression> {
-        let names = environment(Type::any());
+    pub fn parse_conditions(source: &Value, names: &Environment, errors: &mut Errors) -> Vec<Expression> {
         let parse = |condition: &Value, errors: &mut Errors| {
-            Expression::parse(condition, "expression", &names, &Type::bool(), errors)
+            Expression::parse(condition, "expression", names, &Type::bool(), errors)
         };
         let conditions = errors.each(source, "matchConditions", parse);
         if conditions.len() > CONDITIONS_MAX {
@@ -82,7 +122,7 @@ impl<'a> Scope<'a> {
         let kind = &view.served.kind;
         let resource = json!({
             "group": kind.group, "resource": kind.names.plural, "subresource": attempt.subresource(),
-            "namespace": attempt.target.namespace, "name": attempt.name,
+            "namespace": attempt.namespace, "name": attempt.name,
         });
         let authorizer = json!({"requestResource": resource});
         Scope { attempt, view, params, authorizer, answers: HashMap::new(), cost_left: COST_MAX }
@@ -114,7 +154,8 @@ impl<'a> Scope<'a> {
             Ok(rule) => rule,
             Err(error) => return Ok(Err(failed(error))),
         };
-        let namespace = if rule.uses("namespaceObject") { self.attempt.namespace().await? } else { &Value::Null };
+        let namespace =
+            if rule.uses("namespaceObject") { self.attempt.namespace_object().await? } else { &Value::Null };
         let mut limit = COST_SMALL.min(self.cost_left);
         for _ in 0..ROUNDS_MAX {
             let (result, spent, questions) = self.run(rule, namespace, limit);
@@ -155,7 +196,7 @@ impl<'a> Scope<'a> {
     }
 
     async fn ask(&self, question: &Value) -> Result<bool> {
-        let admission = &self.attempt.admitter.admission;
+        let admission = self.attempt.admission;
         let field = |name: &str| question[name].as_str();
         let mut user = admission.user.clone();
         if let (Some(namespace), Some(name)) = (field("accountNamespace"), field("accountName")) {

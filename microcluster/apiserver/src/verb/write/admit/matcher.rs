@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::attempt::Attempt;
-use super::configuration::Errors;
+use super::errors::Errors;
 use crate::Cause;
 use crate::kind::label_text::label_text;
 use crate::kind::selector::Selector;
@@ -51,7 +51,7 @@ impl Matcher {
 
     /// The version of the kind for which a rule matches.
     pub fn version(&self, attempt: &Attempt<'_>) -> Option<Served> {
-        attempt.target.served.sibling(self.first_version(&self.rules, attempt)?)
+        attempt.served.sibling(self.first_version(&self.rules, attempt)?)
     }
 
     async fn accepts(&self, attempt: &Attempt<'_>, new: &Value) -> Result<bool> {
@@ -63,17 +63,17 @@ impl Matcher {
         if !is_selected || self.first_version(&self.excluded, attempt).is_some() {
             return Ok(false);
         }
-        let kind = &attempt.target.served.kind;
+        let kind = &attempt.served.kind;
         Ok(match kind.resource.as_str() {
             NAMESPACES => has_labels(&self.namespaces, if new.is_null() { old } else { new }),
             _ if !kind.is_namespaced || self.namespaces.is_empty() => true,
-            _ => has_labels(&self.namespaces, attempt.namespace().await?),
+            _ => has_labels(&self.namespaces, attempt.namespace_object().await?),
         })
     }
 
     /// The version of the request comes first.
     fn first_version<'a>(&self, rules: &[Value], attempt: &Attempt<'a>) -> Option<&'a str> {
-        let served = &attempt.target.served;
+        let served = attempt.served;
         let others = served.kind.versions.iter().filter(|version| version.is_served && !self.is_exact);
         let mut versions = [served.version()].into_iter().chain(others).map(|version| version.name.as_str());
         versions.find(|version| rules.iter().any(|rule| is_match(rule, attempt, version)))
@@ -81,7 +81,7 @@ impl Matcher {
 }
 
 fn is_match(rule: &Value, attempt: &Attempt<'_>, version: &str) -> bool {
-    let kind = &attempt.target.served.kind;
+    let kind = &attempt.served.kind;
     let has = |field: &str, wanted: &str| items(&rule[field]).iter().any(|given| given == "*" || given == wanted);
     let is_resource = |given: &str| {
         let (plural, subresource) = given.split_once('/').unwrap_or((given, ""));

@@ -1,20 +1,19 @@
-//! Runs a `MutatingAdmissionPolicy`.
+//! One mutation of a `MutatingAdmissionPolicy`.
 
 use microcluster_rules::{Environment, Type};
 use serde_json::Value;
 
 use super::attempt::{Attempt, View};
-use super::configuration::Errors;
-use super::expression::{Expression, Scope};
-use super::policy::Binding;
+use super::errors::Errors;
+use super::expression::Expression;
 use crate::Cause;
-use crate::verb::apply::merge_fields;
-use crate::wire::failure::{Failure, Result};
+use crate::verb::apply::{first_atomic, merge_fields};
+use crate::wire::field_path::Path;
 use crate::wire::patch;
 
 #[derive(Debug)]
 pub(super) struct Mutation {
-    expression: Expression,
+    pub expression: Expression,
     /// Whether the expression gives a JSON patch, and no configuration to apply.
     is_patch: bool,
 }
@@ -34,7 +33,7 @@ impl Mutation {
     }
 
     /// Changes the object of the view by the result of the expression. After an error the object is as before.
-    fn apply(&self, result: Value, view: &mut View, is_part: bool) -> Result<(), String> {
+    pub fn apply(&self, result: Value, view: &mut View, attempt: &Attempt<'_>) -> Result<(), String> {
         match result {
             Value::Array(operations) if self.is_patch => {
                 let mut patched = view.object.clone();
@@ -45,48 +44,21 @@ impl Mutation {
                     Err(error) => return Err(error.to_string()),
                 }
             }
-            Value::Object(_) if !self.is_patch && is_part => patch::merge(&mut view.object, &result),
+            Value::Object(_) if !self.is_patch && attempt.is_part => patch::merge(&mut view.object, &result),
             Value::Object(_) if !self.is_patch => {
-                merge_fields(view.served.version().schema.shape(), &mut view.object, &result)
+                let shape = view.served.version().schema.shape();
+                // Kubernetes also rejects a new atomic value. That loses nothing, and stored policies rely on it.
+                let replaced = (!attempt.is_bare).then_some(&view.object);
+                if let Some(field) = first_atomic(shape, &result, replaced, &Path::Root) {
+                    return Err(format!(
+                        "invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: .{field}; use a \
+                         JSONPatch"
+                    ));
+                }
+                merge_fields(shape, &mut view.object, &result);
             }
             _ => return Err(format!("expression '{}' returned a value of the wrong type", self.expression.text())),
         }
         Ok(())
-    }
-}
-
-impl Binding {
-    /// The object after the mutations of the policy. `None` if the write does not concern the policy.
-    pub async fn mutate(&self, attempt: &Attempt<'_>, new: &Value) -> Result<Option<Value>> {
-        let served = if new.is_null() { None } else { self.matches(attempt, new).await? };
-        let Some(served) = served else { return Ok(None) };
-        let Some(all) = self.unless_ignored(attempt, self.params(attempt).await?)? else { return Ok(None) };
-        let mut object = new.clone();
-        for params in all {
-            let mut scope = Scope::new(attempt, attempt.view(served.clone(), &object).await?, params);
-            let applies = scope.meets(&self.policy.conditions).await?;
-            if self.unless_ignored(attempt, applies)? != Some(true) {
-                continue;
-            }
-            for mutation in &self.policy.mutations {
-                let result = scope.evaluate(&mutation.expression).await?;
-                let applied = result.and_then(|result| mutation.apply(result, &mut scope.view, attempt.is_part));
-                self.unless_ignored(attempt, applied)?;
-            }
-            object = scope.view.object;
-        }
-        Ok(Some(object))
-    }
-
-    /// Turns an error of the policy into a refusal, or into `None` if the policy ignores errors.
-    fn unless_ignored<T>(&self, attempt: &Attempt<'_>, result: Result<T, String>) -> Result<Option<T>> {
-        match result {
-            Err(error) if !self.policy.ignores_errors => {
-                let message =
-                    format!("policy '{}' with binding '{}' denied request: {error}", self.policy.name, self.name);
-                Err(Failure::of_policy(attempt.subject(), "", &message))
-            }
-            result => Ok(result.ok()),
-        }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use microcluster_rules::Rule;
 use serde_json::{Value, json};
 
-use super::configuration::Errors;
+use super::errors::Errors;
 use super::expression::environment;
 use super::policy::with_variables;
 use crate::kind::definition::Kind;

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use microcluster_rules::Environment;
 use serde_json::{Value, json};
 
 use super::attempt::{Attempt, View};
-use super::configuration::Errors;
+use super::errors::Errors;
 use super::expression::{Expression, Scope};
 use super::matcher::Matcher;
 use crate::Cause;
@@ -29,6 +30,7 @@ pub(super) struct Webhook {
     matcher: Matcher,
     conditions: Vec<Expression>,
     ignores_errors: bool,
+    is_mutating: bool,
     pub is_reinvoked: bool,
 }
 
@@ -40,11 +42,11 @@ struct Verdict {
 
 impl Webhook {
     /// Reads the webhooks of a configuration.
-    pub fn parse_all(configuration: &Value, errors: &mut Errors) -> Vec<Webhook> {
+    pub fn parse_all(configuration: &Value, variables: &Environment, errors: &mut Errors) -> Vec<Webhook> {
         let owner = format!("{} {}", text(configuration, "/kind").to_lowercase(), name(configuration));
-        let mut names = HashSet::new();
+        let (mut names, is_mutating) = (HashSet::new(), configuration["kind"] == "MutatingWebhookConfiguration");
         errors.each(configuration, "webhooks", |source, errors| {
-            let webhook = Webhook::parse(source, owner.clone(), errors);
+            let webhook = Webhook::parse(source, owner.clone(), is_mutating, variables, errors);
             if !names.insert(webhook.name.clone()) {
                 errors.add("name", Cause::Duplicate, "another webhook has the same name");
             }
@@ -52,7 +54,13 @@ impl Webhook {
         })
     }
 
-    fn parse(source: &Value, configuration: String, errors: &mut Errors) -> Webhook {
+    fn parse(
+        source: &Value,
+        configuration: String,
+        is_mutating: bool,
+        variables: &Environment,
+        errors: &mut Errors,
+    ) -> Webhook {
         let name = text(source, "/name");
         if !is_dns_name(name) || name.split('.').count() < 3 {
             errors.add("name", Cause::Invalid, "should be a domain with at least three segments separated by dots");
@@ -68,12 +76,13 @@ impl Webhook {
         }
         Webhook {
             name: name.into(),
+            is_mutating,
             configuration,
             endpoint,
             review_version: version.unwrap_or("v1"),
             timeout: Duration::from_secs(source["timeoutSeconds"].as_u64().unwrap_or(10)),
             matcher: Matcher::parse(source, "rules", errors),
-            conditions: Expression::parse_conditions(source, errors),
+            conditions: Expression::parse_conditions(source, variables, errors),
             ignores_errors: source["failurePolicy"] == "Ignore",
             is_reinvoked: source["reinvocationPolicy"] == "IfNeeded",
         }
@@ -153,12 +162,26 @@ impl Webhook {
             return Err(wrong("apiVersion and response.uid must match the request"));
         }
         let patch = STANDARD.decode(text(&response, "/patch")).map_err(|_| wrong("the patch is not valid base64"))?;
+        if self.review_version == "v1" {
+            self.check_patch(!patch.is_empty(), text(&response, "/patchType")).map_err(wrong)?;
+        }
         let operations = if patch.is_empty() { Ok(None) } else { serde_json::from_slice::<Option<Vec<Value>>>(&patch) };
         let operations = operations.map_err(|_| wrong("the patch is not a JSON patch"))?.unwrap_or_default();
         if operations.len() > OPERATIONS_MAX {
             return Err(wrong("the patch has too many operations"));
         }
         Ok(Verdict { response, operations })
+    }
+
+    fn check_patch(&self, has_patch: bool, patch_type: &str) -> Result<(), &'static str> {
+        match (self.is_mutating, has_patch, patch_type) {
+            (_, false, "") | (true, true, "JSONPatch") => Ok(()),
+            (false, true, _) => Err("validating webhook may not return response.patch"),
+            (false, false, _) => Err("validating webhook may not return response.patchType"),
+            (true, true, "") => Err("webhook returned response.patch but not response.patchType"),
+            (true, true, _) => Err("response.patchType must be JSONPatch"),
+            (true, false, _) => Err("webhook returned response.patchType but not response.patch"),
+        }
     }
 
     fn failure(&self, reason: &str) -> Failure {
