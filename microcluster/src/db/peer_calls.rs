@@ -122,7 +122,8 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
                     restores::send_state(service, &frame, &mut writer).await?;
                 } else {
                     bytes += frame.body.len();
-                    running.push(answer(service, &caller, followed, frame));
+                    let has_next = message::next_kind(frames.read_buffer()) == Some(kind::APPEND);
+                    running.push(answer(service, &caller, followed, frame, has_next));
                 }
             }
         }
@@ -168,18 +169,31 @@ fn put_reply(buffer: &mut Vec<u8>, answered: &Answered) -> io::Result<bool> {
     Ok(answered.is_urgent)
 }
 
-async fn answer(service: &Service, caller: &Caller, followed: &Mutex<Option<Vote>>, frame: Frame) -> Answered {
+/// `has_next` says that an AppendEntries call has arrived behind this call.
+async fn answer(
+    service: &Service,
+    caller: &Caller,
+    followed: &Mutex<Option<Vote>>,
+    frame: Frame,
+    has_next: bool,
+) -> Answered {
     let (number, is_urgent, bytes) = (frame.number, frame.kind != kind::COMMIT_INDEX, frame.body.len());
     // The connection for large calls also ends when it is idle, so its end says nothing about the leader.
     let followed = Some(followed).filter(|_| Route::of(frame.body.len()) == Route::Prompt);
     let reply = match frame.call() {
-        Ok(call) => run(service, caller, followed, call).await,
+        Ok(call) => run(service, caller, followed, call, has_next).await,
         Err(error) => Reply::Failed(error.to_string()),
     };
     Answered { number, reply, is_urgent, bytes }
 }
 
-async fn run(service: &Service, caller: &Caller, followed: Option<&Mutex<Option<Vote>>>, call: Call) -> Reply {
+async fn run(
+    service: &Service,
+    caller: &Caller,
+    followed: Option<&Mutex<Option<Vote>>>,
+    call: Call,
+    has_next: bool,
+) -> Reply {
     match call {
         Call::Append(request) | Call::CommitIndex(request) => {
             let vote = request.vote;
@@ -187,7 +201,7 @@ async fn run(service: &Service, caller: &Caller, followed: Option<&Mutex<Option<
             if let Err(differs) = service.agree_on_entries(&request).await {
                 return Reply::Failed(differs.to_string());
             }
-            let reply = service.consensus.append(request).await;
+            let reply = service.consensus.append(request, has_next).await;
             if let Some(followed) = followed.filter(|_| reply.accepts_leader()) {
                 *followed.lock() = Some(vote);
             }

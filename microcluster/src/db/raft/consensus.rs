@@ -284,9 +284,9 @@ impl Consensus {
         }
     }
 
-    /// Handles an AppendEntries RPC.
-    pub async fn append(&self, mut request: AppendRequest) -> Reply {
-        self.group_apply.thin_out(&mut request, Instant::now());
+    /// Handles an AppendEntries RPC. `has_next` says that the next one has already arrived.
+    pub async fn append(&self, mut request: AppendRequest, has_next: bool) -> Reply {
+        self.group_apply.thin_out(&mut request, has_next, Instant::now());
         let vote = request.vote;
         let reply = match self.backlog.append(&self.raft, &self.shared, request).await {
             Ok(response) => Reply::Append(response),

@@ -2,7 +2,8 @@
 //!
 //! An SQLite transaction for each small entry would take a third of a follower's CPU time, and compete with the sync of
 //! the next entry. So Raft does not get every commit index during a stream of writes. That is always safe, and needs no
-//! timer: a commit index is dropped only from a message with uncommitted entries, for which a later one must follow.
+//! timer: a commit index is dropped only if a later one must follow, because the message has uncommitted entries or
+//! the next message has already arrived.
 
 use std::time::{Duration, Instant};
 
@@ -33,13 +34,13 @@ impl GroupApply {
     }
 
     /// Removes the commit index from the request if a later one will do.
-    pub(super) fn thin_out(&self, request: &mut AppendRequest, now: Instant) {
+    pub(super) fn thin_out(&self, request: &mut AppendRequest, has_next: bool, now: Instant) {
         let mut state = self.0.lock();
         if request.leader_commit <= state.passed {
             return;
         }
         let is_recent = |at: Option<Instant>, limit| at.is_some_and(|at| now.duration_since(at) < limit);
-        let is_followed = request.entries.last().map(|entry| entry.log_id) > request.leader_commit;
+        let is_followed = has_next || request.entries.last().map(|entry| entry.log_id) > request.leader_commit;
         if is_followed && is_recent(state.passed_at, INTERVAL) && !is_recent(state.called_at, AFTER_CALL) {
             request.leader_commit = None;
         } else {
@@ -59,7 +60,7 @@ mod tests {
     fn drops_a_commit_index_only_if_another_follows_and_nobody_waits() {
         let (group, start) = (GroupApply::default(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
-        let passes = |ms, committed, entry: Option<u64>| {
+        let passes_with = |ms, committed, entry: Option<u64>, has_next| {
             let id = |index| LogId::new(CommittedLeaderId::new(1, 1), index);
             let entries = entry.map(|index| Entry { log_id: id(index), payload: EntryPayload::Blank });
             let mut request = AppendRequest {
@@ -68,10 +69,12 @@ mod tests {
                 entries: entries.into_iter().collect(),
                 leader_commit: Some(id(committed)),
             };
-            group.thin_out(&mut request, at(ms));
+            group.thin_out(&mut request, has_next, at(ms));
             request.leader_commit.is_some()
         };
+        let passes = |ms, committed, entry| passes_with(ms, committed, entry, false);
         assert!(passes(0, 1, Some(2)));
+        assert!(!passes_with(1, 2, None, true), "entries have arrived in the same write");
         assert!(!passes(1, 2, Some(3)) && !passes(4, 3, Some(4)));
         assert!(passes(5, 4, Some(5)), "after the interval");
         assert!(passes(6, 5, None), "the end of the stream");

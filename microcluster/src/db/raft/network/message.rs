@@ -265,6 +265,11 @@ pub(crate) fn frames() -> LengthDelimitedCodec {
     LengthDelimitedCodec::builder().little_endian().length_field_length(4).max_frame_length(FRAME_BYTES_MAX).new_codec()
 }
 
+/// The kind of the frame at the start of `unread`, if that much of it has arrived.
+pub(crate) fn next_kind(unread: &[u8]) -> Option<u8> {
+    unread.get(size_of::<u32>()).copied()
+}
+
 impl Frame {
     /// Splits the bytes of a frame.
     pub fn parse(mut bytes: Bytes) -> Result<Frame, MessageError> {
