@@ -1,5 +1,5 @@
-//! Requests addressed to one member with `?target=NAME`: runs them locally or proxies them, including protocol
-//! upgrades.
+//! Requests addressed to one member, by `?target=NAME` or by their handler: runs them locally or proxies them,
+//! including protocol upgrades.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,16 +37,51 @@ pub(super) async fn to_target(state: &State, request: Request) -> Result<Outcome
     if name == node.name {
         return Ok(Outcome::Here(request));
     }
+    to_member(&node, &name, request).await.map(Outcome::Answered)
+}
+
+impl State {
+    /// Forwards a handler's request to the same route of another member, and returns that member's response, whatever
+    /// its status. Use it if the request itself determines the member; for a member that the client names, see
+    /// [`Action::proxy_target`](crate::Action::proxy_target).
+    ///
+    /// The other member sees the original [`Caller`](crate::Caller), and follows its [revocation](crate::Revocation).
+    /// The route must be on [`Server::core_api`](crate::Server::core_api), and the request must still have its
+    /// extensions. A request is forwarded at most once.
+    ///
+    /// ```
+    /// use microcluster::axum::extract::Request;
+    /// use microcluster::axum::response::{IntoResponse, Response};
+    /// use microcluster::{Name, Path, Result, State};
+    ///
+    /// /// GET /1.0/consoles/{member}/{id}
+    /// async fn console(state: State, Path((member, id)): Path<(Name, u32)>, request: Request) -> Result<Response> {
+    ///     if state.name().as_ref() != Some(&member) {
+    ///         return state.forward_to(&member, request).await;
+    ///     }
+    ///     Ok(format!("console {id}").into_response())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// 404 if there is no such member or the request was already forwarded, 503 if the request has not reached the
+    /// member, and 504 if its outcome is unknown.
+    pub async fn forward_to(&self, member: &Name, request: Request) -> Result<Response, Error> {
+        to_member(&self.node()?, member, request).await
+    }
+}
+
+async fn to_member(node: &Arc<Node>, name: &Name, request: Request) -> Result<Response, Error> {
     if forward::is_forwarded(&request) {
         // The sender took this member for another one. One hop, never two.
         return Err(Error::not_found(format!("this is the member {}, not {name}", node.name)));
     }
-    let address = address(&node, &name).await?;
+    let address = address(node, name).await?;
     let method = request.method().clone();
     tokio::select! {
         biased;
-        answer = pass_on(&node, &name, address, request) => answer.map(Outcome::Answered),
-        () = gone(&node, &name, address) => {
+        answer = pass_on(node, name, address, request) => answer,
+        () = gone(node, name, address) => {
             let silent = format!("the member {name} does not respond");
             Err(match method.is_safe() {
                 true => Error::unavailable(silent).retry_after(1),
