@@ -48,7 +48,8 @@ const RESULT_BYTES_DEFAULT: usize = 1 << 30;
 /// After that error, a timeout or a lost lock, all statements fail until `ROLLBACK` or `COMMIT`, so that none runs
 /// outside its transaction.
 ///
-/// `PRAGMA foreign_keys` and similar settings, `last_insert_rowid()` and `changes()` belong to the session.
+/// `PRAGMA foreign_keys` and similar settings, `last_insert_rowid()` and `changes()` belong to the session. As in
+/// SQLite, foreign keys that are off when a transaction or batch starts stay off until it is over.
 pub struct Session {
     database: Database,
     consistency: Consistency,
@@ -124,7 +125,10 @@ impl Session {
         }
         self.state.fail_unfinished_batch();
         match self.is_autocommit() {
-            true => self.batch_alone(statements).await,
+            true => {
+                self.settings.keep_foreign_keys_off(true);
+                self.batch_alone(statements).await
+            }
             false => self.batch_in_transaction(statements).await,
         }
     }
@@ -206,8 +210,12 @@ impl Session {
     }
 
     async fn run(&mut self, statement: Statement, bytes_max: usize) -> Result<StatementResult, SessionError> {
+        let step = self.settings.step(statement)?;
+        if self.is_autocommit() {
+            self.settings.keep_foreign_keys_off(matches!(step, Step::Control(_)));
+        }
         // All but reads outside a transaction are boxed, so that the future stays small.
-        let (mut statement, verb) = match self.settings.step(statement)? {
+        let (mut statement, verb) = match step {
             Step::Run(statement, verb) => (statement, verb),
             other => {
                 Box::pin(self.carry_out(other)).await?;

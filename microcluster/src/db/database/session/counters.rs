@@ -1,6 +1,7 @@
 //! A session's values of `last_insert_rowid()`, `changes()` and `total_changes()`. No SQLite connection has them, so
 //! the calls in a statement are replaced by the values.
 
+use super::Session;
 use crate::db::entry::{Statement, StatementResult};
 use crate::db::sql::{Verb, contains, tokens};
 
@@ -70,6 +71,26 @@ impl Counters {
         replaced.push_str(&sql[copied..]);
         statement.sql = replaced;
         substitutions
+    }
+}
+
+impl Session {
+    /// Returns the values of `last_insert_rowid()`, `changes()` and `total_changes()` if the session has no other
+    /// state: no transaction and no changed pragma. A server can then drop the session, and [resume](Session::resume)
+    /// it later on any member.
+    pub fn suspend(&self) -> Option<[i64; 3]> {
+        let Counters { last_insert_rowid, changes, total_changes } = self.counters;
+        (self.is_autocommit() && self.settings.are_default()).then_some([
+            last_insert_rowid,
+            changes.cast_signed(),
+            total_changes.cast_signed(),
+        ])
+    }
+
+    /// Sets the values that [`Session::suspend`] has returned.
+    pub fn resume(&mut self, [last_insert_rowid, changes, total_changes]: [i64; 3]) {
+        let count = |value: i64| u64::try_from(value).unwrap_or_default();
+        self.counters = Counters { last_insert_rowid, changes: count(changes), total_changes: count(total_changes) };
     }
 }
 
