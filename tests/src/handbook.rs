@@ -31,6 +31,8 @@ struct Testing;
 struct ApplicationCli;
 #[doc = include_str!("../../doc/client.md")]
 struct Client;
+#[doc = include_str!("../../doc/hrana.md")]
+struct Hrana;
 #[doc = include_str!("../../doc/from-go.md")]
 struct FromGo;
 #[doc = include_str!("../../doc/users.md")]

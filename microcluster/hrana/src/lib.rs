@@ -1,1 +1,95 @@
-//! Hrana.
+//! Serves a [microcluster] database to libSQL drivers, such as `@libsql/client`, Python's `libsql` and Go's
+//! `libsql-client-go`, and so to the ORMs that build on them.
+//!
+//! The crate implements [Hrana over HTTP], versions 2 and 3, in JSON. Clients connect to any member's cluster address
+//! with a user's bearer token, and their SQL runs with that user's SQL permissions.
+//!
+//! ```
+//! use microcluster::Daemon;
+//! use microcluster_hrana::Hrana;
+//!
+//! let daemon = Daemon::builder("/var/lib/myapp").module(Hrana::new());
+//! # let _ = daemon;
+//! ```
+//!
+//! `doc/hrana.md` in the repository describes transactions, failover, limits and error codes.
+//!
+//! [Hrana over HTTP]: https://github.com/tursodatabase/libsql/blob/main/docs/HRANA_3_SPEC.md
+
+mod baton;
+mod error;
+mod request;
+mod response;
+mod routes;
+mod stream;
+mod streams;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use microcluster::{Module, Server};
+
+use streams::Streams;
+
+/// The settings of the Hrana module. Add it with [`Builder::module`](microcluster::Builder::module).
+///
+/// The module has no tables, so members can enable and disable it one at a time.
+#[doc(alias("libsql", "turso", "sqld"))]
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Hrana {
+    prefix: String,
+    streams_max: usize,
+    stream_timeout: Duration,
+    result_limit: usize,
+}
+
+impl Hrana {
+    /// Serves `/v2` and `/v3` on the cluster address and the control socket, with the default limits.
+    pub fn new() -> Hrana {
+        let stream_timeout = Duration::from_secs(30);
+        Hrana { prefix: String::new(), streams_max: 1024, stream_timeout, result_limit: 32 << 20 }
+    }
+
+    /// Serves the routes below a path, for an application that has its own `/v2` or `/v3`. With `at("sql")`, the
+    /// drivers' URL is `https://HOST:PORT/sql/`. Use the same path on all members.
+    pub fn at(mut self, prefix: impl Into<String>) -> Hrana {
+        self.prefix = prefix.into();
+        self
+    }
+
+    /// Sets how many streams a member keeps open. One user gets at most 8/9 of those that the others leave, and then a
+    /// 429. Default: 1,024.
+    pub fn streams_max(mut self, count: usize) -> Hrana {
+        self.streams_max = count;
+        self
+    }
+
+    /// Sets how long a member keeps an idle stream that has a transaction, stored SQL or changed pragmas. Default:
+    /// 30 s. A transaction with the write lock also has the daemon's much shorter
+    /// [write timeouts](microcluster::db::WriteTimeouts).
+    pub fn stream_timeout(mut self, timeout: Duration) -> Hrana {
+        self.stream_timeout = timeout;
+        self
+    }
+
+    /// Sets the approximate maximum size of the results in one response, in bytes. A statement whose rows exceed it
+    /// fails with the code `RESPONSE_TOO_LARGE`. Default: 32 MiB.
+    pub fn result_limit(mut self, bytes: usize) -> Hrana {
+        self.result_limit = bytes;
+        self
+    }
+}
+
+impl Default for Hrana {
+    fn default() -> Hrana {
+        Hrana::new()
+    }
+}
+
+impl From<Hrana> for Module {
+    fn from(settings: Hrana) -> Module {
+        let server = Server::core_api().serve_unix().resources(routes::resources(&settings.prefix));
+        Module::new("hrana").shared(Arc::new(Streams::new(settings))).server("hrana", server)
+    }
+}

@@ -1,9 +1,11 @@
-//! The `microclusterd` binary: the common daemon flags, plus those for the Kubernetes API.
+//! The `microclusterd` binary: the common daemon flags, plus those for Hrana and the Kubernetes API.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
+use clap::builder::FalseyValueParser;
+use microcluster_hrana::Hrana;
 
 use super::api_server::ApiServerOptions;
 use super::{Options, parse};
@@ -16,6 +18,9 @@ pub(crate) struct Microclusterd {
     /// Directory for all of this member's state; created if it does not exist
     #[arg(long, value_name = "DIR", env = "MICROCLUSTERD_STATE_DIR")]
     state_dir: PathBuf,
+    /// Serve libSQL drivers on the cluster address, with the Hrana protocol over HTTP
+    #[arg(long, env = "MICROCLUSTERD_HRANA", value_parser = FalseyValueParser::new())]
+    hrana: bool,
     #[command(flatten)]
     options: Options,
     #[command(flatten)]
@@ -24,8 +29,9 @@ pub(crate) struct Microclusterd {
 
 /// Runs `microclusterd` with the arguments of the process.
 pub fn main() -> ExitCode {
-    let Microclusterd { state_dir, options, api_server } = parse();
+    let Microclusterd { state_dir, hrana, options, api_server } = parse();
     options.run(state_dir, |builder| {
+        let builder = if hrana { builder.module(Hrana::new()) } else { builder };
         api_server.configure(builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since(3_054_001))
     })
 }

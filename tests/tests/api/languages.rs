@@ -1,4 +1,4 @@
-//! Runs the example clients in `doc/other-languages.md` whose languages are installed. The test drops the response to
+//! Runs the REST clients in `doc/other-languages.md` whose languages are installed. The test drops the response to
 //! each client's write.
 
 use std::process::Stdio;
@@ -51,9 +51,9 @@ async fn succeeds(command: &[&str]) -> bool {
     is_installed
 }
 
-/// Writes the program of a language into a temporary directory, and returns its path.
+/// Writes the REST client of a language, its last example, into a temporary directory, and returns its path.
 fn source(language: &str, name: &str) -> (tempfile::TempDir, String) {
-    let text = PAGE.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0;
+    let text = PAGE.rsplit_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0;
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join(name);
     std::fs::write(&path, text).unwrap();

@@ -1,0 +1,142 @@
+//! The streams that a member holds between requests, and the portable batons that it has already accepted.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use microcluster::axum::http::StatusCode;
+use microcluster::{FairShare, Revocation, Share, State};
+use parking_lot::Mutex;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::Hrana;
+use crate::baton::{Baton, Nonce, Owner};
+use crate::error::{Code, Error};
+use crate::stream::Stream;
+
+/// A member remembers a used portable baton for one to two generations. A generation lasts this long, or until it has
+/// this many batons.
+const GENERATION: Duration = Duration::from_secs(30);
+const GENERATION_BATONS_MAX: usize = 50_000;
+
+pub(crate) struct Streams {
+    pub settings: Hrana,
+    slots: FairShare,
+    held: Mutex<HashMap<Nonce, (Open, AbortOnDropHandle<()>)>>,
+    used: Mutex<UsedBatons>,
+}
+
+/// A stream with what admitted it. Dropping it rolls its transaction back.
+pub(crate) struct Open {
+    pub stream: Stream,
+    pub owner: Owner,
+    /// That of the request whose permissions the stream has.
+    pub revocation: Revocation,
+    /// `None` for a stream that closes within its request.
+    pub _slot: Option<Share>,
+}
+
+struct UsedBatons {
+    current: HashSet<Nonce>,
+    previous: HashSet<Nonce>,
+    started_at: Instant,
+}
+
+/// Removes a held stream when its timer task completes or is dropped with the runtime.
+struct Removal(Arc<Streams>, Nonce);
+
+impl Streams {
+    pub fn new(settings: Hrana) -> Streams {
+        let used = UsedBatons { current: HashSet::new(), previous: HashSet::new(), started_at: Instant::now() };
+        Streams { slots: FairShare::new(settings.streams_max), held: Mutex::default(), used: used.into(), settings }
+    }
+
+    pub fn slot(&self, owner: &Owner) -> Result<Share, microcluster::Error> {
+        self.slots.try_take(owner).ok_or_else(|| {
+            let message = "this member has too many open streams; finish open transactions, or use another member";
+            microcluster::Error::new(StatusCode::TOO_MANY_REQUESTS, message).retry_after(1)
+        })
+    }
+
+    /// Keeps the stream until its next request, its timeout, its revocation or the daemon's shutdown.
+    pub fn hold(self: &Arc<Self>, nonce: Nonce, open: Open, state: &State) {
+        let (removal, timeout) = (Removal(self.clone(), nonce), self.settings.stream_timeout);
+        let (revocation, stopping) = (open.revocation.clone(), state.cancellation());
+        let (inserted, is_inserted) = tokio::sync::oneshot::channel::<()>();
+        let timer = tokio::spawn(async move {
+            let _removal = removal;
+            is_inserted.await.ok();
+            tokio::select! {
+                () = tokio::time::sleep(timeout) => {}
+                () = revocation.revoked() => {}
+                () = stopping.cancelled() => {}
+            }
+        });
+        self.held.lock().insert(nonce, (open, AbortOnDropHandle::new(timer)));
+        drop(inserted);
+    }
+
+    /// Removes a held stream, so that its baton works only once.
+    pub fn take(&self, nonce: &Nonce, owner: &Owner) -> Result<Open, Error> {
+        let entry = {
+            let mut held = self.held.lock();
+            if held.get(nonce).is_some_and(|(open, _)| open.owner != *owner) {
+                return Err(Baton::invalid());
+            }
+            held.remove(nonce)
+        };
+        entry.map(|(open, _timer)| open).ok_or_else(|| {
+            let message = format!(
+                "the stream has expired: its baton was already used, it was idle for {:?}, its access was revoked, or \
+                 its member restarted; open a new stream",
+                self.settings.stream_timeout
+            );
+            Error::new(Code::StreamExpired, message)
+        })
+    }
+
+    /// Accepts a portable baton, unless this member has recently accepted it.
+    pub fn accept(&self, nonce: Nonce) -> Result<(), Error> {
+        let is_new = self.used.lock().insert(nonce, Instant::now());
+        let message = "the baton was already used; send the baton of the last response, or open a new stream";
+        is_new.then_some(()).ok_or_else(|| Error::new(Code::StreamExpired, message))
+    }
+}
+
+impl UsedBatons {
+    /// Returns whether the nonce is new.
+    fn insert(&mut self, nonce: Nonce, now: Instant) -> bool {
+        let age = now.saturating_duration_since(self.started_at);
+        if age >= GENERATION || self.current.len() >= GENERATION_BATONS_MAX {
+            let last = std::mem::take(&mut self.current);
+            self.previous = if age < 2 * GENERATION { last } else { HashSet::new() };
+            self.started_at = now;
+        }
+        !self.previous.contains(&nonce) && self.current.insert(nonce)
+    }
+}
+
+impl Drop for Removal {
+    fn drop(&mut self) {
+        // Dropped after the lock is released.
+        let _entry = self.0.held.lock().remove(&self.1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn used_batons_are_remembered_for_a_generation_in_bounded_memory() {
+        let start = Instant::now();
+        let mut used = UsedBatons { current: HashSet::new(), previous: HashSet::new(), started_at: start };
+        assert!(used.insert([0xff; 16], start + GENERATION / 2));
+        assert!(!used.insert([0xff; 16], start + GENERATION));
+        assert!(used.insert([0xff; 16], start + 2 * GENERATION));
+        for number in 0..2 * GENERATION_BATONS_MAX as u128 {
+            assert!(used.insert(number.to_be_bytes(), start + 2 * GENERATION));
+        }
+        assert_eq!((used.previous.len(), used.current.len()), (GENERATION_BATONS_MAX, 1));
+    }
+}
