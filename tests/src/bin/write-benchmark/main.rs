@@ -6,6 +6,7 @@
 mod distance;
 mod etcd;
 mod faults;
+mod hrana;
 mod load;
 mod overload;
 
@@ -58,6 +59,7 @@ enum Part {
     Holder,
     Overload,
     Distance,
+    Hrana,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -96,6 +98,9 @@ async fn main() {
     }
     if runs(Part::Distance) {
         distance::latency_and_failover(arguments.rounds).await;
+    }
+    if runs(Part::Hrana) {
+        hrana::next_to_rest(arguments.rounds, Duration::from_secs(arguments.seconds)).await;
     }
 }
 

@@ -1,0 +1,165 @@
+"""Tests libSQL drivers against one cluster of three members, and across a failover.
+
+Usage: run.py DIRECTORY_OF_THE_PROGRAMS NAME=COMMAND...
+
+Each driver's program checks its features against one member (MEMBER_URL), and then runs transactions through a load
+balancer (BALANCER_URL) until it is killed. Transaction N inserts the rows (NAME, N, 1) and (NAME, N, 2) into `ledger`,
+and the program prints N once it is committed.
+"""
+
+import contextlib
+import http.client
+import http.server
+import itertools
+import json
+import os
+import pathlib
+import shlex
+import socket
+import ssl
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+
+DEADLINE = 120
+# The machine may be overloaded. A killed driver's transaction blocks the others for the idle timeout.
+TIMEOUTS = ["--transaction-idle-timeout", "10s", "--write-timeout", "60s"]
+
+
+class Member:
+    def __init__(self, programs, directory, name, stack):
+        self.name, self.programs, self.state = name, programs, directory / name
+        with socket.socket() as listener:
+            listener.bind(("127.0.0.1", 0))
+            self.address = f"127.0.0.1:{listener.getsockname()[1]}"
+        with open(directory / f"{name}.log", "w") as log:
+            command = [programs / "microclusterd", "--state-dir", self.state, "--hrana", *TIMEOUTS]
+            self.process = start(stack, command, stdout=log, stderr=log)
+
+    def microctl(self, *arguments):
+        command = [self.programs / "microctl", "--state-dir", self.state, *arguments]
+        return subprocess.run(command, check=True, timeout=DEADLINE, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+
+class Driver:
+    def __init__(self, name, command, environment, stack):
+        self.name, self.committed = name, []
+        self.process = start(stack, shlex.split(command), env=os.environ | environment, stdout=subprocess.PIPE)
+        self.reader = threading.Thread(target=lambda: self.committed.extend(map(int, self.process.stdout)), daemon=True)
+        self.reader.start()
+
+    def wait_for(self, count):
+        def has_committed():
+            assert self.process.poll() is None, f"{self.name} has exited with {self.process.returncode}"
+            return len(self.committed) >= count
+
+        wait_until(f"{self.name} commits {count} transactions", has_committed)
+
+
+def start(stack, command, **options):
+    process = stack.enter_context(subprocess.Popen(command, **options))
+    stack.callback(process.kill)
+    return process
+
+
+def wait_until(what, condition):
+    deadline = time.monotonic() + DEADLINE
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out: {what}"
+        time.sleep(0.05)
+
+
+def start_cluster(programs, directory, stack):
+    first, *others = members = [Member(programs, directory, name, stack) for name in ("c1", "c2", "c3")]
+    for member in members:
+        member.microctl("waitready")
+    first.microctl("init", first.name, first.address, "--bootstrap")
+    for member in others:
+        member.microctl("init", member.name, member.address, "--token", first.microctl("tokens", "add", member.name))
+    wait_until("three voters", lambda: first.microctl("cluster", "list", "-f", "csv").lower().count("voter") == 3)
+    return members
+
+
+def start_balancer(members):
+    """Sends each request to the next member that accepts a connection, so that batons arrive at other members."""
+    certificate, key = members[0].state / "cluster.crt", members[0].state / "cluster.key"
+    trust, turns = ssl.create_default_context(cafile=certificate), itertools.cycle(members)
+
+    class Balancer(http.server.BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+        disable_nagle_algorithm = True
+
+        def do_POST(self):
+            body = self.rfile.read(int(self.headers["Content-Length"]))
+            for member in itertools.islice(turns, DEADLINE):
+                backend = http.client.HTTPSConnection(member.address, context=trust, timeout=DEADLINE)
+                with contextlib.suppress(OSError):
+                    backend.connect()
+                    break
+            with contextlib.closing(backend):
+                backend.request("POST", self.path, body, dict(self.headers))
+                response = backend.getresponse()
+                body = response.read()
+            self.send_response(response.status)
+            self.send_header("Content-Type", response.headers["Content-Type"])
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+        def log_message(self, *_):
+            pass
+
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Balancer)
+    # A killed member or driver closes its connections.
+    server.handle_error = lambda *_: None
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(certificate, key)
+    server.socket = tls.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return f"127.0.0.1:{server.server_port}"
+
+
+def test(members, commands, stack):
+    first = members[0]
+    first.microctl("sql", "CREATE TABLE ledger (driver TEXT, number INTEGER, part INTEGER)")
+    first.microctl("users", "sql", "grant", "shop", "--schema", "*")
+    environment = {
+        "TOKEN": first.microctl("users", "token", "shop", "--group", "shop"),
+        "MEMBER_URL": f"libsql://{members[1].address}",
+        "BALANCER_URL": f"libsql://{start_balancer(members)}",
+        "SSL_CERT_FILE": str(first.state / "cluster.crt"),
+        "NODE_EXTRA_CA_CERTS": str(first.state / "cluster.crt"),
+    }
+    drivers = [Driver(name, command, environment, stack) for name, command in commands]
+    for driver in drivers:
+        driver.wait_for(3)
+        print(f"{driver.name}: ok")
+
+    leader = first.microctl("cluster", "leader")
+    next(member for member in members if member.name == leader).process.kill()
+    for driver, count in [(driver, len(driver.committed)) for driver in drivers]:
+        driver.wait_for(count + 3)
+    for driver in drivers:
+        driver.process.kill()
+        driver.reader.join(DEADLINE)
+
+    survivor = next(member for member in members if member.name != leader)
+    query = "SELECT driver, number, count(*) AS parts FROM ledger GROUP BY driver, number"
+    rows = json.loads(survivor.microctl("sql", "-f", "json", query))
+    assert all(row["parts"] == 2 for row in rows), f"a transaction was not atomic: {rows}"
+    for driver in drivers:
+        lost = set(driver.committed) - {row["number"] for row in rows if row["driver"] == driver.name}
+        assert not lost, f"{driver.name} has lost the committed transactions {lost}"
+        print(f"{driver.name} across a failover: ok")
+
+
+def main(programs, *commands):
+    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
+        members = start_cluster(pathlib.Path(programs), pathlib.Path(directory), stack)
+        test(members, [command.split("=", 1) for command in commands], stack)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
