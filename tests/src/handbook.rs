@@ -3,6 +3,10 @@
 
 #[doc = include_str!("../../doc/tutorial.md")]
 struct Tutorial;
+#[doc = include_str!("../../doc/porting.md")]
+struct Porting;
+#[doc = include_str!("../../doc/sqlx.md")]
+struct Sqlx;
 #[doc = include_str!("../../doc/database.md")]
 struct Database;
 #[doc = include_str!("../../doc/transactions.md")]

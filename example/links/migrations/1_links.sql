@@ -1,0 +1,4 @@
+CREATE TABLE links (
+    name TEXT PRIMARY KEY,
+    url TEXT NOT NULL
+);

@@ -1,0 +1,18 @@
+//! A link shortener. `doc/porting.md` shows this file before and after the port to microcluster.
+
+mod routes;
+
+use std::env;
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    let migrations = sqlx::migrate!();
+    let daemon = microcluster::Daemon::builder(env::var("STATE_DIR")?)
+        .schema(sqlx::cluster::schema(&migrations))
+        .import(env::var("DATABASE_FILE")?, sqlx::cluster::file_version(&migrations))
+        .auto_init(env::var("CLUSTER_ADDRESS")?)
+        .member_name(env::var("MEMBER_NAME")?)
+        .join_token(env::var("JOIN_TOKEN").ok());
+    let pool = sqlx::cluster::pool(daemon.lazy_database());
+    Ok(daemon.router(env::var("LISTEN")?, routes::router(pool)).run().await?)
+}

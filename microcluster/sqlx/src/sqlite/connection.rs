@@ -1,0 +1,88 @@
+//! A connection: a session of the SDK, and the state of sqlx's transactions on it.
+
+mod executor;
+mod transaction;
+
+use futures_util as futures_core;
+use microcluster::db::Session;
+use sqlx_core::Error;
+use sqlx_core::connection::Connection;
+use sqlx_core::transaction::Transaction;
+
+use super::{Sqlite, SqliteConnectOptions};
+use transaction::Nesting;
+
+pub use transaction::SqliteTransactionManager;
+
+/// A connection to the local member. It needs no socket, file or thread.
+#[derive(Debug)]
+pub struct SqliteConnection {
+    session: Session,
+    options: SqliteConnectOptions,
+    nesting: Nesting,
+}
+
+impl SqliteConnection {
+    pub(super) fn new(mut session: Session, options: SqliteConnectOptions) -> Self {
+        session.set_consistency(options.consistency);
+        SqliteConnection { session, options, nesting: Nesting::default() }
+    }
+
+    /// Runs before each statement.
+    async fn make_ready(&mut self) -> Result<(), Error> {
+        if self.is_in_transaction() {
+            self.resume_transaction().await
+        } else {
+            self.undo_abandoned().await?;
+            self.follow_daemon().await
+        }
+    }
+
+    /// Switches to the daemon's current database, which changes when the member rejoins or is rebuilt.
+    async fn follow_daemon(&mut self) -> Result<(), Error> {
+        if self.session.is_autocommit() {
+            self.session.set_database(self.options.database().await?);
+        }
+        Ok(())
+    }
+}
+
+impl Connection for SqliteConnection {
+    type Database = Sqlite;
+    type Options = SqliteConnectOptions;
+
+    async fn close(self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn close_hard(self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Does not contact the cluster; a health check should run a query.
+    ///
+    /// Fails in a transaction that `BEGIN` in SQL has started. A pool pings each connection that it gets back, and then
+    /// closes this one. Otherwise the next user's writes would become part of a transaction that nobody commits.
+    async fn ping(&mut self) -> Result<(), Error> {
+        if self.is_in_transaction() || self.session.is_autocommit() {
+            return Ok(());
+        }
+        Err(Error::InvalidArgument("a transaction from `BEGIN` in SQL is still open: use `begin()`".to_owned()))
+    }
+
+    async fn begin(&mut self) -> Result<Transaction<'_, Sqlite>, Error> {
+        Transaction::begin(self, None).await
+    }
+
+    fn shrink_buffers(&mut self) {}
+
+    async fn flush(&mut self) -> Result<(), Error> {
+        self.undo_abandoned().await
+    }
+
+    fn should_flush(&self) -> bool {
+        self.nesting.has_abandoned()
+    }
+}
+
+sqlx_core::impl_acquire!(Sqlite, SqliteConnection);

@@ -1,0 +1,142 @@
+//! The settings of a connection, and the database that it uses.
+
+use std::str::FromStr;
+use std::time::Duration;
+use std::{fmt, io};
+
+use log::LevelFilter;
+use microcluster::LazyDatabase;
+use microcluster::db::{Consistency, Database};
+use sqlx_core::connection::{ConnectOptions, LogSettings};
+use sqlx_core::{Error, Url};
+
+use super::SqliteConnection;
+
+/// How long a statement waits for the daemon to start. The SDK waits equally long for a quorum.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The settings of a connection. Create them with `from`:
+///
+/// - a [`LazyDatabase`] works for the whole life of the daemon;
+/// - a [`Database`] keeps that handle's timeouts and permissions, but closes if the member leaves or is rebuilt.
+///
+/// ```
+/// # use microcluster_sqlx as sqlx;
+/// use microcluster::db::Consistency;
+/// use sqlx::sqlite::SqliteConnectOptions;
+///
+/// let daemon = microcluster::Daemon::builder("/var/lib/myapp");
+/// let options = SqliteConnectOptions::from(daemon.lazy_database()).consistency(Consistency::Local);
+/// let pool = sqlx::cluster::pool(options);
+/// ```
+#[derive(Debug, Clone)]
+pub struct SqliteConnectOptions {
+    source: Source,
+    pub(super) consistency: Consistency,
+    pub(super) is_deferred: bool,
+    pub(super) log: LogSettings,
+}
+
+#[derive(Clone)]
+enum Source {
+    Daemon(LazyDatabase),
+    Handle(Database),
+}
+
+impl SqliteConnectOptions {
+    fn of(source: Source) -> Self {
+        let consistency = Consistency::Linearizable;
+        SqliteConnectOptions { source, consistency, is_deferred: false, log: LogSettings::default() }
+    }
+
+    /// Sets the consistency of reads. The default is [`Consistency::Linearizable`].
+    #[must_use]
+    pub fn consistency(mut self, consistency: Consistency) -> Self {
+        self.consistency = consistency;
+        self
+    }
+
+    /// Makes `begin` take the cluster's write lock only at the first write, as `BEGIN DEFERRED`. That write fails with
+    /// `SQLITE_BUSY_SNAPSHOT` if the rows that the transaction has read have changed. By default, `begin` takes the
+    /// lock immediately, and a transaction never fails because of contention.
+    #[must_use]
+    pub fn deferred_transactions(mut self, is_deferred: bool) -> Self {
+        self.is_deferred = is_deferred;
+        self
+    }
+
+    /// The daemon's current database.
+    pub(super) async fn database(&self) -> Result<Database, Error> {
+        match &self.source {
+            Source::Handle(database) => Ok(database.clone()),
+            Source::Daemon(daemon) => match daemon.get() {
+                Ok(database) => Ok(database),
+                // Boxed, so that the future of every statement stays small.
+                Err(_) => Box::pin(wait_for_start(daemon)).await,
+            },
+        }
+    }
+}
+
+async fn wait_for_start(daemon: &LazyDatabase) -> Result<Database, Error> {
+    let database = tokio::time::timeout(START_TIMEOUT, daemon.wait()).await.unwrap_or_else(|_| daemon.get());
+    database.map_err(|error| Error::Io(io::Error::new(io::ErrorKind::NotConnected, error)))
+}
+
+impl From<LazyDatabase> for SqliteConnectOptions {
+    fn from(daemon: LazyDatabase) -> Self {
+        SqliteConnectOptions::of(Source::Daemon(daemon))
+    }
+}
+
+impl From<Database> for SqliteConnectOptions {
+    fn from(database: Database) -> Self {
+        SqliteConnectOptions::of(Source::Handle(database))
+    }
+}
+
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Source::Daemon(_) => "LazyDatabase",
+            Source::Handle(_) => "Database",
+        })
+    }
+}
+
+/// Always fails, because the database is in this process.
+impl FromStr for SqliteConnectOptions {
+    type Err = Error;
+
+    fn from_str(_url: &str) -> Result<Self, Error> {
+        let message = "the replicated database has no URL: use `sqlx::cluster::pool(daemon.lazy_database())`";
+        Err(Error::Configuration(message.into()))
+    }
+}
+
+impl ConnectOptions for SqliteConnectOptions {
+    type Connection = SqliteConnection;
+
+    fn from_url(url: &Url) -> Result<Self, Error> {
+        url.as_str().parse()
+    }
+
+    fn to_url_lossy(&self) -> Url {
+        #[allow(clippy::expect_used, reason = "a scheme alone is a valid URL")]
+        Url::parse("microcluster:").expect("a constant URL")
+    }
+
+    async fn connect(&self) -> Result<SqliteConnection, Error> {
+        Ok(SqliteConnection::new(self.database().await?.session(), self.clone()))
+    }
+
+    fn log_statements(mut self, level: LevelFilter) -> Self {
+        self.log.log_statements(level);
+        self
+    }
+
+    fn log_slow_statements(mut self, level: LevelFilter, duration: Duration) -> Self {
+        self.log.log_slow_statements(level, duration);
+        self
+    }
+}

@@ -1,0 +1,1 @@
+UPDATE hosts SET name = replace(name, '.lan', '');
