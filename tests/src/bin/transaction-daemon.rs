@@ -5,10 +5,12 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use microcluster::db::{Transaction, rusqlite::TransactionBehavior};
+use microcluster::db::{Consistency, Transaction, rusqlite::TransactionBehavior};
 use microcluster::{Endpoint, Error, Json, Path, Resources, Response, Result, Server, State};
+use microcluster_sqlx as sqlx;
 use microclusterd::daemon::Options;
 use serde::Deserialize;
+use sqlx::sqlite::SqliteConnectOptions;
 use tokio::task::JoinSet;
 
 /// A daemon for tests of transactions
@@ -26,6 +28,7 @@ fn main() -> ExitCode {
     let routes = Resources::at("1.0")
         .endpoint(Endpoint::new("lists").post(lists))
         .endpoint(Endpoint::new("tasks").post(tasks))
+        .endpoint(Endpoint::new("operations").post(operations))
         .endpoint(Endpoint::new("hold/{ms}").post(hold))
         .endpoint(Endpoint::new("import/{rows}").post(import));
     options.run(state_dir, |builder| builder.server("transactions", Server::core_api().serve_unix().resources(routes)))
@@ -154,6 +157,57 @@ async fn tasks(state: State, Json(request): Json<Tasks>) -> Result<Json<Vec<(i64
         }
     };
     Ok(Json(request.tasks.iter().map(task).collect::<JoinSet<_>>().join_all().await))
+}
+
+#[derive(Deserialize)]
+struct Operations {
+    operation: Operation,
+    through_sqlx: bool,
+    /// The numbers of the tasks that run on this member.
+    tasks: Vec<i64>,
+    seconds: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+enum Operation {
+    Insert,
+    ReadLinearizable,
+    ReadLocal,
+}
+
+/// Repeats an operation in concurrent tasks, through the SDK or through sqlx. Returns how often it ran.
+async fn operations(state: State, Json(request): Json<Operations>) -> Result<Json<u64>> {
+    const INSERT: &str = "INSERT INTO items (value) VALUES (?1)";
+    const READ: &str = "SELECT n FROM microctl_bench WHERE id = ?1";
+    let Operations { operation, through_sqlx, tasks, seconds } = request;
+    let consistency = if operation == Operation::ReadLocal { Consistency::Local } else { Consistency::Linearizable };
+    let pool = sqlx::cluster::pool(SqliteConnectOptions::from(state.lazy_database()).consistency(consistency));
+    let (database, end) = (state.database()?, Instant::now() + Duration::from_secs(seconds));
+    let failed = |error: sqlx::Error| Error::unavailable(error.to_string());
+    let task = |row: i64| {
+        let (database, pool) = (database.clone(), pool.clone());
+        async move {
+            let mut count = 0;
+            while Instant::now() < end {
+                match (operation, through_sqlx) {
+                    (Operation::Insert, false) => _ = database.execute(INSERT, ["a row"]).await?,
+                    (Operation::Insert, true) => {
+                        sqlx::query(INSERT).bind("a row").execute(&pool).await.map_err(failed)?;
+                    }
+                    (_, false) => _ = database.query_row(consistency, READ, [row], |row| row.get::<_, i64>(0)).await?,
+                    (_, true) => {
+                        sqlx::query_scalar::<_, i64>(READ).bind(row).fetch_one(&pool).await.map_err(failed)?;
+                    }
+                }
+                count += 1;
+                // A local read may never wait, and must not keep other tasks from running.
+                tokio::task::coop::consume_budget().await;
+            }
+            Ok(count)
+        }
+    };
+    let counts = tasks.into_iter().map(task).collect::<JoinSet<Result<u64>>>().join_all().await;
+    Ok(Json(counts.into_iter().sum::<Result<u64>>()?))
 }
 
 /// Counts the rows of `items`, holds the write lock for some time, and inserts the count.

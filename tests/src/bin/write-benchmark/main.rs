@@ -9,6 +9,7 @@ mod faults;
 mod hrana;
 mod load;
 mod overload;
+mod sqlx;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -53,6 +54,7 @@ struct Arguments {
 enum Part {
     Sql,
     Tasks,
+    Sqlx,
     Kv,
     Long,
     Failover,
@@ -80,6 +82,10 @@ async fn main() {
     }
     if runs(Part::Tasks) {
         tasks(&arguments).await;
+    }
+    if runs(Part::Sqlx) {
+        let cluster = start(&binary("transaction-daemon"), three_daemons()).await;
+        sqlx::compare(&cluster, arguments.rounds, arguments.seconds).await;
     }
     if runs(Part::Kv) {
         throughput(&arguments, "kvd", &[(Workload::KvPut, 1), (Workload::KvPut, 64)]).await;
