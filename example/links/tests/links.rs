@@ -60,7 +60,8 @@ fn write_old_file(path: &Path) {
     file.execute_batch(first.sql.as_str()).unwrap();
     file.execute_batch(
         "INSERT INTO links VALUES ('old', 'https://example.com/old');
-        CREATE TABLE _sqlx_migrations (version PRIMARY KEY, description, installed_on, success, checksum, execution_time)",
+        CREATE TABLE _sqlx_migrations (
+            version PRIMARY KEY, description, installed_on, success, checksum, execution_time)",
     )
     .unwrap();
     file.execute("INSERT INTO _sqlx_migrations VALUES (1, 'links', date(), 1, ?1, 0)", [&*first.checksum]).unwrap();
