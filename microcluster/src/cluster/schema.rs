@@ -318,10 +318,11 @@ const PROBES: &str = "
 -- Probes between voters.
 ";
 
-/// [`Level::FRAMEWORKS`](crate::db::Level::FRAMEWORKS) changes no table. It records that all members apply the SQL that
-/// frameworks send.
+/// [`Level::FRAMEWORKS`](crate::db::Level::FRAMEWORKS) records that all members apply the SQL that frameworks send. It
+/// leaves no table, but must change the schema: only then does a running member switch to the new rules.
 const FRAMEWORKS: &str = "
--- Savepoints and temporary tables in requests.
+CREATE TABLE core_cluster_rules (unused);
+DROP TABLE core_cluster_rules;
 ";
 
 /// The version from which on a member can renew its own certificate.
