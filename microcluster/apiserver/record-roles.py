@@ -7,18 +7,14 @@ DIRECTORY contains etcd, kube-apiserver and kube-controller-manager. They run on
 """
 
 import contextlib
-import http.client
 import json
-import secrets
-import socket
-import ssl
-import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+
+import reference_server
+from reference_server import Server, run, wait_for
 
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 ROLES = ["view", "edit", "admin"]
@@ -28,81 +24,19 @@ VERBS = {
     "get": "g", "list": "l", "watch": "w", "create": "c", "update": "u", "patch": "p", "delete": "d",
     "deletecollection": "D", "impersonate": "i", "bind": "b", "escalate": "e", "approve": "a",
 }  # fmt: skip
-START_SECONDS = 180
-
-
-class Server:
-    """A connection to kube-apiserver as an administrator."""
-
-    def __init__(self, port: int, token: str, certificate: Path) -> None:
-        context = ssl.create_default_context(cafile=certificate)
-        self.connection = http.client.HTTPSConnection("127.0.0.1", port, context=context, timeout=60)
-        self.headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
-
-    def call(self, path: str, body: Any = None, user: str | None = None) -> tuple[int, Any]:
-        headers = self.headers | ({"Impersonate-User": user} if user else {})
-        try:
-            self.connection.request("POST" if body else "GET", path, body and json.dumps(body), headers)
-            response = self.connection.getresponse()
-            return response.status, json.load(response)
-        except OSError:
-            self.connection.close()
-            raise
-
-    def expect(self, path: str, body: Any = None) -> Any:
-        status, answer = self.call(path, body)
-        if status >= 300:
-            raise OSError(f"{path}: {status} {answer}")
-        return answer
-
-
-def free_port() -> int:
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return int(listener.getsockname()[1])
-
-
-def wait_for(what: str, attempt: Callable[[], Any]) -> Any:
-    deadline, last = time.monotonic() + START_SECONDS, None
-    while time.monotonic() < deadline:
-        try:
-            if result := attempt():
-                return result
-        except OSError as error:
-            last = error
-        time.sleep(0.5)
-    sys.exit(f"timed out waiting for {what}: {last}")
 
 
 def start(programs: Path, stack: contextlib.ExitStack) -> Server:
     root = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-
-    def run(program: str, *flags: str) -> None:
-        process = subprocess.Popen([programs / program, *flags], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        stack.callback(process.wait)
-        stack.callback(process.kill)
-
-    etcd, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
-    run("etcd", f"--data-dir={root}/etcd", f"--listen-client-urls={etcd}", f"--advertise-client-urls={etcd}",
-        f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}", f"--initial-cluster=default={peer}")
-    port, token, key, certificate = free_port(), secrets.token_hex(16), root / "accounts.key", root / "apiserver.crt"
-    (root / "tokens.csv").write_text(f"{token},root,root,system:masters\n")
-    subprocess.run(["openssl", "genrsa", "-out", key, "2048"], check=True, capture_output=True)
-    run("kube-apiserver", f"--etcd-servers={etcd}", "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1",
-        "--endpoint-reconciler-type=none", f"--secure-port={port}", f"--cert-dir={root}", "--authorization-mode=RBAC",
-        f"--token-auth-file={root}/tokens.csv", "--service-cluster-ip-range=10.0.0.0/24",
-        f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}",
-        "--service-account-issuer=https://127.0.0.1")
-    server = wait_for("the certificate of kube-apiserver", lambda: Server(port, token, certificate))
-    wait_for("kube-apiserver", lambda: server.expect(f"{RBAC}/clusterroles/view"))
-    cluster = {"server": f"https://127.0.0.1:{port}", "certificate-authority": str(certificate)}
+    server = reference_server.start(programs, root, stack)
+    cluster = {"server": f"https://127.0.0.1:{server.port}", "certificate-authority": f"{root}/apiserver.crt"}
     (root / "kubeconfig").write_text(json.dumps({
         "apiVersion": "v1", "kind": "Config", "current-context": "c",
-        "clusters": [{"name": "c", "cluster": cluster}], "users": [{"name": "u", "user": {"token": token}}],
+        "clusters": [{"name": "c", "cluster": cluster}], "users": [{"name": "u", "user": {"token": server.token}}],
         "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
     }))  # fmt: skip
-    run("kube-controller-manager", f"--kubeconfig={root}/kubeconfig", "--controllers=clusterrole-aggregation",
-        "--secure-port=0", "--leader-elect=false")
+    run(programs / "kube-controller-manager", stack, f"--kubeconfig={root}/kubeconfig",
+        "--controllers=clusterrole-aggregation", "--secure-port=0", "--leader-elect=false")
     wait_for("the aggregated roles", lambda: is_aggregated(server))
     return server
 
