@@ -1,5 +1,6 @@
 //! Kinds: CRDs, schemas, version conversion, selectors and table output.
 
+pub(crate) mod checks;
 #[cfg_attr(not(feature = "kube"), allow(dead_code))]
 pub(crate) mod conversion;
 pub(crate) mod definition;

@@ -11,16 +11,16 @@ pub(crate) mod quotas;
 pub(crate) mod resources;
 pub(crate) mod services;
 mod strategic;
-mod workloads;
 
 use serde_json::Value;
 
+use crate::FieldError;
+use crate::kind::checks;
 use crate::kind::definition::{Kind, Trait};
 use crate::store::objects::NAMESPACES;
 use crate::who::rights::check_selectors;
 use crate::wire::failure::Result;
-use crate::wire::types::canonicalize;
-use crate::{Cause, FieldError};
+use crate::wire::types::{Type, canonicalize};
 
 pub(crate) use strategic::merge;
 
@@ -51,47 +51,43 @@ pub(crate) fn apply_defaults(kind: &Kind, object: &mut Value) {
 
 /// Checks what the schema of a kind cannot say. `old` is the object before a change.
 pub(crate) fn check(kind: &Kind, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
-    let Some(of) = kind.object_type() else { return Vec::new() };
-    match of.name {
+    let Some(of) = checked_type(kind, object) else { return Vec::new() };
+    let mut errors = checks::check_values(of, object, old);
+    errors.extend(match of.name {
         "ClusterRole" if old.is_none_or(|old| old["aggregationRule"] != object["aggregationRule"]) => {
             check_selectors(object)
         }
         "ConfigMap" => data::check_config_map(object, old),
         "Namespace" => namespaces::check(object, old),
-        "Pod" if old.is_none() => [workloads::check(of.name, object), pods::check_certificates(object)].concat(),
         "ResourceQuota" if old.is_none_or(|old| old["spec"] != object["spec"]) => quotas::check(object, old),
         "Secret" => data::check_secret(object, old),
-        "Service" => services::check(object, old),
-        name => workloads::check(name, object),
-    }
-}
-
-/// Checks that a request leaves alone what it cannot change through its subresource, which is empty for the object.
-pub(crate) fn check_change(kind: &Kind, subresource: &str, new: &Value, old: &Value) -> Vec<FieldError> {
-    let mut errors = check_immutable(kind, new, old);
-    errors.extend(match (kind.resource.as_str(), subresource) {
-        (pods::PODS, "") => pods::check_change(new, old),
-        (certificates::REQUESTS, "status") if kind.is_builtin() => certificates::check_status(new, old),
-        _ => None,
+        _ => Vec::new(),
     });
     errors
 }
 
-fn check_immutable(kind: &Kind, new: &Value, old: &Value) -> Vec<FieldError> {
-    let paths = kind.row.map(|(row, _)| row.immutable.as_slice()).unwrap_or_default();
-    let differs = |old: &Value, path: &str| {
-        let pointer = format!("/{}", path.replace('.', "/"));
-        new.pointer(&pointer) != old.pointer(&pointer)
-    };
-    if !paths.iter().any(|path| differs(old, path)) {
-        return Vec::new();
+/// Checks that a request leaves alone what it cannot change through its subresource, which is empty for the object.
+pub(crate) fn check_change(kind: &Kind, subresource: &str, new: &Value, old: &Value) -> Vec<FieldError> {
+    let Some(of) = checked_type(kind, new) else { return Vec::new() };
+    let mut errors = checks::check_update(of, subresource, new, old);
+    if !errors.is_empty() {
+        // An earlier release may have stored the same value in another form, or without a default.
+        let mut old = old.clone();
+        normalize(kind, &mut old);
+        kind.versions.iter().for_each(|version| version.schema.apply_defaults(&mut old));
+        apply_defaults(kind, &mut old);
+        errors = checks::check_update(of, subresource, new, &old);
     }
-    // An earlier release may have stored the same value in another form.
-    let mut old = old.clone();
-    normalize(kind, &mut old);
-    kind.versions.iter().for_each(|version| version.schema.apply_defaults(&mut old));
-    let changed = paths.iter().filter(|path| differs(&old, path));
-    changed.map(|path| FieldError::new(path, Cause::Invalid, "field is immutable")).collect()
+    if kind.resource == certificates::REQUESTS && subresource == "status" {
+        errors.extend(certificates::check_status(new, old));
+    }
+    errors
+}
+
+/// The type of a built-in object in the version that it has. CRDs have checks of their own.
+fn checked_type(kind: &Kind, object: &Value) -> Option<&'static Type> {
+    let stored = kind.object_type().filter(|_| !kind.is_definition())?;
+    object["apiVersion"].as_str().and_then(|version| Type::find(version, stored.name)).or(Some(stored))
 }
 
 /// Warns the author of an object that the server does not do what the object asks for.

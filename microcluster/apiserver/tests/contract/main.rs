@@ -19,6 +19,7 @@ mod expected;
 mod kinds;
 mod large;
 mod members;
+mod mutants;
 mod observe;
 mod pods;
 mod policies;

@@ -73,7 +73,7 @@ async fn an_autoscaler_keeps_its_other_metrics_when_v1_changes_it() {
         let target = json!({"type": "Utilization", "averageUtilization": percent});
         json!({"type": "Resource", "resource": {"name": name, "target": target}})
     };
-    let target = json!({"kind": "Deployment", "name": "web"});
+    let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
     let spec = json!({"scaleTargetRef": target, "maxReplicas": 3, "targetCPUUtilizationPercentage": 60});
     assert_eq!(api.create(&v1, named("h", spec)).await["spec"]["targetCPUUtilizationPercentage"], 60);
     let [v1, v2] = [v1, v2].map(|path| format!("{path}/h"));
@@ -128,7 +128,7 @@ async fn a_deployment_is_patched_and_scaled() {
     let scale = json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "spec": {"replicas": 3}});
     let (_, scale) = patch(&api, &format!("{path}/scale?fieldManager=autoscaler&force=true"), APPLY, scale).await;
     assert_eq!(scale["status"], json!({"replicas": 0, "selector": "app=web"}));
-    let status = json!({"metadata": {"annotations": {"revision": "2"}}, "status": {"readyReplicas": 2}});
+    let status = json!({"metadata": {"annotations": {"revision": "2"}}, "status": {"replicas": 2, "readyReplicas": 2}});
     assert_eq!(
         patch(&api, &format!("{path}/status"), MERGE, status).await.1["metadata"]["annotations"]["revision"],
         "2"

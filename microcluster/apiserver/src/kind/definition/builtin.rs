@@ -184,8 +184,6 @@ mod tests {
         }
         for row in COMMON.iter().chain(KUBERNETES.iter()) {
             let kind = kind(row).unwrap_or_else(|| panic!("{row:?}"));
-            let (_, of) = kind.row.unwrap();
-            assert!(row.immutable.iter().all(|path| of.field_at(path).is_some()), "{row:?}");
             for version in &kind.versions {
                 Schema::of_kubernetes(&version.schema.source()).unwrap();
             }

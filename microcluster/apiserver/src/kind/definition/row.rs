@@ -19,9 +19,6 @@ pub(crate) struct Row {
     /// The paths of the fields that clients can select by. `name=path` where a selector has another name.
     #[serde(default)]
     pub selectable: Vec<String>,
-    /// The paths of the fields that cannot change.
-    #[serde(default)]
-    pub immutable: Vec<String>,
     /// The heading of each column, a template or the name of a cell in `builtin/cells.rs`, and `wide` for a column
     /// that only `kubectl get -o wide` shows.
     #[serde(default)]

@@ -1,7 +1,7 @@
 //! Services. Each is allocated a unique cluster IP and node ports, although nothing listens on them.
 
 use std::collections::{HashMap, HashSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::ops::Range;
 
 use serde_json::{Value, json};
@@ -10,7 +10,6 @@ use crate::kind::definition::Kind;
 use crate::store::objects::{Condition, Freshness, Place, Store};
 use crate::wire::failure::{Failure, Result};
 use crate::wire::object::{as_map, items, items_mut, map, name, provide, text, timestamp, uid};
-use crate::wire::validation::is_dns_label;
 use crate::{Cause, FieldError};
 
 /// The kind of services.
@@ -61,41 +60,6 @@ pub(super) fn carry_over(service: &mut Value, old: &Value) {
     if !is_balanced && is_load_balancer(old) {
         map(service, "status").insert("loadBalancer".into(), json!({}));
     }
-}
-
-pub(super) fn check(service: &Value, old: Option<&Value>) -> Vec<FieldError> {
-    let mut errors = Vec::new();
-    let mut refuse = |field: &str, cause, message: &str| errors.push(FieldError::new(field, cause, message));
-    let (spec, address) = (&service["spec"], text(service, "/spec/clusterIP"));
-    if !is_dns_label(name(service)) {
-        refuse("metadata.name", Cause::Invalid, "must be at most 63 lowercase letters, digits and hyphens");
-    }
-    if !["", HEADLESS].contains(&address) && address.parse::<IpAddr>().is_err() {
-        refuse("spec.clusterIP", Cause::Invalid, "must be an IP address, or None");
-    }
-    let former = old.map_or("", |old| text(old, "/spec/clusterIP"));
-    if !former.is_empty() && !address.is_empty() && address != former {
-        refuse("spec.clusterIP", Cause::Invalid, "field is immutable");
-    }
-    let ports = items(&spec["ports"]);
-    if spec["type"] == "ExternalName" && spec["externalName"].is_null() {
-        refuse("spec.externalName", Cause::Required, "Required value");
-    } else if spec["type"] != "ExternalName" && address != HEADLESS && ports.is_empty() {
-        refuse("spec.ports", Cause::Required, "Required value");
-    }
-    for (index, port) in ports.iter().enumerate() {
-        if ports.len() > 1 && port["name"].is_null() {
-            refuse(&format!("spec.ports[{index}].name"), Cause::Required, "is required with multiple ports");
-        }
-        let Some(number) = port["nodePort"].as_i64() else { continue };
-        let field = format!("spec.ports[{index}].nodePort");
-        if !is_on_nodes(spec) {
-            refuse(&field, Cause::Forbidden, "requires the type NodePort or LoadBalancer");
-        } else if !u32::try_from(number).is_ok_and(|number| NODE_PORTS.contains(&number)) {
-            refuse(&field, Cause::Invalid, "must be from 30000 to 32767");
-        }
-    }
-    errors
 }
 
 /// Gives a service the address and the ports that it lacks. The write has to meet the returned condition, because

@@ -47,6 +47,8 @@ fn rewrite(field: &Field, value: &mut Value) {
         (ValueType::Quantity, Value::Number(number)) => canonical_quantity(&number.to_string()).map(Into::into),
         (ValueType::Time, Value::String(text)) => parse_time(text).map(|time| timestamp(time).into()),
         (ValueType::MicroTime, Value::String(text)) => parse_time(text).map(|time| precise_timestamp(time).into()),
+        // An empty port name stands for a missing port.
+        (ValueType::IntOrText, Value::String(text)) if text.is_empty() && field.shape == Shape::Plain => field.zero(),
         // Clients in Go cannot read `2.0` as a whole number.
         (ValueType::Int32 | ValueType::Int64 | ValueType::IntOrText, Value::Number(number)) if number.is_f64() => {
             let whole = number.as_f64().filter(|real| real.fract() == 0.0 && real.abs() < i64::MAX as f64);

@@ -41,7 +41,6 @@
 - type: rbac.authorization.k8s.io/v1.ClusterRoleBinding
   plural: clusterrolebindings
   traits: [cluster, free-names, created-by-update]
-  immutable: [roleRef]
   columns: &bindings
     - [Role, "{.roleRef.kind}/{.roleRef.name}"]
     - [Age, age]
@@ -57,7 +56,6 @@
 - type: rbac.authorization.k8s.io/v1.RoleBinding
   plural: rolebindings
   traits: [free-names, created-by-update]
-  immutable: [roleRef]
   columns: *bindings
 
 - type: v1.ConfigMap
@@ -85,7 +83,6 @@
 - type: v1.Secret
   plural: secrets
   selectable: [type]
-  immutable: [type]
   columns: [[Type, "{.type}"], [Data, data], [Age, age]]
 
 - type: v1.ServiceAccount

@@ -42,7 +42,6 @@
 
 - type: apps/v1.ControllerRevision
   plural: controllerrevisions
-  immutable: [data]
   columns: [[Controller, "{.metadata.ownerReferences[0].name}"], [Revision, "{.revision}"], [Age, age]]
 
 - type: apps/v1.DaemonSet
@@ -50,7 +49,6 @@
   short: [ds]
   categories: [all]
   traits: [status, generation]
-  immutable: [spec.selector]
   columns:
     - [Desired, "{.status.desiredNumberScheduled}"]
     - [Current, "{.status.currentNumberScheduled}"]
@@ -68,7 +66,6 @@
   short: [deploy]
   categories: [all]
   traits: [status, scale, generation]
-  immutable: [spec.selector]
   columns:
     - [Ready, "{.status.readyReplicas|0}/{.spec.replicas}"]
     - [Up-to-date, "{.status.updatedReplicas|0}"]
@@ -84,7 +81,6 @@
   categories: [all]
   traits: [status, scale, generation]
   selectable: [status.replicas]
-  immutable: [spec.selector]
   columns: &replicas
     - [Desired, "{.spec.replicas}"]
     - [Current, "{.status.replicas}"]
@@ -99,7 +95,6 @@
   short: [sts]
   categories: [all]
   traits: [status, scale, generation]
-  immutable: [spec.podManagementPolicy, spec.selector, spec.serviceName, spec.volumeClaimTemplates]
   columns: [[Ready, "{.status.readyReplicas|0}/{.spec.replicas}"], [Age, age], *containers, *images]
 
 - type: autoscaling/v2.HorizontalPodAutoscaler
@@ -132,7 +127,6 @@
   categories: [all]
   traits: [status, generation]
   selectable: [status.successful=status.succeeded]
-  immutable: [spec.completionMode, spec.selector, spec.template.spec.containers]
   columns:
     - [Status, "{.status.conditions[?(@.status=='True')].type|Running}"]
     - [Completions, "{.status.succeeded|0}/{.spec.completions|1}"]
@@ -146,7 +140,6 @@
   short: [csr]
   traits: [cluster, status, free-names]
   selectable: [spec.signerName]
-  immutable: [spec]
   columns:
     - [Age, age]
     - [SignerName, "{.spec.signerName}"]
@@ -157,14 +150,12 @@
   plural: clustertrustbundles
   traits: [cluster, free-names, needs-version]
   selectable: [spec.signerName]
-  immutable: [spec.signerName]
   columns: [[SignerName, "{.spec.signerName}"]]
 
 - type: certificates.k8s.io/v1.PodCertificateRequest
   plural: podcertificaterequests
   traits: [status, needs-version]
   selectable: [spec.nodeName, spec.podName, spec.signerName]
-  immutable: [spec]
   columns:
     - [PodName, "{.spec.podName}"]
     - [ServiceAccountName, "{.spec.serviceAccountName}"]
@@ -175,7 +166,6 @@
 - type: discovery.k8s.io/v1.EndpointSlice
   plural: endpointslices
   traits: [generation]
-  immutable: [addressType]
   columns:
     - [AddressType, "{.addressType}"]
     - [Ports, "{.ports[*].port|<unset>}"]
@@ -195,14 +185,12 @@
 - type: networking.k8s.io/v1.IngressClass
   plural: ingressclasses
   traits: [cluster, generation]
-  immutable: [spec.controller]
   columns: [[Controller, "{.spec.controller}"], [Parameters, "{.spec.parameters.name}"], [Age, age]]
 
 - type: networking.k8s.io/v1.IPAddress
   plural: ipaddresses
   short: [ip]
   traits: [cluster, free-names]
-  immutable: [spec.parentRef]
   columns: [[ParentRef, "{.spec.parentRef.resource}/{.spec.parentRef.name}"]]
 
 - type: networking.k8s.io/v1.NetworkPolicy
@@ -219,13 +207,12 @@
 - type: node.k8s.io/v1.RuntimeClass
   plural: runtimeclasses
   traits: [cluster, needs-version, created-by-update]
-  immutable: [handler]
   columns: [[Handler, "{.handler}"], [Age, age]]
 
 - type: policy/v1.PodDisruptionBudget
   plural: poddisruptionbudgets
   short: [pdb]
-  traits: [status, generation, needs-version]
+  traits: [status, generation, free-names, needs-version]
   columns:
     - [Min Available, "{.spec.minAvailable|N/A}"]
     - [Max Unavailable, "{.spec.maxUnavailable|N/A}"]
@@ -239,24 +226,20 @@
 - type: resource.k8s.io/v1.ResourceClaim
   plural: resourceclaims
   traits: [status]
-  immutable: [spec]
 
 - type: resource.k8s.io/v1.ResourceClaimTemplate
   plural: resourceclaimtemplates
-  immutable: [spec]
 
 - type: resource.k8s.io/v1.ResourceSlice
   plural: resourceslices
   traits: [cluster, generation]
   selectable: [spec.driver, spec.nodeName]
-  immutable: [spec.driver, spec.nodeName, spec.pool.name]
   columns: [[Node, "{.spec.nodeName|}"], [Driver, "{.spec.driver}"], [Pool, "{.spec.pool.name}"], [Age, age]]
 
 - type: scheduling.k8s.io/v1.PriorityClass
   plural: priorityclasses
   short: [pc]
   traits: [cluster, generation]
-  immutable: [preemptionPolicy, value]
   columns:
     - [Value, "{.value}"]
     - [Global-Default, "{.globalDefault|false}"]
@@ -266,7 +249,6 @@
 - type: storage.k8s.io/v1.CSIDriver
   plural: csidrivers
   traits: [cluster, needs-version]
-  immutable: [spec.attachRequired, spec.volumeLifecycleModes]
   columns: [[AttachRequired, "{.spec.attachRequired}"], [Modes, "{.spec.volumeLifecycleModes[*]}"], [Age, age]]
 
 - type: storage.k8s.io/v1.CSINode
@@ -276,14 +258,12 @@
 - type: storage.k8s.io/v1.CSIStorageCapacity
   plural: csistoragecapacities
   traits: [needs-version]
-  immutable: [nodeTopology, storageClassName]
   columns: [[StorageClassName, "{.storageClassName}"], [Capacity, "{.capacity|<unset>}"]]
 
 - type: storage.k8s.io/v1.StorageClass
   plural: storageclasses
   short: [sc]
   traits: [cluster]
-  immutable: [parameters, provisioner, reclaimPolicy, volumeBindingMode]
   columns:
     - [Provisioner, "{.provisioner}"]
     - [ReclaimPolicy, "{.reclaimPolicy}"]
@@ -294,7 +274,6 @@
 - type: storage.k8s.io/v1.VolumeAttachment
   plural: volumeattachments
   traits: [cluster, status, needs-version]
-  immutable: [spec]
   columns:
     - [Attacher, "{.spec.attacher}"]
     - [PV, "{.spec.source.persistentVolumeName|}"]
@@ -306,7 +285,6 @@
   plural: volumeattributesclasses
   short: [vac]
   traits: [cluster]
-  immutable: [driverName, parameters]
   columns: [[DriverName, "{.driverName}"], [Age, age]]
 
 - type: v1.Endpoints
@@ -338,7 +316,6 @@
   plural: persistentvolumes
   short: [pv]
   traits: [cluster, status]
-  immutable: [spec.volumeMode]
   columns:
     - [Capacity, "{.spec.capacity.storage|}"]
     - [Access Modes, "{.spec.accessModes[*]|}"]
@@ -352,7 +329,6 @@
   plural: persistentvolumeclaims
   short: [pvc]
   traits: [status]
-  immutable: [spec.accessModes, spec.selector, spec.volumeMode]
   columns:
     - [Status, "{.status.phase}"]
     - [Volume, "{.spec.volumeName|}"]
