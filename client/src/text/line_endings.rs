@@ -19,7 +19,7 @@ impl LineEndings {
 
     /// The number of line endings in a converted chunk.
     pub fn count(&self, chunk: &str) -> usize {
-        let line_feeds = chunk.matches('\n').count();
+        let line_feeds = chunk.bytes().filter(|byte| *byte == b'\n').count();
         match self {
             LineEndings::Kept => line_feeds + chunk.split('\r').skip(1).filter(|rest| !rest.starts_with('\n')).count(),
             LineEndings::Normalised | LineEndings::Sql(_) => line_feeds,
@@ -38,7 +38,7 @@ pub(super) struct Script {
 impl Script {
     fn convert(&mut self, mut chunk: &str) -> String {
         let mut converted = String::with_capacity(chunk.len());
-        while let Some(end) = if self.uses_line_feeds { chunk.find('\r') } else { chunk.find(['\r', '\n']) } {
+        while let Some(end) = self.find_ending(chunk) {
             let (line, rest) = chunk.split_at(end);
             let (ending, rest) = rest.split_at(if rest.starts_with("\r\n") { 2 } else { 1 });
             self.push(line, &mut converted);
@@ -48,6 +48,14 @@ impl Script {
         }
         self.push(chunk, &mut converted);
         converted
+    }
+
+    /// Only the first LF outside quotes affects the conversion.
+    fn find_ending(&self, chunk: &str) -> Option<usize> {
+        if self.uses_line_feeds {
+            return chunk.find('\r');
+        }
+        chunk.bytes().position(|byte| byte == b'\r' || byte == b'\n')
     }
 
     fn convert_ending<'a>(&mut self, ending: &'a str) -> &'a str {
