@@ -19,22 +19,6 @@ pub struct FileVersion(Arc<Reader>);
 pub(crate) struct RestoredFileVersion(pub FileVersion);
 
 impl FileVersion {
-    /// Counts the migrations in `_sqlx_migrations`. A migration that sqlx recorded as failed is an error. Without that
-    /// table, the version is inferred.
-    #[must_use]
-    pub fn sqlx() -> Self {
-        FileVersion::function(|file| {
-            if !file.table_exists(None::<&str>, "_sqlx_migrations")? {
-                return Ok(None);
-            }
-            let sql = "SELECT count(*), min(iif(success, NULL, version)) FROM _sqlx_migrations";
-            match file.query_row(sql, (), |row| Ok((row.get::<_, u32>(0)?, row.get::<_, Option<i64>>(1)?)))? {
-                (count, None) => Ok(Some(count.into())),
-                (_, Some(failed)) => Err(format!("the sqlx migration {failed} is only partly applied").into()),
-            }
-        })
-    }
-
     /// Reads `PRAGMA user_version`. If that is 0, SQLite's default, the version is inferred.
     #[must_use]
     pub fn user_version() -> Self {

@@ -137,7 +137,9 @@ async fn a_failed_import_rolls_the_bootstrap_back() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("old.db");
     let described = path.clone();
-    let describe = move |builder: Builder| builder.schema(SCHEMA).import(&described, FileVersion::sqlx());
+    let describe = move |builder: Builder| {
+        builder.schema(SCHEMA).import(&described, FileVersion::query("SELECT max(n) FROM history"))
+    };
     let mut cluster = Cluster::start(0, describe).await;
     let member = &*cluster.add_uninitialised().await;
     let bootstrap = async || member.app().bootstrap(member.name().clone(), member.address(), Default::default()).await;
@@ -150,11 +152,10 @@ async fn a_failed_import_rolls_the_bootstrap_back() {
     fails_with("not a database").await;
     std::fs::remove_file(&path).unwrap();
     let old = old_file(&path, "('h1'), ('h1')");
+    fails_with("no such table: history").await;
+    old.execute_batch("CREATE TABLE history (n)").unwrap();
     fails_with("any schema version from 1 to 2").await;
-    let history = "CREATE TABLE _sqlx_migrations (version, success); INSERT INTO _sqlx_migrations VALUES (2024, 0)";
-    old.execute_batch(history).unwrap();
-    fails_with("migration 2024 is only partly applied").await;
-    old.execute_batch("UPDATE _sqlx_migrations SET success = 1").unwrap();
+    old.execute_batch("INSERT INTO history VALUES (1)").unwrap();
     fails_with("UNIQUE constraint failed").await;
     old.execute_batch("DELETE FROM hosts WHERE rowid = 2").unwrap();
     bootstrap().await.unwrap();
