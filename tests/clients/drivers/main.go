@@ -49,7 +49,8 @@ func testDriver(db *sql.DB) {
 	check(tx.Rollback())
 	_, err := db.Exec("INSERT INTO go (id) VALUES (1)")
 	equal(strings.Contains(fmt.Sprint(err), "UNIQUE constraint failed"), true)
-	equal(strings.Contains(fmt.Sprint(open("MEMBER_URL", "mcu_wrong").Ping()), "the token is invalid"), true)
+	_, err = open("MEMBER_URL", "mcu_wrong").Exec("SELECT 1")
+	equal(strings.Contains(fmt.Sprint(err), "the token is invalid"), true)
 }
 
 func writeLedger(db *sql.DB, number int) error {

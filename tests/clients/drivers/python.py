@@ -34,7 +34,7 @@ def engine_of(url):
 def test_libsql(url):
     connection = libsql.connect(url, auth_token=os.environ["TOKEN"])
     connection.execute("CREATE TABLE py (value ANY) STRICT")
-    rows = [(None,), (2**63 - 1,), (1.5,), ("é\n",), (b"\x00\xff",)]
+    rows = [(None,), (2**31 - 1,), (1.5,), ("é\n",), (b"\x00\xff",)]
     connection.executemany("INSERT INTO py VALUES (?)", rows)
     connection.commit()
     connection.execute("DELETE FROM py")

@@ -146,11 +146,11 @@ def test(members, commands, stack):
         driver.reader.join(DEADLINE)
 
     survivor = next(member for member in members if member.name != leader)
-    query = "SELECT driver, number, count(*) AS parts FROM ledger GROUP BY driver, number"
-    rows = json.loads(survivor.microctl("sql", "-f", "json", query))
-    assert all(row["parts"] == 2 for row in rows), f"a transaction was not atomic: {rows}"
+    query = "SELECT driver, number, count(*) FROM ledger GROUP BY driver, number"
+    rows = json.loads(survivor.microctl("sql", "-f", "json", query))["Results"][0]["rows"]
+    assert all(parts == 2 for *_, parts in rows), f"a transaction was not atomic: {rows}"
     for driver in drivers:
-        lost = set(driver.committed) - {row["number"] for row in rows if row["driver"] == driver.name}
+        lost = set(driver.committed) - {number for name, number, _ in rows if name == driver.name}
         assert not lost, f"{driver.name} has lost the committed transactions {lost}"
         print(f"{driver.name} across a failover: ok")
 
