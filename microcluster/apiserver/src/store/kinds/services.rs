@@ -157,7 +157,12 @@ fn from_random(range: Range<u32>) -> impl Iterator<Item = u32> {
 /// Lists the address with its family. A service has one address here, also if it asks for one of each family.
 fn list_address(spec: &mut Value) {
     // Validation rejects another list.
-    if spec["clusterIPs"].is_null() || spec["clusterIPs"][0] == spec["clusterIP"] {
+    let is_ipv6 = |address: &Value| address.as_str().is_some_and(|address| address.contains(':'));
+    let is_dual_stack = matches!(
+        items(&spec["clusterIPs"]),
+        [first, second] if *first == spec["clusterIP"] && is_ipv6(first) != is_ipv6(second)
+    );
+    if spec["clusterIPs"].is_null() || is_dual_stack {
         spec["clusterIPs"] = json!([spec["clusterIP"]]);
     }
     // Without an address and a selector, a service can have endpoints of both families.

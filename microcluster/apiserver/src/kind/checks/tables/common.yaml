@@ -56,7 +56,7 @@ template-metadata: {fields: {labels: labels, annotations: annotations}}
 # What Kubernetes requires of its own kinds, but not of custom resources.
 object-metadata:
   fields:
-    generateName: {maxSize: 253}
+    generateName: {when: operation == 'create', maxSize: 253}
     finalizers.*:
       - qualified-name
       - rule: value.contains('/') || value in ['kubernetes', 'orphan', 'foregroundDeletion']

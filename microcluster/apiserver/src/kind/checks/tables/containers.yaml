@@ -6,7 +6,6 @@ container:
     image: required
     ports: {unique: [name]}
     terminationMessagePolicy: {enum: [FallbackToLogsOnError, File]}
-    restartPolicy: {enum: [Always, Never, OnFailure]}
     resizePolicy: {unique: [resourceName]}
     livenessProbe: fatal-probe
     startupProbe: fatal-probe

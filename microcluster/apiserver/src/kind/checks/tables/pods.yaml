@@ -134,6 +134,8 @@ shared-security-context:
 
 v1.PodSpec:
   containers: {unique: [name], each: container-in-pod}
+  # Kubernetes accepts any value in an init container.
+  containers.*.restartPolicy: {enum: [Always, Never, OnFailure]}
   containers.*.ports.*:
     - rule: "!has(self.hostNetwork) || value.hostPort == value.containerPort"
       message: hostPort must match containerPort when `hostNetwork` is true

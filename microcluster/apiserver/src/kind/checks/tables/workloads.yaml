@@ -118,6 +118,7 @@ apps/v1.StatefulSetSpec:
   persistentVolumeClaimRetentionPolicy.whenDeleted: &retention {enum: [Delete, Retain]}
   persistentVolumeClaimRetentionPolicy.whenScaled: *retention
   volumeClaimTemplates.*: {rule: has(value.metadata) && has(value.metadata.name), message: needs metadata.name}
+  volumeClaimTemplates.*.metadata.name: dns-label
   serviceName: {when: value != '', is: dns-label}
 
 apps/v1.StatefulSetUpdateStrategy:
