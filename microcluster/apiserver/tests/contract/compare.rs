@@ -51,6 +51,11 @@ pub fn plain(value: &Value, has_fields: bool, inside: &str) -> Value {
             shown.insert(field.clone(), json!("set"));
         } else if is_wording || (is_dropped && !(field == "managedFields" && has_fields)) {
             continue;
+        } else if let ("managedFields", Value::Array(managers)) = (field.as_str(), value) {
+            // Servers order them by their times, and the recorded requests came within one second.
+            let mut managers = managers.clone();
+            managers.sort_by_key(|entry| ["operation", "manager"].map(|key| entry[key].to_string()));
+            shown.insert(field.clone(), plain(&managers.into(), has_fields, field));
         } else if field == "uid" && value.is_string() {
             shown.insert(field.clone(), json!(format!("uid {}", value.as_str().unwrap_or_default())));
         } else if field == "resourceVersion" {
