@@ -173,7 +173,7 @@ impl Collector {
     async fn empty(&self, target: &Target, namespace: &Found) -> Result<bool> {
         let (name, mut failed) = (&namespace.stored.name, None);
         for resource in self.store.kinds_in(name).await? {
-            if let Some(target) = self.target(&resource, name) {
+            if let Some(target) = self.own_target(&resource, name) {
                 failed = write::delete_all(&target).await.err().or(failed);
             }
         }

@@ -64,6 +64,10 @@ impl Registry {
         if let Some(kind) = self.builtin.find(group, plural) {
             return Ok(Some(kind.clone()));
         }
+        // Otherwise a permission for `example.com` would open the kinds of `acme.example.com`.
+        if plural.contains('.') {
+            return Ok(None);
+        }
         let resource = [plural, ".", group].concat();
         // Before the query, which may show later writes too.
         let now = store.moment();

@@ -85,7 +85,7 @@ impl Admitted {
     pub async fn revoked(mut self) {
         let (mut subscription, mut cause) = (None, Cause::Gap);
         loop {
-            if cause == Cause::Poll {
+            if cause == Cause::Poll || (cause == Cause::Roles && self.identity.user.is_from_host) {
                 // The application's checks may depend on a service that is down. That revokes nothing.
                 let checked = timeout(CONFIRM_TIMEOUT, self.check(true, None)).await;
                 if checked.is_ok_and(|checked| checked.is_err_and(|failure| is_rejection(&failure))) {

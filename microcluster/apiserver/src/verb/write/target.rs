@@ -195,14 +195,14 @@ impl Target {
             is_dry_run,
         };
         let admitted = admission.admit(candidate, kind.content(name(&object))).await;
-        if let Some(new) = new.filter(|new| **new != object) {
+        if let Some(new) = new.as_deref_mut().filter(|new| **new != object) {
             kinds::apply_defaults(kind, new);
         }
         match admitted {
             // The schema says better what is wrong with an object that it refuses too.
             Err(failure)
                 if failure.code == StatusCode::UNPROCESSABLE_ENTITY
-                    && !version.schema.validate(&object, old).is_empty() =>
+                    && new.as_deref().is_some_and(|new| !version.schema.validate(new, old).is_empty()) =>
             {
                 Ok(())
             }
