@@ -170,7 +170,10 @@ impl Applier {
 /// every member.
 pub(crate) fn is_sound(connection: &Connection) -> rusqlite::Result<bool> {
     match operation::without_depth_limit(|| {
-        connection.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0))
+        // SQL may store rows that violate a CHECK constraint.
+        connection.pragma_update(None, "ignore_check_constraints", true)?;
+        let line = connection.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0));
+        connection.pragma_update(None, "ignore_check_constraints", false).and(line)
     }) {
         Ok(line) => Ok(line == "ok"),
         Err(error) if is_corruption(&error) => Ok(false),

@@ -131,7 +131,9 @@ impl Executor {
                 // Only an admin may leave violations, permanently or for a later piece.
                 let is_checked = self.is_restricted() || directive != Directive::UncheckedKeys && !state.is_piece;
                 if is_checked && state.orphans.is_none() {
-                    state.orphans = Some(self.orphans()?);
+                    // A pending violation is the request's own, and a rollback to a savepoint could hide it.
+                    let has_own = self.is_restricted() && self.violates_deferred_keys();
+                    state.orphans = Some(if has_own { Orphans::default() } else { self.orphans()? });
                 }
                 state.keys_were_off = true;
                 self.set_keys(false)?;
