@@ -43,6 +43,7 @@ async fn each_mistake_gets_its_status_and_is_named() {
     cluster.members[0].sql(tables).await;
     let cases = [
         (json!({}), 400, "query"),
+        (json!({"query": ""}), 400, "empty"),
         (json!({"query": 1}), 400, "string"),
         (json!({"query": "SELECT * FROM nope"}), 400, "nope"),
         (json!({"query": "SELEC 1"}), 400, "SELEC"),

@@ -85,6 +85,10 @@ pub(in crate::api) async fn run(
     flags: &Flags,
     request: SqlRequest,
 ) -> Result<Vec<db::QueryResult>, Error> {
+    // As in the Go daemon. A script of only whitespace or comments succeeds.
+    if request.query.is_empty() {
+        return Err(Error::bad_request("the query is empty; give one or more SQL statements"));
+    }
     let consistency = match request.consistency {
         Consistency::Linearizable => db::Consistency::Linearizable,
         Consistency::Local => db::Consistency::Local,
