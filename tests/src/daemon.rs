@@ -407,6 +407,13 @@ impl Daemon {
         self.try_sql(query).await.unwrap_or_else(|e| panic!("{}: {e} in {query:.200}", self.name))
     }
 
+    /// The method and target of a join request from a daemon with the same SQLite as this one.
+    pub async fn join_request(&self) -> String {
+        let version = self.sql_local("SELECT sqlite_version()").await.unwrap().remove(0).remove(0);
+        let parts = version.as_str().unwrap().split('.').map(|part| part.parse::<u64>().unwrap());
+        format!("POST /core/internal/cluster?sqlite={}", parts.fold(0, |number, part| number * 1000 + part))
+    }
+
     /// Like [`Daemon::sql`], but returns the error.
     pub async fn try_sql(&self, query: &str) -> Result<Vec<Vec<Value>>, Error> {
         self.run(SqlRequest::new(query)).await

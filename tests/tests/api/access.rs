@@ -190,7 +190,7 @@ async fn admitted(leader: &Daemon, name: &str) -> Identity {
         "secret": token["secret"],
     });
     let target = Target::tls(leader.address(), Some(&identity), &leader.trust());
-    let _ = target.send("POST /core/internal/cluster", Payload::json(&presented)).await.metadata();
+    let _ = target.send(&leader.join_request().await, Payload::json(&presented)).await.metadata();
     identity
 }
 

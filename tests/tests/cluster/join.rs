@@ -79,7 +79,7 @@ async fn a_refused_joiner_is_told_both_versions() {
         let mut body = presented.clone();
         change(&mut body);
         let target = Target::new(&cluster.members[0], Caller::Stranger);
-        target.send("POST /core/internal/cluster", Payload::json(&body)).await
+        target.send(&cluster.members[0].join_request().await, Payload::json(&body)).await
     };
     let message = present(&|body| body["schema_internal_version"] = json!(77)).await.error(409);
     assert!(message.contains("77") && message.contains(&own.schema_internal_version.to_string()), "{message}");
@@ -132,7 +132,7 @@ async fn a_second_confirmation_request_is_told_to_retry() {
         "secret": secret,
     });
     let target = Target::new(leader, Caller::Stranger);
-    let admitted = target.send("POST /core/internal/cluster", Payload::json(&presented)).await.metadata();
+    let admitted = target.send(&leader.join_request().await, Payload::json(&presented)).await.metadata();
     let claim = json!({"member_id": admitted["member_id"], "secret": secret});
     let confirm = || target.send("POST /core/internal/cluster/c2/confirm", Payload::json(&claim));
     // Only one of the two requests waits for the joiner, and the test cannot tell which.

@@ -132,7 +132,11 @@ impl Exchange {
             Some((_, agent)) if self.request != JOIN => agent,
             _ => "recorded",
         };
-        target.send_with(&self.request, payload, &[("user-agent", agent)]).await
+        let request = match self.request == JOIN && self.body["name"].is_string() {
+            true => members[0].join_request().await,
+            false => self.request.clone(),
+        };
+        target.send_with(&request, payload, &[("user-agent", agent)]).await
     }
 
     /// Sends the request of a joiner with our versions, but with the `User-Agent` of a Go program.
