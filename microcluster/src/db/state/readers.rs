@@ -10,6 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rusqlite::config::DbConfig;
 use rusqlite::{Connection, InterruptHandle, OpenFlags};
 use tokio::sync::{Semaphore, watch};
 
@@ -238,7 +239,9 @@ impl Readers {
 
 impl Reader {
     fn open(path: &Path, generation: u64) -> rusqlite::Result<Reader> {
-        let mut connection = open_read_only(path)?;
+        // From 3.55 on, SQLite loads no triggers from a file that is opened read-only, and readers also compile writes.
+        let mut connection = open_query_only(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
         connection.set_prepared_statement_cache_capacity(STATEMENTS_CACHED);
         connection.progress_handler(STEPS_PER_CHECK, Some(operation::should_stop))?;
         determinism::bound_values(&connection)?;
@@ -339,8 +342,12 @@ pub(super) fn damage_in(connection: &Connection) -> Option<String> {
 
 /// A connection that cannot write.
 pub(crate) fn open_read_only(path: &Path) -> rusqlite::Result<Connection> {
-    let connection =
-        Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
+    open_query_only(path, OpenFlags::SQLITE_OPEN_READ_ONLY)
+}
+
+/// A connection whose statements cannot write, with any `access` to the file.
+fn open_query_only(path: &Path, access: OpenFlags) -> rusqlite::Result<Connection> {
+    let connection = Connection::open_with_flags(path, access | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
     connection.execute_batch(
         // Reading connections also find the tables that a statement would write, including those of triggers on
         // replaced rows. With a trusted schema, views can use full-text search.
