@@ -45,6 +45,9 @@ async fn a_request_is_forwarded_to_the_named_member() {
         assert_eq!(target.send("GET /core/1.0/daemon/status?target=c2", Payload::none()).await.status, 403);
     }
     cluster.members[2].kill();
-    let message = socket.send("GET /core/1.0/daemon/status?target=c3", Payload::none()).await.error(503);
+    let ask = async || socket.send("GET /core/1.0/daemon/status?target=c3", Payload::none()).await;
+    // The first request can still take a pooled connection, and then its outcome is unknown.
+    assert!(matches!(ask().await.status, 503 | 504));
+    let message = ask().await.error(503);
     assert!(message.contains(&cluster.members[2].address().to_string()), "{message}");
 }
