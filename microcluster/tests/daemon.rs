@@ -187,7 +187,7 @@ async fn admitted(c1: &TestMember) -> TestMember {
         "name": "c2", "address": c2.address, "certificate": certificate, "secret": secret,
         "schema_internal_version": own.schema_internal_version, "extensions": own.extensions,
     });
-    let path = format!("/core/internal/cluster?sqlite={}", microcluster::db::rusqlite::version_number());
+    let path = format!("/core/internal/cluster?sqlite={}", rusqlite::version_number());
     let answer: serde_json::Value = c1.tls_client(None).query(Method::POST, &path, request).await.unwrap();
     let record = serde_json::json!({
         "id": answer["member_id"], "name": "c2", "address": c2.address, "config": {}, "secret": secret,

@@ -209,7 +209,7 @@ async fn a_lost_joiner_does_not_block_an_upgrade() {
     });
     let cluster = ServerTrust::pinned_pem(&std::fs::read_to_string(members[0].dir.path().join("cluster.crt")).unwrap());
     let stranger = Client::tls(members[0].address, None, &cluster.unwrap()).unwrap();
-    let path = format!("/core/internal/cluster?sqlite={}", microcluster::db::rusqlite::version_number());
+    let path = format!("/core/internal/cluster?sqlite={}", rusqlite::version_number());
     let admitted: serde_json::Value = stranger.query(http::Method::POST, &path, request).await.unwrap();
     assert!(admitted["member_id"].as_u64().is_some(), "{admitted}");
     let begun = std::time::Instant::now();

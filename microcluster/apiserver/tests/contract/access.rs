@@ -142,8 +142,8 @@ async fn string_data_must_be_a_map_of_strings() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kind_cannot_be_reached_through_a_parent_of_its_group() {
     let (_cluster, api) = crate::workloads::start().await;
-    let schema = serde_json::json!({"openAPIV3Schema": {"type": "object"}});
-    let definition = serde_json::json!({
+    let schema = json!({"openAPIV3Schema": {"type": "object"}});
+    let definition = json!({
         "metadata": {"name": "orders.acme.example.com"},
         "spec": {
             "group": "acme.example.com", "scope": "Cluster", "names": {"plural": "orders", "kind": "Order"},
@@ -152,6 +152,6 @@ async fn a_kind_cannot_be_reached_through_a_parent_of_its_group() {
     });
     api.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition).await;
     for (path, status) in [("/apis/acme.example.com/v1/orders", 200), ("/apis/example.com/v1/orders.acme", 404)] {
-        assert_eq!(api.call("GET", path, serde_json::Value::Null).await.0, status, "{path}");
+        assert_eq!(api.call("GET", path, Value::Null).await.0, status, "{path}");
     }
 }

@@ -130,8 +130,8 @@ mod tests {
     async fn a_panic_reaches_only_its_caller() {
         let attempts = Attempts::new();
         let (panicked, next) =
-            tokio::join!(attempts.run(|| std::panic::resume_unwind(Box::new(7))), attempts.run(|| 1));
-        assert_eq!(panicked.map(|()| ()).unwrap_err().downcast_ref(), Some(&7));
+            tokio::join!(attempts.run::<()>(|| std::panic::resume_unwind(Box::new(7))), attempts.run(|| 1));
+        assert_eq!(panicked.unwrap_err().downcast_ref(), Some(&7));
         assert_eq!(next.unwrap(), 1);
     }
 

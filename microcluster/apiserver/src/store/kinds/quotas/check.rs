@@ -25,7 +25,7 @@ pub(in crate::store::kinds) fn check(quota: &Value, old: Option<&Value>) -> Vec<
     let hard = amounts(&spec["hard"]);
     for (key, limit) in &hard {
         let fault = match key {
-            key if !is_standard(key) && !(key.contains('/') && is_qualified_name(key)) => {
+            key if !(is_standard(key) || key.contains('/') && is_qualified_name(key)) => {
                 "must be a standard resource type or fully qualified, such as count/deployments.apps"
             }
             _ if *limit < 0 => "must be greater than or equal to 0",
