@@ -40,6 +40,7 @@
 #[doc = include_str!("../README.md")]
 struct Readme;
 
+mod backoff;
 mod client;
 mod error;
 mod invitation;
@@ -53,6 +54,8 @@ mod ticket;
 mod tls;
 mod types;
 
+#[doc(hidden)]
+pub use backoff::Backoff;
 pub use client::{
     BackupStream, Client, Follow, NOTIFICATION_USER_AGENT, RawResponse, SqlDumpStream, TIMEOUT_DEFAULT, TIMEOUT_INIT,
 };

@@ -7,7 +7,7 @@ use http::Method;
 
 use super::{Client, TIMEOUT_DEFAULT, TIMEOUT_INIT};
 use crate::{
-    ClusterSettings, ClusterSettingsUpdate, ControlRequest, DaemonConfig, DaemonConfigUpdate, DaemonReport,
+    Backoff, ClusterSettings, ClusterSettingsUpdate, ControlRequest, DaemonConfig, DaemonConfigUpdate, DaemonReport,
     DaemonStatus, Empty, Error, Hook, KeyPair, Member, MemberReport, Name, RepairProgress, Secret, Server,
     ServerConfig, ServerStatus, SqlDump, SqlRequest, SqlResults, TokenRecord, TokenRequest, Verification,
 };
@@ -43,7 +43,7 @@ impl Client {
     /// The error of the last attempt.
     pub async fn wait_ready(&self, timeout: Duration) -> Result<(), Error> {
         let deadline = Instant::now() + timeout;
-        let mut interval = READY_INTERVAL_MIN;
+        let mut backoff = Backoff::new(READY_INTERVAL_MIN, READY_INTERVAL_MAX);
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let attempt = self.timeout(left.clamp(READY_INTERVAL_MAX, TIMEOUT_DEFAULT)).ready().await;
@@ -53,11 +53,10 @@ impl Client {
                 Error::Interrupted { .. } | Error::Timeout { .. } => true,
                 error => error.code() == Some(503),
             };
-            if !starting || Instant::now() + interval >= deadline {
+            if !starting || Instant::now() + backoff.limit() >= deadline {
                 return Err(error);
             }
-            tokio::time::sleep(interval).await;
-            interval = (interval * 2).min(READY_INTERVAL_MAX);
+            backoff.wait().await;
         }
     }
 

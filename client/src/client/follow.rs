@@ -1,7 +1,6 @@
 //! Subscriptions to change feeds: server-sent events that resume after a lost connection.
 
 use std::fmt;
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::marker::PhantomData;
 use std::time::Duration;
 
@@ -13,15 +12,13 @@ use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 
 use super::{Client, refusal};
-use crate::Error;
+use crate::{Backoff, Error};
 
 /// The sequence number of the last event that the client received. Also a response header.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// The daemon sends a keepalive every 15 s. After this long without data, the connection is considered dead.
 const SILENCE_MAX: Duration = Duration::from_secs(45);
-/// The initial reconnect backoff. It doubles with each failure.
-const PAUSE: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// An event subscription that reconnects automatically. See [`Client::follow`].
 #[doc(alias("Subscription", "Subscriber"))]
@@ -32,7 +29,7 @@ pub struct Follow<T> {
     number: Option<i64>,
     body: Option<Incoming>,
     received: Received,
-    pause: Duration,
+    backoff: Backoff,
     kind: PhantomData<fn() -> T>,
 }
 
@@ -64,7 +61,7 @@ impl Client {
             number: after,
             body: None,
             received: Received::default(),
-            pause: PAUSE,
+            backoff: RECONNECT_BACKOFF,
             kind: PhantomData,
         };
         follow.open().await?;
@@ -99,7 +96,7 @@ impl<T: DeserializeOwned> Follow<T> {
             }
             match self.read().await {
                 Some(bytes) => {
-                    self.pause = PAUSE;
+                    self.backoff.reset();
                     self.received.bytes.extend_from_slice(&bytes);
                 }
                 None => self.open_again().await?,
@@ -127,13 +124,10 @@ impl<T: DeserializeOwned> Follow<T> {
 
     async fn open_again(&mut self) -> Result<(), Error> {
         loop {
-            // At random, so that the clients of a daemon do not come back all at once.
-            let random = RandomState::new().build_hasher().finish() % 1000;
-            tokio::time::sleep(self.pause.mul_f64(0.5 + random as f64 / 2000.0)).await;
-            self.pause = (self.pause * 2).min(PAUSE_MAX);
+            self.backoff.wait().await;
             match self.open().await {
                 Err(Error::Status { code: 408 | 429 | 502..=504, retry_after, .. }) => {
-                    self.pause = self.pause.max(retry_after.unwrap_or_default()).min(PAUSE_MAX);
+                    self.backoff.raise_to(retry_after.unwrap_or_default());
                 }
                 Err(Error::Unreachable { .. } | Error::Interrupted { .. } | Error::Timeout { .. }) => {}
                 opened => return opened,

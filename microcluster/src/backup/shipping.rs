@@ -15,7 +15,7 @@ mod takeover;
 use std::io;
 use std::time::Duration;
 
-use microcluster_client::Timestamp;
+use microcluster_client::{Backoff, Timestamp};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -31,8 +31,8 @@ use status::{Known, Work};
 
 /// A cluster without writes records that in the bucket after this time.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-/// The first and the longest backoff after a failure.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, Duration::from_secs(30));
 /// The leader checks the owner of the prefix once per this many log intervals, and at least once a minute.
 const LOG_INTERVALS_PER_CHECK: u32 = 12;
 
@@ -127,19 +127,18 @@ impl Shipping {
         // The result decides whether retention may delete.
         self.compare_members(node).await;
         let ship = async {
-            let (mut backoff, mut requests) = (BACKOFF.0, self.requests.subscribe());
+            let (mut backoff, mut requests) = (BACKOFF, self.requests.subscribe());
             loop {
                 let request = *requests.borrow_and_update();
                 self.known.send_modify(Known::start_run);
                 match self.start_run(state, node).await {
                     Ok((shipper, books, shipped)) => {
                         tokio::join!(shipper.ship_log(shipped, &hold), shipper.keep_fulls(books));
-                        backoff = BACKOFF.0;
+                        backoff.reset();
                     }
                     Err(error) => {
                         self.note(Work::Log, request, Some(&error));
-                        sleep_unless_requested(backoff, &mut requests).await;
-                        backoff = (backoff * 2).min(BACKOFF.1);
+                        sleep_unless_requested(backoff.next_delay(), &mut requests).await;
                     }
                 }
             }

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::Method;
-use microcluster_client::{Address, Error, Fingerprint, Name};
+use microcluster_client::{Address, Backoff, Error, Fingerprint, Name};
 
 use super::hedged_calls::HedgedCalls;
 use super::{Core, CoreShared};
@@ -28,8 +28,8 @@ use crate::tasks::blocking;
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one member may take to show that it is up.
 const REACH_TIMEOUT: Duration = Duration::from_secs(1);
-/// First and longest pause between two rounds of requests.
-const ASK_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The delay between two rounds of requests.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// This member with its damaged files, and how it reaches the others.
 pub(super) struct Damaged {
@@ -184,7 +184,7 @@ impl Damaged {
     /// removed.
     async fn ask(&self, core: &CoreShared) -> Result<Readmission, InitError> {
         let path = format!("/core/internal/cluster/{}/rebuild", self.name);
-        let mut pause = ASK_PAUSE.0;
+        let mut backoff = BACKOFF;
         while !core.changes.is_stopping() {
             self.hand_over().await;
             let mut is_unknown = false;
@@ -202,8 +202,7 @@ impl Damaged {
             if is_unknown && was_removed(&self.peers, self.cluster, self.others.iter().copied()).await {
                 return Err(InitError::Gone);
             }
-            tokio::join!(tokio::time::sleep(pause), self.peers.search_others(&self.name));
-            pause = (pause * 2).min(ASK_PAUSE.1);
+            tokio::join!(backoff.wait(), self.peers.search_others(&self.name));
         }
         Err(InitError::NotNow(NotNow::ShuttingDown))
     }

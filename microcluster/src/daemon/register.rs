@@ -10,7 +10,7 @@ mod requests;
 
 use std::time::Duration;
 
-use microcluster_client::{InitConfig, Ticket};
+use microcluster_client::{Backoff, InitConfig, Ticket};
 
 use self::bootstrap_file::BootstrapFile;
 use self::requests::Requests;
@@ -27,8 +27,7 @@ use crate::test_breakpoints;
 use crate::tls::KeyPairError;
 use crate::token::{JoinToken, TokenError};
 
-/// The first and the longest pause after a failure.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// Exists once this daemon has been a member. It must not begin a second cluster after its removal.
 const WAS_MEMBER: &str = "was-member";
 
@@ -83,14 +82,14 @@ pub(super) async fn keep_member(state: State, tasks: Tasks) {
 }
 
 async fn join_again_and_again(state: &State) {
-    let (mut requests, mut pause, mut last_report) = (Requests::default(), PAUSE.0, String::new());
+    let (mut requests, mut backoff, mut last_report) = (Requests::default(), BACKOFF, String::new());
     loop {
         state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member(_))).await;
         if let Lifecycle::Member(_) = state.lifecycle() {
             if let Err(e) = note_member(state).await {
                 tracing::warn!(error = %Chain(&e), "cannot record that this daemon is a member");
             }
-            (pause, last_report) = (PAUSE.0, String::new());
+            (backoff, last_report) = (BACKOFF, String::new());
             state.until(|now| !matches!(now, Lifecycle::Member(_))).await;
             continue;
         }
@@ -105,10 +104,9 @@ async fn join_again_and_again(state: &State) {
             let reason = Chain(&e).to_string();
             if last_report != reason {
                 tracing::warn!(error = %reason, "this daemon is not a member yet; retrying");
-                (last_report, pause) = (reason, PAUSE.0);
+                (last_report, backoff) = (reason, BACKOFF);
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE.1);
+            backoff.wait().await;
         }
     }
 }

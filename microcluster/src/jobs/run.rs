@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use microcluster_client::Timestamp;
+use microcluster_client::{Backoff, Timestamp};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
@@ -244,10 +244,11 @@ fn now() -> Timestamp {
     Timestamp::from_unix_seconds(Timestamp::now().unix_seconds()).unwrap_or_default()
 }
 
-/// The backoff after this many consecutive failures.
+/// The backoff after this many consecutive failures. Jitter does not shorten it below the first delay.
 fn pause(interval: Duration, failures: u32) -> Duration {
     let first = interval.max(PAUSE_MIN);
-    first.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(PAUSE_MAX.max(interval))
+    let mut backoff = Backoff::new(first, PAUSE_MAX.max(interval));
+    (0..failures.min(16)).fold(first, |_, _| backoff.next_delay().max(first))
 }
 
 /// The error without what is over the limit.
@@ -264,8 +265,12 @@ mod tests {
     #[test]
     fn a_failing_job_pauses_twice_as_long_each_time() {
         let seconds = |interval, failures| pause(Duration::from_secs_f64(interval), failures).as_secs();
-        assert_eq!([1, 2, 3, 6, 7, 100].map(|failures| seconds(0.1, failures)), [1, 2, 4, 32, 60, 60]);
-        assert_eq!([1, 2, 3].map(|failures| seconds(20.0, failures)), [20, 40, 60]);
+        for (failures, range) in [(1, 1..=1), (2, 1..=2), (3, 2..=4), (6, 16..=32), (7, 30..=60), (100, 30..=60)] {
+            assert!(range.contains(&seconds(0.1, failures)), "{failures}");
+        }
+        for (failures, range) in [(1, 20..=20), (2, 20..=40), (3, 30..=60)] {
+            assert!(range.contains(&seconds(20.0, failures)), "{failures}");
+        }
         assert_eq!([1, 2, 3].map(|failures| seconds(3_600.0, failures)), [3_600; 3], "never less than its interval");
     }
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster::State;
+use microcluster::client::Backoff;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -34,12 +35,11 @@ const ORPHAN: &str = "orphan";
 
 /// Between two looks for work.
 const PAUSE: Duration = Duration::from_millis(20);
-/// The pauses after a failure with one object. Others are collected meanwhile.
-const RETRY_FIRST: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(60);
+/// The delay after a failure with one object. Others are collected meanwhile.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
-/// When to look again at the objects that have failed, and the pause before that, by their uids.
-type Failed = HashMap<String, (Instant, Duration)>;
+/// When to look again at the objects that have failed, and their backoffs, by their uids.
+type Failed = HashMap<String, (Instant, Backoff)>;
 
 /// Looks at one list of objects.
 struct Collector {
@@ -79,7 +79,7 @@ async fn collect_all(registry: &Registry, features: Features, store: &Store) -> 
         let waiting: Vec<&str> = failed.iter().filter(|(_, (at, _))| *at > now).map(|(uid, _)| uid.as_str()).collect();
         let due = store.collectable(&waiting).await?;
         if due.is_empty() {
-            failed.retain(|_, (at, pause)| *at + *pause > now);
+            failed.retain(|_, (at, backoff)| *at + backoff.limit() > now);
             let next = failed.values().map(|(at, _)| *at).filter(|at| *at > now).min();
             let retry = async {
                 match next {
@@ -107,9 +107,10 @@ async fn collect_all(registry: &Registry, features: Features, store: &Store) -> 
                 // An object has changed meanwhile, so the collector looks again.
                 Ok(false) => {}
                 Err(failure) => {
-                    let pause = failed.get(&item.uid).map_or(RETRY_FIRST, |(_, pause)| (*pause * 2).min(RETRY_MAX));
+                    let mut backoff = failed.remove(&item.uid).map_or(BACKOFF, |(_, backoff)| backoff);
+                    let pause = backoff.next_delay();
                     tracing::warn!(uid = item.uid, %failure, ?pause, "garbage collection failed; will retry");
-                    failed.insert(item.uid, (Instant::now() + pause, pause));
+                    failed.insert(item.uid, (Instant::now() + pause, backoff));
                 }
             }
         }

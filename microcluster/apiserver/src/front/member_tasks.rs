@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use microcluster::client::Backoff;
 use microcluster::{Error, Hooks, Module, Result, State};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -21,8 +22,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The daemon's checks that have to pass before a post-start hook runs.
 const PRECONDITIONS: [&str; 3] = ["started", "member", "quorum"];
-const RETRY_FIRST: Duration = Duration::from_millis(250);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 
 struct MemberTasks {
     host: Option<Arc<Host>>,
@@ -113,7 +113,7 @@ impl PostStartHook {
         while !has_quorum(&state).await {
             sleep(START_POLL_INTERVAL).await;
         }
-        let mut backoff = RETRY_FIRST;
+        let mut backoff = BACKOFF;
         loop {
             let error = match AssertUnwindSafe(self.run.ask(state.clone())).catch_unwind().await {
                 Ok(Ok(())) => break,
@@ -123,12 +123,11 @@ impl PostStartHook {
             tracing::warn!(
                 hook = self.name,
                 error = &error as &dyn std::error::Error,
-                ?backoff,
+                backoff = ?backoff.limit(),
                 "a post-start hook failed; will retry"
             );
             *self.failure.lock() = Some(error.message().to_owned());
-            sleep(backoff).await;
-            backoff = (backoff * 2).min(RETRY_MAX);
+            backoff.wait().await;
         }
         *self.failure.lock() = None;
     }

@@ -9,7 +9,7 @@ use super::ledger::Ledger;
 use super::log::{Next, Sent};
 use super::status::Known;
 use super::takeover::Fit;
-use super::{BACKOFF, ShipError, Shipping};
+use super::{RETRY_DELAY, ShipError, Shipping};
 use crate::backup::bucket::Encryption;
 use crate::backup::identity::Identity;
 use crate::cluster::Node;
@@ -32,7 +32,7 @@ impl Shipping {
             if self.is_owner(node).await.map_err(|error| failed(&Chain(&error).to_string()))? {
                 return Ok(self.status(node.now()));
             }
-            tokio::time::sleep(BACKOFF.0).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         Err(failed("another writer keeps changing the owner of the prefix"))
     }

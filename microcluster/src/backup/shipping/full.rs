@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use microcluster_client::{BackupGap, EventKind};
+use microcluster_client::{Backoff, BackupGap, EventKind};
 
 use super::audit::Books;
 use super::status::Work;
-use super::{BACKOFF, ShipError, Shipper, object_format, sleep_unless_requested};
+use super::{RETRY_DELAY, ShipError, Shipper, object_format, sleep_unless_requested};
 use crate::backup::bucket::{Full, timestamp};
 use crate::backup::take::{TakeError, kinds, take};
 use crate::config::BackupSchedule;
@@ -16,8 +16,8 @@ use crate::s3::{Rejection, S3Error};
 
 /// The longest time between two listings of the log.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(3600);
-/// The longest backoff after a failure. Each attempt can copy the whole database.
-const BACKOFF_MAX: Duration = Duration::from_secs(600);
+/// The maximum is long, because each attempt can copy the whole database.
+const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, Duration::from_secs(600));
 /// A backup that is dated further in the future comes from a wrong clock, and does not count.
 const AHEAD_MAX_MS: i64 = 3_600_000;
 /// How many log segments are listed for deletion at a time, and how many are deleted concurrently.
@@ -28,7 +28,7 @@ impl Shipper<'_> {
     /// Makes the full backups of the run until it ends. A running upload finishes first, so that a bucket that is
     /// slower than the writes still receives full backups.
     pub(super) async fn keep_fulls(&self, mut books: Books) {
-        let (mut backoff, mut requests) = (BACKOFF.0, self.shipping.requests.subscribe());
+        let (mut backoff, mut requests) = (BACKOFF, self.shipping.requests.subscribe());
         loop {
             let (level, request) = (self.level().await.ok(), *requests.borrow_and_update());
             let made = self.make_due(&mut books).await;
@@ -38,12 +38,14 @@ impl Shipper<'_> {
             tokio::select! {
                 biased;
                 () = self.ended.cancelled() => return,
-                () = sleep_unless_requested(backoff, &mut requests), if wait.is_none() => {}
+                () = sleep_unless_requested(backoff.next_delay(), &mut requests), if wait.is_none() => {}
                 () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {}
                 () = self.other_level(level), if wait.is_some() => {}
                 () = self.tampered(&books), if wait.is_some() => {}
             }
-            backoff = if wait.is_some() { BACKOFF.0 } else { (backoff * 2).min(BACKOFF_MAX) };
+            if wait.is_some() {
+                backoff.reset();
+            }
         }
     }
 
@@ -72,7 +74,7 @@ impl Shipper<'_> {
         }
         // The listings above can take a while, and the backup starts by rewriting the owner record.
         if !books.accepts(self.shipping.bucket.owner().await?.as_ref()) {
-            return Ok(BACKOFF.0);
+            return Ok(RETRY_DELAY);
         }
         self.make(books).await?;
         if let Some(since) = gap_since {
@@ -81,7 +83,7 @@ impl Shipper<'_> {
             self.shipping.known.send_modify(|known| known.shared.gap = known.shared.newest_full.map(gap));
         }
         // The next call finds the backup in the bucket, and deletes the oldest one.
-        Ok(BACKOFF.0)
+        Ok(RETRY_DELAY)
     }
 
     async fn make(&self, books: &mut Books) -> Result<(), ShipError> {

@@ -56,7 +56,7 @@ impl Shipper<'_> {
     }
 
     async fn ship_parts(&self, shipped: u64, hold: &LogHold) {
-        let (mut sent, mut backoff) = (Sent::new(shipped), BACKOFF.0);
+        let (mut sent, mut backoff) = (Sent::new(shipped), BACKOFF);
         let (mut requests, mut served) = (self.shipping.requests.subscribe(), 0);
         loop {
             hold.keep_from(sent.index);
@@ -67,7 +67,7 @@ impl Shipper<'_> {
                 self.shipping.note_restorable(until_ms);
             }
             if next.is_ok() {
-                (served, backoff) = (request, BACKOFF.0);
+                (served, backoff) = (request, BACKOFF);
                 self.shipping.known.send_modify(|known| known.shipped = (sent.index, request));
             }
             match next {
@@ -77,10 +77,7 @@ impl Shipper<'_> {
                     hold.keep_from(sent.index);
                     self.wait_for_entries(log_bytes, &mut requests).await;
                 }
-                Err(_) => {
-                    sleep_unless_requested(backoff, &mut requests).await;
-                    backoff = (backoff * 2).min(BACKOFF.1);
-                }
+                Err(_) => sleep_unless_requested(backoff.next_delay(), &mut requests).await,
             }
         }
     }

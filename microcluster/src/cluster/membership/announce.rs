@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::Method;
-use microcluster_client::{Error, Name};
+use microcluster_client::{Backoff, Error, Name};
 
 use super::readdress::{DUPLICATE, Move, Moved};
 use crate::cluster::members::{self, MemberRow};
@@ -82,7 +82,7 @@ impl Node {
 
     /// Returns when the cluster has this member's address.
     async fn announce(&self) -> Result<(), Fatal> {
-        let (mut changes, mut pause) = (self.db.changes(), PAUSE.0);
+        let (mut changes, mut backoff) = (self.db.changes(), Backoff::new(PAUSE.0, PAUSE.1));
         loop {
             changes.mark_unchanged();
             let news = self.news();
@@ -96,7 +96,7 @@ impl Node {
                 // Also with the right address, because the replica may be older than the last change.
                 Ok(Some(_)) | Err(_) => {}
             }
-            if pause == PAUSE.0 {
+            if backoff.limit() == PAUSE.0 {
                 // The others may have moved too, and a connection to a vacated address takes long to fail.
                 self.trust.current().iter().for_each(|member| self.peers.locations.suspect(&member.name, None));
             }
@@ -104,6 +104,7 @@ impl Node {
             if leads {
                 self.note_outcome(self.move_leader().await);
             }
+            let pause = backoff.next_delay();
             let attempt = async {
                 if !leads {
                     self.note_outcome(self.send_address().await?);
@@ -115,7 +116,6 @@ impl Node {
                 attempted = attempt => attempted?,
                 () = news => tokio::time::sleep(PAUSE_MIN).await,
             }
-            pause = (pause * 2).min(PAUSE.1);
         }
     }
 

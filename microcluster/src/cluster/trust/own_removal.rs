@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use http::Method;
-use microcluster_client::{Address, Client, Fingerprint};
+use microcluster_client::{Address, Backoff, Client, Fingerprint};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::liveness::NEWS;
@@ -38,8 +38,8 @@ const PATH: &str = "/core/internal/membership";
 const QUIET: Duration = Duration::from_secs(2);
 /// Timeout of a question. The other member asks a majority before it answers.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
-/// The first and the longest pause between two rounds of questions.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+/// The delay between two rounds of requests.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 
 /// Whether the caller is a member, after all committed entries.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -86,7 +86,7 @@ pub(crate) async fn removal_found(node: Arc<Node>, tasks: Tasks) -> bool {
 }
 
 async fn find_removal(node: &Node) -> bool {
-    let (mut status, mut pause) = (node.db.status_watch(), PAUSE.0);
+    let (mut status, mut backoff) = (node.db.status_watch(), BACKOFF);
     loop {
         if status.borrow().has_quorum {
             node.note_not_reached_by(Vec::new());
@@ -98,7 +98,7 @@ async fn find_removal(node: &Node) -> bool {
             if back.is_err() {
                 return false;
             }
-            pause = PAUSE.0;
+            backoff.reset();
             continue;
         }
         let (known, cluster) = (node.trust.current(), node.certificates.cluster.current().fingerprint());
@@ -111,8 +111,7 @@ async fn find_removal(node: &Node) -> bool {
         }
         let without_way = answers.into_iter().filter(|(_, answer)| answer.reaches == Some(false));
         node.note_not_reached_by(without_way.map(|(name, _)| name).collect());
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE.1);
+        backoff.wait().await;
     }
 }
 

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use microcluster_client::Backoff;
+
 use super::sqlite::LEFT_OUT;
 use super::{Standing, TooOld, Versions, View};
 use crate::cluster::ask;
@@ -21,7 +23,7 @@ const DECIDING_TABLES: [&str; 3] = [TABLE, "core_cluster_members", "core_cluster
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Pause before the first retry. It doubles with each failure of the same update.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
+const BACKOFF: Backoff = Backoff::new(RETRY_PAUSE, Duration::from_secs(600));
 /// Pause before the next comparison of all members, while an upgrade to another SQLite waits for equal rows.
 const SETTLE_PAUSE: Duration = Duration::from_secs(2);
 /// Pause after a change, so that one run handles many changes.
@@ -47,7 +49,7 @@ struct Postponed {
     to: Level,
     /// When the next retry is due.
     next: Instant,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 /// Runs until the member stops. Once the member has the versions of its cluster, they change only with a restore.
@@ -178,7 +180,7 @@ impl Keeper {
         } else {
             let Some(finally) = node.settle_rows(&view).await? else {
                 // The pause is necessary, because the comparison writes a log entry, which wakes this task.
-                self.postponed = Some(Postponed { to, next: Instant::now() + SETTLE_PAUSE, pause: RETRY_PAUSE });
+                self.postponed = Some(Postponed { to, next: Instant::now() + SETTLE_PAUSE, backoff: BACKOFF });
                 return Ok(());
             };
             finally
@@ -201,8 +203,9 @@ impl Keeper {
             Err(e) if is_transient(&e) => Err(e),
             // The cluster stays as it is until an operator fixes the rows or installs another version.
             Err(e) => {
-                let failed = Postponed::again(self.postponed.take(), to.clone(), Instant::now());
-                tracing::error!(%from, %to, error = %e, again_in = ?failed.pause, "an upgrade cannot be applied");
+                let now = Instant::now();
+                let failed = Postponed::again(self.postponed.take(), to.clone(), now);
+                tracing::error!(%from, %to, error = %e, again_in = ?(failed.next - now), "an upgrade cannot be applied");
                 self.postponed = Some(failed);
                 node.note_upgrade_error(Some(format!("{e}{ROLL_BACK}")));
                 Ok(())
@@ -214,9 +217,8 @@ impl Keeper {
 impl Postponed {
     /// Doubles the pause after each failure of the same update.
     fn again(before: Option<Postponed>, to: Level, now: Instant) -> Postponed {
-        let before = before.filter(|update| update.to == to);
-        let pause = before.map_or(RETRY_PAUSE, |update| (update.pause * 2).min(RETRY_PAUSE_MAX));
-        Postponed { to, next: now + pause, pause }
+        let mut backoff = before.filter(|update| update.to == to).map_or(BACKOFF, |update| update.backoff);
+        Postponed { to, next: now + backoff.next_delay(), backoff }
     }
 }
 
@@ -345,17 +347,13 @@ mod tests {
         let now = Instant::now();
         let to = Level { external: 2, ..Level::default() };
         let mut failed = Postponed::again(None, to.clone(), now);
-        let mut pauses = Vec::new();
-        for _ in 0..12 {
-            assert_eq!(failed.next, now + failed.pause);
-            pauses.push(failed.pause.as_secs());
+        for limit in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600].map(Duration::from_secs) {
+            assert!((limit / 2..=limit).contains(&(failed.next - now)));
             failed = Postponed::again(Some(failed), to.clone(), now);
         }
-        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600]);
         let other = Level { external: 3, ..to };
-        assert_eq!(
-            Postponed::again(Some(failed), other, now).pause,
-            RETRY_PAUSE,
+        assert!(
+            Postponed::again(Some(failed), other, now).next <= now + RETRY_PAUSE,
             "another update begins with the first pause"
         );
     }

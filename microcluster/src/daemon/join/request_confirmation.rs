@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::Method;
-use microcluster_client::MemberLocal;
+use microcluster_client::{Backoff, MemberLocal};
 
 use crate::cluster::join::{Claim, JoinRecord};
 use crate::cluster::{Confirmation, HookRefusal, Node};
@@ -18,8 +18,8 @@ use crate::tasks::Tasks;
 
 /// How long to ask before the log says that the join waits.
 const WARN_AFTER: Duration = Duration::from_secs(30);
-/// First and longest pause between two rounds.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// The delay between two rounds.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// Asks until a member confirms or refuses the joiner. This has no timeout, because the cluster may need the joiner for
 /// a quorum from now on. `timeout` is for one request to one member.
@@ -46,7 +46,7 @@ async fn ask_all(record: &JoinRecord, claim: &Claim, node: &Node, timeout: Durat
     };
     let mut to_ask: VecDeque<MemberLocal> = record.members.iter().cloned().collect();
     let (mut to_ask_again, mut denied) = (VecDeque::new(), BTreeSet::new());
-    let (mut calls, mut pause) = (FuturesUnordered::new(), PAUSE.0);
+    let (mut calls, mut backoff) = (FuturesUnordered::new(), BACKOFF);
     let mut late = std::pin::pin!(tokio::time::sleep(WARN_AFTER));
     let mut has_warned = false;
     loop {
@@ -84,10 +84,7 @@ async fn ask_all(record: &JoinRecord, claim: &Claim, node: &Node, timeout: Durat
                 );
             }
             () = tokio::time::sleep(NEXT_CALL_AFTER), if !to_ask.is_empty() => {}
-            () = tokio::time::sleep(pause), if to_ask.is_empty() && !to_ask_again.is_empty() => {
-                to_ask.append(&mut to_ask_again);
-                pause = (pause * 2).min(PAUSE.1);
-            }
+            () = backoff.wait(), if to_ask.is_empty() && !to_ask_again.is_empty() => to_ask.append(&mut to_ask_again),
             // The leader has named no members.
             else => return Err(InitError::Unreachable { tried: Vec::new() }),
         }

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use microcluster_client::Backoff;
 use openraft::error::{
     Fatal, NetworkError, RPCError, RaftError, RemoteError, ReplicationClosed, StreamingError, Unreachable,
 };
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
+use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{AnyError, OptionalSend};
 
@@ -25,10 +26,8 @@ use crate::db::entry::{LogId, NodeId, Peer, Snapshot, StorageError, StorageIOErr
 /// How long openraft waits before it tries an unreachable member again.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long to wait after a failed snapshot. Doubles with each further failure.
-const SNAPSHOT_PAUSE: Duration = Duration::from_secs(1);
-/// The longest of these waits.
-const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The delay after a failed snapshot.
+const SNAPSHOT_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 
 /// Makes openraft's client for each member.
 #[derive(Clone)]
@@ -57,8 +56,7 @@ pub(crate) struct Network {
     peer: Peer,
     lane: Arc<Lane>,
     link: Arc<Link>,
-    /// How many snapshots have failed since the last success.
-    failures: u32,
+    snapshot_backoff: Backoff,
 }
 
 /// A call with entries that openraft waits for. Kept in the lane if openraft stops waiting.
@@ -91,7 +89,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
             lane: self.replication.lane(Arc::clone(&self.peers), target, node.address.clone()),
             link: self.peers.link(target),
             peer: node.clone(),
-            failures: 0,
+            snapshot_backoff: SNAPSHOT_BACKOFF,
         }
     }
 }
@@ -122,11 +120,6 @@ impl Network {
             }
         }
     }
-}
-
-/// How long to wait after a failed snapshot, if `in_vain` others have failed before it.
-fn snapshot_pause(failures: u32) -> Duration {
-    SNAPSHOT_PAUSE.saturating_mul(1_u32.checked_shl(failures).unwrap_or(u32::MAX)).min(SNAPSHOT_PAUSE_MAX)
 }
 
 fn replied(result: Result<Reply, CallError>) -> Result<Reply, RpcError> {
@@ -210,12 +203,13 @@ impl RaftNetwork<TypeConfig> for Network {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<NodeId>, StreamingError<TypeConfig, Fatal<NodeId>>> {
+        let mut backoff = self.snapshot_backoff.clone();
         let transfer = async {
             let address = &self.peer.address;
             let sent =
                 snapshot::send(&self.peers, &self.transfers, self.target, address, &self.dir, vote, snapshot).await;
             if let Err(error @ (SendError::Broken(_) | SendError::Refused(_))) = &sent {
-                let pause = snapshot_pause(self.failures);
+                let pause = backoff.next_delay();
                 tracing::warn!(peer = self.target, %address, %error, ?pause, "sending a snapshot failed");
                 // Each attempt copies the whole state.
                 tokio::time::sleep(pause).await;
@@ -227,11 +221,7 @@ impl RaftNetwork<TypeConfig> for Network {
             higher = self.send_heartbeats(vote) => return Ok(SnapshotResponse::new(higher)),
             closed = cancel => return Err(StreamingError::Closed(closed)),
         };
-        match sent {
-            Ok(_) => self.failures = 0,
-            Err(SendError::Unreachable(_)) => {}
-            Err(SendError::Broken(_) | SendError::Refused(_)) => self.failures += 1,
-        }
+        self.snapshot_backoff = if sent.is_ok() { SNAPSHOT_BACKOFF } else { backoff };
         match sent {
             Ok(vote) => Ok(SnapshotResponse::new(vote)),
             Err(SendError::Refused(reason)) => {
@@ -245,8 +235,8 @@ impl RaftNetwork<TypeConfig> for Network {
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(UNREACHABLE_PAUSE))
+    fn backoff(&self) -> openraft::network::Backoff {
+        openraft::network::Backoff::new(std::iter::repeat(UNREACHABLE_PAUSE))
     }
 }
 
@@ -370,12 +360,6 @@ mod tests {
             visible: Arc::default(),
         };
         factory.new_client(2, &Peer { name: "c2".to_owned(), address: "127.0.0.1:2".to_owned() }).await
-    }
-
-    #[test]
-    fn waits_longer_after_each_failed_snapshot() {
-        let pauses: Vec<u64> = [0, 1, 3, 4, 31, 32, u32::MAX].map(|failures| snapshot_pause(failures).as_secs()).into();
-        assert_eq!(pauses, [1, 2, 8, 10, 10, 10, 10]);
     }
 
     #[tokio::test]
