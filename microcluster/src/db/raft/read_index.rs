@@ -32,6 +32,8 @@ use crate::db::state::Shared;
 const WAITING_MAX: usize = 4_096;
 /// How long the quorum may take to confirm the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the voters that confirmed the last round have, before the others are asked too.
+const HEDGE_DELAY: Duration = Duration::from_millis(1);
 
 type Metrics = RaftMetrics<NodeId, Peer>;
 type Sender = oneshot::Sender<Result<u64, SubmitError>>;
@@ -115,14 +117,15 @@ async fn run(
     leadership: Arc<Leadership>,
     cancelled: CancellationToken,
 ) {
-    let mut round: Vec<Sender> = Vec::new();
+    let (mut round, mut responsive) = (Vec::<Sender>::new(), BTreeSet::new());
     loop {
         tokio::select! {
             () = cancelled.cancelled() => return,
             received = waiting.recv_many(&mut round, WAITING_MAX) => if received == 0 { return },
         }
         leadership.read_rounds.fetch_add(1, Ordering::Relaxed);
-        let result = tokio::time::timeout(quorum.timeouts.extend(CONFIRM_TIMEOUT), quorum.confirm()).await;
+        let result =
+            tokio::time::timeout(quorum.timeouts.extend(CONFIRM_TIMEOUT), quorum.confirm(&mut responsive)).await;
         let result = result.unwrap_or(Err(SubmitError::NoQuorum));
         for answer in round.drain(..) {
             let _ = answer.send(result.clone());
@@ -160,11 +163,16 @@ impl LeaderState {
 }
 
 impl Quorum {
-    /// The index, once a majority has confirmed that this member still leads.
-    async fn confirm(&self) -> Result<u64, SubmitError> {
+    /// The index, once a majority has confirmed that this member still leads. Asks the `responsive` voters first, which
+    /// normally saves the other messages, and replaces them with this round's majority.
+    async fn confirm(&self, responsive: &mut BTreeSet<NodeId>) -> Result<u64, SubmitError> {
         let leader_state = self.leader_state().await?;
+        let first = &std::mem::take(responsive);
         let confirmations =
             leader_state.addresses.iter().filter(|(id, _)| **id != self.node_id).map(|(&id, address)| async move {
+                if !first.is_empty() && !first.contains(&id) {
+                    tokio::time::sleep(HEDGE_DELAY).await;
+                }
                 (id, self.peers.call(id, address, Call::Confirm(leader_state.vote)).await)
             });
         let mut confirmations: FuturesUnordered<_> = confirmations.collect();
@@ -178,6 +186,7 @@ impl Quorum {
                 None => return Err(SubmitError::NoQuorum),
             }
         }
+        *responsive = confirmed;
         Ok(leader_state.index)
     }
 
