@@ -1,6 +1,6 @@
 //! Divides a limited resource among clients, so that a busy client reaches its limit before a quiet one is affected.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ tokio::task_local! {
 }
 
 /// Identifies the client that a limit applies to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ClientKey(u64);
 
 impl ClientKey {
@@ -60,7 +60,7 @@ pub struct FairShare(Arc<Mutex<Usage>>);
 #[derive(Debug)]
 struct Usage {
     free: usize,
-    held: HashMap<ClientKey, usize>,
+    held: BTreeMap<ClientKey, usize>,
 }
 
 /// A slot of a [`FairShare`]. Dropping it frees the slot.
@@ -74,7 +74,7 @@ impl FairShare {
     /// Creates a pool with this many slots.
     #[must_use]
     pub fn new(slots: usize) -> FairShare {
-        FairShare(Arc::new(Mutex::new(Usage { free: slots, held: HashMap::new() })))
+        FairShare(Arc::new(Mutex::new(Usage { free: slots, held: BTreeMap::new() })))
     }
 
     /// Takes a slot, unless the pool is empty or `client` has its share.

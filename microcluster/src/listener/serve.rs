@@ -9,7 +9,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::{OptionFuture, poll_fn};
-use futures_util::{FutureExt, TryFutureExt};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use hyper::rt::Executor;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -111,9 +112,11 @@ impl Server {
                 () = user.ended() => {}
             }
         };
+        // Polled only when one of these signals fires. Each takes a lock, which would cost every request.
+        let mut closing = FuturesUnordered::from_iter([closing]);
         let ended = tokio::select! {
             ended = serving.as_mut() => ended,
-            () = closing => {
+            _ = closing.next() => {
                 serving.as_mut().graceful_shutdown();
                 let drained = async {
                     if tasks.is_stopping() && slot.is_permanent() {
