@@ -65,16 +65,21 @@ impl EtcdClient {
         self.call("Put", put_request(key)).await.map(drop)
     }
 
-    /// Reads a key, and writes it if its revision has not changed.
-    pub async fn read_and_swap(&mut self, key: &str) -> Result<(), String> {
+    /// An optimistic read-modify-write, as in etcd's STM: repeated until no other client has written in between.
+    pub async fn update(&mut self, key: &str) -> Result<(), String> {
+        while !self.read_and_swap(key).await? {}
+        Ok(())
+    }
+
+    /// Reads a key, and writes it if its revision has not changed. Returns whether it did.
+    async fn read_and_swap(&mut self, key: &str) -> Result<bool, String> {
         let range = self.call("Range", bytes_field(1, key.as_bytes())).await?;
         let revision = field(range, 2).and_then(|pair| field(pair, 3));
         let revision = revision.map_or(0, |mut revision| decode_varint(&mut revision).unwrap());
         // The comparison's target 2 is the revision of the last modification.
         let compare = [number_field(2, 2), bytes_field(3, key.as_bytes()), number_field(6, revision)].concat();
         let request = [bytes_field(1, &compare), bytes_field(2, &bytes_field(2, &put_request(key)))].concat();
-        let succeeded = field(self.call("Txn", request).await?, 2);
-        succeeded.map(drop).ok_or_else(|| "the comparison failed".to_owned())
+        Ok(field(self.call("Txn", request).await?, 2).is_some())
     }
 
     async fn call(&mut self, method: &str, message: Vec<u8>) -> Result<Bytes, String> {

@@ -64,7 +64,8 @@ impl Sender {
         match (self, workload) {
             (Sender::Member(member), _) => workload.send(member, client).await.is_ok(),
             (Sender::Etcd(etcd), Workload::Insert) => etcd.put(&rand::random::<u64>().to_string()).await.is_ok(),
-            (Sender::Etcd(etcd), _) => etcd.read_and_swap(&format!("key{client}")).await.is_ok(),
+            (Sender::Etcd(etcd), Workload::SameRow) => etcd.update("shared").await.is_ok(),
+            (Sender::Etcd(etcd), _) => etcd.update(&format!("key{client}")).await.is_ok(),
         }
     }
 }

@@ -36,7 +36,7 @@ struct Arguments {
     /// Directory with `microclusterd` and `kvd` of another version, to compare with
     #[arg(long)]
     baseline: Option<PathBuf>,
-    /// The program `etcd`, to compare inserts with its puts, and `kvd` with its read and compare-and-swap
+    /// The program `etcd`, to compare inserts with its puts, and transactions with its read and compare-and-swap
     #[arg(long)]
     etcd: Option<PathBuf>,
     /// Number of rounds
@@ -72,6 +72,7 @@ async fn main() {
         let workloads = [
             (Workload::Insert, 1),
             (Workload::Insert, 64),
+            (Workload::Insert, 256),
             (Workload::ReadLocal, 16),
             (Workload::ReadLinearizable, 16),
             (Workload::OwnRow, 1),
@@ -147,7 +148,9 @@ async fn throughput(arguments: &Arguments, program: &str, workloads: &[(Workload
                 tokio::time::sleep(duration).await;
                 results.entry((workload, clients, *version)).or_default().push(load.stop().await);
             }
-            if let (Some(etcd), Workload::Insert | Workload::KvPut) = (&etcd, workload) {
+            if let Some(etcd) =
+                etcd.as_ref().filter(|_| !matches!(workload, Workload::ReadLocal | Workload::ReadLinearizable))
+            {
                 let load = Load::on_etcd(etcd, workload, clients).await;
                 tokio::time::sleep(duration).await;
                 results.entry((workload, clients, "etcd")).or_default().push(load.stop().await);
