@@ -74,6 +74,7 @@ mod fuzz;
 mod memory;
 mod metrics;
 mod runtimes;
+mod tar_gz;
 mod tasks;
 mod test_breakpoints;
 

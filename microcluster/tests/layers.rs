@@ -17,6 +17,7 @@ const LAYERS: &[&[&str]] = &[
         "memory",
         "metrics",
         "runtimes",
+        "tar_gz",
         "tasks",
         "test_breakpoints",
     ],

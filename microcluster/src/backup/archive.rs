@@ -7,35 +7,18 @@ use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
 use flate2::Compression;
-use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 use microcluster_client::BackupDescription;
-use serde::Deserialize;
 use sha2::{Digest, Sha256};
+
+use crate::tar_gz::{self, BUFFER_BYTES};
+pub(super) use crate::tar_gz::{ArchiveError, damaged, unzipped};
 
 /// The version of the format. Other versions are rejected.
 pub(super) const FORMAT: u32 = 1;
 const DESCRIPTION: &str = "backup.json";
 const STATE: &str = "state.db";
 const SUMS: &str = "SHA256SUMS";
-/// The largest description that is read: some ten thousand members fit.
-const DESCRIPTION_BYTES_MAX: u64 = 4 << 20;
-/// The largest list of checksums that is read.
-const SUMS_BYTES_MAX: u64 = 4 << 10;
-/// The size limit of what follows the last file: tar pads its archives.
-const PADDING_BYTES_MAX: u64 = 1 << 20;
-const BUFFER_BYTES: usize = 256 << 10;
-
-/// Why a backup cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ArchiveError {
-    #[error("it is corrupt or truncated: {reason}")]
-    Damaged { reason: String },
-    #[error("it has format {found}, but this version reads {FORMAT}; use the version that wrote it, or a later one")]
-    Format { found: u64 },
-    #[error("cannot write its database")]
-    Write(#[source] io::Error),
-}
 
 /// Writes a backup of the SQLite file `state`, whose size is in the description.
 pub(super) fn write<W: Write>(to: W, description: &BackupDescription, state: &Path) -> io::Result<W> {
@@ -58,93 +41,29 @@ pub(super) fn write<W: Write>(to: W, description: &BackupDescription, state: &Pa
     tar.into_inner()?.finish()
 }
 
-/// The content of a compressed file.
-pub(super) fn unzipped<R: Read>(from: R) -> GzDecoder<BufReader<R>> {
-    GzDecoder::new(BufReader::with_capacity(BUFFER_BYTES, from))
-}
-
 /// Reads a backup to its end, and writes its database to `state`. `may_write` sees the description before that.
 pub(super) fn read<E: From<ArchiveError>>(
     unzipped: impl Read,
     state: &mut dyn Write,
     may_write: impl FnOnce(&BackupDescription) -> Result<(), E>,
 ) -> Result<BackupDescription, E> {
-    let mut tar = tar::Archive::new(unzipped);
-    let mut entries = tar.entries().map_err(damaged)?;
-    let mut next = |name: &str| -> Result<tar::Entry<'_, _>, ArchiveError> {
-        let missing = || ArchiveError::Damaged { reason: format!("{name} is missing or out of order") };
-        let entry = entries.next().ok_or_else(missing)?.map_err(damaged)?;
-        let is_file = entry.header().entry_type().is_file();
-        let is_expected = is_file && entry.path().is_ok_and(|path| path == Path::new(name));
-        is_expected.then_some(entry).ok_or_else(missing)
-    };
-    let mut text = Vec::new();
-    next(DESCRIPTION)?.take(DESCRIPTION_BYTES_MAX).read_to_end(&mut text).map_err(damaged)?;
-    let description = parse(&text)?;
-    may_write(&description)?;
-    let mut entry = next(STATE)?;
-    if entry.size() != description.database_bytes {
-        return Err(ArchiveError::Damaged {
-            reason: format!("the size of {STATE} differs from that in {DESCRIPTION}"),
+    tar_gz::read_all(unzipped, |files| {
+        let text = files.text(DESCRIPTION)?;
+        let description: BackupDescription = tar_gz::parse(DESCRIPTION, &text, FORMAT)?;
+        may_write(&description)?;
+        let mut file = files.sized(STATE, description.database_bytes)?;
+        let mut content = Hashing { inner: &mut file, hash: Sha256::new() };
+        tar_gz::copy(&mut content, state)?;
+        let sums = format!("{}  {DESCRIPTION}\n{}  {STATE}\n", hex(Sha256::new_with_prefix(&text)), hex(content.hash));
+        if files.text(SUMS)? != sums.as_bytes() {
+            return Err(damaged(format!("a file does not match its checksum in {SUMS}")).into());
         }
-        .into());
-    }
-    let copied = copy(&mut entry, state)?;
-    drop(entry);
-    let mut sums = String::new();
-    next(SUMS)?.take(SUMS_BYTES_MAX).read_to_string(&mut sums).map_err(damaged)?;
-    let expected = format!("{}  {DESCRIPTION}\n{copied}  {STATE}\n", hex(Sha256::new_with_prefix(&text)));
-    if sums != expected {
-        return Err(ArchiveError::Damaged { reason: format!("a file does not match its checksum in {SUMS}") }.into());
-    }
-    if entries.next().is_some() {
-        return Err(ArchiveError::Damaged { reason: format!("an unexpected file follows {SUMS}") }.into());
-    }
-    // Read up to the gzip checksum, which is at the very end.
-    let mut rest = tar.into_inner().take(PADDING_BYTES_MAX);
-    io::copy(&mut rest, &mut io::sink()).map_err(damaged)?;
-    if rest.limit() == 0 {
-        return Err(ArchiveError::Damaged { reason: "unexpected data follows the archive".to_owned() }.into());
-    }
-    Ok(description)
-}
-
-fn parse(text: &[u8]) -> Result<BackupDescription, ArchiveError> {
-    let malformed = |e: serde_json::Error| ArchiveError::Damaged { reason: format!("{DESCRIPTION}: {e}") };
-    /// The one field that all formats have.
-    #[derive(Deserialize)]
-    struct Version {
-        format: u64,
-    }
-    let Version { format } = serde_json::from_slice(text).map_err(malformed)?;
-    if format != u64::from(FORMAT) {
-        return Err(ArchiveError::Format { found: format });
-    }
-    serde_json::from_slice(text).map_err(malformed)
-}
-
-/// Copies the database and returns its checksum. A read error means that the backup is corrupt; a write error comes
-/// from the disk.
-fn copy(from: &mut dyn Read, to: &mut dyn Write) -> Result<String, ArchiveError> {
-    let mut hash = Sha256::new();
-    let mut buffer = vec![0; BUFFER_BYTES];
-    loop {
-        match from.read(&mut buffer).map_err(damaged)? {
-            0 => return Ok(hex(hash)),
-            read => {
-                hash.update(&buffer[..read]);
-                to.write_all(&buffer[..read]).map_err(ArchiveError::Write)?;
-            }
-        }
-    }
+        Ok(description)
+    })
 }
 
 fn hex(hash: Sha256) -> String {
     hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-pub(super) fn damaged(error: io::Error) -> ArchiveError {
-    ArchiveError::Damaged { reason: error.to_string() }
 }
 
 /// Computes the checksum of what is read through it.
@@ -242,7 +161,7 @@ mod tests {
         fn any_description_is_read_or_refused(
             text in almost(Just(()).prop_map(|()| serde_json::to_vec(&description(7)).unwrap())),
         ) {
-            let _ = parse(&text);
+            let _ = tar_gz::parse::<BackupDescription>(DESCRIPTION, &text, FORMAT);
         }
     }
 }

@@ -2,12 +2,11 @@
 //! members. Both are streamed.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufWriter};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use flate2::Compression;
-use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use microcluster_client::{Fingerprint, Name, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -17,15 +16,12 @@ use crate::cluster::RaftMember;
 use crate::db::recovery::RecoveryMark;
 use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_SECRET, StateDir, failed, remove_file, sync_directory};
+use crate::tar_gz::{self, ArchiveError, Files};
 
 /// The version of the archive's format. Others are refused.
 pub(super) const FORMAT: u32 = 2;
 const META: &str = "recovery.json";
 const STATE: &str = "state.db";
-/// Largest description that is read: some ten thousand members fit.
-const META_BYTES_MAX: u64 = 4 << 20;
-/// Most bytes after the last file: tar pads its archives.
-const PADDING_BYTES_MAX: u64 = 1 << 20;
 /// Bytes that must stay free on the disk after an archive is unpacked.
 const SPARE_BYTES: u64 = 16 << 20;
 
@@ -57,6 +53,16 @@ pub(crate) enum ReadError {
     NoSpace { needed: u64, free: u64 },
     #[error(transparent)]
     File(#[from] FileError),
+}
+
+impl From<ArchiveError> for ReadError {
+    fn from(error: ArchiveError) -> ReadError {
+        match error {
+            ArchiveError::Damaged { reason } => ReadError::Damaged { reason },
+            ArchiveError::Format { found, .. } => ReadError::Format { found },
+            ArchiveError::Write(error) => failed("write", Path::new(STATE))(error).into(),
+        }
+    }
 }
 
 /// A backup that is deleted on drop: until the recovery commits, the original still exists, and the
@@ -116,47 +122,27 @@ pub(super) fn write(state: &Path, meta: Meta, to: &Path) -> Result<(), FileError
 
 /// Reads the description of an archive.
 pub(super) fn read_meta(path: &Path) -> Result<Meta, ReadError> {
-    unpack(path, None)
+    let mut tar = tar::Archive::new(tar_gz::unzipped(File::open(path).map_err(failed("open", path))?));
+    Ok(tar_gz::parse(META, &Files::of(&mut tar)?.text(META)?, FORMAT)?)
 }
 
 /// Reads an archive to its end, and writes its state into an existing file.
 pub(super) fn read(path: &Path, state: &Path) -> Result<Meta, ReadError> {
-    unpack(path, Some(state))
-}
-
-fn unpack(path: &Path, state: Option<&Path>) -> Result<Meta, ReadError> {
-    let file = File::open(path).map_err(failed("open", path))?;
-    let mut tar = tar::Archive::new(GzDecoder::new(BufReader::new(file)));
-    let mut entries = tar.entries().map_err(damaged)?;
-    let mut next = |name: &str| -> Result<tar::Entry<'_, _>, ReadError> {
-        let entry = entries.next().ok_or_else(|| missing(name))?.map_err(damaged)?;
-        let is_expected =
-            entry.path().is_ok_and(|path| path == Path::new(name)) && entry.header().entry_type().is_file();
-        if is_expected { Ok(entry) } else { Err(missing(name)) }
-    };
-    let mut text = Vec::new();
-    next(META)?.take(META_BYTES_MAX).read_to_end(&mut text).map_err(damaged)?;
-    let meta = parse(&text)?;
-    let Some(state) = state else { return Ok(meta) };
-    let mut entry = next(STATE)?;
-    if entry.size() != meta.state_bytes {
-        return Err(ReadError::Damaged { reason: format!("the size of {STATE} does not match {META}") });
-    }
-    let free = free_bytes(state.parent().unwrap_or(state))?;
-    if free < meta.state_bytes.saturating_add(SPARE_BYTES) {
-        return Err(ReadError::NoSpace { needed: meta.state_bytes, free });
-    }
-    copy(&mut entry, state)?;
-    if entries.next().is_some() {
-        return Err(ReadError::Damaged { reason: format!("there is unexpected data after {STATE}") });
-    }
-    // Read on to the checksum, which is at the very end.
-    let mut rest = tar.into_inner().take(PADDING_BYTES_MAX);
-    io::copy(&mut rest, &mut io::sink()).map_err(damaged)?;
-    if rest.limit() == 0 {
-        return Err(ReadError::Damaged { reason: "it does not end where it should".to_owned() });
-    }
-    Ok(meta)
+    tar_gz::read_all(tar_gz::unzipped(File::open(path).map_err(failed("open", path))?), |files| {
+        let meta: Meta = tar_gz::parse(META, &files.text(META)?, FORMAT)?;
+        let mut content = files.sized(STATE, meta.state_bytes)?;
+        let free = free_bytes(state.parent().unwrap_or(state))?;
+        if free < meta.state_bytes.saturating_add(SPARE_BYTES) {
+            return Err(ReadError::NoSpace { needed: meta.state_bytes, free });
+        }
+        let mut file = OpenOptions::new().write(true).truncate(true).open(state).map_err(failed("write", state))?;
+        match tar_gz::copy(&mut content, &mut file) {
+            Err(ArchiveError::Write(error)) => return Err(failed("write", state)(error).into()),
+            copied => copied?,
+        }
+        file.sync_all().map_err(failed("sync", state))?;
+        Ok(meta)
+    })
 }
 
 /// The free space on the disk of a folder.
@@ -168,33 +154,6 @@ fn free_bytes(folder: &Path) -> Result<u64, FileError> {
 /// Whether the disk of a folder is so full that an archive may have been copied only in part.
 pub(super) fn is_full(folder: &Path) -> bool {
     free_bytes(folder).is_ok_and(|free| free < SPARE_BYTES)
-}
-
-fn parse(text: &[u8]) -> Result<Meta, ReadError> {
-    let malformed = |e: serde_json::Error| ReadError::Damaged { reason: format!("{META}: {e}") };
-    /// The one field that all formats have.
-    #[derive(Deserialize)]
-    struct Version {
-        format: u64,
-    }
-    let Version { format } = serde_json::from_slice(text).map_err(malformed)?;
-    if format != u64::from(FORMAT) {
-        return Err(ReadError::Format { found: format });
-    }
-    serde_json::from_slice(text).map_err(malformed)
-}
-
-/// Copies a file of the archive. A read error means that the archive is damaged, a write error comes from the disk.
-fn copy(from: &mut impl Read, to: &Path) -> Result<(), ReadError> {
-    let mut file = OpenOptions::new().write(true).truncate(true).open(to).map_err(failed("write", to))?;
-    let mut buffer = vec![0; 256 << 10];
-    loop {
-        match from.read(&mut buffer).map_err(damaged)? {
-            0 => break,
-            read => file.write_all(&buffer[..read]).map_err(failed("write", to))?,
-        }
-    }
-    Ok(file.sync_all().map_err(failed("sync", to))?)
 }
 
 /// Writes a compressed archive atomically.
@@ -226,14 +185,6 @@ fn header(bytes: u64) -> tar::Header {
     header.set_size(bytes);
     header.set_mode(MODE_SECRET);
     header
-}
-
-fn damaged(error: io::Error) -> ReadError {
-    ReadError::Damaged { reason: error.to_string() }
-}
-
-fn missing(name: &str) -> ReadError {
-    ReadError::Damaged { reason: format!("{name} is not where it should be") }
 }
 
 #[cfg(test)]
@@ -317,25 +268,25 @@ mod tests {
     fn archives_with_other_files_are_refused() {
         let text = |bytes| serde_json::to_vec(&Meta { state_bytes: bytes, ..meta() }).unwrap();
         let (_dir, said) = packed(|tar| put(tar, "../escape", b"x"));
-        assert!(said.contains("recovery.json is not where it should be"), "{said}");
+        assert!(said.contains("recovery.json is missing or out of order"), "{said}");
         let (_dir, said) = packed(|tar| {
             put(tar, META, &text(1));
             put(tar, "/tmp/escape", b"x");
         });
-        assert!(said.contains("state.db is not where it should be"), "{said}");
+        assert!(said.contains("state.db is missing or out of order"), "{said}");
         let (_dir, said) = packed(|tar| {
             put(tar, META, &text(9));
             put(tar, STATE, b"x");
         });
-        assert!(said.contains("does not match"), "{said}");
+        assert!(said.contains("size of state.db differs"), "{said}");
         let (_dir, said) = packed(|tar| {
             put(tar, META, &text(1));
             put(tar, STATE, b"x");
             put(tar, "more", b"x");
         });
-        assert!(said.contains("unexpected data after state.db"), "{said}");
+        assert!(said.contains("an unexpected file"), "{said}");
         let (_dir, said) = packed(|tar| put(tar, META, &text(1)));
-        assert!(said.contains("state.db is not where it should be"), "{said}");
+        assert!(said.contains("state.db is missing or out of order"), "{said}");
     }
 
     proptest! {
@@ -365,7 +316,7 @@ mod tests {
         fn any_description_is_read_or_refused(
             text in almost(Just(()).prop_map(|()| serde_json::to_vec(&meta()).unwrap())),
         ) {
-            let _ = parse(&text);
+            let _ = tar_gz::parse::<Meta>(META, &text, FORMAT);
         }
     }
 }

@@ -205,7 +205,8 @@ impl Keeper {
             Err(e) => {
                 let now = Instant::now();
                 let failed = Postponed::again(self.postponed.take(), to.clone(), now);
-                tracing::error!(%from, %to, error = %e, again_in = ?(failed.next - now), "an upgrade cannot be applied");
+                let again_in = failed.next - now;
+                tracing::error!(%from, %to, error = %e, ?again_in, "an upgrade cannot be applied");
                 self.postponed = Some(failed);
                 node.note_upgrade_error(Some(format!("{e}{ROLL_BACK}")));
                 Ok(())

@@ -1,0 +1,111 @@
+//! Reads the `tar.gz` archives of backups and of disaster recovery: a JSON description, then files in a fixed order.
+//!
+//! Archives are untrusted input. Everything is streamed and bounded, and no path in an archive is ever opened.
+
+use std::io::{self, BufReader, Read, Write};
+use std::path::Path;
+
+use flate2::bufread::GzDecoder;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+/// The size limit of a file that is read into memory. A description with some ten thousand members fits.
+const TEXT_BYTES_MAX: u64 = 4 << 20;
+/// The size limit of what follows the last file: tar pads its archives.
+const PADDING_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const BUFFER_BYTES: usize = 256 << 10;
+
+/// Why an archive cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ArchiveError {
+    #[error("it is corrupt or truncated: {reason}")]
+    Damaged { reason: String },
+    #[error("it has format {found}, but this version reads {known}; use the version that wrote it, or a later one")]
+    Format { found: u64, known: u32 },
+    #[error("cannot write its database")]
+    Write(#[source] io::Error),
+}
+
+/// The remaining files of an archive.
+pub(crate) struct Files<'a, R: Read>(tar::Entries<'a, R>);
+
+impl<'a, R: Read> Files<'a, R> {
+    pub fn of(tar: &'a mut tar::Archive<R>) -> Result<Self, ArchiveError> {
+        tar.entries().map(Files).map_err(damaged)
+    }
+
+    /// Reads the next file into memory.
+    pub fn text(&mut self, name: &str) -> Result<Vec<u8>, ArchiveError> {
+        let mut text = Vec::new();
+        self.open(name)?.take(TEXT_BYTES_MAX).read_to_end(&mut text).map_err(damaged)?;
+        Ok(text)
+    }
+
+    /// Opens the next file, whose size the description gives as `bytes`.
+    pub fn sized(&mut self, name: &str, bytes: u64) -> Result<tar::Entry<'a, R>, ArchiveError> {
+        let file = Some(self.open(name)?).filter(|file| file.size() == bytes);
+        file.ok_or_else(|| damaged(format!("the size of {name} differs from that in the description")))
+    }
+
+    fn open(&mut self, name: &str) -> Result<tar::Entry<'a, R>, ArchiveError> {
+        let entry = self.0.next().transpose().map_err(damaged)?;
+        let file = entry.filter(|entry| entry.header().entry_type().is_file());
+        let file = file.filter(|file| file.path().is_ok_and(|path| path == Path::new(name)));
+        file.ok_or_else(|| damaged(format!("{name} is missing or out of order")))
+    }
+}
+
+/// The content of a compressed file.
+pub(crate) fn unzipped<R: Read>(from: R) -> GzDecoder<BufReader<R>> {
+    GzDecoder::new(BufReader::with_capacity(BUFFER_BYTES, from))
+}
+
+/// Lets `read` take the files of an archive, and checks that nothing follows them.
+pub(crate) fn read_all<R: Read, T, E: From<ArchiveError>>(
+    unzipped: R,
+    read: impl FnOnce(&mut Files<'_, R>) -> Result<T, E>,
+) -> Result<T, E> {
+    let mut tar = tar::Archive::new(unzipped);
+    let mut files = Files::of(&mut tar)?;
+    let result = read(&mut files)?;
+    if files.0.next().is_some() {
+        return Err(damaged("it has an unexpected file at its end").into());
+    }
+    // Read up to the gzip checksum, which is at the very end.
+    let mut rest = tar.into_inner().take(PADDING_BYTES_MAX);
+    io::copy(&mut rest, &mut io::sink()).map_err(damaged)?;
+    if rest.limit() == 0 {
+        return Err(damaged("unexpected data follows the archive").into());
+    }
+    Ok(result)
+}
+
+/// Parses the description in the file `name`, if it has the format `known`.
+pub(crate) fn parse<T: DeserializeOwned>(name: &str, text: &[u8], known: u32) -> Result<T, ArchiveError> {
+    /// The one field that all formats have.
+    #[derive(Deserialize)]
+    struct Version {
+        format: u64,
+    }
+    let malformed = |e: serde_json::Error| damaged(format!("{name}: {e}"));
+    let Version { format } = serde_json::from_slice(text).map_err(malformed)?;
+    if format != u64::from(known) {
+        return Err(ArchiveError::Format { found: format, known });
+    }
+    serde_json::from_slice(text).map_err(malformed)
+}
+
+/// Copies a file. A read error means that the archive is corrupt; a write error comes from the disk.
+pub(crate) fn copy(from: &mut dyn Read, to: &mut dyn Write) -> Result<(), ArchiveError> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    loop {
+        match from.read(&mut buffer).map_err(damaged)? {
+            0 => return Ok(()),
+            read => to.write_all(&buffer[..read]).map_err(ArchiveError::Write)?,
+        }
+    }
+}
+
+pub(crate) fn damaged(reason: impl ToString) -> ArchiveError {
+    ArchiveError::Damaged { reason: reason.to_string() }
+}
