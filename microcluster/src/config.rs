@@ -7,6 +7,8 @@ use std::time::Duration;
 use microcluster_client::{Address, DaemonConfig, HostAddress, Name, Secret, ServerConfig};
 use serde::{Deserialize, Serialize};
 
+use crate::yaml;
+
 /// API extensions of the daemon itself: features beyond the endpoints that clients may rely on.
 const EXTENSIONS_INTERNAL: [&str; 2] = ["internal:runtime_extension_v1", "internal:rename_core_endpoints"];
 
@@ -231,7 +233,7 @@ pub(crate) struct MemberConfig {
     /// The DNS name from which `address` was last resolved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostAddress>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "yaml::or_empty")]
     pub servers: BTreeMap<Name, ServerConfig>,
     #[serde(default, rename = "failure-domain")]
     pub failure_domain: u64,
@@ -261,18 +263,20 @@ mod tests {
     #[test]
     fn the_member_config_round_trips_as_yaml() {
         let mut config = MemberConfig::new(3, "c3".parse().unwrap(), "[::1]:9003".parse().unwrap());
-        let text = serde_norway::to_string(&config).unwrap();
-        assert_eq!(text, "id: 3\nname: c3\naddress: '[::1]:9003'\nfailure-domain: 0\n");
-        assert_eq!(serde_norway::from_str::<MemberConfig>(&text).unwrap(), config);
+        let text = yaml::to_string(&config).unwrap();
+        assert_eq!(text, "id: 3\nname: c3\naddress: \"[::1]:9003\"\nfailure-domain: 0\n");
+        let released = "id: 3\nname: c3\naddress: '[::1]:9003'\nfailure-domain: 0\n";
+        assert_eq!(yaml::from_str::<MemberConfig>(released).unwrap(), config);
+        assert_eq!(yaml::from_str::<MemberConfig>(&text).unwrap(), config);
         config.servers.insert("metrics".parse().unwrap(), ServerConfig { address: "127.0.0.1:9443".parse().unwrap() });
-        let text = serde_norway::to_string(&config).unwrap();
-        assert_eq!(serde_norway::from_str::<MemberConfig>(&text).unwrap(), config);
+        let text = yaml::to_string(&config).unwrap();
+        assert_eq!(yaml::from_str::<MemberConfig>(&text).unwrap(), config);
     }
 
     #[test]
     fn a_name_that_yaml_reads_as_a_number_stays_a_name() {
         let config = MemberConfig::new(1, "123".parse().unwrap(), "127.0.0.1:1".parse().unwrap());
-        let text = serde_norway::to_string(&config).unwrap();
-        assert_eq!(serde_norway::from_str::<MemberConfig>(&text).unwrap(), config, "{text}");
+        let text = yaml::to_string(&config).unwrap();
+        assert_eq!(yaml::from_str::<MemberConfig>(&text).unwrap(), config, "{text}");
     }
 }

@@ -77,6 +77,8 @@ mod runtimes;
 mod tar_gz;
 mod tasks;
 mod test_breakpoints;
+#[doc(hidden)]
+pub mod yaml;
 
 // L1
 mod oidc;

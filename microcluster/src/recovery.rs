@@ -243,7 +243,7 @@ fn member_config(path: &Path) -> Result<MemberConfig, RecoverError> {
         None => read_file(&path.join("database").join("daemon.yaml"))?,
     };
     let text = text.ok_or_else(|| not_member("there is no daemon.yaml in it".to_owned()))?;
-    serde_norway::from_str(&text).map_err(|e| not_member(format!("its daemon.yaml cannot be read: {e}")))
+    crate::yaml::from_str(&text).map_err(|e| not_member(format!("its daemon.yaml cannot be read: {e}")))
 }
 
 /// The fingerprint of this member's certificate, by which the others know it.

@@ -125,7 +125,7 @@ impl StateDir {
     /// Replaces `daemon.yaml`, then its copy. As soon as `daemon.yaml` exists, the state directory belongs to a member.
     pub fn write_daemon_config(&self, config: &MemberConfig) -> Result<(), FileError> {
         let path = self.daemon_config();
-        let text = serde_norway::to_string(config).map_err(|e| failed("write", &path)(io::Error::other(e)))?;
+        let text = crate::yaml::to_string(config).map_err(|e| failed("write", &path)(io::Error::other(e)))?;
         write_file(&path, text.as_bytes(), MODE_PUBLIC)?;
         if let Err(e) = self.copy_daemon_config() {
             // The next start copies it.

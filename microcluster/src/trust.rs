@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::state_dir::{FileError, MODE_PUBLIC, remove_file, sync_directory, write_file};
+use crate::yaml;
 
 /// How much of a longer name its file's name holds, before the fingerprint.
 const STEM_NAME_MAX: usize = 160;
@@ -138,7 +139,7 @@ impl TrustSet {
         let stored = || self.certificates().filter(|member| member.trusted_as == TrustedAs::Member);
         for member in stored() {
             let path = truststore.join(file_name(member));
-            let text = serde_norway::to_string(&member.stored()).map_err(|e| FileError {
+            let text = yaml::to_string(&member.stored()).map_err(|e| FileError {
                 action: "write",
                 path: path.clone(),
                 source: std::io::Error::other(e),
@@ -177,7 +178,7 @@ impl TrustSet {
             };
             let parsed = text::read_to_string(content.as_slice(), usize::MAX)
                 .map_err(|e| e.to_string())
-                .and_then(|text| serde_norway::from_str::<StoredMember>(&text).map_err(|e| e.to_string()))
+                .and_then(|text| yaml::from_str::<StoredMember>(&text).map_err(|e| e.to_string()))
                 .and_then(|member| TrustedMember::from_stored(member).map_err(|e| e.to_string()));
             match parsed {
                 Ok(member) => members.push(TrustedMember { is_replaced, ..member }),
@@ -329,7 +330,7 @@ mod tests {
     fn a_file_with_invalid_utf_8_is_ignored_and_replaced() {
         let dir = tempfile::tempdir().unwrap();
         let (good, other) = (member("c1"), member("c2"));
-        let mut damaged = serde_norway::to_string(&other.public()).unwrap().into_bytes();
+        let mut damaged = yaml::to_string(&other.public()).unwrap().into_bytes();
         damaged[0] = 0xff;
         let path = dir.path().join("c2.yaml");
         fs::write(&path, &damaged).unwrap();
@@ -349,7 +350,7 @@ mod tests {
         #[test]
         fn any_file_is_a_member_or_is_ignored(
             damaged in prop_oneof![
-                almost(Just(serde_norway::to_string(&member("c2").public()).unwrap().into_bytes())),
+                almost(Just(yaml::to_string(&member("c2").public()).unwrap().into_bytes())),
                 proptest::collection::vec(any::<u8>(), 0..200),
                 "[a-z:{}\\[\\]&*!|>'\" \n-]{0,80}".prop_map(String::into_bytes),
             ],

@@ -20,6 +20,7 @@ const LAYERS: &[&[&str]] = &[
         "tar_gz",
         "tasks",
         "test_breakpoints",
+        "yaml",
     ],
     &["oidc", "s3", "state_dir", "tls", "token", "trust", "web"],
     &["db"],
@@ -47,6 +48,7 @@ const API_SERVER_ROOMS: &[&[&str]] = &[&["wire"], &["kind"], &["who"], &["store"
 
 /// Modules of one layer that use each other, as (user, used). The other direction would be a loop.
 const SIBLINGS: &[(&str, &str)] = &[
+    ("config", "yaml"),
     ("memory", "aligned_timers"),
     ("memory", "tasks"),
     ("oidc", "state_dir"),

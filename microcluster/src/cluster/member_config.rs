@@ -501,7 +501,7 @@ mod tests {
         one.unwrap();
         other.unwrap();
         let text = std::fs::read_to_string(dir.daemon_config()).unwrap();
-        let stored: MemberConfig = serde_norway::from_str(&text).unwrap();
+        let stored: MemberConfig = crate::yaml::from_str(&text).unwrap();
         assert_eq!(stored, config.current());
         assert_eq!(stored.failure_domain, 5);
         assert!(stored.servers.contains_key(&"gateway".parse::<Name>().unwrap()));
@@ -528,7 +528,7 @@ mod tests {
         assert!(matches!(&refused, ConfigError::NotOpened { reason } if reason == "the address is gone"), "{refused}");
         assert_eq!(config.current(), present());
         let text = std::fs::read_to_string(dir.daemon_config()).unwrap();
-        assert_eq!(serde_norway::from_str::<MemberConfig>(&text).unwrap(), present());
+        assert_eq!(crate::yaml::from_str::<MemberConfig>(&text).unwrap(), present());
     }
 
     fn reasons(failed: &[(&str, &str)]) -> BTreeMap<Name, String> {

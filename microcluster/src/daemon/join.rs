@@ -214,7 +214,7 @@ impl Joining<'_> {
             cache.store(&dir.truststore())?;
             // A member that is rebuilt keeps its operator's settings.
             let before = read_file(&dir.daemon_config())?;
-            let before = before.and_then(|text| serde_norway::from_str::<MemberConfig>(&text).ok());
+            let before = before.and_then(|text| crate::yaml::from_str::<MemberConfig>(&text).ok());
             Ok(match before {
                 Some(before) => {
                     let MemberConfig { host, servers, failure_domain, .. } = before;

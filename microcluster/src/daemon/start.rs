@@ -39,6 +39,7 @@ use crate::state_dir::{FileError, StateDir, read_file};
 use crate::tasks::{Tasks, blocking};
 use crate::tls::{self, CertificateCell, KeyPair};
 use crate::trust::{Trust, TrustSet};
+use crate::yaml;
 
 /// What this daemon is, by its state directory.
 enum Stored {
@@ -381,8 +382,8 @@ fn find(dir: &StateDir) -> Result<Stored, StartError> {
     let record = record.map_err(|e| StartError::Content { path: record_path, reason: e.to_string() })?;
     let path = dir.daemon_config();
     if let Some(text) = read_file(&path)? {
-        let config = serde_norway::from_str::<MemberConfig>(&text)
-            .map_err(|e| StartError::Content { path, reason: e.to_string() })?;
+        let config =
+            yaml::from_str::<MemberConfig>(&text).map_err(|e| StartError::Content { path, reason: e.to_string() })?;
         match record {
             // This member is being rebuilt.
             Some(record) if record.id != config.id => return Ok(Stored::Joiner(Box::new(record))),
@@ -452,7 +453,7 @@ mod tests {
         assert!(dir.database().exists(), "a joiner goes on with its log");
         tls::install(&dir, "cluster", &SharedPair::own(pair.clone()), true).unwrap();
         let config = MemberConfig::new(2, "c2".parse().unwrap(), "127.0.0.1:9002".parse().unwrap());
-        let text = serde_norway::to_string(&config).unwrap();
+        let text = yaml::to_string(&config).unwrap();
         write_file(&dir.daemon_config(), text.as_bytes(), MODE_PUBLIC).unwrap();
         drop(dir);
         let dir = load_as("member");
@@ -483,7 +484,7 @@ mod tests {
             let pending =
                 serde_json::json!({"certificate": certificate, "key": key, "authority": "", "is_shared": false});
             [
-                ("daemon.yaml", serde_norway::to_string(&config).unwrap().into_bytes()),
+                ("daemon.yaml", yaml::to_string(&config).unwrap().into_bytes()),
                 ("joining.json", serde_json::to_vec(&record()).unwrap()),
                 ("server.crt", certificate.clone().into()),
                 ("server.key", key.clone().into()),
@@ -530,8 +531,8 @@ mod tests {
             let mut config = MemberConfig::new(id, "c2".parse().unwrap(), address);
             config.failure_domain = failure_domain;
             config.servers.insert("metrics".parse().unwrap(), microcluster_client::ServerConfig { address });
-            let yaml = serde_norway::to_string(&config).unwrap();
-            prop_assert_eq!(serde_norway::from_str::<MemberConfig>(&yaml).unwrap(), config);
+            let yaml = yaml::to_string(&config).unwrap();
+            prop_assert_eq!(yaml::from_str::<MemberConfig>(&yaml).unwrap(), config);
             let record = JoinRecord {
                 id,
                 config: settings.into_iter().collect(),

@@ -11,6 +11,8 @@ use serde_json::Value;
 
 use super::discovery::is_safe_url;
 
+use crate::yaml;
+
 /// Kubernetes gives names that begin with `system:` rights of their own.
 const RESERVED_NAME: &str = "system";
 
@@ -43,13 +45,13 @@ pub(super) struct IssuerSettings {
     #[serde(default = "groups")]
     pub groups_claim: String,
     /// The groups of the cluster, by a group of the issuer.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     pub groups: BTreeMap<String, Several<Name>>,
     /// The groups of the cluster, by the name of a user.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     pub users: BTreeMap<String, Several<Name>>,
     /// Claims that a token must have, with their values.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     pub require: BTreeMap<String, Value>,
     /// What clients ask for beside `openid`.
     #[serde(default = "scopes")]
@@ -130,12 +132,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<IssuerSettings>, IssuersError> {
 }
 
 pub(super) fn parse(text: &str) -> Result<Vec<IssuerSettings>, String> {
-    let form = "the file is a list of issuers, each with name, url and audience";
-    // The parser would quote the whole file, which may be a key that was named by mistake.
-    if serde_norway::from_str::<serde_norway::Value>(text).is_ok_and(|value| !value.is_sequence()) {
-        return Err(format!("{form}, and begins with `- name:`"));
-    }
-    let issuers = serde_norway::from_str::<Vec<IssuerSettings>>(text).map_err(|error| format!("{error}; {form}"))?;
+    let form = "the file is a list of issuers, each with name, url and audience, and begins with `- name:`";
+    let issuers = yaml::from_str::<Vec<IssuerSettings>>(text).map_err(|error| format!("{error}; {form}"))?;
     if issuers.is_empty() {
         return Err(format!("it has no issuer; {form}"));
     }

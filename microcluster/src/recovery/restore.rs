@@ -45,7 +45,7 @@ pub(crate) fn restore(dir: &StateDir) -> Result<(), RestoreError> {
 fn lost_config(dir: &StateDir) -> Result<Option<MemberConfig>, RestoreError> {
     // The copy is written after `daemon.yaml`, so only a member has it.
     let copy = read_file(&dir.daemon_config_copy())?;
-    if let Some(config) = copy.and_then(|text| serde_norway::from_str::<MemberConfig>(&text).ok()) {
+    if let Some(config) = copy.and_then(|text| crate::yaml::from_str::<MemberConfig>(&text).ok()) {
         return Ok(Some(config));
     }
     // Earlier versions made no copy.

@@ -91,7 +91,7 @@ impl Arguments {
             let ranked = versions.iter().zip((1..=versions.len()).rev());
             objects.extend(ranked.map(|(version, rank)| self.api_service((group, version), rank, port, &authority)));
         }
-        let documents: Vec<String> = objects.iter().map(serde_norway::to_string).collect::<Result<_, _>>()?;
+        let documents: Vec<String> = objects.iter().map(microcluster::yaml::to_string).collect::<Result<_, _>>()?;
         print(&documents.join("---\n"))
     }
 

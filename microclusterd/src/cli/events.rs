@@ -60,7 +60,7 @@ fn listing(events: &[ClusterEvent]) -> Listing {
 fn line(format: Format, event: &ClusterEvent) -> anyhow::Result<String> {
     Ok(match format {
         Format::Json => serde_json::to_string(event)? + "\n",
-        Format::Yaml => format!("---\n{}", serde_norway::to_string(event)?),
+        Format::Yaml => format!("---\n{}", microcluster::yaml::to_string(event)?),
         _ => format!("{}  {event}\n", whole_seconds(event.at)),
     })
 }

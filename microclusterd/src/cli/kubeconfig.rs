@@ -65,7 +65,7 @@ impl Arguments {
             }
             None => (self.user.clone(), json!({"token": new_token(&client, &self.user).await?.expose()})),
         };
-        print(&serde_norway::to_string(&config(&servers, &user, &credential))?)
+        print(&microcluster::yaml::to_string(&config(&servers, &user, &credential))?)
     }
 }
 

@@ -130,7 +130,7 @@ impl Format {
             }
             Format::Spreadsheet => listing(objects).spreadsheet(),
             Format::Json => serde_json::to_string_pretty(objects)? + "\n",
-            Format::Yaml => serde_norway::to_string(objects)?,
+            Format::Yaml => microcluster::yaml::to_string(objects)?,
         };
         Ok(Rendered { text: if look.terminal { escape::text(&text).into_owned() } else { text }, formula })
     }

@@ -203,7 +203,7 @@ fn protobuf(value: &Value) -> (&'static str, Vec<u8>) {
 }
 
 fn yaml(value: &Value) -> Vec<u8> {
-    serde_norway::to_string(value).unwrap_or_default().into_bytes()
+    microcluster::yaml::to_string(value).unwrap_or_default().into_bytes()
 }
 
 /// Compresses the pieces of a stream, or leaves them as they are.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Deserializer};
 use crate::cluster::Owner;
 use crate::cluster::host::Advertised;
 use crate::state::InitRequest;
+use crate::yaml;
 
 /// What `microctl init --bootstrap` takes as arguments.
 #[derive(Debug, Deserialize)]
@@ -17,12 +18,12 @@ pub(super) struct BootstrapFile {
     /// The certificate of the first admin, PEM.
     #[serde(default)]
     owner: Option<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     cert_names: Vec<CertificateName>,
     #[serde(default)]
     failure_domain: Option<u64>,
     /// For the product's hooks.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     config: InitConfig,
     #[serde(skip)]
     parsed_owner: Option<Owner>,
@@ -31,7 +32,7 @@ pub(super) struct BootstrapFile {
 impl BootstrapFile {
     /// Parses the YAML. The error says what is wrong.
     pub fn parse(text: &str) -> Result<BootstrapFile, String> {
-        let mut file: BootstrapFile = serde_norway::from_str(text).map_err(|e| e.to_string())?;
+        let mut file: BootstrapFile = yaml::from_str(text).map_err(|e| e.to_string())?;
         file.parsed_owner = file.owner.as_deref().map(Owner::parse).transpose().map_err(|e| e.to_string())?;
         Ok(file)
     }

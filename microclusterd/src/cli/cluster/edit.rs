@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, bail};
-use microcluster::{App, PreparedRecovery, RaftMember, Recovery};
+use microcluster::{App, PreparedRecovery, RaftMember, Recovery, yaml};
 use microcluster_client::{Role, text};
 use tokio::task::spawn_blocking;
 
@@ -58,7 +58,7 @@ fn parse(prepared: &PreparedRecovery, text: &str) -> anyhow::Result<Vec<RaftMemb
             "the member list is empty; use the output of `microctl cluster list --local -f yaml` and change the roles"
         );
     }
-    let members: Vec<RaftMember> = serde_norway::from_str(text).context("invalid member list")?;
+    let members: Vec<RaftMember> = yaml::from_str(text).context("invalid member list")?;
     prepared.check(&members)?;
     Ok(members)
 }
@@ -96,7 +96,7 @@ fn draft(prepared: &PreparedRecovery) -> anyhow::Result<String> {
     }
     text += "#\n# Give the surviving members the role voter (or stand-by), and the lost members the role spare.\n\
              # You can also change addresses. Do not change names or IDs, and keep every member in the list.\n";
-    Ok(text + &serde_norway::to_string(prepared.members())?)
+    Ok(text + &yaml::to_string(prepared.members())?)
 }
 
 fn run_editor(path: &Path) -> anyhow::Result<()> {

@@ -115,7 +115,7 @@ pub(super) async fn object_show(
     if resource == SECRETS {
         hide(&mut object);
     }
-    Ok(Json(serde_norway::to_string(&object)?))
+    Ok(Json(microcluster::yaml::to_string(&object)?))
 }
 
 /// Replaces the values of a secret.

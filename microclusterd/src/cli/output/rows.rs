@@ -1,48 +1,54 @@
 //! Converts serializable rows into a table with one column per field.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
-use serde_norway::Value;
+use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::{Field, Listing};
 
 /// The columns are the fields of all rows, in their order.
 pub(in crate::cli) fn listing<T: Serialize>(rows: &[T]) -> anyhow::Result<Listing> {
-    // Unlike JSON in this program, YAML keeps the order of the fields.
-    let rows: Vec<Value> = rows.iter().map(serde_norway::to_value).collect::<Result<_, _>>()?;
-    let mut columns: Vec<&str> = Vec::new();
-    for name in rows.iter().filter_map(Value::as_mapping).flat_map(|row| row.keys()).filter_map(Value::as_str) {
+    let rows: Vec<Box<RawValue>> = rows.iter().map(to_raw_value).collect::<Result<_, _>>()?;
+    let rows: Vec<_> = rows.iter().map(|row| fields(row)).collect();
+    let mut columns: Vec<&String> = Vec::new();
+    for (name, _) in rows.iter().flatten() {
         if !columns.contains(&name) {
             columns.push(name);
         }
     }
     let mut listing = Listing::new(columns.iter().map(|name| name.replace('_', " ").to_uppercase()));
     for row in &rows {
-        listing.row(columns.iter().map(|name| Field::new(row.get(name).map(text).unwrap_or_default())));
+        let value = |column: &String| row.iter().find(|(name, _)| name == column).map(|(_, value)| text(value));
+        listing.row(columns.iter().map(|column| Field::new(value(column).unwrap_or_default())));
     }
     Ok(listing)
 }
 
+/// The fields of an object in their order, which a `Value` would lose. Each value is a slice of `json`.
+fn fields(json: &RawValue) -> Vec<(String, &RawValue)> {
+    let mut fields = Vec::from_iter(serde_json::from_str::<BTreeMap<_, &RawValue>>(json.get()).unwrap_or_default());
+    fields.sort_by_key(|(_, value)| value.get().as_ptr());
+    fields
+}
+
 /// A value in one field: `gpu=a100 disks=2` for an object, `a b` for a list.
-fn text(value: &Value) -> String {
-    match value {
-        Value::Null => String::new(),
-        Value::Bool(value) => value.to_string(),
-        Value::Number(value) => value.to_string(),
-        Value::String(value) => value.clone(),
-        Value::Sequence(values) => values.iter().map(text).collect::<Vec<_>>().join(" "),
-        Value::Mapping(fields) => {
-            let fields = fields.iter().map(|(name, value)| format!("{}={}", text(name), text(value)));
-            fields.collect::<Vec<_>>().join(" ")
-        }
-        Value::Tagged(tagged) => text(&tagged.value),
-    }
+fn text(json: &RawValue) -> String {
+    let items = || serde_json::from_str::<Vec<&RawValue>>(json.get()).unwrap_or_default();
+    let parts: Vec<String> = match serde_json::from_str(json.get()).unwrap_or_default() {
+        Value::Null => Vec::new(),
+        Value::Bool(_) | Value::Number(_) => vec![json.to_string()],
+        Value::String(value) => vec![value],
+        Value::Array(_) => items().into_iter().map(text).collect(),
+        Value::Object(_) => fields(json).into_iter().map(|(name, value)| format!("{name}={}", text(value))).collect(),
+    };
+    parts.join(" ")
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::super::Look;
     use super::*;
 

@@ -1,5 +1,6 @@
 //! Parses and evaluates Kubernetes audit policies.
 
+use microcluster::yaml;
 use serde::{Deserialize, Serialize};
 
 use crate::who::caller::Requester;
@@ -66,9 +67,9 @@ struct PolicyFile {
     kind: String,
     #[serde(default, rename = "metadata")]
     _metadata: serde_json::Value,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     rules: Vec<Rule>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     omit_stages: Vec<Stage>,
     #[serde(default)]
     omit_managed_fields: bool,
@@ -78,20 +79,20 @@ struct PolicyFile {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Rule {
     level: Level,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     users: Vec<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     user_groups: Vec<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     verbs: Vec<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     resources: Vec<Resources>,
     /// An empty text stands for objects without a namespace.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     namespaces: Vec<String>,
-    #[serde(default, rename = "nonResourceURLs")]
+    #[serde(default, rename = "nonResourceURLs", deserialize_with = "yaml::or_empty")]
     paths: Vec<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     omit_stages: Vec<Stage>,
     omit_managed_fields: Option<bool>,
 }
@@ -101,9 +102,9 @@ struct Rule {
 struct Resources {
     #[serde(default)]
     group: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     resources: Vec<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "yaml::or_empty")]
     resource_names: Vec<String>,
 }
 
@@ -170,8 +171,7 @@ impl AuditPolicy {
     /// # Errors
     /// Fails if `text` is not an `audit.k8s.io/v1` policy, or has unknown fields.
     pub fn parse(text: &str) -> Result<AuditPolicy, AuditPolicyError> {
-        let file: PolicyFile =
-            serde_norway::from_str(text).map_err(|error| AuditPolicyError::Text(error.to_string()))?;
+        let file: PolicyFile = yaml::from_str(text).map_err(|error| AuditPolicyError::Text(error.to_string()))?;
         if (file.api_version.as_str(), file.kind.as_str()) != ("audit.k8s.io/v1", "Policy") {
             return Err(AuditPolicyError::Kind { api_version: file.api_version, kind: file.kind });
         }

@@ -115,14 +115,12 @@ fn read_account(server: &str, dir: &Path) -> Result<Settings, String> {
 }
 
 fn read_kubeconfig(path: &Path) -> Result<Settings, String> {
+    let file = read_file(path).map_err(|error| error.to_string())?;
     // Without the parser's message, because it may quote a token.
-    let config: Value =
-        serde_norway::from_str(&read_file(path).map_err(|error| error.to_string())?).map_err(|error| {
-            match error.location() {
-                Some(location) => format!("it is not valid YAML, at line {}", location.line()),
-                None => "it is not valid YAML".to_owned(),
-            }
-        })?;
+    let config: Value = microcluster::yaml::from_str(&file).map_err(|error| match error.line {
+        Some(line) => format!("it is not valid YAML, at line {line}"),
+        None => "it is not valid YAML".to_owned(),
+    })?;
     let context = match text(&config, "/current-context") {
         "" => return Err("it has no current-context; select one with `kubectl config use-context`".into()),
         name => entry(&config, "context", name)?,

@@ -1,0 +1,130 @@
+//! Reads and writes YAML files and output. The options follow `serde_yaml`, whose fork the versions up to 0.1.5 used.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_saphyr::{DuplicateKeyPolicy, MergeKeyPolicy, NonFiniteFloatPolicy, UserMessageFormatter};
+
+/// The error returned when YAML cannot be parsed or written. It does not quote source lines, which may hold secrets.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    message: String,
+    /// The line of the input that has the error.
+    pub line: Option<u64>,
+}
+
+/// Parses one document.
+pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
+    let options = serde_saphyr::options! {
+        // The size of the text and the alias limits bound the work.
+        budget: serde_saphyr::budget! {
+            max_events: usize::MAX,
+            max_nodes: usize::MAX,
+            enforce_alias_anchor_ratio: false,
+        },
+        duplicate_keys: DuplicateKeyPolicy::PassThrough,
+        merge_keys: MergeKeyPolicy::AsOrdinary,
+        non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
+        strict_booleans: true,
+        null_as_string: true,
+        leading_zero_numbers_as_strings: true,
+        underscored_numbers_as_strings: true,
+        bom_inside_document_as_content: true,
+        ignore_binary_tag_for_string: true,
+        with_snippet: false,
+    };
+    serde_saphyr::from_str_with_options(text, options).map_err(|error| Error {
+        message: error.render_with_formatter(&UserMessageFormatter),
+        line: error.location().map(|location| location.line()),
+    })
+}
+
+/// Writes one document. A string without line breaks stays on one line, and has quotes only if YAML 1.2 needs them.
+pub fn to_string<T: Serialize + ?Sized>(value: &T) -> Result<String, Error> {
+    let write = |prefer_block_scalars: bool| {
+        let options = serde_saphyr::ser_options! {
+            prefer_block_scalars: prefer_block_scalars,
+            folded_wrap_chars: usize::MAX,
+            yaml_12: true,
+            no_lang_directive: true,
+        };
+        serde_saphyr::to_string_with_options(&value, options)
+    };
+    // libyaml and its ports, which kubectl and earlier versions use, reject a block scalar that starts with a tab.
+    let text = write(true).and_then(|text| if text.contains(" \t") { write(false) } else { Ok(text) });
+    text.map_err(|error| Error { message: error.to_string(), line: None })
+}
+
+/// For `deserialize_with`: reads a key without a value, such as a list whose items are commented out, as empty.
+pub fn or_empty<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[derive(Debug, Default, PartialEq, Deserialize)]
+    #[serde(default, deny_unknown_fields)]
+    struct File {
+        name: String,
+        enabled: bool,
+        #[serde(deserialize_with = "or_empty")]
+        config: BTreeMap<String, String>,
+    }
+
+    /// Each string, as 0.1.5 wrote it, and as this version writes it in a form that 0.1.5 reads.
+    #[test]
+    fn strings_stay_strings_between_versions() {
+        let (long, pem) = (["word"; 40].join(" "), "|\n  -----BEGIN X-----\n  AB\n  -----END X-----");
+        let plain = ["no", "on", "1:30", "10.0.0.1:9000", "0.1.5", "2026-01-02T03:04:05Z", "https://a:1/x", &long];
+        let quoted = ["", "null", "~", "123", "007", "1e3", "0o7", "TRUE", "[::1]:9000", "a: b"];
+        let mut cases = vec![
+            ("1_000", "1_000".to_owned(), "\"1_000\"".to_owned()),
+            ("-----BEGIN X-----\nAB\n-----END X-----\n", pem.to_owned(), pem.to_owned()),
+            ("\ta\nb", r#""\ta\nb""#.to_owned(), r#""\ta\nb""#.to_owned()),
+        ];
+        cases.extend(plain.map(|text| (text, text.to_owned(), text.to_owned())));
+        cases.extend(quoted.map(|text| (text, format!("'{text}'"), format!("\"{text}\""))));
+        for (text, released, written) in cases {
+            let value = json!({"name": text});
+            assert_eq!(to_string(&value).unwrap(), format!("name: {written}\n"));
+            for yaml in [released, written].map(|scalar| format!("name: {scalar}\n")) {
+                assert_eq!(from_str::<Value>(&yaml).unwrap(), value);
+                assert_eq!(from_str::<File>(&yaml).unwrap().name, text);
+            }
+        }
+        assert_eq!(to_string(&json!({"a": [], "b": {}, "c": [null]})).unwrap(), "a: []\nb: {}\nc:\n- null\n");
+    }
+
+    #[test]
+    fn hand_written_files_mean_what_they_meant_in_earlier_versions() {
+        for empty in ["", "# nothing\n", "{}", "\u{feff}name:\r\nconfig:\r\n  # a: b\r\n"] {
+            assert_eq!(from_str::<File>(empty).unwrap(), File::default(), "{empty:?}");
+        }
+        let file: File = from_str("config: {a: 80, b: 1.50, c: null, 1: on, <<: x, d: first, d: last}").unwrap();
+        assert_eq!(json!(file.config), json!({"a": "80", "b": "1.50", "c": "null", "1": "on", "<<": "x", "d": "last"}));
+        let large = format!("[{}]", "0,".repeat(260_000));
+        assert_eq!(from_str::<Vec<u8>>(&large).unwrap().len(), 260_000);
+    }
+
+    #[test]
+    fn errors_name_the_line_and_do_not_quote_the_file() {
+        for (wrong, reason) in [
+            ("nam: b", "unknown field `nam`"),
+            ("enabled: yes", "boolean"),
+            ("config: secret", "mapping"),
+            ("--- {}", "multiple"),
+        ] {
+            let error = from_str::<File>(&format!("name: secret\n{wrong}\n")).unwrap_err();
+            assert!(error.message.contains(reason) && !error.message.contains("secret"), "{error}");
+            assert!(error.line == Some(2) && error.message.contains("line 2"), "{error:?}");
+        }
+        assert_eq!(from_str::<File>("name: a\nname: b").unwrap_err().message, "duplicate field `name`");
+    }
+}
