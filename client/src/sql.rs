@@ -9,6 +9,8 @@
 //! ```
 
 mod splitter;
+#[doc(hidden)]
+pub mod tokens;
 
 pub use splitter::{Span, Splitter};
 

@@ -46,7 +46,9 @@ pub(crate) use replay::{Replay, ReplayError};
 pub use rusqlite;
 pub use rusqlite::{TransactionBehavior, params_from_iter};
 pub use sql::TransactionControl;
-pub(crate) use sql::{created_tables, tokens};
+#[doc(hidden)]
+pub use sql::{Pragma, Verb};
+pub(crate) use sql::{created_tables, identifier, tokens};
 pub use state::Watch;
 pub(crate) use state::activity;
 pub(crate) use state::authorizer::is_reserved;

@@ -146,6 +146,17 @@ proptest! {
         prop_assert_eq!(texts(&text[end..]).len(), 0);
     }
 
+    /// Without triggers, and without what the tokenizer reads differently: NUL, the vertical tab, and parameters with
+    /// `#` or parentheses.
+    #[test]
+    fn the_splitter_and_the_tokenizer_see_the_same_semicolons(text in almost_sql()) {
+        let text = text.replace(['\0', '\u{b}', '#', '('], " ").replace("TRIGGER", "TABLE");
+        let all: Vec<_> = tokens::tokens(&text).collect();
+        let starts = all.split(|(_, token)| *token == ";").filter_map(|statement| Some(statement.first()?.0));
+        let found: Vec<_> = statements(&text).map(|statement| statement.offset).collect();
+        prop_assert_eq!(found, starts.collect::<Vec<_>>());
+    }
+
     #[test]
     fn parts_of_any_size_give_the_same_statements(
         bytes in prop_oneof![almost_sql().prop_map(String::into_bytes), proptest::collection::vec(any::<u8>(), 0..200)],

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, Semaphore};
 use super::follower::{FollowError, Follower};
 use super::ring::{CHANGES_MAX, Ring};
 use super::shorten::shorten;
-use crate::db::{Consistency, Counter, Database, Error, Statement};
+use crate::db::{Consistency, Counter, Database, Error, Statement, identifier};
 
 /// The maximum number of changes in one read, and its approximate size in bytes.
 const PAGE: PageSize = PageSize { changes: 500, bytes: 4 << 20, skips_gaps: true };
@@ -167,9 +167,8 @@ impl<T: Send + Sync + 'static> History<T> {
         kept: Kept,
         decode: impl Fn(&Row<'_>) -> rusqlite::Result<T> + Send + Sync + 'static,
     ) -> History<T> {
-        let quoted = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
-        let (table, number, time) = (quoted(columns.table), quoted(columns.number), quoted(columns.time));
-        let carried: Vec<String> = columns.carried.iter().map(|name| quoted(name)).collect();
+        let (table, number, time) = (identifier(columns.table), identifier(columns.number), identifier(columns.time));
+        let carried: Vec<String> = columns.carried.iter().map(|name| identifier(name)).collect();
         let sizes: String = carried.iter().map(|name| format!(" + ifnull(octet_length({name}), 0)")).collect();
         let all: String = carried.iter().map(|name| format!(", {name}")).collect();
         History(Arc::new(Inner {
@@ -281,17 +280,15 @@ impl<T: Send + Sync + 'static> History<T> {
     /// Returns the statement that [`History::jump`] runs, for use in a larger transaction.
     #[must_use]
     pub fn jump_statement(&self, least: i64) -> Statement {
-        let (table, number) = (self.0.table.replace('"', "\"\""), self.0.number.replace('"', "\"\""));
-        let sql = format!(
-            "INSERT INTO \"{table}\" (\"{number}\") SELECT max(?1, ifnull(max(\"{number}\"), 0) + 1) FROM \"{table}\""
-        );
+        let (table, number) = (identifier(&self.0.table), identifier(&self.0.number));
+        let sql = format!("INSERT INTO {table} ({number}) SELECT max(?1, ifnull(max({number}), 0) + 1) FROM {table}");
         Statement::new(sql).bind(least)
     }
 
     /// Returns this history's sequence, for [`Builder::counter`](crate::Builder::counter).
     pub fn counter(&self) -> Counter {
-        let (table, number) = (self.0.table.replace('"', "\"\""), self.0.number.replace('"', "\"\""));
-        Counter::new(format!("SELECT max(\"{number}\") FROM \"{table}\""), [self.jump_statement(0).sql])
+        let (table, number) = (identifier(&self.0.table), identifier(&self.0.number));
+        Counter::new(format!("SELECT max({number}) FROM {table}"), [self.jump_statement(0).sql])
     }
 
     /// Returns how many changes this member has read from the table for all its subscribers combined.

@@ -1,17 +1,17 @@
-//! Lexical analysis of SQL: tokens, statement boundaries and directives.
+//! Lexical analysis of SQL: verbs, names and directives. The tokenizer and the splitter are in the client crate.
 
 mod control;
 mod directives;
 mod names;
 mod no_effect;
 mod script;
-mod tokens;
 mod verb;
 
 pub use control::TransactionControl;
-pub(crate) use directives::{Directive, Pragma, UNCHECKED};
-pub(crate) use names::{contains, created_tables, implicitly_joined, virtual_table_sources, words};
+pub use directives::Pragma;
+pub(crate) use directives::{Directive, UNCHECKED};
+pub(crate) use microcluster_client::sql::tokens::{Tokens, begins_with, identifier, tokens};
+pub(crate) use names::{contains, created_tables, implicitly_joined, names_last_write, virtual_table_sources, words};
 pub(crate) use no_effect::{unused_setting, unused_temporary};
 pub(crate) use script::{Script, expect_one, lacks_statement, prepare_one};
-pub(crate) use tokens::{Tokens, begins_with, names_last_write, token_length, tokens};
-pub(crate) use verb::Verb;
+pub use verb::Verb;

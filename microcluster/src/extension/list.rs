@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::extract::{Json, Query};
-use crate::db::{Consistency, Parameters, Value, from_row};
+use crate::db::{Consistency, Parameters, Value, from_row, identifier};
 use crate::error::{Error, Result};
 use crate::state::State;
 
@@ -177,16 +177,16 @@ impl List {
             let mut condition = format!("{} IN ({})", columns[name], texts.join(", "));
             // SQLite stores a `bool` as 0 or 1.
             for number in values.iter().filter_map(|value| value.parse::<bool>().ok()).map(u8::from) {
-                condition += &format!(" OR typeof({0}) = 'integer' AND {0} = {number}", quoted(name));
+                condition += &format!(" OR typeof({0}) = 'integer' AND {0} = {number}", identifier(name));
             }
             conditions.push(format!("({condition})"));
         }
         let (beyond, order) = if self.is_descending { ("<", "DESC") } else { (">", "ASC") };
         if let Some(after) = &self.after {
-            conditions.push(format!("{} {beyond} {}", quoted(key), bind(after)));
+            conditions.push(format!("{} {beyond} {}", identifier(key), bind(after)));
         }
         let filter = if conditions.is_empty() { String::new() } else { format!("WHERE {}", conditions.join(" AND ")) };
-        let (key_column, limit) = (quoted(key), self.limit);
+        let (key_column, limit) = (identifier(key), self.limit);
         // One row more tells whether there is another page.
         let sql = format!("SELECT * FROM ({select}\n) {filter} ORDER BY {key_column} {order} LIMIT {}", limit + 1);
         let mut statement = connection.prepare(&sql)?;
@@ -219,8 +219,8 @@ fn columns(connection: &Connection, select: &str) -> rusqlite::Result<BTreeMap<S
         let name = column.name().to_owned();
         // SQLite converts the text to the type of a table's column, but not to that of an expression.
         let compared = match column.decl_type() {
-            Some(_) => quoted(&name),
-            None => format!("CAST({} AS TEXT)", quoted(&name)),
+            Some(_) => identifier(&name),
+            None => format!("CAST({} AS TEXT)", identifier(&name)),
         };
         (name, compared)
     });
@@ -243,10 +243,6 @@ fn key_text(row: &Row<'_>, key: &str) -> rusqlite::Result<String> {
         ValueRef::Text(text) => String::from_utf8_lossy(text).into_owned(),
         other => return Err(rusqlite::Error::InvalidColumnType(0, key.to_owned(), other.data_type())),
     })
-}
-
-fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 fn percent_encoded(text: &str) -> String {

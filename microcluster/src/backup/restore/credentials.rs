@@ -9,7 +9,7 @@ use std::path::Path;
 
 use rusqlite::Connection;
 
-use crate::db::Counter;
+use crate::db::{Counter, identifier};
 
 /// The size limit of the guards, because they go through the log.
 const GUARD_BYTES_MAX: usize = 4 << 20;
@@ -78,11 +78,11 @@ impl Rows {
     pub fn read(db: &Connection, table: &str) -> rusqlite::Result<Rows> {
         let mut names = db.prepare("SELECT name FROM pragma_table_info(?1)")?;
         let columns: Vec<String> =
-            names.query_map([table], |row| Ok(quoted(&row.get::<_, String>(0)?)))?.collect::<Result<_, _>>()?;
+            names.query_map([table], |row| Ok(identifier(&row.get::<_, String>(0)?)))?.collect::<Result<_, _>>()?;
         let mut values = Vec::new();
         if !columns.is_empty() {
             let literals: Vec<String> = columns.iter().map(|column| format!("quote({column})")).collect();
-            let mut select = db.prepare(&format!("SELECT {} FROM {}", literals.join(", "), quoted(table)))?;
+            let mut select = db.prepare(&format!("SELECT {} FROM {}", literals.join(", "), identifier(table)))?;
             let row = |row: &rusqlite::Row<'_>| (0..columns.len()).map(|index| row.get(index)).collect();
             values = select.query_map([], row)?.collect::<Result<_, _>>()?;
         }
@@ -96,7 +96,7 @@ pub(super) fn replace_rows(file: &Path, current: &[Rows]) -> rusqlite::Result<Re
     db.execute_batch("PRAGMA foreign_keys = OFF; PRAGMA secure_delete = ON; PRAGMA synchronous = OFF; BEGIN")?;
     let (mut replaced, mut guard_bytes) = (Replaced::default(), 0);
     for rows in current {
-        let (name, table, old) = (&rows.table, quoted(&rows.table), Rows::read(&db, &rows.table)?);
+        let (name, table, old) = (&rows.table, identifier(&rows.table), Rows::read(&db, &rows.table)?);
         if old.columns.is_empty() {
             if !rows.values.is_empty() {
                 replaced.dropped.push(name.clone());
@@ -134,10 +134,6 @@ pub(super) fn replace_rows(file: &Path, current: &[Rows]) -> rusqlite::Result<Re
     }
     db.execute_batch("COMMIT")?;
     Ok(replaced)
-}
-
-fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 #[cfg(test)]

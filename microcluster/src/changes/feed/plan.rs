@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use rusqlite::Connection;
 
-use super::table::{Table, TableError, literal, quoted};
+use super::table::{Table, TableError, literal};
 use super::triggers::Names;
+use crate::db::identifier;
 
 /// The form of the triggers. A later version of this crate that writes other triggers has a higher number.
 const FORM: u64 = 1;
@@ -21,7 +22,7 @@ pub(crate) struct FeedError {
 
 /// The table of the changes of a feed, as SQL.
 pub(super) fn changes_table(feed: &str) -> String {
-    let name = quoted(&Names::new(feed).changes);
+    let name = identifier(&Names::new(feed).changes);
     format!(
         "CREATE TABLE IF NOT EXISTS {name} (number INTEGER PRIMARY KEY, at INTEGER, kind TEXT, table_name TEXT, \
          key TEXT, row TEXT) STRICT"
@@ -54,7 +55,7 @@ pub(super) fn plan(
         for trigger in triggers {
             let text = objects.get(&trigger.name);
             if text.is_none_or(|text| *text != trigger.sql && Stamp::of(text) <= wanted) {
-                steps.push(format!("DROP TRIGGER IF EXISTS {}", quoted(&trigger.name)));
+                steps.push(format!("DROP TRIGGER IF EXISTS {}", identifier(&trigger.name)));
                 steps.push(trigger.sql);
             }
             expected.push(trigger.name);
@@ -63,22 +64,22 @@ pub(super) fn plan(
     }
     let is_left = |(name, text): &(&String, &String)| !expected.contains(name) && Stamp::of(text) < wanted;
     let triggers = objects.iter().filter(|(name, _)| **name != names.changes && **name != names.notes);
-    steps.extend(triggers.filter(is_left).map(|(name, _)| format!("DROP TRIGGER {}", quoted(name))));
+    steps.extend(triggers.filter(is_left).map(|(name, _)| format!("DROP TRIGGER {}", identifier(name))));
 
     let columns: String = (1..=keys).map(|number| format!(", k{number}")).collect();
-    let notes = format!("CREATE TABLE {} (table_name TEXT NOT NULL, key TEXT{columns})", quoted(&names.notes));
+    let notes = format!("CREATE TABLE {} (table_name TEXT NOT NULL, key TEXT{columns})", identifier(&names.notes));
     let notes_found = objects.get(&names.notes);
     if steps.is_empty() && objects.contains_key(&names.changes) && notes_found.is_some() {
         return Ok(None);
     }
     let mut text = vec![changes_table(feed)];
     if notes_found.is_none_or(|existing| existing.len() < notes.len()) {
-        text.push(format!("DROP TABLE IF EXISTS {}", quoted(&names.notes)));
+        text.push(format!("DROP TABLE IF EXISTS {}", identifier(&names.notes)));
         text.push(notes);
     }
     text.push(guard(connection, &names, &known).map_err(|e| refused(&names.changes, e.into()))?);
     text.append(&mut steps);
-    let changes = quoted(&names.changes);
+    let changes = identifier(&names.changes);
     // A row without a time is no change. It keeps the number, and followers from before it are told to read anew.
     text.push(if notes_found.is_some() && is_new_to_feed {
         format!("INSERT INTO {changes} (number) SELECT ifnull(max(number), 0) + 1 FROM {changes}")
@@ -101,7 +102,7 @@ pub(super) fn end_others(connection: &Connection, feeds: &[&str], schema: u64) -
         let is_over = feed.is_some_and(|feed| !feeds.contains(&feed));
         // A trigger of the product has no stamp.
         if is_over && text.contains("/* schema ") && Stamp::of(&text).schema < schema {
-            steps.push(format!("DROP TRIGGER IF EXISTS {}", quoted(&name)));
+            steps.push(format!("DROP TRIGGER IF EXISTS {}", identifier(&name)));
         }
     }
     Ok((!steps.is_empty()).then(|| steps.join(";\n")))
@@ -125,7 +126,11 @@ fn guard(connection: &Connection, names: &Names, tables: &[String]) -> rusqlite:
         tables.join(", ")
     );
     let now: String = connection.query_row(&schema, [], |row| row.get(0))?;
-    Ok(format!("INSERT INTO {} (table_name) SELECT NULL WHERE ({schema}) <> {}", quoted(&names.notes), literal(&now)))
+    Ok(format!(
+        "INSERT INTO {} (table_name) SELECT NULL WHERE ({schema}) <> {}",
+        identifier(&names.notes),
+        literal(&now)
+    ))
 }
 
 /// Which release made a trigger: the number of its schema updates, and the form of its triggers.

@@ -2,7 +2,7 @@
 
 use rusqlite::{Connection, OptionalExtension};
 
-use crate::db::tokens;
+use crate::db::{identifier, tokens};
 
 /// SQLite's functions take that many arguments, two for each column.
 const COLUMNS_MAX: usize = 500;
@@ -97,7 +97,7 @@ impl Table {
             if key.is_empty() {
                 key.push(Column::rowid(rowid));
             } else {
-                conflicts.push(format!("{}.{rowid} = NEW.{rowid}", quoted(&name)));
+                conflicts.push(format!("{}.{rowid} = NEW.{rowid}", identifier(&name)));
             }
         }
         for index in indexes {
@@ -151,12 +151,12 @@ impl Index {
 
     /// NULL is equal to nothing, in a unique index as in this condition.
     fn conflict(&self, table: &str) -> Result<String, TableError> {
-        let table = quoted(table);
+        let table = identifier(table);
         let mut parts = Vec::new();
         for (column, collation) in &self.columns {
             let column = column.as_ref().ok_or_else(|| TableError::Expression { index: self.name.clone() })?;
-            let column = quoted(column);
-            parts.push(format!("{table}.{column} = NEW.{column} COLLATE {}", quoted(collation)));
+            let column = identifier(column);
+            parts.push(format!("{table}.{column} = NEW.{column} COLLATE {}", identifier(collation)));
         }
         parts.extend(self.condition.as_ref().map(|condition| format!("({condition})")));
         Ok(parts.join(" AND "))
@@ -200,11 +200,6 @@ fn condition(sql: &str) -> Option<String> {
 fn rowid_name(columns: &[Column]) -> Result<&'static str, TableError> {
     let is_free = |name: &&&str| !columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
     ["rowid", "_rowid_", "oid"].iter().find(is_free).copied().ok_or(TableError::Rowid)
-}
-
-/// A name as SQL has it.
-pub(super) fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 /// A text as SQL has it.

@@ -3,7 +3,8 @@
 //! SQLite fires no delete trigger for a row that a `REPLACE` removes. A BEFORE trigger therefore notes the rows that
 //! conflict with the new one, and the AFTER trigger reports those that no longer exist.
 
-use super::table::{Column, Table, literal, quoted};
+use super::table::{Column, Table, literal};
+use crate::db::identifier;
 
 /// A put of a row with longer values has no row: read it from its table.
 const ROW_BYTES_MAX: usize = 1 << 20;
@@ -46,8 +47,8 @@ impl Names {
             let name = format!("{}{}:{event}", self.prefix, table.name);
             let sql = format!(
                 "CREATE TRIGGER {} {when} ON {} BEGIN {stamp}\n{};\nEND",
-                quoted(&name),
-                quoted(&table.name),
+                identifier(&name),
+                identifier(&table.name),
                 statements.join(";\n")
             );
             triggers.push(Trigger { name, sql });
@@ -91,7 +92,7 @@ impl Writer<'_> {
     fn put(&self) -> String {
         format!(
             "INSERT INTO {} (at, kind, table_name, key, row) SELECT {NOW}, 'put', {}, {}, {}",
-            quoted(&self.names.changes),
+            identifier(&self.names.changes),
             literal(&self.table.name),
             self.key("NEW"),
             self.row()
@@ -101,14 +102,14 @@ impl Writer<'_> {
     fn delete(&self, key: &str) -> String {
         format!(
             "INSERT INTO {} (at, kind, table_name, key) SELECT {NOW}, 'delete', {}, {key}",
-            quoted(&self.names.changes),
+            identifier(&self.names.changes),
             literal(&self.table.name),
         )
     }
 
     /// Notes the rows in the way of `NEW`, after those of the writes before it were reported.
     fn note(&self) -> Vec<String> {
-        let (notes, table) = (quoted(&self.names.notes), quoted(&self.table.name));
+        let (notes, table) = (identifier(&self.names.notes), identifier(&self.table.name));
         let mut statements = self.report_replaced();
         statements.push(format!("DELETE FROM {notes} WHERE rowid <= (SELECT max(rowid) FROM {notes}) - {NOTES_MAX}"));
         let conflicts = self.table.conflicts.iter();
@@ -120,10 +121,10 @@ impl Writer<'_> {
     fn note_row(&self, row: &str) -> String {
         let key = self.table.key.iter().enumerate();
         let (numbers, values): (Vec<String>, Vec<String>) =
-            key.map(|(at, column)| (format!("k{}", at + 1), format!("{row}.{}", quoted(&column.name)))).unzip();
+            key.map(|(at, column)| (format!("k{}", at + 1), format!("{row}.{}", identifier(&column.name)))).unzip();
         format!(
             "INSERT INTO {} (table_name, key, {}) SELECT {}, {}, {}",
-            quoted(&self.names.notes),
+            identifier(&self.names.notes),
             numbers.join(", "),
             literal(&self.table.name),
             self.key(row),
@@ -133,17 +134,17 @@ impl Writer<'_> {
 
     /// Forgets the notes of keys whose changes are reported in another way.
     fn forget(&self, keys: &str) -> String {
-        let (notes, table) = (quoted(&self.names.notes), literal(&self.table.name));
+        let (notes, table) = (identifier(&self.names.notes), literal(&self.table.name));
         format!("DELETE FROM {notes} WHERE table_name = {table} AND key IN ({keys})")
     }
 
     /// Reports each noted row once that is not in the table any more.
     fn report_replaced(&self) -> Vec<String> {
-        let (notes, table) = (quoted(&self.names.notes), quoted(&self.table.name));
+        let (notes, table) = (identifier(&self.names.notes), identifier(&self.table.name));
         // The first comparison uses an index. The second one tells apart what is equal by the collation alone.
         let same = self.table.key.iter().enumerate();
         let same: Vec<String> =
-            same.map(|(at, column)| format!("{table}.{} IS {notes}.k{}", quoted(&column.name), at + 1)).collect();
+            same.map(|(at, column)| format!("{table}.{} IS {notes}.k{}", identifier(&column.name), at + 1)).collect();
         let gone = format!(
             "{notes}.table_name = {} AND NOT EXISTS (SELECT 1 FROM {table} WHERE {} AND {} = {notes}.key)",
             literal(&self.table.name),
@@ -171,7 +172,7 @@ impl Writer<'_> {
         let row = format!("json_object({})", list(fields));
         let long = columns.iter().filter(|column| column.is_long);
         let lengths: Vec<String> =
-            long.map(|column| format!("ifnull(octet_length(NEW.{}), 0)", quoted(&column.name))).collect();
+            long.map(|column| format!("ifnull(octet_length(NEW.{}), 0)", identifier(&column.name))).collect();
         if lengths.is_empty() {
             return row;
         }
@@ -182,7 +183,7 @@ impl Writer<'_> {
 /// A value for a JSON function, as the daemon's API writes values: a blob as `x'00ff'`, an infinite number as `Inf`,
 /// and a real with all its digits.
 fn value(row: &str, column: &Column) -> String {
-    let value = format!("{row}.{}", quoted(&column.name));
+    let value = format!("{row}.{}", identifier(&column.name));
     let mut cases = String::new();
     if column.blobs {
         cases.push_str(&format!(" WHEN 'blob' THEN 'x''' || lower(hex({value})) || ''''"));

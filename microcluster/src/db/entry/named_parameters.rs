@@ -7,7 +7,7 @@ use rusqlite::ToSql;
 use super::error::Error;
 use super::parameters::{Parameters, value};
 use super::value::Value;
-use crate::db::sql::token_length;
+use crate::db::sql::tokens;
 
 /// Values for a statement's named parameters: `:name`, `@name` or `$name`. Names include the prefix character.
 ///
@@ -68,21 +68,17 @@ impl Parameters for &[(&str, &dyn ToSql)] {
 /// The name of each parameter of a statement, in SQLite's order; `None` for a parameter without a name.
 pub(crate) fn places(sql: &str) -> Vec<Option<&str>> {
     let mut places: Vec<Option<&str>> = Vec::new();
-    let mut rest = sql;
-    while let Some(first) = rest.chars().next() {
-        let length = token_length(rest, first).clamp(first.len_utf8(), rest.len());
-        let (token, after) = rest.split_at(length);
-        match first {
-            '?' => match token[1..].parse::<usize>() {
+    for (_, token) in tokens(sql) {
+        match token.as_bytes() {
+            [b'?', ..] => match token[1..].parse::<usize>() {
                 Ok(number) if number > places.len() && number <= PARAMETERS_MAX => places.resize(number, None),
                 // The number has a place already, or is too large for SQLite.
                 Ok(_) => {}
                 Err(_) => places.push(None),
             },
-            ':' | '@' | '$' if token.len() > 1 && !places.contains(&Some(token)) => places.push(Some(token)),
+            [b':' | b'@' | b'$', _, ..] if !places.contains(&Some(token)) => places.push(Some(token)),
             _ => {}
         }
-        rest = after;
     }
     places
 }

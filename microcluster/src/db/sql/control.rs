@@ -1,6 +1,6 @@
 //! Parses the statements that begin and end transactions and savepoints.
 
-use super::tokens::{statement_tokens, tokens, unquoted};
+use microcluster_client::sql::tokens::{statement_tokens, tokens, unquoted};
 
 /// A statement that begins or ends a transaction or a savepoint.
 ///

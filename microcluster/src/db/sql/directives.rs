@@ -1,15 +1,17 @@
 //! Parses directives: statements that control SQLite instead of reading or writing rows. In a replicated database, all
 //! statements of a request form one transaction, and a setting lasts only for its request.
 
-use super::tokens::{statement_tokens, unquoted};
+use microcluster_client::sql::tokens::{statement_tokens, unquoted};
 
 /// The value of `PRAGMA foreign_keys` for [`Directive::UncheckedKeys`]. SQLite and earlier versions read it as `OFF`.
 pub(crate) const UNCHECKED: &str = "unchecked";
 
 /// A `PRAGMA` statement.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Pragma {
+pub struct Pragma {
+    /// Without the schema.
     pub name: String,
+    /// The value or argument, without quotes.
     pub value: Option<String>,
 }
 

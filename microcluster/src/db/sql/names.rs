@@ -1,6 +1,6 @@
-//! Finds the names of tables in SQL text, where SQLite's authorizer does not report them.
+//! Finds the names of tables and functions in SQL text, where SQLite's authorizer does not report them.
 
-use super::tokens::tokens;
+use super::{begins_with, tokens};
 
 /// A token in lower case and without quotes.
 #[derive(Debug)]
@@ -43,6 +43,16 @@ pub(crate) fn words(sql: &str) -> Vec<Word> {
 /// Whether `sql` contains `part` in any case.
 pub(crate) fn contains(sql: &str, part: &str) -> bool {
     sql.as_bytes().windows(part.len()).any(|window| window.eq_ignore_ascii_case(part.as_bytes()))
+}
+
+/// Whether a statement asks for the last write before it. After `RETURNING`, it asks for its own.
+pub(crate) fn names_last_write(sql: &str) -> bool {
+    if begins_with(sql, &["CREATE"]) || begins_with(sql, &["ALTER"]) {
+        // A default or a check asks when a row is written.
+        return false;
+    }
+    let mut words = tokens(sql).map(|(_, token)| token).take_while(|word| !word.eq_ignore_ascii_case("RETURNING"));
+    words.any(|word| ["last_insert_rowid", "changes"].iter().any(|name| name.eq_ignore_ascii_case(word)))
 }
 
 /// If there is a `NATURAL` join or one with `USING`: all names that may be tables of a `FROM` clause. SQLite does not

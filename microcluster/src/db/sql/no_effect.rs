@@ -1,10 +1,7 @@
 //! Finds requests that would succeed without the effect that their sender expects: settings and temporary tables last
 //! only until the end of their request.
 
-use super::control::TransactionControl;
-use super::directives::Pragma;
-use super::tokens::{begins_with, tokens};
-use super::verb::Verb;
+use super::{Pragma, TransactionControl, Verb, begins_with, tokens};
 
 /// Why to reject these statements, if they leave a setting changed and no write follows it.
 pub(crate) fn unused_setting<'a>(statements: impl Iterator<Item = &'a str>) -> Option<String> {

@@ -1,11 +1,11 @@
-//! Splits an SQL script into statements in a single pass.
+//! Compiles the statements of an SQL script one by one, in a single pass.
 //!
 //! All members must split a script identically, so SQLite's own parser determines the statement boundaries.
 
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::{CachedStatement, Connection, Error, Statement};
 
-use super::tokens::tokens;
+use super::tokens;
 
 /// With this many semicolons, [`expect_one`] itself counts the statements of a text.
 const SEMICOLONS_MAX: usize = 64;

@@ -1,10 +1,10 @@
 //! Classifies a statement by the keyword that says what it does.
 
-use super::tokens::tokens;
+use super::tokens;
 
 /// What a statement does, as far as its text tells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verb {
+pub enum Verb {
     /// The text has no statement.
     None,
     /// `INSERT` or `REPLACE`.
@@ -13,14 +13,18 @@ pub(crate) enum Verb {
     Change,
     /// `CREATE`, `ALTER` or `DROP`.
     Define,
+    /// `PRAGMA`.
     Pragma,
+    /// A query, or any other statement.
     Other,
 }
 
 impl Verb {
     /// The verb of the first statement: its first word, or the first one after the tables of `WITH`.
     pub fn of(sql: &str) -> Verb {
-        let mut words = tokens(sql).map(|(_, token)| token).skip_while(|token| *token == ";");
+        // SQLite skips a vertical tab that follows other white space.
+        let words = tokens(sql).map(|(_, token)| token).filter(|token| *token != "\u{b}");
+        let mut words = words.skip_while(|token| *token == ";");
         let Some(mut word) = words.next() else { return Verb::None };
         if word.eq_ignore_ascii_case("WITH") {
             // The verb follows the parenthesis that closes a table, where `AS` or a comma could follow instead.
@@ -67,7 +71,7 @@ mod tests {
             (" ; -- nothing", Verb::None),
             ("; replace into t values (1)", Verb::Insert),
             ("WITH replace(a) AS (SELECT (1)), b AS NOT MATERIALIZED (VALUES (2)) SELECT * FROM b", Verb::Other),
-            ("WITH x AS (SELECT 1) DELETE FROM t", Verb::Change),
+            ("WITH x AS (SELECT 1) \u{b}DELETE FROM t", Verb::Change),
             ("EXPLAIN DROP TABLE t", Verb::Other),
         ] {
             assert_eq!(Verb::of(sql), expected, "{sql}");

@@ -12,11 +12,12 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::damage::is_damage;
-use super::dump::{columns, identifier};
+use super::dump::columns;
 use super::executor::is_of_machine;
 use super::operation::without_depth_limit;
 use super::readers::Readers;
 use super::state_machine::PinnedSnapshot;
+use crate::db::sql::identifier;
 use crate::error::chain;
 
 /// How many digests are kept.

@@ -11,7 +11,7 @@ use rusqlite::{Connection, Statement};
 
 use super::authorizer::{BOOKKEEPING_PREFIX, feed_of, is_cluster_table, readable_tables};
 use crate::db::entry::{Error, Permissions};
-use crate::db::sql::tokens;
+use crate::db::sql::{identifier, tokens};
 
 /// The size limit of a dump in one string. [`write_dump`] has no limit.
 pub(crate) const DUMP_BYTES_MAX: usize = 256 << 20;
@@ -288,10 +288,6 @@ pub(super) fn rowid_name(
     }
     let is_free = |name: &&str| !columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
     Ok(["rowid", "_rowid_", "oid"].into_iter().find(is_free))
-}
-
-pub(super) fn identifier(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 fn quoted(text: &str) -> String {

@@ -26,7 +26,7 @@ use rusqlite::{Connection, OptionalExtension, Row};
 use super::apply::{Applier, ApplyError, is_sound, read_position};
 use super::authorizer::{BOOKKEEPING_PREFIX, SEQUENCES, is_cluster_table};
 use super::determinism::math;
-use super::dump::{columns, identifier, rowid_name};
+use super::dump::{columns, rowid_name};
 use super::executor::{cut, is_of_machine};
 use super::readers::open_read_only;
 use super::sessions::Sessions;
@@ -35,6 +35,7 @@ use crate::db::entry::{
     Answered, Batch, Body, Counter, DecodeError, Entry, Failure, LogId, Outcome, Request, Restoration, Scope,
     Statement, is_corruption,
 };
+use crate::db::sql::identifier;
 
 pub(crate) use product_file::{PreparedFile, ProductFileError, keep_product_tables};
 pub(crate) use sql_file::{SqlFileError, load_sql};

@@ -6,7 +6,9 @@ use std::time::Instant;
 use anyhow::bail;
 use microcluster::axum::Json;
 use microcluster::axum::extract::State;
+use microcluster::db::{Pragma, Verb};
 use microcluster_client::sql::statements;
+use microcluster_client::sql::tokens::begins_with;
 use microcluster_client::{Client, SqlRequest, SqlResult, SqlResultType};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -18,27 +20,9 @@ use crate::cli::sql::is_system_table;
 
 /// Most rows of a result that the page gets.
 const ROWS_MAX: usize = 1_000;
-/// The first words of all statements of SQLite that are no queries.
-const OTHER_VERBS: [&str; 18] = [
-    "ALTER",
-    "ANALYZE",
-    "ATTACH",
-    "BEGIN",
-    "COMMIT",
-    "CREATE",
-    "DELETE",
-    "DETACH",
-    "DROP",
-    "END",
-    "INSERT",
-    "REINDEX",
-    "RELEASE",
-    "REPLACE",
-    "ROLLBACK",
-    "SAVEPOINT",
-    "UPDATE",
-    "VACUUM",
-];
+/// The first words of the statements with [`Verb::Other`] that are not queries.
+const OTHER_VERBS: [&str; 11] =
+    ["ANALYZE", "ATTACH", "BEGIN", "COMMIT", "DETACH", "END", "REINDEX", "RELEASE", "ROLLBACK", "SAVEPOINT", "VACUUM"];
 /// The only pragmas that the daemon lets a client set.
 const WRITABLE_PRAGMAS: [&str; 2] = ["application_id", "user_version"];
 const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*' \
@@ -116,17 +100,14 @@ pub(super) async fn rows(client: &Client, request: SqlRequest) -> anyhow::Result
 
 /// Whether a statement is more than a read, as far as its words tell. SQLite refuses one with an unknown verb.
 fn may_write(statement: &str) -> bool {
-    let mut words = statement.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty());
-    let is = |word: &str, known: &[&str]| known.iter().any(|known| word.eq_ignore_ascii_case(known));
-    match words.next() {
-        Some(word) if is(word, &["SELECT", "VALUES", "EXPLAIN"]) => false,
-        Some(word) if is(word, &["PRAGMA"]) => {
-            // `PRAGMA name(value)` sets a value, as `PRAGMA name = value` does.
-            statement.contains('=') || statement.contains('(') && words.any(|word| is(word, &WRITABLE_PRAGMAS))
-        }
-        Some(word) if is(word, &["WITH"]) => words.any(|word| is(word, &["INSERT", "UPDATE", "DELETE", "REPLACE"])),
-        Some(word) => is(word, &OTHER_VERBS),
-        None => true,
+    match Verb::of(statement) {
+        // `PRAGMA name(value)` sets a value, as `PRAGMA name = value` does.
+        Verb::Pragma => Pragma::parse(statement).is_none_or(|Pragma { name, value }| {
+            let is_writable = WRITABLE_PRAGMAS.iter().any(|known| known.eq_ignore_ascii_case(&name));
+            value.is_some() && (is_writable || statement.contains('='))
+        }),
+        Verb::Other => OTHER_VERBS.into_iter().any(|verb| begins_with(statement, &[verb])),
+        _ => true,
     }
 }
 
@@ -161,6 +142,7 @@ mod tests {
         let reads = ["select 1", "VALUES (1)", "WITH a AS (SELECT 1) SELECT * FROM a", "pragma table_info(t)"];
         assert!(!reads.into_iter().any(may_write));
         assert!(!may_write("SELEC 1"));
+        assert!(!may_write("WITH a AS (SELECT 'delete') SELECT replace(1, 2, 3) FROM a"));
         let writes =
             ["DELETE FROM t", "WITH a AS (SELECT 1) DELETE FROM t", "PRAGMA user_version = 3", "DROP TABLE t", "BEGIN"];
         assert!(writes.into_iter().all(may_write));

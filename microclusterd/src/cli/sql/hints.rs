@@ -4,7 +4,7 @@ use std::io::Read;
 
 use anyhow::{Context as _, anyhow, bail};
 use microcluster_client::Error;
-use microcluster_client::sql::statements;
+use microcluster_client::sql::tokens::tokens;
 
 /// The first bytes of files that are compressed: gzip, zstd, xz and bzip2.
 const COMPRESSED: [&[u8]; 4] = [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh"];
@@ -85,20 +85,9 @@ fn cause(text: &str) -> Option<String> {
 
 /// The line and the name of a space outside of quotes that SQLite reads as a letter.
 fn odd_space(text: &str) -> Option<(usize, &'static str)> {
-    if !text.contains(SPACES.map(|(space, _)| space)) {
-        return None;
-    }
-    statements(text).find_map(|statement| {
-        let mut quote = None;
-        statement.text.char_indices().find_map(|(at, c)| {
-            match quote {
-                Some(end) if c == end => quote = None,
-                None if ['\'', '"', '`'].contains(&c) => quote = Some(c),
-                _ => {}
-            }
-            let (_, name) = SPACES.iter().find(|(space, _)| quote.is_none() && *space == c)?;
-            Some((statement.line_at(at), *name))
-        })
+    tokens(text).filter(|(_, token)| !token.starts_with(['\'', '"', '`', '['])).find_map(|(at, token)| {
+        let (_, name) = SPACES.iter().find(|(space, _)| token.contains(*space))?;
+        Some((1 + text[..at].matches('\n').count(), *name))
     })
 }
 
@@ -122,6 +111,7 @@ mod tests {
             ("SELECT\u{a0}1", Some("line 1 has a no-break space")),
             ("SELECT 'a\u{a0}b';\n\nSELECT\u{202f}1", Some("line 3 has a narrow no-break space")),
             ("SELECT 'a\u{a0}b' FRM t", None),
+            ("SELECT 1 -- it's\nFROM\u{a0}t", Some("line 2 has a no-break space")),
             ("SET statement_timeout = 0;\nSET client_encoding = 'UTF8';", Some("PostgreSQL")),
             ("CREATE TABLE `b` (\n  `id` int NOT NULL AUTO_INCREMENT\n) ENGINE=InnoDB;", Some("MySQL")),
             ("CREATE TABLE \"core_cluster_members\" (id, name)", Some("microctl restore")),

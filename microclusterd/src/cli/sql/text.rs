@@ -3,7 +3,9 @@
 use std::fmt;
 
 use anyhow::bail;
+use microcluster::db::Pragma;
 use microcluster_client::sql::statements;
+use microcluster_client::sql::tokens::{begins_with, tokens, unquoted};
 
 /// The kind of a statement in a long text.
 #[derive(Debug, PartialEq, Eq)]
@@ -48,43 +50,27 @@ impl fmt::Display for Setting {
 
 /// Finds the kind of a statement by its first words.
 pub(super) fn kind(statement: &str) -> Kind {
-    let mut words = words(statement);
+    let mut words = tokens(statement).map(|(_, token)| token.to_ascii_lowercase());
     let mut next = || words.next().unwrap_or_default();
+    let is_schema = |table: String| matches!(unquoted(&table).as_deref(), Some("sqlite_schema" | "sqlite_master"));
     match next().as_str() {
         "begin" | "commit" | "end" => Kind::Transaction,
         "rollback" => Kind::Rollback,
-        "insert" if next() == "into" && matches!(next().as_str(), "sqlite_schema" | "sqlite_master") => Kind::Schema,
-        "pragma" => {
-            let name = match next() {
-                schema if schema == "main" => next(),
-                name => name,
-            };
-            let Some(known) = SETTINGS.iter().find(|known| known.name == name) else { return Kind::Other };
-            let is_on = match next().as_str() {
-                "" => return Kind::Other,
-                value => matches!(value, "on" | "yes" | "true") || value.parse::<i64>().is_ok_and(|value| value != 0),
-            };
-            Kind::Setting(Setting { name: known.name, is_on })
-        }
+        "insert" if next() == "into" && is_schema(next()) => Kind::Schema,
+        "pragma" => setting(statement).map_or(Kind::Other, Kind::Setting),
         _ => Kind::Other,
     }
 }
 
-/// Whether a statement keeps all existing rows and tables, as those of a dump do.
-pub(super) fn only_adds(statement: &str) -> bool {
-    let mut words = words(statement);
-    match words.next().as_deref() {
-        Some("create" | "select") => true,
-        Some("insert") => words.next().as_deref() == Some("into"),
-        _ => false,
-    }
+fn setting(statement: &str) -> Option<Setting> {
+    let pragma = Pragma::parse(statement)?;
+    let known = SETTINGS.iter().find(|known| known.name.eq_ignore_ascii_case(&pragma.name))?;
+    Some(Setting { name: known.name, is_on: pragma.is_on()? })
 }
 
-/// The words of a statement in lower case, or no words if it does not begin with a letter.
-fn words(statement: &str) -> impl Iterator<Item = String> {
-    let begin = if statement.starts_with(|c: char| c.is_ascii_alphabetic()) { statement } else { "" };
-    let words = begin.split(|c: char| !c.is_alphanumeric() && c != '_');
-    words.filter(|word| !word.is_empty()).map(str::to_ascii_lowercase)
+/// Whether a statement keeps all existing rows and tables, as those of a dump do.
+pub(super) fn only_adds(statement: &str) -> bool {
+    [&["CREATE"][..], &["SELECT"], &["INSERT", "INTO"]].iter().any(|words| begins_with(statement, words))
 }
 
 /// Refuses commands of `sqlite3`, and statements with a NUL byte, where SQLite stops reading. The error names the line.
@@ -124,7 +110,8 @@ mod tests {
         for (text, setting, is_default) in [
             ("PRAGMA foreign_keys=OFF;", "PRAGMA foreign_keys=OFF;", false),
             ("pragma main.foreign_keys = 0", "PRAGMA foreign_keys=OFF;", false),
-            ("PRAGMA foreign_keys(1);", "PRAGMA foreign_keys=ON;", true),
+            ("PRAGMA foreign_keys = /* not on */ OFF;", "PRAGMA foreign_keys=OFF;", false),
+            ("PRAGMA /* a */ foreign_keys(1);", "PRAGMA foreign_keys=ON;", true),
             ("PRAGMA writable_schema=ON;", "PRAGMA writable_schema=ON;", false),
             ("PRAGMA legacy_alter_table='no';", "PRAGMA legacy_alter_table=OFF;", true),
         ] {

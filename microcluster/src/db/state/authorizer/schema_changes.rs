@@ -9,8 +9,7 @@ use rusqlite::Connection;
 use super::catalog::{Catalog, FEED_PREFIX, Kind, Object, SHADOW_TABLES, is_reserved};
 use super::restriction::{Denial, require};
 use crate::db::entry::{Permissions, TableAccess};
-use crate::db::sql::words;
-use crate::db::state::dump::identifier;
+use crate::db::sql::{identifier, words};
 
 /// Compiles a statement, with or without the client's restriction.
 type Compile<'a> = &'a dyn Fn(&str, bool) -> Result<(), String>;

@@ -16,7 +16,7 @@
 use rusqlite::Connection;
 use rusqlite::hooks::AuthAction;
 
-use crate::db::state::dump::identifier;
+use crate::db::sql::identifier;
 
 /// A rowid from SQLite's generator is below this with a probability of 2⁻³⁰.
 pub(in crate::db::state) const LARGE_ROWID: i64 = 1 << 32;

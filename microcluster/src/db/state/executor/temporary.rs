@@ -5,8 +5,7 @@ use rusqlite::{OptionalExtension, Statement, TransactionState};
 
 use super::reserved_names::is_reserved;
 use super::{Executor, Stop};
-use crate::db::sql::Verb;
-use crate::db::state::dump::identifier;
+use crate::db::sql::{Verb, identifier};
 
 impl Executor {
     /// Checks the temporary objects after a statement. It does not rely on the authorizer, which sees neither a cached

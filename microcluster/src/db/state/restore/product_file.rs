@@ -10,9 +10,10 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use super::connection::{self, Kind, Table, outcome};
 use super::{drop_reserved, go_daemon, integrity, is_reserved, warnings};
 use crate::db::entry::{Statement, Value, is_corruption};
+use crate::db::sql::identifier;
 use crate::db::state::authorizer::{Rules, SAME_MODULES};
 use crate::db::state::determinism::mend_checks;
-use crate::db::state::dump::{columns, identifier, rowid_name};
+use crate::db::state::dump::{columns, rowid_name};
 use crate::db::state::executor::refused_key;
 use crate::db::state::level::{Level, level};
 

@@ -4,9 +4,10 @@ use rusqlite::Connection;
 
 use super::connection::{Kind, Table, outcome};
 use crate::db::entry::Scope;
+use crate::db::sql::identifier;
 use crate::db::state::authorizer::{Guard, Mode, Rules};
 use crate::db::state::determinism::names_time_zone;
-use crate::db::state::dump::{columns, identifier};
+use crate::db::state::dump::columns;
 
 /// Returns the warnings, and leaves the file unchanged. `cluster_schema` creates the cluster's own tables, which
 /// views and triggers may read.

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Cursor, Read};
 
 use anyhow::anyhow;
+use microcluster_client::sql::tokens::identifier;
 
 use super::columns::Table;
 use super::rows::Rows;
@@ -61,8 +62,4 @@ impl Read for Statements {
         }
         self.text.read(buffer)
     }
-}
-
-fn identifier(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }

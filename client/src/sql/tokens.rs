@@ -1,21 +1,24 @@
-//! An SQL tokenizer that matches SQLite's. It needs no schema.
+//! An SQL tokenizer that matches SQLite's. It needs no schema. Not part of the public API.
+//!
+//! Members use it while they apply log entries, so the tokens of a text must never change between versions.
 
 /// SQLite treats this character as white space, except within a name.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The tokens of a text without white space and comments, each with its offset.
 #[derive(Debug, Clone)]
-pub(crate) struct Tokens<'a> {
+pub struct Tokens<'a> {
     text: &'a str,
     at: usize,
 }
 
-pub(crate) fn tokens(text: &str) -> Tokens<'_> {
+/// Iterates over the tokens of `text`.
+pub fn tokens(text: &str) -> Tokens<'_> {
     Tokens { text, at: 0 }
 }
 
 /// The tokens of a short statement, without the semicolons around it. A literal with doubled quotes is one token.
-pub(super) fn statement_tokens(text: &str) -> Vec<&str> {
+pub fn statement_tokens(text: &str) -> Vec<&str> {
     let mut spans: Vec<(usize, usize)> = Vec::new();
     for (at, token) in tokens(text).skip_while(|(_, token)| *token == ";") {
         let quote = token.get(..1).filter(|first| ["'", "\"", "`"].contains(first));
@@ -32,7 +35,7 @@ pub(super) fn statement_tokens(text: &str) -> Vec<&str> {
 }
 
 /// The word or literal in one of the [`statement_tokens`]. `None` for punctuation and for a quote that is not closed.
-pub(super) fn unquoted(token: &str) -> Option<String> {
+pub fn unquoted(token: &str) -> Option<String> {
     match token.chars().next()? {
         '[' => Some(token[1..].strip_suffix(']')?.to_owned()),
         quote @ ('\'' | '"' | '`') => {
@@ -44,19 +47,14 @@ pub(super) fn unquoted(token: &str) -> Option<String> {
 }
 
 /// Whether a text begins with these words, apart from white space and comments.
-pub(crate) fn begins_with(text: &str, words: &[&str]) -> bool {
+pub fn begins_with(text: &str, words: &[&str]) -> bool {
     let mut tokens = tokens(text);
     words.iter().all(|word| tokens.next().is_some_and(|(_, token)| token.eq_ignore_ascii_case(word)))
 }
 
-/// Whether a statement asks for the last write before it. After `RETURNING`, it asks for its own.
-pub(crate) fn names_last_write(sql: &str) -> bool {
-    if begins_with(sql, &["CREATE"]) || begins_with(sql, &["ALTER"]) {
-        // A default or a check asks when a row is written.
-        return false;
-    }
-    let mut words = tokens(sql).map(|(_, token)| token).take_while(|word| !word.eq_ignore_ascii_case("RETURNING"));
-    words.any(|word| ["last_insert_rowid", "changes"].iter().any(|name| name.eq_ignore_ascii_case(word)))
+/// A name in quotes, as SQL reads it.
+pub fn identifier(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 impl<'a> Iterator for Tokens<'a> {
@@ -80,7 +78,7 @@ impl<'a> Iterator for Tokens<'a> {
 
 /// The length of the first token of `text`, whose first character is `first`. A literal with a doubled quote counts as
 /// two tokens.
-pub(crate) fn token_length(text: &str, first: char) -> usize {
+fn token_length(text: &str, first: char) -> usize {
     let after = &text[first.len_utf8()..];
     let until = |end: &str| after.find(end).map_or(text.len(), |at| first.len_utf8() + at + end.len());
     match first {
