@@ -27,7 +27,7 @@ pub(crate) mod tests;
 
 pub(crate) use database::{
     ClockOffset, CopyError, DatabaseCopy, DeclaredTypes, LogPiece, ModuleSchemas, PingError, RestoreError, Restored,
-    SchemaCheck, SentKey, StateSize, Upgrade, level_in, written_rows,
+    SchemaCheck, SentKey, StateSize, Upgrade, WriteForm, WriteOptions, level_in, written_rows,
 };
 pub use database::{
     Consistency, Database, OpenError, SchemaUpdate, Session, SessionError, Verdict, Verification, from_row,

@@ -17,6 +17,7 @@ mod schema;
 mod schema_check;
 mod session;
 mod shrink;
+mod submit;
 mod text;
 mod transactions;
 mod verify;
@@ -30,7 +31,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::entry::{Body, Error, NodeId, Parameters, QueryResult, RecoveryMark, Scope, Statement};
+use super::entry::{Error, NodeId, Parameters, QueryResult, RecoveryMark, Scope, Statement};
 use super::log::LogStore;
 use super::peer_calls::{self, Service};
 use super::raft::{
@@ -52,13 +53,13 @@ pub use open::OpenError;
 #[cfg(test)]
 pub(crate) use restore::RestoreFile;
 pub(crate) use restore::{RestoreError, Restored};
-pub(crate) use restricted::SentKey;
 pub use rows::from_row;
 pub use schema::SchemaUpdate;
 pub(crate) use schema::{ModuleSchemas, Upgrade, level_in};
 pub(crate) use schema_check::SchemaCheck;
 pub use session::{Session, SessionError};
 pub(crate) use shrink::StateSize;
+pub(crate) use submit::{SentKey, WriteForm, WriteOptions};
 pub(crate) use text::written_rows;
 pub use verify::{Verdict, Verification};
 
@@ -196,16 +197,12 @@ impl Database {
     /// # Errors
     /// Same as [`Database::execute`].
     pub async fn batch(&self, statements: Vec<Statement>) -> Result<Vec<QueryResult>, Error> {
-        text::check_effect(statements.iter().map(|statement| statement.sql.as_str()))?;
-        if self.is_read_only() {
-            return Box::pin(self.read_parts(statements)).await;
-        }
-        Ok(self.submit(Body::Statements(statements)).await?.1)
+        self.write(statements, WriteForm::Statements.into()).await
     }
 
     /// Executes an SQL script in one transaction.
     pub(crate) async fn script(&self, script: String) -> Result<Vec<QueryResult>, Error> {
-        Ok(self.submit(Body::Script(script)).await?.1)
+        self.write(vec![Statement::new(script)], WriteOptions { is_checked: true, ..WriteForm::Script.into() }).await
     }
 
     /// Runs `read` in a read-only transaction, on a thread where it may block.
@@ -459,14 +456,6 @@ impl Database {
     #[cfg(test)]
     pub(crate) fn purged_index(&self) -> u64 {
         self.inner.consensus.openraft().metrics().borrow().purged.map_or(0, |log_id| log_id.index)
-    }
-
-    pub(super) async fn submit(&self, body: Body) -> Result<(u64, Vec<QueryResult>), Error> {
-        self.inner.transactions.check_not_inside()?;
-        if self.is_restricted() {
-            return Box::pin(self.submit_for_client(body, None)).await;
-        }
-        self.inner.forwarder.submit(&self.caller, body).await
     }
 
     /// Runs `read`, which executes `sql`, on the calling thread if the query is fast.

@@ -23,6 +23,13 @@ async fn the_statements_of_a_request_are_one_transaction() {
         assert_eq!(results[4]["rows"], json!([[1], [2]]));
         let bound = json!({"query": format!("SELECT v, ?2 FROM {table} WHERE k = ?1"), "parameters": [1, "x"]});
         assert_eq!(run(&target, bound).await[0]["rows"], json!([["a;b", "x"]]));
+        // Neither a trigger nor a table with that name confuses the boundaries of the later statements.
+        let query = format!(
+            "CREATE TABLE trigger (x); CREATE TRIGGER r AFTER INSERT ON trigger BEGIN SELECT 1; END;
+             INSERT INTO trigger SELECT ?1 FROM {table} RETURNING x; DROP TABLE trigger"
+        );
+        let inserted = &run(&target, json!({"query": query, "parameters": [5]})).await[2];
+        assert_eq!((&inserted["rows"], &inserted["rows_affected"]), (&json!([[5], [5], [5]]), &json!(3)));
         // A floating-point number keeps its last bit.
         let real = json!({"query": "SELECT ?1", "parameters": [1.0522083877221927e-139]});
         assert_eq!(run(&target, real).await[0]["rows"], json!([[1.0522083877221927e-139]]));

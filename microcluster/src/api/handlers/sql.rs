@@ -18,7 +18,7 @@ use crate::api::errors::of_given_sql;
 use crate::api::extract::{Body, Flags};
 use crate::api::sql_access::CallerDatabase;
 use crate::backup::Restores;
-use crate::db::{self, Contents, Database, Statement, Value, written_rows};
+use crate::db::{self, Contents, Database, Statement, Value, WriteForm, written_rows};
 use crate::error::Error;
 use crate::state::State;
 use json::{results, value};
@@ -63,9 +63,10 @@ pub(in crate::api) async fn statements_run(
                 Box::pin(database.check_schema_change(&parts)).await.map_err(of_given_sql)?;
             }
             let database = with_timeout(database, &flags)?;
+            let form = if piece { WriteForm::Piece } else { WriteForm::Parts };
             let results = match key.filter(|_| !database.is_read_only()) {
-                Some(key) => Box::pin(key.run(&node, &database, parts, piece)).await?,
-                None => Box::pin(database.parts(parts, piece)).await.map_err(of_given_sql)?,
+                Some(key) => Box::pin(key.run(&node, &database, parts, form)).await?,
+                None => Box::pin(database.write(parts, form.into())).await.map_err(of_given_sql)?,
             };
             (results, written)
         }
@@ -98,7 +99,7 @@ pub(in crate::api) async fn run(
     Box::pin(database.check_schema_change(std::slice::from_ref(&text))).await.map_err(of_given_sql)?;
     let database = with_timeout(database, flags)?;
     match key.filter(|_| !database.is_read_only()) {
-        Some(key) => Box::pin(key.run(&node, &database, vec![text], false)).await,
+        Some(key) => Box::pin(key.run(&node, &database, vec![text], WriteForm::Parts)).await,
         None => database.sql(&text.sql, text.parameters, consistency).await.map_err(of_given_sql),
     }
 }

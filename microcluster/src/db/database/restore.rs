@@ -106,7 +106,7 @@ impl Database {
         reached("restore sent");
         restoration.file = file.id;
         file.is_named = true;
-        let index = match self.submit(Body::Restore(restoration)).await {
+        let index = match self.submit(Body::Restore(restoration), None).await {
             Ok((index, _)) => index,
             Err(error @ Error::OutcomeUnknown { .. }) => self.outcome_of(&file.path(), error).await?,
             Err(error) => {

@@ -1,20 +1,10 @@
-//! Handles that run a client's SQL with its [`Permissions`], and writes with an idempotency key.
+//! Handles that run a client's SQL with its [`Permissions`].
 
 use std::sync::Arc;
 
-use sha2::{Digest, Sha256};
-
 use super::{Consistency, Database};
-use crate::db::entry::{Body, ClientWrite, Error, IdempotencyKey, Permissions, QueryResult, Statement, Value};
-use crate::db::state::{NumberedWrite, Read, Reader, query};
-
-/// An idempotency key as a client has sent it.
-pub(crate) struct SentKey<'a> {
-    /// Identifies the user. Keys of different owners are unrelated.
-    pub owner: &'a str,
-    pub name: &'a str,
-    pub number: Option<u64>,
-}
+use crate::db::entry::{Error, Permissions, QueryResult, Statement, Value};
+use crate::db::state::{Read, Reader, query};
 
 impl Database {
     /// Returns a handle whose SQL is limited to `permissions`. All members must know SQL permissions.
@@ -44,32 +34,6 @@ impl Database {
         if self.is_read_only() { Err(Permissions::read_only()) } else { Ok(()) }
     }
 
-    /// Submits `body` with the handle's permissions and with `key`.
-    pub(super) async fn submit_for_client(
-        &self,
-        body: Body,
-        key: Option<IdempotencyKey>,
-    ) -> Result<(u64, Vec<QueryResult>), Error> {
-        self.check_may_write()?;
-        let write = ClientWrite { permissions: self.caller.permissions.as_deref().cloned(), key, body };
-        self.inner.forwarder.submit(&self.caller, Body::Client(Box::new(write))).await
-    }
-
-    /// Applies `body` unless its owner has sent `key` before. All members must know SQL permissions.
-    pub(super) async fn submit_keyed(&self, key: &SentKey<'_>, body: Body) -> Result<Vec<QueryResult>, Error> {
-        let shared = key.number.map(|number| NumberedWrite::new(key.name, number, &body)).transpose()?;
-        let name = postcard::to_stdvec(&(key.owner, key.name, key.number.is_some())).map_err(Error::other)?;
-        let statements = postcard::to_stdvec(&body).map_err(Error::other)?;
-        let key = IdempotencyKey {
-            name: digest(&name),
-            number: key.number.map(u64::cast_signed),
-            statements: i64::from_be_bytes(digest(&statements)),
-            // Only admins could send keys before, and a restricted client must not get their results.
-            shared_id: shared.filter(|_| !self.is_restricted()).map(NumberedWrite::id),
-        };
-        Ok(self.submit_for_client(body, Some(key)).await?.1)
-    }
-
     /// Runs `sql` on the local replica if it only reads, as [`query::read`] does for an unrestricted handle.
     pub(super) async fn read_restricted(&self, sql: &str, parameters: Vec<Value>) -> Result<Read, Error> {
         let (permissions, text, is_read_only) = (self.caller.permissions.clone(), sql.to_owned(), self.is_read_only());
@@ -94,10 +58,4 @@ impl Database {
         })
         .await
     }
-}
-
-/// The first `N` bytes of the SHA-256.
-fn digest<const N: usize>(bytes: &[u8]) -> [u8; N] {
-    let digest = Sha256::digest(bytes);
-    std::array::from_fn(|index| digest[index])
 }

@@ -8,11 +8,12 @@ use microcluster_client::sql::statements;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::{Consistency, Database, SentKey, blocking};
-use crate::db::entry::{Body, Error, QueryResult, Statement, Value, places};
-use crate::db::sql::{Verb, contains, tokens, unused_setting, unused_temporary};
+use super::submit::check_effect;
+use super::{Consistency, Database, WriteForm, blocking};
+use crate::db::entry::{Error, QueryResult, Statement, Value, places};
+use crate::db::sql::{Verb, contains, tokens};
 use crate::db::state::operation::Operation;
-use crate::db::state::{Contents, Level, NumberedWrite, Read, dump, query};
+use crate::db::state::{Contents, Read, dump, query};
 use crate::error::chain;
 
 /// How many chunks of a dump may wait for its reader.
@@ -41,7 +42,7 @@ impl Database {
         if !parameters.is_empty()
             && let Some(parts) = parts(sql, &parameters)?
         {
-            return Box::pin(self.parts(parts, false)).await;
+            return Box::pin(self.write(parts, WriteForm::Parts.into())).await;
         }
         if !Verb::of(sql).writes() {
             self.reach(consistency).await?;
@@ -61,59 +62,6 @@ impl Database {
         } else {
             Box::pin(self.batch(vec![Statement { sql: sql.to_owned(), parameters }])).await
         }
-    }
-
-    /// Runs statements with their parameters as one transaction. A part without parameters may have any number of
-    /// statements. If the parts are a piece of a longer text, a transaction or a time without foreign keys may begin in
-    /// one piece and end in another.
-    ///
-    /// # Errors
-    /// As [`Database::sql`].
-    pub(crate) async fn parts(&self, parts: Vec<Statement>, is_piece: bool) -> Result<Vec<QueryResult>, Error> {
-        check_parts(&parts, is_piece)?;
-        if self.is_read_only() {
-            return Box::pin(self.read_parts(parts)).await;
-        }
-        if self.has_version(Level::STATEMENTS) {
-            return Ok(self.submit(Body::Parts { parts, is_piece }).await?.1);
-        }
-        if is_piece {
-            let message = "sending a script in chunks requires all members to be upgraded; send it as one request \
-                 of up to 16 MiB";
-            return Err(Error::Refused { message: message.to_owned() });
-        }
-        self.batch(parts).await
-    }
-
-    /// Runs texts with their parameters as one transaction, unless the owner of `key` has sent them with it before:
-    /// then the results are those of the first time. All members must know SQL permissions.
-    ///
-    /// # Errors
-    /// As [`Database::numbered`]; [`KeyReused`](crate::db::KeyReused) inside an [`Error::Other`].
-    pub(crate) async fn keyed(
-        &self,
-        key: &SentKey<'_>,
-        texts: Vec<Statement>,
-        is_piece: bool,
-    ) -> Result<Vec<QueryResult>, Error> {
-        self.submit_keyed(key, keyed_body(texts, is_piece)?).await
-    }
-
-    /// Like [`Database::keyed`], for a cluster that has [`Level::BOUNDED`] but no SQL permissions yet. All users share
-    /// the names of clients.
-    ///
-    /// # Errors
-    /// As [`Database::sql`]; [`Error::Conflict`] if the client has sent a higher number.
-    pub(crate) async fn numbered(
-        &self,
-        client: &str,
-        number: u64,
-        texts: Vec<Statement>,
-        is_piece: bool,
-    ) -> Result<Vec<QueryResult>, Error> {
-        let body = keyed_body(texts, is_piece)?;
-        let write = NumberedWrite::new(client, number, &body)?;
-        Ok(self.inner.forwarder.submit_numbered(&self.caller, body, write).await?.1)
     }
 
     /// Dumps the whole database, or only its schema, as an SQL script that recreates it. The read is linearizable.
@@ -174,33 +122,6 @@ impl Database {
     }
 }
 
-/// Also statements that only read go through the log: the first attempt may have dropped what they read.
-fn keyed_body(texts: Vec<Statement>, is_piece: bool) -> Result<Body, Error> {
-    check_parts(&texts, is_piece)?;
-    let mut statements = Vec::new();
-    for Statement { sql, parameters } in texts {
-        let sql = without_end(&sql)?;
-        let split = if parameters.is_empty() { None } else { parts(sql, &parameters)? };
-        statements.extend(split.unwrap_or_else(|| vec![Statement { sql: sql.to_owned(), parameters }]));
-    }
-    Ok(Body::Parts { parts: statements, is_piece })
-}
-
-fn check_parts(parts: &[Statement], is_piece: bool) -> Result<(), Error> {
-    parts.iter().try_for_each(|part| without_end(&part.sql).map(drop))?;
-    // The sender of a piece repeats its settings in the next one.
-    if is_piece {
-        return Ok(());
-    }
-    check_effect(parts.iter().flat_map(|part| statements(&part.sql)).map(|statement| statement.text))
-}
-
-/// Rejects a request whose sender expects a setting or a temporary table to outlast it.
-pub(super) fn check_effect<'a>(request: impl Iterator<Item = &'a str> + Clone) -> Result<(), Error> {
-    let reason = unused_setting(request.clone()).or_else(|| unused_temporary(request));
-    reason.map_or(Ok(()), |message| Err(Error::Refused { message }))
-}
-
 /// The text without the NULs that some programs append. Any other NUL is an error, because SQLite ignores the text
 /// after it.
 pub(super) fn without_end(sql: &str) -> Result<&str, Error> {
@@ -227,7 +148,7 @@ pub(crate) fn written_rows<'a>(texts: impl IntoIterator<Item = &'a str> + Clone)
 }
 
 /// The statements of a text, each with its values; `None` for a single statement.
-fn parts(sql: &str, values: &[Value]) -> Result<Option<Vec<Statement>>, Error> {
+pub(super) fn parts(sql: &str, values: &[Value]) -> Result<Option<Vec<Statement>>, Error> {
     if !sql.trim_end_matches([';', ' ', '\n']).contains(';') {
         return Ok(None);
     }

@@ -181,7 +181,7 @@ impl Database {
     }
 
     async fn mark(&self) -> Result<u64, Error> {
-        Ok(self.submit(Body::Mark).await?.0)
+        Ok(self.submit(Body::Mark, None).await?.0)
     }
 
     /// Asks a member until it has the digest, stops responding, or the deadline passes.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::count;
 use super::kit::Cluster;
-use crate::db::{Consistency, Contents, Database, Error, QueryResult, Statement, Value, Verdict};
+use crate::db::{Consistency, Contents, Database, Error, QueryResult, Statement, Value, Verdict, WriteForm};
 
 /// The `.dump` of `sqlite3` 3.40 for a database with one object of each kind.
 const DUMP: &str = r#"PRAGMA foreign_keys=OFF;
@@ -407,14 +407,14 @@ async fn statements_with_parameters_of_their_own_are_one_transaction() {
         Statement::new("INSERT INTO t VALUES (4, 8); SELECT count(*) FROM t"),
         Statement::new("INSERT INTO t VALUES (?1, ?2)").bind(3).bind(7),
     ];
-    let error = db.parts(parts.clone(), false).await.unwrap_err();
+    let error = db.write(parts.clone(), WriteForm::Parts.into()).await.unwrap_err();
     assert!(error.to_string().starts_with("statement 4: UNIQUE"), "{error}");
-    assert_eq!(db.parts(parts[..2].to_vec(), false).await.unwrap().len(), 3);
+    assert_eq!(db.write(parts[..2].to_vec(), WriteForm::Parts.into()).await.unwrap().len(), 3);
     assert_eq!(count(&cluster, 1, "t").await, 4);
     // Pieces of a longer text: a transaction begins in one and ends in another.
     done(&db, "CREATE TABLE p(id INTEGER PRIMARY KEY); CREATE TABLE c(p REFERENCES p(id))").await;
     for piece in ["PRAGMA foreign_keys=OFF; BEGIN; INSERT INTO c VALUES (1)", "INSERT INTO p VALUES (1); COMMIT"] {
-        db.parts(vec![Statement::new(piece)], true).await.unwrap();
+        db.write(vec![Statement::new(piece)], WriteForm::Piece.into()).await.unwrap();
     }
     members_agree(&cluster).await;
 }

@@ -9,7 +9,7 @@ use crate::api::context::RequestContext;
 use crate::api::errors::of_given_sql;
 use crate::api::openapi::Describe;
 use crate::cluster::Node;
-use crate::db::{self, Database, KeyReused, Level, QueryResult, SentKey, Statement};
+use crate::db::{self, Database, KeyReused, Level, QueryResult, SentKey, Statement, WriteForm, WriteOptions};
 use crate::error::Error;
 
 const HEADER: &str = "idempotency-key";
@@ -43,22 +43,19 @@ impl IdempotencyKey {
         node: &Node,
         database: &Database,
         texts: Vec<Statement>,
-        is_piece: bool,
+        form: WriteForm,
     ) -> Result<Vec<QueryResult>, Error> {
         let IdempotencyKey { owner, name, number } = self;
         if !node.has_sql_permissions() {
             // An earlier attempt may have gone to a member that has already applied the upgrade.
             database.linearize().await?;
         }
-        let ran = match *number {
-            number if node.has_sql_permissions() => {
-                database.keyed(&SentKey { owner, name, number }, texts, is_piece).await
-            }
-            Some(number) if database.has_version(Level::BOUNDED) => {
-                database.numbered(name, number, texts, is_piece).await
-            }
-            _ => return Err(Error::unavailable(UPGRADING).retry_after(10)),
-        };
+        let is_shared = !node.has_sql_permissions();
+        if is_shared && (number.is_none() || !database.has_version(Level::BOUNDED)) {
+            return Err(Error::unavailable(UPGRADING).retry_after(10));
+        }
+        let key = Some(SentKey { owner, name, number: *number, is_shared });
+        let ran = database.write(texts, WriteOptions { key, ..form.into() }).await;
         ran.map_err(|error| match (error.downcast::<KeyReused>(), number) {
             (Ok(reused), _) => Error::new(StatusCode::UNPROCESSABLE_ENTITY, reused.to_string()),
             (Err(db::Error::Conflict { .. }), Some(number)) => Error::conflict(format!(

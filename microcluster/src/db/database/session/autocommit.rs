@@ -7,11 +7,10 @@ use microcluster_client::sql::statements;
 use super::counters::{Counters, Substitutions};
 use super::settings::{Setting, Settings};
 use super::{Session, SessionError, Step};
-use crate::db::database::Consistency;
-use crate::db::entry::{Body, Description, Error, QueryResult, Statement, StatementResult, Value};
+use crate::db::database::{Consistency, WriteForm, WriteOptions};
+use crate::db::entry::{Description, Error, QueryResult, Statement, StatementResult, Value};
 use crate::db::sql::{Verb, contains, unused_temporary};
-use crate::db::state::query::Limits;
-use crate::db::state::{Level, query};
+use crate::db::state::query::{self, Limits};
 
 /// The statements of a request, and where the caller's statements are among them.
 struct Request {
@@ -65,7 +64,8 @@ impl Session {
         if verb == Verb::Define {
             self.check_definitions(&parts).await?;
         }
-        let (_, mut results) = self.database.submit(Body::Statements(parts)).await?;
+        let options = WriteOptions { is_checked: true, ..WriteForm::Statements.into() };
+        let mut results = self.database.write(parts, options).await?;
         self.settings.set(Setting::DeferForeignKeys, false);
         let Some(slot) = slots.first() else { return Ok(StatementResult::default()) };
         Ok(self.result_of(slot, &mut results).await)
@@ -87,12 +87,9 @@ impl Session {
         self.database.check_may_write()?;
         self.check_definitions(&parts).await?;
         // Only the errors of parts name their position.
-        let body = match self.database.has_version(Level::STATEMENTS) {
-            true => Body::Parts { parts, is_piece: false },
-            false => Body::Statements(parts),
-        };
-        let mut results = match self.database.submit(body).await {
-            Ok((_, results)) => results,
+        let options = WriteOptions { is_checked: true, ..WriteForm::Parts.into() };
+        let mut results = match self.database.write(parts, options).await {
+            Ok(results) => results,
             Err(error) => {
                 let (error, part) = without_place(error);
                 let error = self.refine(error.into()).await;
