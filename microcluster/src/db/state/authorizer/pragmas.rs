@@ -2,8 +2,8 @@
 
 use super::{Mode, Rules, is_in};
 
-/// Pragmas that only read.
-const READING_PRAGMAS: &[&str] = &[
+/// Reading pragmas that reveal only the schema and the settings, so restricted clients may use them.
+pub(super) const PUBLIC_PRAGMAS: &[&str] = &[
     "application_id",
     "auto_vacuum",
     "busy_timeout",
@@ -11,26 +11,19 @@ const READING_PRAGMAS: &[&str] = &[
     "collation_list",
     "compile_options",
     "data_version",
-    "database_list",
     "defer_foreign_keys",
     "encoding",
-    "foreign_key_check",
     "foreign_key_list",
     "foreign_keys",
-    "freelist_count",
     "function_list",
     "index_info",
     "index_list",
     "index_xinfo",
-    "integrity_check",
-    "journal_mode",
     "legacy_alter_table",
     "locking_mode",
     "module_list",
-    "page_count",
     "page_size",
     "pragma_list",
-    "quick_check",
     "schema_version",
     "synchronous",
     "table_info",
@@ -38,6 +31,16 @@ const READING_PRAGMAS: &[&str] = &[
     "table_xinfo",
     "temp_store",
     "user_version",
+];
+/// The other pragmas that only read.
+const ADMIN_PRAGMAS: &[&str] = &[
+    "database_list",
+    "foreign_key_check",
+    "freelist_count",
+    "integrity_check",
+    "journal_mode",
+    "page_count",
+    "quick_check",
     "writable_schema",
 ];
 /// Pragmas that set the product's own numbers in the file. These writes are replicated.
@@ -105,7 +108,7 @@ pub(super) fn reads_setting(name: &str, value: Option<&str>) -> bool {
 pub(super) fn refusal(name: &str, value: Option<&str>, mode: Mode, rules: Rules) -> Option<String> {
     let is_listed = match mode {
         Mode::Write(_) => is_in(SAME_PRAGMAS, name) || rules >= Rules::Frameworks && is_in(SAME_SETTINGS, name),
-        _ => is_in(READING_PRAGMAS, name) || reads_setting(name, value),
+        _ => is_in(PUBLIC_PRAGMAS, name) || is_in(ADMIN_PRAGMAS, name) || reads_setting(name, value),
     };
     let is_allowed = is_listed && (value.is_none() || is_in(PRAGMAS_WITH_ARGUMENT, name));
     (!is_allowed).then(|| format!("PRAGMA {name} is not allowed here: it would change, or tell of, this member alone"))

@@ -11,42 +11,11 @@ use rusqlite::{Connection, ffi};
 use super::catalog::{
     Catalog, FEED_NOTES_SUFFIX, SHADOW_TABLES, feed_of, is_reserved, is_schema_table, may_join_implicitly,
 };
-use super::pragmas::{WRITTEN_PRAGMAS, reads_setting};
+use super::pragmas::{PUBLIC_PRAGMAS, WRITTEN_PRAGMAS, reads_setting};
 use super::schema_changes::Change;
 use super::{Guard, Mode, is_in};
 use crate::db::entry::{Permissions, Scope, TableAccess};
 use crate::db::sql::{Directive, contains, implicitly_joined, words};
-
-/// Pragmas that reveal only the schema and the settings.
-const PRAGMAS: &[&str] = &[
-    "application_id",
-    "auto_vacuum",
-    "busy_timeout",
-    "cache_size",
-    "collation_list",
-    "compile_options",
-    "data_version",
-    "defer_foreign_keys",
-    "encoding",
-    "foreign_key_list",
-    "foreign_keys",
-    "function_list",
-    "index_info",
-    "index_list",
-    "index_xinfo",
-    "legacy_alter_table",
-    "locking_mode",
-    "module_list",
-    "page_size",
-    "pragma_list",
-    "schema_version",
-    "synchronous",
-    "table_info",
-    "table_list",
-    "table_xinfo",
-    "temp_store",
-    "user_version",
-];
 
 /// The reason for a denial, for the client.
 pub(super) type Denial = String;
@@ -182,7 +151,7 @@ impl Restriction {
         // The pragma itself is checked only when it runs, and a view or trigger may run for someone else.
         if let AuthAction::Read { table_name, .. } = context.action
             && let Some(pragma) = table_name.to_ascii_lowercase().strip_prefix("pragma_")
-            && !is_in(PRAGMAS, pragma)
+            && !is_in(PUBLIC_PRAGMAS, pragma)
         {
             return Err(for_admins(&format!("{table_name} in {accessor} is")));
         }
@@ -283,7 +252,7 @@ impl Restriction {
                 TableAccess::Schema => Ok(()),
                 _ => Err(format!("permission denied: setting {name} needs the schema permission for all tables")),
             },
-            None if is_in(PRAGMAS, name) || reads_setting(name, value) => Ok(()),
+            None if is_in(PUBLIC_PRAGMAS, name) || reads_setting(name, value) => Ok(()),
             // SQLite checks a table to which it adds a column.
             None if is_altering && name.eq_ignore_ascii_case("quick_check") => Ok(()),
             None if name.eq_ignore_ascii_case("foreign_key_check") => {
