@@ -1,35 +1,11 @@
 //! Output for an application's own commands. Applications may match on [`Format`] exhaustively, so the formats that
 //! were added after its release exist only in [`output::Format`].
 
-use clap::{Args, ValueEnum};
 use serde::Serialize;
 
 use super::output;
 
-/// An output format.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub enum Format {
-    /// A table with borders that fits the terminal
-    #[default]
-    Table,
-    /// A table without borders
-    Compact,
-    /// Comma-separated values, without a header
-    Csv,
-    /// The API's objects as JSON
-    Json,
-    /// The API's objects as YAML
-    Yaml,
-}
-
-/// The `--format` option.
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub struct Output {
-    /// The selected output format.
-    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT", hide_possible_values = true)]
-    #[arg(help = "Output format: table, compact, csv (no header), json or yaml")]
-    pub format: Format,
-}
+output::formats!("Output format: table, compact, csv (no header), json or yaml", {});
 
 impl Output {
     /// Prints an application's rows in the same style as `microctl`. Each field of `T` becomes a column.

@@ -7,7 +7,6 @@ mod table;
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::Context as _;
-use clap::{Args, ValueEnum};
 use microcluster_client::Timestamp;
 use serde::Serialize;
 
@@ -24,31 +23,42 @@ pub(super) fn whole_seconds(time: Timestamp) -> String {
     text.split_once('.').map_or(text.clone(), |(seconds, _)| format!("{seconds}Z"))
 }
 
-/// An output format.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub enum Format {
-    /// A table with borders that fits the terminal
-    #[default]
-    Table,
-    /// A table without borders
-    Compact,
-    /// Comma-separated values, without a header
-    Csv,
+/// Declares `Format` and its option. Applications get their own pair, without the formats added after its release.
+macro_rules! formats {
+    ($help:literal, { $($added:tt)* }) => {
+        /// An output format.
+        #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+        pub enum Format {
+            /// A table with borders that fits the terminal
+            #[default]
+            Table,
+            /// A table without borders
+            Compact,
+            /// Comma-separated values, without a header
+            Csv,
+            $($added)*
+            /// The API's objects as JSON
+            Json,
+            /// The API's objects as YAML
+            Yaml,
+        }
+
+        /// The `--format` option.
+        #[derive(Debug, Clone, Copy, Default, clap::Args)]
+        pub struct Output {
+            /// The selected output format.
+            #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT", hide_possible_values = true)]
+            #[arg(help = $help)]
+            pub format: Format,
+        }
+    };
+}
+pub(super) use formats;
+
+formats!("Output format: table, compact, csv (no header), spreadsheet, json or yaml", {
     /// CSV that is safe to open in a spreadsheet: with a header, and with an apostrophe before each formula
     Spreadsheet,
-    /// The API's objects as JSON
-    Json,
-    /// The API's objects as YAML
-    Yaml,
-}
-
-/// The `--format` option.
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub struct Output {
-    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT", hide_possible_values = true)]
-    #[arg(help = "Output format: table, compact, csv (no header), spreadsheet, json or yaml")]
-    pub format: Format,
-}
+});
 
 /// The reader closed standard output, as `| head` does. The command stops and exits successfully.
 #[derive(Debug, thiserror::Error)]
@@ -176,6 +186,8 @@ impl Rendered {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use clap::ValueEnum;
+
     use super::*;
 
     #[derive(Serialize)]
