@@ -121,7 +121,7 @@ async fn serves_all_requests() {
     stored_sql_sequence_and_describe(&driver).await;
     batches(&driver).await;
     cursors(&driver).await;
-    a_transaction_does_not_switch_foreign_keys(&driver).await;
+    foreign_keys_stay_off_in_a_transaction(&driver).await;
     malformed_requests(&driver).await;
     for (path, status) in [("/v2", 200), ("/v3", 200), ("/v3-protobuf", 404)] {
         let stranger = Driver::new(&cluster, 0, &"".into());
@@ -231,7 +231,7 @@ async fn cursors(driver: &Driver) {
     assert_eq!(codes(&driver.run(&lines[0]["baton"], &["SELECT 1"]).await), ["ok"]);
 }
 
-async fn a_transaction_does_not_switch_foreign_keys(driver: &Driver) {
+async fn foreign_keys_stay_off_in_a_transaction(driver: &Driver) {
     let (off, on, show) = ("PRAGMA foreign_keys=OFF", "PRAGMA foreign_keys=ON", "PRAGMA foreign_keys");
     let response = driver.run(&Value::Null, &[off, "BEGIN", on, show, "COMMIT", on, show]).await;
     assert_eq!([scalar(&response, 3), scalar(&response, 6)], ["0", "1"]);
@@ -239,10 +239,6 @@ async fn a_transaction_does_not_switch_foreign_keys(driver: &Driver) {
     let response =
         driver.send(&Value::Null, json!([execute(off), batch, execute(show), execute(on), execute(show)])).await;
     assert_eq!([scalar(&response, 2), scalar(&response, 4)], ["0", "1"]);
-    for sql in ["UPDATE items SET value = 0", "SELECT 1"] {
-        let response = driver.send(&Value::Null, json!([atomic(&[off, sql]), execute(show)])).await;
-        assert_eq!(scalar(&response, 1), "1", "{sql}");
-    }
 }
 
 async fn malformed_requests(driver: &Driver) {

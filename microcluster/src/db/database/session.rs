@@ -49,7 +49,7 @@ const RESULT_BYTES_DEFAULT: usize = 1 << 30;
 /// outside its transaction.
 ///
 /// `PRAGMA foreign_keys` and similar settings, `last_insert_rowid()` and `changes()` belong to the session. As in
-/// SQLite, setting `PRAGMA foreign_keys` has no effect within a transaction or batch.
+/// SQLite, foreign keys that are off when a transaction or batch starts stay off until it is over.
 pub struct Session {
     database: Database,
     consistency: Consistency,
@@ -125,7 +125,10 @@ impl Session {
         }
         self.state.fail_unfinished_batch();
         match self.is_autocommit() {
-            true => self.batch_alone(statements).await,
+            true => {
+                self.settings.keep_foreign_keys_off(true);
+                self.batch_alone(statements).await
+            }
             false => self.batch_in_transaction(statements).await,
         }
     }
@@ -208,6 +211,9 @@ impl Session {
 
     async fn run(&mut self, statement: Statement, bytes_max: usize) -> Result<StatementResult, SessionError> {
         let step = self.settings.step(statement)?;
+        if self.is_autocommit() {
+            self.settings.keep_foreign_keys_off(matches!(step, Step::Control(_)));
+        }
         // All but reads outside a transaction are boxed, so that the future stays small.
         let (mut statement, verb) = match step {
             Step::Run(statement, verb) => (statement, verb),

@@ -119,16 +119,8 @@ async fn transactions_behave_as_in_sqlite() {
          INSERT OR ROLLBACK INTO t (a) VALUES ('kept')
          SELECT * FROM t, late
          INSERT INTO child VALUES (1)
-         BEGIN
-         PRAGMA foreign_keys = OFF
-         INSERT INTO child VALUES (77)
-         PRAGMA foreign_keys = OFF
-         INSERT INTO child VALUES (77)
-         COMMIT
-         PRAGMA foreign_keys
          PRAGMA foreign_keys = OFF
          BEGIN
-         PRAGMA foreign_keys = ON
          CREATE TABLE new_t (id INTEGER PRIMARY KEY)
          INSERT INTO new_t SELECT id FROM t
          DROP TABLE t

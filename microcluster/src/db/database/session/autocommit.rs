@@ -176,9 +176,7 @@ impl Request {
                 self.known = std::cmp::min_by_key(self.known, Counters::known_after(verb), |known| known.len());
                 return self.add(statement, verb, substitutions);
             }
-            Step::Set(setting, is_on) => {
-                self.settings.set_in_transaction(setting, is_on).then(|| setting.directive(is_on)).flatten()
-            }
+            Step::Set(setting, is_on) => self.settings.set(setting, is_on).then(|| setting.directive(is_on)).flatten(),
             Step::Control(control) => control.is_nested().then_some(statement),
             Step::Nothing => None,
         };

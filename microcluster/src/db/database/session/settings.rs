@@ -61,8 +61,20 @@ impl Setting {
 }
 
 impl Settings {
+    /// A bit that no setting has.
+    const FOREIGN_KEYS_KEPT_OFF: u8 = 1 << 7;
+
     pub fn are_default(self) -> bool {
         self.0 == 0
+    }
+
+    /// Makes `set` ignore attempts to enable foreign keys, if they are off now. Migration tools rely on that within a
+    /// transaction: their scripts enable them between two table rebuilds, and the second would then delete child rows.
+    pub fn keep_foreign_keys_off(&mut self, keeps: bool) {
+        self.0 &= !Settings::FOREIGN_KEYS_KEPT_OFF;
+        if keeps && !self.is_on(Setting::ForeignKeys) {
+            self.0 |= Settings::FOREIGN_KEYS_KEPT_OFF;
+        }
     }
 
     pub fn is_on(self, setting: Setting) -> bool {
@@ -71,17 +83,12 @@ impl Settings {
 
     /// Returns whether the setting has changed.
     pub fn set(&mut self, setting: Setting, is_on: bool) -> bool {
-        let changes = self.is_on(setting) != is_on;
+        let is_kept = setting == Setting::ForeignKeys && self.0 & Settings::FOREIGN_KEYS_KEPT_OFF != 0;
+        let changes = self.is_on(setting) != is_on && !is_kept;
         if changes {
             self.0 ^= setting.bit();
         }
         changes
-    }
-
-    /// Like [`Settings::set`], but ignores `foreign_keys`, as SQLite does within a transaction. Migration tools rely on
-    /// that: their scripts enable foreign keys between two table rebuilds, and the second would then delete child rows.
-    pub fn set_in_transaction(&mut self, setting: Setting, is_on: bool) -> bool {
-        setting != Setting::ForeignKeys && self.set(setting, is_on)
     }
 
     /// The statements that a write starts with.

@@ -147,7 +147,7 @@ impl Session {
                     substitutions.undo(result)
                 }
                 Step::Set(setting, is_on) => {
-                    settings.set_in_transaction(setting, is_on);
+                    settings.set(setting, is_on);
                     StatementResult::default()
                 }
                 Step::Control(_) => return Ok(None),
@@ -238,13 +238,9 @@ impl Session {
     }
 
     async fn set(&mut self, setting: Setting, is_on: bool) -> Result<(), SessionError> {
-        if self.is_autocommit() {
-            self.settings.set(setting, is_on);
-            return Ok(());
-        }
-        let access = &self.state.open()?.access;
-        if self.settings.set_in_transaction(setting, is_on)
-            && let (Access::Locked(transaction), Some(directive)) = (access, setting.directive(is_on))
+        let access = if self.is_autocommit() { None } else { Some(&self.state.open()?.access) };
+        if self.settings.set(setting, is_on)
+            && let (Some(Access::Locked(transaction)), Some(directive)) = (access, setting.directive(is_on))
         {
             transaction.execute(&directive.sql, ()).await?;
         }
