@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 use super::Database;
 use super::text::{parts, without_end};
 use crate::db::entry::{Body, ClientWrite, Error, IdempotencyKey, QueryResult, Statement};
-use crate::db::sql::{unused_setting, unused_temporary};
+use crate::db::sql::{contains, unused_setting, unused_temporary};
 use crate::db::state::{Level, NumberedWrite};
 
 /// What the texts of a write may contain.
@@ -127,11 +127,16 @@ fn check(texts: &[Statement], form: WriteForm) -> Result<(), Error> {
     if form == WriteForm::Piece {
         return Ok(());
     }
-    check_effect(texts.flat_map(statements).map(|statement| statement.text))
+    check_effect(texts)
 }
 
 /// Rejects a request whose sender expects a setting or a temporary table to outlast it.
-pub(super) fn check_effect<'a>(request: impl Iterator<Item = &'a str> + Clone) -> Result<(), Error> {
+pub(super) fn check_effect<'a>(texts: impl Iterator<Item = &'a str> + Clone) -> Result<(), Error> {
+    // Most requests need not be split.
+    if !texts.clone().any(|sql| contains(sql, "PRAGMA") || contains(sql, "TEMP")) {
+        return Ok(());
+    }
+    let request = texts.flat_map(statements).map(|statement| statement.text);
     let reason = unused_setting(request.clone()).or_else(|| unused_temporary(request));
     reason.map_or(Ok(()), |message| Err(Error::Refused { message }))
 }

@@ -37,7 +37,7 @@ impl Database {
         consistency: Consistency,
     ) -> Result<Vec<QueryResult>, Error> {
         let sql = without_end(sql)?;
-        check_effect(statements(sql).map(|statement| statement.text))?;
+        check_effect(std::iter::once(sql))?;
         // Writes are boxed, so that the future of a read stays small.
         if !parameters.is_empty()
             && let Some(parts) = parts(sql, &parameters)?
