@@ -45,7 +45,8 @@ pub use address::address_free;
 
 /// How long [`eventually`] waits. Generous, because a busy machine is slow.
 const DEADLINE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(10);
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// The heartbeat interval of a test cluster.
 const HEARTBEAT: Duration = Duration::from_millis(500);
 /// How long the tasks of a killed member may take to end.
@@ -323,15 +324,18 @@ impl fmt::Debug for Member {
 /// # Panics
 /// Panics after a minute, with `what` and the last error.
 pub async fn eventually<T, E: fmt::Display, F: AsyncFnMut() -> Result<T, E>>(what: &str, mut condition: F) -> T {
-    let deadline = Instant::now() + DEADLINE;
+    let started = Instant::now();
     loop {
+        let polled = Instant::now();
         match condition().await {
             Ok(held) => return held,
-            Err(reason) if Instant::now() >= deadline => {
+            Err(reason) if started.elapsed() >= DEADLINE => {
                 panic!("{what}: timed out after {} s; last error: {reason}", DEADLINE.as_secs())
             }
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            Err(_) => {}
         }
+        // A long wait polls an expensive condition less often, to leave the CPU to the members.
+        tokio::time::sleep((polled.elapsed() * 15).min(started.elapsed() / 3).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
 }
 
