@@ -12,8 +12,12 @@ use crate::{Ledger, TestCluster, eventually};
 /// How many row ids each writer has to itself.
 const ROWS_MAX: u64 = 1_000_000;
 
-/// The pause before the next try when a daemon is unreachable.
-const UNREACHABLE_PAUSE: Duration = Duration::from_millis(1);
+/// The shortest pause before a retry, which leaves the CPU to a daemon that starts or elects a leader.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// The pause between two rows of a throttled writer.
+const THROTTLED_PAUSE: Duration = Duration::from_millis(200);
+/// How many rows a throttled writer adds at full speed after [`Writers::advance`], so that the next fault hits writes.
+const BURST_ROWS: u64 = 10;
 
 /// Writers of numbered rows, spread over the members. A writer repeats only what was certainly not
 /// applied, and moves to the next member after an error. Dropping this ends the writers.
@@ -28,6 +32,9 @@ pub struct Writers {
 #[derive(Debug, Default)]
 struct Progress {
     acknowledged: AtomicU64,
+    is_throttled: AtomicBool,
+    /// The number of acknowledged rows up to which a throttled writer does not pause.
+    burst_end: AtomicU64,
     recovery: Mutex<Recovery>,
 }
 
@@ -59,9 +66,19 @@ impl Writers {
         Writers { stop, tasks, progress }
     }
 
+    /// Slows the writers down, except during and shortly after [`Writers::advance`]. For tests that mostly wait.
+    #[must_use]
+    pub fn throttled(self) -> Self {
+        self.progress.iter().for_each(|own| own.is_throttled.store(true, Ordering::SeqCst));
+        self
+    }
+
     /// Waits until each writer has `rows` more acknowledged rows.
     pub async fn advance(&mut self, rows: u64) {
         let goals: Vec<_> = self.progress.iter().map(|own| own.acknowledged.load(Ordering::SeqCst) + rows).collect();
+        for (own, goal) in self.progress.iter().zip(&goals) {
+            own.burst_end.store(goal + BURST_ROWS, Ordering::SeqCst);
+        }
         eventually(&format!("every writer has {rows} more acknowledged rows"), async || {
             if let Some(ended) = self.tasks.try_join_next() {
                 panic!("a writer has ended: {ended:?}");
@@ -112,6 +129,11 @@ impl Writers {
 }
 
 impl Progress {
+    fn should_pause(&self) -> bool {
+        self.is_throttled.load(Ordering::SeqCst)
+            && self.acknowledged.load(Ordering::SeqCst) >= self.burst_end.load(Ordering::SeqCst)
+    }
+
     fn acknowledge(&self, sent: Instant) {
         self.acknowledged.fetch_add(1, Ordering::SeqCst);
         let mut recovery = self.recovery.lock().unwrap();
@@ -124,6 +146,9 @@ impl Progress {
 async fn write(mut clients: Vec<Client>, first: u64, stop: Arc<AtomicBool>, progress: Arc<Progress>) -> Ledger {
     let mut ledger = Ledger::default();
     for id in first..first + ROWS_MAX {
+        if progress.should_pause() {
+            tokio::time::sleep(THROTTLED_PAUSE).await;
+        }
         if stop.load(Ordering::SeqCst) {
             break;
         }
@@ -141,16 +166,15 @@ async fn write(mut clients: Vec<Client>, first: u64, stop: Arc<AtomicBool>, prog
                     clients.rotate_left(1);
                     break;
                 }
-                // The request was not sent, because the daemon does not run. The pause leaves the
-                // processor to its next start.
+                // The request was not sent, because the daemon does not run.
                 Err(Error::Unreachable { .. }) => {
                     clients.rotate_left(1);
-                    tokio::time::sleep(UNREACHABLE_PAUSE).await;
+                    tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 // The write was not applied, and the answer says when to retry.
                 Err(Error::Status { code: 503, retry_after, .. }) => {
                     clients.rotate_left(1);
-                    tokio::time::sleep(retry_after.unwrap_or_default()).await;
+                    tokio::time::sleep(retry_after.unwrap_or_default().max(RETRY_PAUSE)).await;
                 }
                 Err(e) => panic!("row {id} was refused: {e:?}"),
             }

@@ -64,8 +64,12 @@ async fn ten_thousand_followers_cost_one_read_of_each_change() {
     let mut following = JoinSet::new();
     let memory = memory_kib();
     let begun = Instant::now();
-    for _ in 0..followers {
-        let mut follower = events.follow(None).await.unwrap();
+    let mut subscribed = vec![events.follow(None).await.unwrap()];
+    for _ in 1..followers {
+        subscribed.push(events.follow(0).await.unwrap());
+    }
+    // Only now, so that subscribing does not count towards the deadline of the first change.
+    for mut follower in subscribed {
         following.spawn(async move { expect(&mut follower, 1..changes + 1).await });
     }
     let begin = begun.elapsed();
@@ -190,21 +194,22 @@ async fn a_follower_learns_which_changes_are_gone_and_which_never_were() {
 async fn the_leader_shortens_a_history() {
     let mut cluster = Cluster::new(3).await;
     cluster.db(1).execute(TABLE, ()).await.unwrap();
-    let kept = Kept { changes: 100, ..Kept::default() };
+    // Each write of the leader deletes a twentieth of this.
+    let kept = Kept { changes: 1000, ..Kept::default() };
     let mut members = [1, 2, 3].map(|id| Events::of(cluster.db(id), kept));
-    write(&cluster.db(1), 1..1001).await;
+    write(&cluster.db(1), 1..1501).await;
     let count = async |database: &Database| {
         let sql = "SELECT count(*) FROM events";
         let count = database.query_row(crate::db::Consistency::Local, sql, (), |row| row.get::<_, i64>(0));
         count.await.unwrap().unwrap()
     };
-    until("the history is short", || async { count(&cluster.db(2)).await <= 100 }).await;
+    until("the history is short", || async { (1..=1000).contains(&count(&cluster.db(2)).await) }).await;
     let leader = cluster.leader().await;
     cluster.kill(leader).await;
     members[leader as usize - 1].tasks.join_next().await.unwrap().unwrap().unwrap_err();
     let other = leader % 3 + 1;
-    write(&cluster.db(other), 1001..2001).await;
-    until("the next leader goes on", || async { count(&cluster.db(other)).await <= 100 }).await;
+    write(&cluster.db(other), 1501..2001).await;
+    until("the next leader goes on", || async { count(&cluster.db(other)).await <= 1000 }).await;
     expect(&mut members[other as usize - 1].follow(1950).await.unwrap(), 1951..2001).await;
 }
 

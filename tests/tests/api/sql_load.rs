@@ -36,7 +36,8 @@ async fn load(daemon: &Daemon, input: &[u8]) -> Finished {
     let mut stdin = process.stdin.take().unwrap();
     stdin.write_all(input).await.ok();
     drop(stdin);
-    let output = tokio::time::timeout(DEADLINE, process.wait_with_output()).await.expect("microctl ends").unwrap();
+    // An unoptimised build needs many CPU seconds for the largest input.
+    let output = tokio::time::timeout(DEADLINE * 5, process.wait_with_output()).await.expect("microctl ends").unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     Finished { code: output.status.code(), stdout: text(output.stdout), stderr: text(output.stderr) }
 }

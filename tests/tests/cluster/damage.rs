@@ -36,7 +36,7 @@ const DAMAGES: &[Damage] = &[
 #[tokio::test]
 async fn a_member_with_damaged_files_is_rebuilt_when_it_starts() {
     let mut cluster = TestCluster::start(3).await;
-    let mut writers = Writers::start(&cluster, 3).await;
+    let mut writers = Writers::start(&cluster, 3).await.throttled();
     for (what, damage, reason) in DAMAGES {
         println!("{what}");
         writers.advance(30).await;

@@ -54,7 +54,8 @@ async fn a_member_that_missed_deleted_log_entries_gets_a_snapshot() {
         "the member caught up from the log: this test must write more"
     );
     member.sql("INSERT INTO big VALUES (-1, 'after the snapshot')").await;
-    cluster.replicas_agree().await;
+    // Compares checksums, because dumps of this size are slow.
+    cluster.all_same(3).await;
 }
 
 /// While a member is down, all others are removed and join again with new certificates at the same addresses.

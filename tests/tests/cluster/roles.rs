@@ -52,7 +52,7 @@ async fn seven_members_get_three_voters_three_stand_bys_and_a_spare() {
 #[tokio::test]
 async fn a_stand_by_replaces_a_dead_voter() {
     let mut cluster = TestCluster::start(4).await;
-    let mut writers = Writers::start(&cluster, 2).await;
+    let mut writers = Writers::start(&cluster, 2).await.throttled();
     writers.advance(10).await;
     let first = kill_voter(&mut cluster, false).await;
     let expected: Vec<&str> = ["c1", "c2", "c3", "c4"].into_iter().filter(|name| *name != first).collect();
@@ -80,7 +80,7 @@ async fn a_stand_by_replaces_a_dead_voter() {
 #[tokio::test]
 async fn two_of_five_members_keep_the_quorum_when_the_others_die_in_turn() {
     let mut cluster = TestCluster::start(5).await;
-    let mut writers = Writers::start(&cluster, 2).await;
+    let mut writers = Writers::start(&cluster, 2).await.throttled();
     writers.advance(5).await;
     for round in 0..2 {
         let dead = kill_voter(&mut cluster, round == 0).await;

@@ -31,7 +31,9 @@ pub(crate) fn log_id(term: u64, index: u64) -> LogId {
 
 /// An entry with `bytes` of payload, which repeats its term and index.
 pub(crate) fn entry(term: u64, index: u64, bytes: usize) -> Entry {
-    let payload: Vec<u8> = format!("{term}/{index} ").into_bytes().into_iter().cycle().take(bytes).collect();
+    let pattern = format!("{term}/{index} ").into_bytes();
+    let mut payload = pattern.repeat(bytes.div_ceil(pattern.len()));
+    payload.truncate(bytes);
     let payload = EntryPayload::Normal(Command(Bytes::from(payload)));
     Entry { log_id: log_id(term, index), payload }
 }

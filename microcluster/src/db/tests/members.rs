@@ -215,7 +215,14 @@ async fn a_member_that_was_away_for_long_comes_back_by_snapshot() {
     cluster.restart(away).await;
     assert_eq!(count(&cluster, away, "t").await, rows);
     cluster.db(away).execute("INSERT INTO t(b) VALUES (x'01')", ()).await.unwrap();
-    cluster.wait_same().await;
+    // Compares checksums, because dumps of this size are slow.
+    until("every member has a checksum", || async {
+        let Ok(verification) = cluster.db(cluster.leader().await).verify().await else { return false };
+        let verdicts = || verification.members.iter().map(|(_, _, verdict)| verdict);
+        assert!(verdicts().all(|verdict| matches!(verdict, Verdict::Same | Verdict::Unknown(_))), "{verification:?}");
+        verdicts().all(|verdict| *verdict == Verdict::Same)
+    })
+    .await;
 }
 
 /// The snapshot is sent again, and no part of the first one is left.

@@ -246,7 +246,7 @@ impl Contents {
         for change in std::mem::take(&mut self.pending) {
             match change {
                 Change::Write(offset, bytes) => write(&mut self.durable, offset, &bytes),
-                Change::SetLen(len) => self.durable.resize(len, 0),
+                Change::SetLen(len) => set_len(&mut self.durable, len),
             }
         }
     }
@@ -254,7 +254,7 @@ impl Contents {
     fn lose_power(&mut self, kept: f64, rng: &mut impl Rng) {
         for change in std::mem::take(&mut self.pending) {
             match change {
-                Change::SetLen(len) if rng.random_bool(kept) => self.durable.resize(len, 0),
+                Change::SetLen(len) if rng.random_bool(kept) => set_len(&mut self.durable, len),
                 Change::SetLen(_) => {}
                 Change::Write(offset, bytes) => {
                     let mut at = offset;
@@ -273,10 +273,16 @@ impl Contents {
     }
 }
 
+/// Like `Vec::resize`, which writes one byte at a time in an unoptimised build.
+fn set_len(file: &mut Vec<u8>, len: usize) {
+    file.truncate(len);
+    file.extend_from_slice(&vec![0; len - file.len()]);
+}
+
 fn write(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     let end = offset + bytes.len();
     if file.len() < end {
-        file.resize(end, 0);
+        set_len(file, end);
     }
     file[offset..end].copy_from_slice(bytes);
 }
@@ -360,7 +366,7 @@ impl LogFile for Handle {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.with(Operation::Other, |file| {
-            file.live.resize(len as usize, 0);
+            set_len(&mut file.live, len as usize);
             file.pending.push(Change::SetLen(len as usize));
             Ok(())
         })
