@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tokio::signal::unix::SignalKind;
 
+#[cfg(feature = "s3")]
 use crate::backup::{BackupBucket, Shipping};
 use crate::changes::{Feed, History};
 use crate::config::{BackupSchedule, Settings};
@@ -21,6 +22,7 @@ use crate::db::{Counter, SchemaUpdate};
 use crate::extension::Server;
 use crate::hooks::Hooks;
 use crate::module::Module;
+#[cfg(feature = "oidc")]
 use crate::oidc::Issuers;
 
 /// Shortest time between two heartbeats.
@@ -192,6 +194,7 @@ impl Builder {
     /// Enables scheduled backups to S3, with log archiving between them for point-in-time recovery. See
     /// [`BackupBucket`]. The leader uploads them, so configure this on all members. The schedule's directory is
     /// ignored.
+    #[cfg(feature = "s3")]
     #[doc(alias("pitr", "s3"))]
     pub fn backups_to(self, bucket: BackupBucket, schedule: BackupSchedule) -> Self {
         self.shared(Arc::new(Shipping::new(bucket, schedule)))
@@ -199,6 +202,7 @@ impl Builder {
 
     /// Enables single sign-on for the users of these OpenID Connect (OIDC) issuers. See [`Issuers`]. Configure the same
     /// issuers on all members.
+    #[cfg(feature = "oidc")]
     #[doc(alias("oidc", "sso"))]
     pub fn issuers(self, issuers: Issuers) -> Self {
         self.shared(Arc::new(issuers))

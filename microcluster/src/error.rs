@@ -1,6 +1,7 @@
 //! Errors for applications: [`Error`] fails one request, and [`Fatal`] stops the daemon.
 
 mod or_not_found;
+mod secret_path;
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -8,6 +9,7 @@ use std::fmt;
 use http::StatusCode;
 
 pub use or_not_found::OrNotFound;
+pub(crate) use secret_path::printable_path;
 
 /// The error of a request or hook. The API sends its status and message to the caller.
 ///

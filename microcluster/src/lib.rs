@@ -56,8 +56,19 @@
 //!
 //! # Features
 //!
-//! - `test-util`: the [`testing`] module.
+//! - `s3` (default): backups to S3 and point-in-time recovery, with [`Builder::backups_to`].
+//! - `oidc` (default): single sign-on with OpenID Connect, with [`Builder::issuers`].
 //! - `filters`: CEL filters on the lists of members and registered machines.
+//! - `test-util`: the [`testing`] module.
+//!
+//! With `default-features = false`, the build is shorter, and code that configures a bucket or an issuer does not
+//! compile. Such a daemon can be in a cluster with others, like any member that was started without these settings.
+
+// Some helpers in the lower layers have callers only in these features. The default build reports real dead code.
+#![cfg_attr(
+    not(all(feature = "oidc", feature = "s3")),
+    allow(dead_code, unused_imports, rustdoc::broken_intra_doc_links)
+)]
 
 // The layers, lowest first (doc/architecture.md). A module uses lower layers, its own children, and siblings without a
 // loop. `tests/layers.rs` checks that.
@@ -82,11 +93,13 @@ pub mod yaml;
 
 // L1
 mod oidc;
+#[cfg(feature = "s3")]
 mod s3;
 mod state_dir;
 mod tls;
 mod token;
 mod trust;
+#[cfg(feature = "web")]
 mod web;
 
 // L2
@@ -125,9 +138,9 @@ pub mod testing {}
 pub use api::{Caller, ClientAddress, ClientCertificates, Notification, OwnAuditLine, Revocation};
 pub use app::{App, AppError};
 pub use axum;
-pub use backup::{
-    BackupBucket, BackupError, FileVersion, Restorable, ValidatedBackup, check_backup, describe_backup, validate_backup,
-};
+#[cfg(feature = "s3")]
+pub use backup::{BackupBucket, Restorable};
+pub use backup::{BackupError, FileVersion, ValidatedBackup, check_backup, describe_backup, validate_backup};
 #[doc(hidden)]
 pub use backup::{NewFile, copy_sqlite_file};
 pub use builder::{Builder, Daemon};
@@ -149,7 +162,9 @@ pub use microcluster_client as client;
 pub use microcluster_client::{DaemonConfig, InitConfig, InitConfigError, MemberLocal, Name, Role};
 pub use module::Module;
 #[doc(hidden)]
+#[cfg(feature = "oidc")]
 pub use oidc::{Discovery, DiscoveryError};
+#[cfg(feature = "oidc")]
 pub use oidc::{Issuers, IssuersError};
 pub use presence::Presence;
 pub use recovery::{Forgotten, LocalMembers, LogPosition, PreparedRecovery, Readdressed, RecoverError, Recovery};
@@ -158,6 +173,7 @@ pub use state::{Connect, LazyDatabase, MemberClient, State};
 pub use tokio::signal::unix::SignalKind;
 pub use tokio_util::sync::CancellationToken;
 #[doc(hidden)]
+#[cfg(feature = "web")]
 pub use web::{Web, WebError, WebTls};
 
 // Runs the example in the README as a doctest. The crate `cluster-tests` runs those of the handbook, because the

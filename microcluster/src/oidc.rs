@@ -3,8 +3,12 @@
 //! A member verifies a token locally with the issuer's public keys. The cluster stores nothing about
 //! these users.
 
+#[cfg(feature = "oidc")]
 mod discovery;
+#[cfg(feature = "oidc")]
 mod keeper;
+#[cfg(not(feature = "oidc"))]
+mod keeper_disabled;
 mod keys;
 mod settings;
 mod token;
@@ -16,11 +20,16 @@ use futures_util::future::join_all;
 use microcluster_client::{Name, Timestamp};
 
 use crate::metrics::{Metrics, number};
+#[cfg(feature = "oidc")]
 use crate::web::Web;
+#[cfg(feature = "oidc")]
 use keeper::KeyKeeper;
+#[cfg(not(feature = "oidc"))]
+use keeper_disabled::KeyKeeper;
 use settings::IssuerSettings;
 use token::Token;
 
+#[cfg(feature = "oidc")]
 pub use discovery::{Discovery, DiscoveryError};
 pub use settings::IssuersError;
 pub(crate) use token::{TokenError, Verified, is_jwt};
@@ -51,6 +60,7 @@ impl Issuers {
     ///
     /// # Errors
     /// Fails if the file is unreadable or invalid.
+    #[cfg(feature = "oidc")]
     pub fn read(path: impl AsRef<Path>) -> Result<Issuers, IssuersError> {
         let path = path.as_ref();
         let issuer = |settings: IssuerSettings| {

@@ -25,7 +25,7 @@ use transport::Transport;
 
 pub(crate) use address::{AddressError, S3Address};
 pub(crate) use error::{Rejection, S3Error};
-pub(crate) use settings::{SettingsError, printable_path};
+pub(crate) use settings::SettingsError;
 
 /// How long a request is retried after transient errors.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);

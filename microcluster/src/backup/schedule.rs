@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use microcluster_client::{BackupStatus, EventKind, Timestamp};
 use parking_lot::Mutex;
 
+use super::Shipping;
 use super::identity::{Identity, first_term};
 use super::kept_files::{FolderError, KeptFiles, Lineage};
 use super::new_file::NewFile;
 use super::room::Bounded;
-use super::shipping::ship;
 use super::take::{TakeError, take};
 use super::turns::{Phase, Turn};
 use crate::cluster::Node;
@@ -123,6 +123,14 @@ pub(crate) async fn keep_backups(state: State, node: Arc<Node>, tasks: Tasks) {
         () = make_all(&state, &node) => {}
         () = give_room(&node) => {}
         () = ship(&state, &node) => {}
+    }
+}
+
+/// Runs the backups to a bucket, if the daemon has one. Never returns.
+async fn ship(state: &State, node: &Node) {
+    match state.shared::<Shipping>() {
+        Some(shipping) => shipping.keep(state, node).await,
+        None => std::future::pending().await,
     }
 }
 

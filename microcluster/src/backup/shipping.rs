@@ -101,7 +101,7 @@ impl Shipping {
     }
 
     /// Ships while this member is the leader, and mirrors the leader's status otherwise. Never returns.
-    async fn keep(&self, state: &State, node: &Node) {
+    pub async fn keep(&self, state: &State, node: &Node) {
         let mut statuses = node.db.status_watch();
         loop {
             let status = statuses.borrow_and_update().clone();
@@ -158,14 +158,6 @@ impl Shipping {
             request = *count;
         });
         request
-    }
-}
-
-/// Runs the backups to a bucket, if the daemon has one. Never returns.
-pub(super) async fn ship(state: &State, node: &Node) {
-    match state.shared::<Shipping>() {
-        Some(shipping) => shipping.keep(state, node).await,
-        None => std::future::pending().await,
     }
 }
 

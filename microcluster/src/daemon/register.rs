@@ -19,7 +19,7 @@ use crate::cluster::fleet::registrations::Approved;
 use crate::cluster::host::Advertised;
 use crate::config::Unattended;
 use crate::error::Chain;
-use crate::s3::printable_path;
+use crate::error::printable_path;
 use crate::state::{InitError, InitRequest, Lifecycle, State};
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
 use crate::tasks::{TaskLost, Tasks, blocking};

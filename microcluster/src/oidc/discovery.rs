@@ -1,11 +1,10 @@
 //! OpenID Connect Discovery 1.0: fetches the URLs of an issuer's keys and endpoints.
 
-use std::net::IpAddr;
-
 use bytes::Bytes;
-use http::{Request, StatusCode, Uri};
+use http::{Request, StatusCode};
 use serde::Deserialize;
 
+use super::settings::is_safe_url;
 use crate::web::{Web, WebError};
 
 /// The largest document of an issuer.
@@ -68,16 +67,5 @@ pub(super) async fn read(web: &Web, url: &str) -> Result<Bytes, DiscoveryError> 
     match answer.status() {
         StatusCode::OK => Ok(answer.into_body()),
         status => Err(DiscoveryError::Status { url: url.to_owned(), status }),
-    }
-}
-
-/// Whether the network cannot read or change a request to this URL: it has TLS, or stays on this machine.
-pub(super) fn is_safe_url(url: &str) -> bool {
-    let Ok(url) = url.parse::<Uri>() else { return false };
-    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-    match url.scheme_str() {
-        Some("https") => !host.is_empty(),
-        Some("http") => host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()),
-        _ => false,
     }
 }

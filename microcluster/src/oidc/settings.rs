@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use http::Uri;
 use microcluster_client::{Issuer, Name, text};
 use serde::de::{self, IntoDeserializer, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
-
-use super::discovery::is_safe_url;
 
 use crate::yaml;
 
@@ -119,6 +119,17 @@ impl IssuerSettings {
             return Err("its audience is empty; give the client ID that the issuer assigned to this cluster");
         }
         Ok(())
+    }
+}
+
+/// Whether the network cannot read or change a request to this URL: it has TLS, or stays on this machine.
+pub(super) fn is_safe_url(url: &str) -> bool {
+    let Ok(url) = url.parse::<Uri>() else { return false };
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    match url.scheme_str() {
+        Some("https") => !host.is_empty(),
+        Some("http") => host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()),
+        _ => false,
     }
 }
 

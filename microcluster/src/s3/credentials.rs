@@ -18,9 +18,9 @@ use object_store::{ClientOptions, CredentialProvider, StaticCredentialProvider};
 
 use super::FAIL_FAST;
 use super::error::{Rejection, S3Error, element};
-use super::settings::{SettingsError, Variable, amazon_domain, endpoint, is_set_to, printable_path};
+use super::settings::{SettingsError, Variable, amazon_domain, endpoint, is_set_to};
 use super::transport::http_error;
-use crate::error::Chain;
+use crate::error::{Chain, printable_path};
 use crate::web::Web;
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;

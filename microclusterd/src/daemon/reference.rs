@@ -4,8 +4,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
-use clap::builder::FalseyValueParser;
-use microcluster_hrana::Hrana;
 
 use super::api_server::ApiServerOptions;
 use super::{Options, parse};
@@ -19,7 +17,8 @@ pub(crate) struct Microclusterd {
     #[arg(long, value_name = "DIR", env = "MICROCLUSTERD_STATE_DIR")]
     state_dir: PathBuf,
     /// Serve libSQL drivers on the cluster address, with the Hrana protocol over HTTP
-    #[arg(long, env = "MICROCLUSTERD_HRANA", value_parser = FalseyValueParser::new())]
+    #[cfg(feature = "hrana")]
+    #[arg(long, env = "MICROCLUSTERD_HRANA", value_parser = clap::builder::FalseyValueParser::new())]
     hrana: bool,
     #[command(flatten)]
     options: Options,
@@ -29,9 +28,10 @@ pub(crate) struct Microclusterd {
 
 /// Runs `microclusterd` with the arguments of the process.
 pub fn main() -> ExitCode {
-    let Microclusterd { state_dir, hrana, options, api_server } = parse();
-    options.run(state_dir, |builder| {
-        let builder = if hrana { builder.module(Hrana::new()) } else { builder };
-        api_server.configure(builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since(3_054_001))
+    let flags: Microclusterd = parse();
+    flags.options.run(flags.state_dir, |builder| {
+        #[cfg(feature = "hrana")]
+        let builder = if flags.hrana { builder.module(microcluster_hrana::Hrana::new()) } else { builder };
+        flags.api_server.configure(builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since(3_054_001))
     })
 }

@@ -23,7 +23,7 @@ use ring::hkdf::{HKDF_SHA256, Prk, Salt};
 use ring::hmac;
 use zeroize::Zeroizing;
 
-use crate::s3::printable_path;
+use crate::error::printable_path;
 
 const MAGIC: &[u8] = b"microcluster encrypted 1\n";
 const ID_BYTES: usize = 8;
