@@ -45,14 +45,34 @@
 //! | run queries and transactions | [`State::database`], [`db`] |
 //! | embed the daemon in an existing service | [`Builder::auto_init`], [`Builder::router`], [`Builder::import`] |
 //! | migrate the schema | [`Builder::schema`] |
-//! | add HTTP routes with access control | [`Server`], [`Resources`], [`Endpoint`], [`Access`] |
+//! | add HTTP routes with access control | [`Server`], [`Resources`], [`Endpoint`], [`Access`], [`routing`] |
+//! | identify callers | [`authentication`] |
 //! | subscribe to row changes (CDC) | [`changes`] |
 //! | run background jobs on one member | [`Builder::job`], [`Builder::leader_task`] |
-//! | react to bootstrap, join and removal | [`Hooks`] |
+//! | react to bootstrap, join and removal | [`Hooks`], [`lifecycle`] |
+//! | call other members | [`State::connect`], [`members`] |
+//! | export metrics | [`monitoring`] |
 //! | package tables, routes and jobs as a library | [`Module`] |
-//! | schedule backups | [`Builder::backups`], [`Builder::backups_to`] |
-//! | control a daemon from another process | [`App`], [`client`] |
+//! | schedule backups | [`Builder::backups`], [`Builder::backups_to`], [`backups`] |
+//! | control a daemon from another process | [`App`], [`client`], [`disaster_recovery`] |
 //! | test with in-process clusters | [`testing`] |
+//!
+//! Where there are several ways to do something, start with the first:
+//!
+//! | To | Use | Otherwise |
+//! |---|---|---|
+//! | write | [`execute`] for one statement, [`try_transaction`] for more | [`begin`], to await between statements |
+//! | read | [`query_as`] | [`query`], to map rows by hand; [`sql`], for SQL that a user typed |
+//! | react to changes | a [feed](Builder::feed) | [`watch`], if it is enough to know that a table changed |
+//! | work in the background | [`Builder::job`] | [`Builder::leader_task`], for a loop that must run on the leader |
+//!
+//! [`execute`]: db::Database::execute
+//! [`try_transaction`]: db::Database::try_transaction
+//! [`begin`]: db::Database::begin
+//! [`query_as`]: db::Database::query_as
+//! [`query`]: db::Database::query
+//! [`sql`]: db::Database::sql
+//! [`watch`]: db::Database::watch
 //!
 //! # Features
 //!
@@ -135,46 +155,105 @@ pub mod testing;
 #[cfg(all(doc, not(feature = "test-util")))]
 pub mod testing {}
 
-pub use api::{Caller, ClientAddress, ClientCertificates, Notification, OwnAuditLine, Revocation};
-pub use app::{App, AppError};
+// The names that a first application needs.
+pub use app::App;
+pub use builder::{Builder, Daemon};
+pub use daemon::{Handle, RunError};
+pub use error::{Error, OrNotFound, Result};
+pub use extension::{Access, Endpoint, Json, Path, Query, Resources, Response, Server, Shared, action};
+pub use hooks::Hooks;
+pub use microcluster_client::Name;
+pub use module::Module;
+pub use state::State;
+
 pub use axum;
-#[cfg(feature = "s3")]
-pub use backup::{BackupBucket, Restorable};
-pub use backup::{BackupError, FileVersion, ValidatedBackup, check_backup, describe_backup, validate_backup};
+pub use microcluster_client as client;
+pub use schemars;
+
+// All other names are documented by topic. Without inlining, the root's page has one line for each topic.
+#[doc(no_inline)]
+pub use self::{
+    authentication::*, backups::*, changes::Feed, db::SchemaUpdate, disaster_recovery::*, lifecycle::*, members::*,
+    monitoring::*, routing::*,
+};
+
+// For the other crates of this workspace.
 #[doc(hidden)]
 pub use backup::{NewFile, copy_sqlite_file};
-pub use builder::{Builder, Daemon};
-pub use changes::Feed;
-pub use cluster::{MembersError, RaftMember, User};
-pub use config::BackupSchedule;
-pub use daemon::{Handle, RunError, StartError};
-pub use db::SchemaUpdate;
-pub use error::{Error, Fatal, OrNotFound, Result};
-pub use extension::{
-    Access, Action, AdditionalServer, CoreApiServer, Describe, Endpoint, IntoAction, IntoOperation, Json, List, Page,
-    Path, Query, RequestHead, Resources, Response, Server, Shared, WebSocket, WebSocketUpgrade, action, feed, metrics,
-    operation, service,
-};
-pub use fair_share::{FairShare, Share};
-pub use hooks::{Hooks, RoleStatus};
-pub use metrics::{Counter, Gauge, Histogram, Metrics};
-pub use microcluster_client as client;
-pub use microcluster_client::{DaemonConfig, InitConfig, InitConfigError, MemberLocal, Name, Role};
-pub use module::Module;
 #[doc(hidden)]
 #[cfg(feature = "oidc")]
 pub use oidc::{Discovery, DiscoveryError};
-#[cfg(feature = "oidc")]
-pub use oidc::{Issuers, IssuersError};
-pub use presence::Presence;
-pub use recovery::{Forgotten, LocalMembers, LogPosition, PreparedRecovery, Readdressed, RecoverError, Recovery};
-pub use schemars;
-pub use state::{Connect, LazyDatabase, MemberClient, State};
-pub use tokio::signal::unix::SignalKind;
-pub use tokio_util::sync::CancellationToken;
 #[doc(hidden)]
 #[cfg(feature = "web")]
 pub use web::{Web, WebError, WebTls};
+
+/// The identity of a request's caller, and single sign-on.
+pub mod authentication {
+    pub use crate::api::{Caller, ClientAddress, ClientCertificates, Revocation};
+    pub use crate::cluster::User;
+    #[cfg(feature = "oidc")]
+    pub use crate::oidc::{Issuers, IssuersError};
+}
+
+/// Scheduled backups, S3 buckets, and the validation of backup files.
+pub mod backups {
+    #[cfg(feature = "s3")]
+    pub use crate::backup::{BackupBucket, Restorable};
+    pub use crate::backup::{
+        BackupError, FileVersion, ValidatedBackup, check_backup, describe_backup, validate_backup,
+    };
+    pub use crate::config::BackupSchedule;
+}
+
+/// The arguments and results of the [`App`] methods that recover from a lost quorum, reset a member or change its
+/// address.
+pub mod disaster_recovery {
+    pub use crate::cluster::{MembersError, RaftMember};
+    pub use crate::recovery::{
+        Forgotten, LocalMembers, LogPosition, PreparedRecovery, Readdressed, RecoverError, Recovery,
+    };
+}
+
+/// Starting and stopping a daemon, and the arguments of its [`Hooks`].
+pub mod lifecycle {
+    pub use microcluster_client::{DaemonConfig, InitConfig, InitConfigError};
+    pub use tokio::signal::unix::SignalKind;
+    pub use tokio_util::sync::CancellationToken;
+
+    pub use crate::app::AppError;
+    pub use crate::daemon::StartError;
+    pub use crate::error::Fatal;
+    pub use crate::hooks::RoleStatus;
+    pub use crate::state::LazyDatabase;
+}
+
+/// Requests to other members, and the presence of an application's agents.
+pub mod members {
+    pub use microcluster_client::{MemberLocal, Role};
+
+    pub use crate::api::Notification;
+    pub use crate::presence::Presence;
+    pub use crate::state::{Connect, MemberClient};
+}
+
+/// An application's own Prometheus metrics and audit log entries.
+pub mod monitoring {
+    pub use crate::api::OwnAuditLine;
+    pub use crate::extension::metrics;
+    pub use crate::metrics::{Counter, Gauge, Histogram, Metrics};
+}
+
+/// More for HTTP routes: additional servers, OpenAPI descriptions, pagination, websockets and concurrency limits.
+///
+/// Pass a handler directly to its [`Endpoint`], and wrap it in [`action`] to set options. Use [`operation`] instead
+/// only if the route should be in the OpenAPI description, and [`service`] only to mount an existing router.
+pub mod routing {
+    pub use crate::extension::{
+        Action, AdditionalServer, CoreApiServer, Describe, IntoAction, IntoOperation, List, Page, RequestHead,
+        WebSocket, WebSocketUpgrade, feed, operation, service,
+    };
+    pub use crate::fair_share::{FairShare, Share};
+}
 
 // Runs the example in the README as a doctest. The crate `cluster-tests` runs those of the handbook, because the
 // package does not contain the handbook.
