@@ -358,17 +358,12 @@ impl Client {
     }
 
     fn metadata<T: DeserializeOwned>(&self, path: &str, body: &[u8]) -> Result<T, Error> {
-        #[derive(Deserialize)]
-        struct Success<T> {
-            metadata: T,
-        }
         // The Go daemon answers some requests with an empty body.
         let body = if body.is_empty() { br#"{"metadata":{}}"# } else { body };
         let metadata = serde_json::from_slice::<Success<T>>(body).map(|success| success.metadata).or_else(|error| {
-            // An answer without content is an empty object, and serde takes only `null` for `()`.
-            let content = serde_json::from_slice::<Success<serde_json::Map<_, _>>>(body);
-            let is_empty = content.is_ok_and(|content| content.metadata.is_empty());
-            serde_json::from_str("null").ok().filter(|_| is_empty).ok_or(error)
+            // An answer without content is an empty object, and serde takes only `null` for `()`. `from_str` would
+            // compile a second parser for each type.
+            if has_empty_metadata(body) { serde_json::from_slice(b"null").or(Err(error)) } else { Err(error) }
         });
         metadata.map_err(|source| Error::Body { server: self.server().clone(), path: path.into(), source })
     }
@@ -385,6 +380,16 @@ impl Client {
         }
         Error::Interrupted { server, source: error.into() }
     }
+}
+
+/// The envelope of a successful response.
+#[derive(Deserialize)]
+struct Success<T> {
+    metadata: T,
+}
+
+fn has_empty_metadata(body: &[u8]) -> bool {
+    serde_json::from_slice::<Success<serde_json::Map<_, _>>>(body).is_ok_and(|success| success.metadata.is_empty())
 }
 
 /// Converts an error response. If the body has no message, the error names the HTTP status.

@@ -43,6 +43,7 @@ mod tokens;
 mod top;
 mod users;
 
+use std::pin::Pin;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
@@ -157,28 +158,38 @@ pub enum OperatorCommand {
     Console(console::Arguments),
 }
 
+/// A running command. A public `async fn` awaits one of these, because each application would otherwise compile the
+/// command again.
+type Running<'a> = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send + 'a>>;
+
+/// Reports an unresponsive daemon, and updates a remote's list of members, while the command runs.
+fn supervised<'a>(context: &'a Context, command: Running<'a>) -> Running<'a> {
+    Box::pin(remote::following(context.state_dir.as_deref(), silence::noted(context, command)))
+}
+
 impl OperatorCommand {
     /// Runs the command and prints its result.
     ///
     /// # Errors
     /// Returns a human-readable error if the command fails. [`block_on`] prints it.
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
-        let command = Box::pin(silence::noted(context, self.run_quietly(context)));
-        remote::following(context.state_dir.as_deref(), command).await
+        supervised(context, self.run_quietly(context)).await
     }
 
-    async fn run_quietly(self, context: &Context) -> anyhow::Result<()> {
-        match self {
-            OperatorCommand::Backup(command) => command.run(|| context.client(), context.local_dir()).await,
-            OperatorCommand::Restore(command) => command.run(|| context.client()).await,
-            OperatorCommand::Users(command) => command.run(&context.client()?).await,
-            OperatorCommand::Remote(command) => command.run().await,
-            OperatorCommand::Tickets(command) => command.run(&context.client()?).await,
-            OperatorCommand::Events(arguments) => arguments.run(&context.client()?).await,
-            OperatorCommand::Top(arguments) => arguments.run(&context.client()?).await,
-            OperatorCommand::Log(arguments) => arguments.run(&context.client()?).await,
-            OperatorCommand::Console(arguments) => arguments.run(context).await,
-        }
+    fn run_quietly(self, context: &Context) -> Running<'_> {
+        Box::pin(async move {
+            match self {
+                OperatorCommand::Backup(command) => command.run(|| context.client(), context.local_dir()).await,
+                OperatorCommand::Restore(command) => command.run(|| context.client()).await,
+                OperatorCommand::Users(command) => command.run(&context.client()?).await,
+                OperatorCommand::Remote(command) => command.run().await,
+                OperatorCommand::Tickets(command) => command.run(&context.client()?).await,
+                OperatorCommand::Events(arguments) => arguments.run(&context.client()?).await,
+                OperatorCommand::Top(arguments) => arguments.run(&context.client()?).await,
+                OperatorCommand::Log(arguments) => arguments.run(&context.client()?).await,
+                OperatorCommand::Console(arguments) => arguments.run(context).await,
+            }
+        })
     }
 }
 
@@ -188,24 +199,25 @@ impl Command {
     /// # Errors
     /// Returns a human-readable error if the command fails. [`block_on`] prints it.
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
-        let command = Box::pin(silence::noted(context, self.run_quietly(context)));
-        remote::following(context.state_dir.as_deref(), command).await
+        supervised(context, self.run_quietly(context)).await
     }
 
-    async fn run_quietly(self, context: &Context) -> anyhow::Result<()> {
-        let client = context.client()?;
-        match self {
-            Command::Init(arguments) => arguments.run(&context.app()?.local_client()).await,
-            Command::Status(arguments) => arguments.run(&client).await,
-            Command::Waitready(arguments) => arguments.run(&client).await,
-            Command::Shutdown(command) => command.run(context).await,
-            Command::Cluster(command) => command.run(context).await,
-            Command::Tokens(command) => command.run(&client).await,
-            Command::Certificates(command) => command.run(&client).await,
-            Command::Servers(command) => command.run(&client).await,
-            Command::Sql(arguments) => arguments.run(&client).await,
-            Command::Bench(arguments) => arguments.run(&client, context.local_dir()).await,
-        }
+    fn run_quietly(self, context: &Context) -> Running<'_> {
+        Box::pin(async move {
+            let client = context.client()?;
+            match self {
+                Command::Init(arguments) => arguments.run(&context.app()?.local_client()).await,
+                Command::Status(arguments) => arguments.run(&client).await,
+                Command::Waitready(arguments) => arguments.run(&client).await,
+                Command::Shutdown(command) => command.run(context).await,
+                Command::Cluster(command) => command.run(context).await,
+                Command::Tokens(command) => command.run(&client).await,
+                Command::Certificates(command) => command.run(&client).await,
+                Command::Servers(command) => command.run(&client).await,
+                Command::Sql(arguments) => arguments.run(&client).await,
+                Command::Bench(arguments) => arguments.run(&client, context.local_dir()).await,
+            }
+        })
     }
 }
 

@@ -155,6 +155,11 @@ impl Options {
     /// Sets up logging and runs the daemon until a signal or a shutdown request stops it. `describe` configures the
     /// application on the builder. On error, prints the error and returns a failure exit code.
     pub fn run(self, state_dir: PathBuf, describe: impl FnOnce(Builder) -> Builder) -> ExitCode {
+        self.run_boxed(state_dir, Box::new(describe))
+    }
+
+    /// Not generic, so that applications do not compile it again.
+    fn run_boxed(self, state_dir: PathBuf, describe: Box<dyn FnOnce(Builder) -> Builder + '_>) -> ExitCode {
         let run = || {
             let log = self.log.init()?;
             environment::warn_of_unknown();

@@ -16,7 +16,9 @@ use crate::state::State;
 const QUOTED_LENGTH_MAX: usize = 48;
 
 /// The body as a JSON object. The content type does not matter: clients of the Go daemon send none.
-pub(super) struct Body<T>(pub T);
+///
+/// `IS_HOT` is for routes with a high rate. It compiles a second, faster parser for the type.
+pub(super) struct Body<T, const IS_HOT: bool = false>(pub T);
 
 /// As [`Body`], but `null` is an object without fields: clients of the Go daemon write an empty map like this.
 pub(super) struct MapBody<T>(pub T);
@@ -39,11 +41,14 @@ impl<S: Sync> FromRequestParts<S> for State {
     }
 }
 
-impl<T: DeserializeOwned> FromRequest<State> for Body<T> {
+impl<T: DeserializeOwned, const IS_HOT: bool> FromRequest<State> for Body<T, IS_HOT> {
     type Rejection = Error;
 
     fn from_request(request: Request, _state: &State) -> impl Future<Output = Result<Self, Error>> + Send {
-        read_body(request).map(|bytes| parse_object(&bytes?).map(Body))
+        read_body(request).map(|bytes| {
+            let parsed = if IS_HOT { parse_json(check_object(&bytes?)?) } else { parse_object(&bytes?) };
+            parsed.map(Body)
+        })
     }
 }
 
@@ -133,19 +138,21 @@ pub(crate) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> 
     if bytes.iter().all(u8::is_ascii_whitespace) {
         return Err(Error::bad_request("the request has no body; expected a JSON value"));
     }
-    if let Ok(parsed) = serde_json::from_slice(bytes) {
-        return Ok(parsed);
-    }
     // Parses a second time to find the path of the error, because keeping the path makes parsing slower.
+    serde_json::from_slice(bytes).or_else(|_| parse_with_path(bytes))
+}
+
+fn parse_with_path<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     let mut json = serde_json::Deserializer::from_slice(bytes);
-    let unexpected = |what: String| Error::bad_request(format!("invalid request body: {}", without_long_texts(&what)));
-    let parsed = serde_path_to_error::deserialize(&mut json).map_err(|e| {
-        let field = e.path().to_string();
-        // The path of the whole value is a dot.
-        if field == "." { unexpected(e.inner().to_string()) } else { unexpected(format!("{field}: {}", e.inner())) }
-    })?;
-    json.end().map_err(|e| unexpected(e.to_string()))?;
+    let parsed = serde_path_to_error::deserialize(&mut json).map_err(|e| invalid(&e.path().to_string(), e.inner()))?;
+    json.end().map_err(|e| invalid(".", &e))?;
     Ok(parsed)
+}
+
+/// The path of the whole value is a dot.
+fn invalid(path: &str, error: &serde_json::Error) -> Error {
+    let reason = if path == "." { error.to_string() } else { format!("{path}: {error}") };
+    Error::bad_request(format!("invalid request body: {}", without_long_texts(&reason)))
 }
 
 /// Shortens long quoted texts, so that a key or a token in the wrong field does not get into the answer or the log.
@@ -169,10 +176,14 @@ fn without_long_texts(message: &str) -> String {
     short
 }
 
-/// Refuses lists, because serde would read a list as the fields of an object in their order.
 fn parse_object<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    parse_with_path(check_object(bytes)?)
+}
+
+/// Refuses lists, because serde would read a list as the fields of an object in their order.
+fn check_object(bytes: &[u8]) -> Result<&[u8], Error> {
     match bytes.iter().find(|byte| !byte.is_ascii_whitespace()) {
-        Some(b'{') => parse_json(bytes),
+        Some(b'{') => Ok(bytes),
         Some(_) => Err(Error::bad_request("the request body must be a JSON object")),
         None => Err(Error::bad_request("the request has no body; expected a JSON object")),
     }

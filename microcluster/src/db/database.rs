@@ -26,6 +26,7 @@ use std::panic::resume_unwind;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -291,9 +292,7 @@ impl Database {
     /// # Errors
     /// [`Error::NoQuorum`] if that takes longer than the request timeout.
     pub async fn linearize(&self) -> Result<(), Error> {
-        let deadline = Instant::now() + self.inner.timings.request;
-        let index = self.inner.forwarder.read_index().await?;
-        self.applied(index, deadline).await
+        self.reach_index(None).await
     }
 
     /// Whether the database accepts calls. This is true from member startup until the daemon shuts down or its storage
@@ -491,16 +490,22 @@ impl Database {
     pub(super) async fn reach(&self, consistency: Consistency) -> Result<(), Error> {
         match consistency {
             Consistency::Local => Ok(()),
-            // Boxed, so that the future of a local read stays small.
-            Consistency::Linearizable => Box::pin(self.linearize()).await,
-            Consistency::AtLeast(index) => Box::pin(self.reach_index(index)).await,
+            Consistency::Linearizable => self.reach_index(None).await,
+            Consistency::AtLeast(index) => self.reach_index(Some(index)).await,
         }
     }
 
-    async fn reach_index(&self, index: u64) -> Result<(), Error> {
-        let deadline = Instant::now() + self.inner.timings.request;
-        self.inner.forwarder.compared().await?;
-        self.applied(index, deadline).await
+    /// Waits until this member has applied `index`, or the leader's read index for `None`. Boxed, so that the future of
+    /// a local read stays small.
+    fn reach_index(&self, index: Option<u64>) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + self.inner.timings.request;
+            let index = match index {
+                Some(index) => self.inner.forwarder.compared().await.map(|()| index)?,
+                None => self.inner.forwarder.read_index().await?,
+            };
+            self.applied(index, deadline).await
+        })
     }
 
     async fn applied(&self, index: u64, deadline: Instant) -> Result<(), Error> {

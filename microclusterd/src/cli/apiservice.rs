@@ -56,6 +56,14 @@ impl Arguments {
     /// # Errors
     /// Fails if the member's API server is not aggregated, or if its certificate lacks the name of the Service.
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
+        self.boxed(context).await
+    }
+
+    fn boxed(self, context: &Context) -> super::Running<'_> {
+        Box::pin(self.execute(context))
+    }
+
+    async fn execute(self, context: &Context) -> anyhow::Result<()> {
         let client = context.client()?;
         let Some(endpoint) = Endpoint::of(&client).await?.filter(|endpoint| endpoint.is_aggregated) else {
             bail!(

@@ -54,6 +54,14 @@ impl Arguments {
     /// Fails if the contacted daemon does not respond, or if the file exists or cannot be written. Other members that
     /// do not respond are listed in the archive.
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
+        self.boxed(context).await
+    }
+
+    fn boxed(self, context: &Context) -> super::Running<'_> {
+        Box::pin(self.execute(context))
+    }
+
+    async fn execute(self, context: &Context) -> anyhow::Result<()> {
         let (client, now) = (context.client()?, Timestamp::now());
         let path = self.file.unwrap_or_else(|| format!("{ROOT}-{}.tar.gz", now.unix_seconds()).into());
         if path.symlink_metadata().is_ok() {

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
@@ -31,6 +32,11 @@ pub struct AlreadyMember(pub(super) Error);
 /// Runs a command and returns its exit code: 0 for success, 1 for failure, 2 for [`Usage`] and 3 for [`AlreadyMember`].
 /// An error is printed as one line on standard error.
 pub fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
+    block_on_erased(Box::pin(command))
+}
+
+/// Not generic, so that it is compiled once instead of for each command.
+fn block_on_erased(command: Pin<Box<dyn Future<Output = anyhow::Result<()>> + '_>>) -> ExitCode {
     let result = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -45,6 +45,14 @@ impl Arguments {
     /// # Errors
     /// Fails if the member has no API server or rejects the request.
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
+        self.boxed(context).await
+    }
+
+    fn boxed(self, context: &Context) -> super::Running<'_> {
+        Box::pin(self.execute(context))
+    }
+
+    async fn execute(self, context: &Context) -> anyhow::Result<()> {
         let client = context.client()?;
         let status = client.status().await?;
         let mut servers = Vec::new();

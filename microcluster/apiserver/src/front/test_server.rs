@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::future::BoxFuture;
 use microcluster::{App, Daemon, Handle, State};
 use serde_json::json;
 use tempfile::TempDir;
@@ -178,6 +179,15 @@ impl TestServerBuilder {
     /// # Errors
     /// Fails if the directory, the address or a certificate is unusable.
     pub async fn start(self) -> Result<TestServer, TestServerError> {
+        self.start_boxed().await
+    }
+
+    /// Not an `async fn`, or every caller's crate would compile the whole API server again.
+    fn start_boxed(self) -> BoxFuture<'static, Result<TestServer, TestServerError>> {
+        Box::pin(self.start_daemon())
+    }
+
+    async fn start_daemon(self) -> Result<TestServer, TestServerError> {
         let address = self.address.unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
         let credentials = Credentials::new(address.ip()).map_err(failed("generate its certificates"))?;
         let authorities = format!("{}\n{}", credentials.authority, self.client_authorities);

@@ -47,10 +47,10 @@ pub(in crate::api) async fn hook_run(
     request: Request,
 ) -> Result<Answer<Empty>, Error> {
     let hook = match hook.as_str() {
-        "pre-remove" => Hook::PreRemove(Body::from_request(request, &state).await?.0),
-        "post-remove" => Hook::PostRemove(Body::from_request(request, &state).await?.0),
-        "on-new-member" => Hook::OnNewMember(Body::from_request(request, &state).await?.0),
-        "on-daemon-config-update" => Hook::OnDaemonConfigUpdate(Body::from_request(request, &state).await?.0),
+        "pre-remove" => Hook::PreRemove(Body::<_>::from_request(request, &state).await?.0),
+        "post-remove" => Hook::PostRemove(Body::<_>::from_request(request, &state).await?.0),
+        "on-new-member" => Hook::OnNewMember(Body::<_>::from_request(request, &state).await?.0),
+        "on-daemon-config-update" => Hook::OnDaemonConfigUpdate(Body::<_>::from_request(request, &state).await?.0),
         _ => return Err(HookError::Unknown { hook }.into()),
     };
     state.node()?.run_hook(hook).await?;

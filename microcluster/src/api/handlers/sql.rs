@@ -44,7 +44,7 @@ pub(in crate::api) async fn statements_run(
     CallerDatabase(database): CallerDatabase,
     key: Option<IdempotencyKey>,
     flags: Flags,
-    Body(asked): Body<SqlCall>,
+    Body(asked): Body<SqlCall, true>,
 ) -> Result<Response, Error> {
     let SqlCall { query, parameters, consistency, statements, piece } = asked;
     let (answered, written) = match (query, statements) {

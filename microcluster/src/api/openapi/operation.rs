@@ -167,7 +167,7 @@ impl<T: JsonSchema> Describe for Answer<T> {
     }
 }
 
-impl<T: JsonSchema> Describe for Body<T> {
+impl<T: JsonSchema, const IS_HOT: bool> Describe for Body<T, IS_HOT> {
     fn describe_request(Types(operation): &mut Types) {
         operation.body = Some(SchemaGenerator::subschema_for::<T>);
     }

@@ -1,5 +1,6 @@
 //! [`Database::write`], the entry point of every SQL write outside a transaction.
 
+use futures_util::future::BoxFuture;
 use microcluster_client::sql::statements;
 use sha2::{Digest, Sha256};
 
@@ -52,35 +53,37 @@ impl Database {
     /// # Errors
     /// As [`Database::sql`]. With a key, also [`KeyReused`](crate::db::KeyReused) inside an [`Error::Other`], and
     /// [`Error::Conflict`] if the client has sent a higher number.
-    pub(crate) async fn write(
-        &self,
+    pub(crate) fn write<'a>(
+        &'a self,
         texts: Vec<Statement>,
-        options: WriteOptions<'_>,
-    ) -> Result<Vec<QueryResult>, Error> {
-        let WriteOptions { form, key, is_checked } = options;
-        if !is_checked {
-            check(&texts, form)?;
-            if self.is_read_only() {
-                return Box::pin(self.read_parts(texts)).await;
+        options: WriteOptions<'a>,
+    ) -> BoxFuture<'a, Result<Vec<QueryResult>, Error>> {
+        Box::pin(async move {
+            let WriteOptions { form, key, is_checked } = options;
+            if !is_checked {
+                check(&texts, form)?;
+                if self.is_read_only() {
+                    return Box::pin(self.read_parts(texts)).await;
+                }
             }
-        }
-        let is_piece = form == WriteForm::Piece;
-        if let Some(key) = key {
-            return Box::pin(self.submit_keyed(key, Body::Parts { parts: bound(texts)?, is_piece })).await;
-        }
-        let body = match form {
-            WriteForm::Script => Body::Script(texts.into_iter().map(|text| text.sql).collect()),
-            WriteForm::Parts | WriteForm::Piece if self.has_version(Level::STATEMENTS) => {
-                Body::Parts { parts: texts, is_piece }
+            let is_piece = form == WriteForm::Piece;
+            if let Some(key) = key {
+                return Box::pin(self.submit_keyed(key, Body::Parts { parts: bound(texts)?, is_piece })).await;
             }
-            WriteForm::Statements | WriteForm::Parts => Body::Statements(texts),
-            WriteForm::Piece => {
-                let message = "sending a script in chunks requires all members to be upgraded; send it as one request \
-                     of up to 16 MiB";
-                return Err(Error::Refused { message: message.to_owned() });
-            }
-        };
-        Ok(self.submit(body, None).await?.1)
+            let body = match form {
+                WriteForm::Script => Body::Script(texts.into_iter().map(|text| text.sql).collect()),
+                WriteForm::Parts | WriteForm::Piece if self.has_version(Level::STATEMENTS) => {
+                    Body::Parts { parts: texts, is_piece }
+                }
+                WriteForm::Statements | WriteForm::Parts => Body::Statements(texts),
+                WriteForm::Piece => {
+                    let message = "sending a script in chunks requires all members to be upgraded; send it as one \
+                         request of up to 16 MiB";
+                    return Err(Error::Refused { message: message.to_owned() });
+                }
+            };
+            Ok(self.submit(body, None).await?.1)
+        })
     }
 
     /// Sends `body` to the leader, with the handle's permissions. Returns its log index and its results.

@@ -148,6 +148,21 @@ impl Readers {
         operation: &Operation,
         read: impl FnOnce(&Reader) -> Result<T, Error>,
     ) -> Result<T, Error> {
+        let (mut read, mut value) = (Some(read), None);
+        self.run_erased(reader, operation, &mut |reader| {
+            value = read.take().map(|read| read(reader)).transpose()?;
+            Ok(())
+        })?;
+        value.ok_or_else(|| Error::Fatal("a read did not run".to_owned()))
+    }
+
+    /// Not generic, so that it is compiled once instead of for each query.
+    fn run_erased(
+        &self,
+        reader: Reader,
+        operation: &Operation,
+        read: &mut dyn FnMut(&Reader) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let result = self.run_on(&reader, operation, read);
         // A connection with an open transaction is closed, because it would pin the write-ahead log.
         if reader.connection.is_autocommit() {

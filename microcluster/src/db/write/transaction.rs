@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -137,20 +138,27 @@ impl Transactions {
             .map_or_else(|_| Err(Error::Fatal("a closure changed its type".to_owned()).into()), |result| *result)
     }
 
-    async fn run_body(self: &Arc<Self>, caller: &Caller, start: Start, body: Body) -> Result<Returned, Error> {
-        if start != Start::Locked {
-            self.see_own_writes().await;
-            let mut is_confirmed = false;
-            while let Some((returned, index)) = self.run_without_lock(caller, &body).await? {
-                // The closure may have failed, or found nothing to do, only because this member is behind.
-                let needs_proof = returned.depends_on_data && (start == Start::Confirmed || !returned.is_ok);
-                if is_confirmed || !needs_proof || self.catch_up().await? <= index {
-                    return Ok(returned);
+    fn run_body<'a>(
+        self: &'a Arc<Self>,
+        caller: &'a Caller,
+        start: Start,
+        body: Body,
+    ) -> BoxFuture<'a, Result<Returned, Error>> {
+        Box::pin(async move {
+            if start != Start::Locked {
+                self.see_own_writes().await;
+                let mut is_confirmed = false;
+                while let Some((returned, index)) = self.run_without_lock(caller, &body).await? {
+                    // The closure may have failed, or found nothing to do, only because this member is behind.
+                    let needs_proof = returned.depends_on_data && (start == Start::Confirmed || !returned.is_ok);
+                    if is_confirmed || !needs_proof || self.catch_up().await? <= index {
+                        return Ok(returned);
+                    }
+                    is_confirmed = true;
                 }
-                is_confirmed = true;
             }
-        }
-        self.enqueue(caller, body, false)?.outcome().await
+            self.enqueue(caller, body, false)?.outcome().await
+        })
     }
 
     /// Runs a closure on the local replica. Returns its result and the log index that it saw, or `None` if it writes.
@@ -202,13 +210,15 @@ impl Transactions {
     }
 
     /// Starts a transaction that the caller drives statement by statement.
-    pub async fn begin(self: &Arc<Self>, caller: &Caller) -> Result<AsyncTransaction, Error> {
-        // The transaction returns rows before it commits, so they must not come from a deposed leader's state.
-        self.catch_up().await?;
-        if !self.shared.has_version(Level::WRITE_LOCK) {
-            return Err(Error::Busy { detail: "begin() is available once all members have been upgraded" });
-        }
-        AsyncTransaction::begin(self, caller).await
+    pub fn begin<'a>(self: &'a Arc<Self>, caller: &'a Caller) -> BoxFuture<'a, Result<AsyncTransaction, Error>> {
+        Box::pin(async move {
+            // The transaction returns rows before it commits, so they must not come from a deposed leader's state.
+            self.catch_up().await?;
+            if !self.shared.has_version(Level::WRITE_LOCK) {
+                return Err(Error::Busy { detail: "begin() is available once all members have been upgraded" });
+            }
+            AsyncTransaction::begin(self, caller).await
+        })
     }
 
     /// Waits until this member has applied all acknowledged writes, and returns the log index that covers them.
