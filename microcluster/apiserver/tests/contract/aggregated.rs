@@ -282,7 +282,14 @@ async fn namespaces_and_garbage_collection_belong_to_the_host() {
     eventually("the server listens", async || tokio::net::TcpStream::connect(setup.address.socket_addr()).await).await;
     until("the member is ready", 200, &admin, &[], "/readyz").await;
     admin.create(NOTES, owned("later")).await;
+    // Nor does it empty a namespace of the host. The secret shows that the collector has been there.
+    let secrets = format!("{namespaces}/shared/secrets");
+    admin.create(&notes("shared"), note("a")).await;
+    admin.create(&secrets, json!({"metadata": {"name": "s"}})).await;
+    assert_eq!(admin.call("DELETE", &format!("{namespaces}/shared"), Value::Null).await.0, 200);
+    until("the secret is deleted", 404, &admin, &[], &format!("{secrets}/s")).await;
     setup.collected().await;
+    assert_eq!(get(&admin, &[], &format!("{}/a", notes("shared"))).await.0, 200);
     for name in ["owned", "orphaning", "waiting", "later"] {
         assert_eq!(get(&admin, &[], &format!("{NOTES}/{name}")).await.0, 200, "{name}");
     }
