@@ -12,7 +12,7 @@ pub(crate) mod resources;
 pub(crate) mod services;
 mod strategic;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::FieldError;
 use crate::kind::checks;
@@ -20,6 +20,7 @@ use crate::kind::definition::{Kind, Trait};
 use crate::store::objects::NAMESPACES;
 use crate::who::rights::check_selectors;
 use crate::wire::failure::Result;
+use crate::wire::object::provide;
 use crate::wire::types::{Type, canonicalize};
 
 pub(crate) use strategic::merge;
@@ -28,7 +29,13 @@ pub(crate) use strategic::merge;
 /// definitions by a digest of their fields.
 pub(crate) fn normalize(kind: &Kind, object: &mut Value) {
     if let Some(of) = kind.object_type().filter(|_| !kind.is_definition()) {
+        // An autoscaler without scaling policies gets defaults, but validation has to see an empty list.
+        let empty = ["scaleDown", "scaleUp"].map(|rules| {
+            let is_empty = object["spec"]["behavior"][rules]["policies"] == json!([]);
+            is_empty.then_some(["spec", "behavior", rules, "policies"])
+        });
         canonicalize(of, object);
+        empty.iter().flatten().for_each(|path| provide(object, path, json!([])));
     }
 }
 
@@ -72,11 +79,14 @@ pub(crate) fn check_change(kind: &Kind, subresource: &str, new: &Value, old: &Va
     let mut errors = checks::check_update(of, subresource, new, old);
     if !errors.is_empty() {
         // An earlier release may have stored the same value in another form, or without a default.
-        let mut old = old.clone();
+        let (mut new, mut old) = (new.clone(), old.clone());
         normalize(kind, &mut old);
         kind.versions.iter().for_each(|version| version.schema.apply_defaults(&mut old));
         apply_defaults(kind, &mut old);
-        errors = checks::check_update(of, subresource, new, &old);
+        // Nor is the same quantity in another unit a change.
+        of.visit(&mut new, &resources::use_decimal_units);
+        of.visit(&mut old, &resources::use_decimal_units);
+        errors = checks::check_update(of, subresource, &new, &old);
     }
     if kind.resource == certificates::REQUESTS && subresource == "status" {
         errors.extend(certificates::check_status(new, old));

@@ -8,12 +8,6 @@ use crate::workloads::{patch, start};
 /// The operation, a JSON pointer, the new value or `null` to remove it, and the field that Kubernetes rejects.
 type Mutant = (String, String, Value, String);
 
-/// The mistakes that defaults hide from validation here, by pointer and field.
-const ACCEPTED: [(&str, &str); 2] = [
-    ("/spec/behavior/scaleDown/policies", "spec.behavior.scaleDown.policies"),
-    ("/spec/clusterIPs", "spec.clusterIPs"),
-];
-
 #[tokio::test(flavor = "multi_thread")]
 async fn mutants_get_the_verdicts_of_kubernetes() {
     let (_cluster, api) = start().await;
@@ -43,8 +37,7 @@ async fn mutants_get_the_verdicts_of_kubernetes() {
                 patch(&api, &format!("{path}?dryRun=All"), "application/json-patch+json", json_patch(pointer, value))
                     .await
             };
-            let may_accept = field.is_empty() || ACCEPTED.contains(&(pointer.as_str(), field.as_str()));
-            let is_right = if status < 300 { may_accept } else { status == 422 && !field.is_empty() };
+            let is_right = if status < 300 { field.is_empty() } else { status == 422 && !field.is_empty() };
             if !is_right {
                 let message = &response["message"];
                 wrong.push(format!("{operation} {collection} {pointer} {value}: {status} {message}, not {field:?}"));
@@ -52,6 +45,20 @@ async fn mutants_get_the_verdicts_of_kubernetes() {
         }
     }
     assert!(wrong.is_empty(), "{} verdicts differ:\n{}", wrong.len(), wrong.join("\n"));
+}
+
+/// kube-apiserver 1.34.3 accepts each object, and then each merge patch. No single mutation leads to these.
+#[tokio::test(flavor = "multi_thread")]
+async fn unusual_objects_and_updates_are_accepted() {
+    let (_cluster, api) = start().await;
+    for line in include_str!("unusual.jsonl").lines() {
+        let (collection, object, subresource, change): (String, Value, String, Value) =
+            serde_json::from_str(line).expect("a case");
+        let created = api.create(&collection, object).await;
+        let path = format!("{collection}/{}{subresource}", created["metadata"]["name"].as_str().expect("a name"));
+        let (status, response) = patch(&api, &path, "application/merge-patch+json", change).await;
+        assert_eq!(status, 200, "{path}: {response}");
+    }
 }
 
 /// Creates the object, writes its subresources, and returns its path.

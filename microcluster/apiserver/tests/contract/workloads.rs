@@ -236,6 +236,13 @@ async fn no_two_services_have_the_same_address_or_port() {
     let (_, inner) = patch(&api, &path, MERGE, json!({"spec": {"type": "ClusterIP"}})).await;
     assert_eq!((&inner["spec"]["clusterIP"], &inner["spec"]["ports"][0]["nodePort"]), (address, &Value::Null));
 
+    // Two protocols share a node port, but two ports of one protocol do not.
+    let ports = |port, protocol| json!([{"name": "a", "port": 53}, {"name": "b", "port": port, "protocol": protocol}]);
+    api.create(SERVICES, named("dns", json!({"type": "NodePort", "ports": ports(53, "UDP")}))).await;
+    let (status, split) =
+        patch(&api, &format!("{SERVICES}/dns"), MERGE, json!({"spec": {"ports": ports(54, "TCP")}})).await;
+    assert_eq!(status, 200, "{split}");
+
     for (prefix, wanted) in [
         ("address", json!({"clusterIP": "10.96.0.10", "ports": [{"port": 53}]})),
         ("port", json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30_080}]})),
@@ -262,6 +269,8 @@ async fn a_signer_can_trust_who_has_asked_and_approved() {
     let request = named("r", json!({"request": "AAE=", "signerName": "a.example/b", "username": "another"}));
     let (_, created) = api.call("POST", requests, request).await;
     assert!(created["spec"]["username"].as_str().is_some_and(|name| name.starts_with("system:node:")), "{created}");
+    let forged = json!({"spec": {"username": "another"}});
+    assert_eq!(patch(&api, &format!("{requests}/r"), MERGE, forged).await.1["spec"], created["spec"]);
     let approved = json!({"status": {"conditions": [{"type": "Approved", "status": "True"}]}});
     assert_eq!(patch(&api, &format!("{requests}/r/status"), MERGE, approved.clone()).await.0, 422);
     let (_, request) = patch(&api, &format!("{requests}/r/approval"), MERGE, approved.clone()).await;

@@ -56,7 +56,7 @@ fn number(text: &str) -> Option<u32> {
 
 fn is_cron(text: &str) -> bool {
     if let Some(interval) = text.strip_prefix("@every ") {
-        return is_interval(interval);
+        return is_interval(interval.strip_prefix(['+', '-']).unwrap_or(interval));
     }
     let fields: Vec<&str> = text.split_whitespace().collect();
     let is_valid = |(field, limits): (&&str, _)| field.split(',').all(|part| is_cron_range(part, limits));
@@ -68,11 +68,11 @@ fn is_cron_range(text: &str, (lowest, highest, names): (u32, u32, &str)) -> bool
     let (range, step) = text.split_once('/').unwrap_or((text, "1"));
     let value = |text: &str| {
         let named = (lowest..).zip(names.split_whitespace()).find(|(_, name)| name.eq_ignore_ascii_case(text));
-        named.map(|(value, _)| value).or_else(|| number(text)).filter(|value| (lowest..=highest).contains(value))
+        named.map(|(value, _)| value).or_else(|| text.parse().ok()).filter(|value| (lowest..=highest).contains(value))
     };
     let (first, last) = range.split_once('-').unwrap_or((range, range));
     let is_range = ["*", "?"].contains(&first) || value(first).zip(value(last)).is_some_and(|(from, to)| from <= to);
-    text.is_empty() || is_range && number(step).is_some_and(|step| step > 0)
+    text.is_empty() || is_range && step.parse().is_ok_and(|step: u32| step > 0)
 }
 
 /// A duration such as `1h30m`.
@@ -80,7 +80,7 @@ fn is_interval(text: &str) -> bool {
     let is_digit = |next: char| next.is_ascii_digit() || next == '.';
     let mut units = text.split(is_digit).filter(|unit| !unit.is_empty());
     text.starts_with(is_digit)
-        && !text.ends_with(is_digit)
+        && (text == "0" || !text.ends_with(is_digit))
         && units.all(|unit| ["h", "m", "s", "ms", "us", "µs", "ns"].contains(&unit))
 }
 
@@ -94,7 +94,14 @@ mod tests {
         let cases: [(&str, &[&str], &[&str]); 5] = [
             (
                 "cron",
-                &["*/5 0-23/2 ? JAN,jul mon-fri", "5/10 * 31 12 0", "@daily", "@every 1h30m"],
+                &[
+                    "*/5 0-23/2 ? JAN,jul mon-fri",
+                    "5/10 * 31 12 0",
+                    "+5 * * * *",
+                    "@daily",
+                    "@every 1h30m",
+                    "@every -0",
+                ],
                 &["", "0 0 * * * *", "60 * * * *", "* * 0 * *", "* * * * 7", "5-1 * * * *", "*/0 * * * *", "@every 5"],
             ),
             ("time-zone", &["UTC", "Etc/UTC", "Europe/Paris"], &["", "Local", "europe/paris", "Europe/Nowhere"]),

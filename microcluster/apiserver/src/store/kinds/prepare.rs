@@ -7,7 +7,7 @@ use time::OffsetDateTime;
 
 use super::{namespaces, resources, services};
 use crate::kind::definition::Kind;
-use crate::wire::object::{as_map, items, map, name, provide, set_condition, text, timestamp};
+use crate::wire::object::{as_map, copy, items, map, name, provide, set_condition, text, timestamp};
 
 /// The annotation that counts the changes of a daemon set's template. Its controller labels the pods with it.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
@@ -43,6 +43,8 @@ pub(crate) fn creation(kind: &Kind, object: &mut Value, now: OffsetDateTime, is_
 /// Completes a changed object. `subresource` is empty for the object itself.
 pub(crate) fn update(kind: &Kind, object: &mut Value, old: &Value, subresource: &str) {
     match (kind.object_type().map_or("", |of| of.name), subresource) {
+        // A manifest lacks the requester, so Kubernetes ignores the spec of an update instead of rejecting it.
+        ("CertificateSigningRequest", _) => copy("spec", old, object),
         ("DaemonSet", _) => {
             let is_changed = object["spec"]["template"] != old["spec"]["template"];
             // An earlier release has not counted.

@@ -6,6 +6,7 @@ use microcluster_rules::formats::{canonical_quantity, quantity_nanos};
 use serde_json::Value;
 
 use crate::wire::object::{as_map, copy, items, items_mut, provide, text};
+use crate::wire::types::{Type, ValueType};
 use crate::{Cause, FieldError};
 
 /// Amounts in billionths, by the keys that quotas have.
@@ -26,6 +27,21 @@ pub(super) fn round(object: &mut Value, maps: &[&str]) {
             let text = amount.as_str().filter(|text| text.ends_with(['n', 'u']) || text.contains("e-"));
             if let Some(nanos) = text.and_then(quantity_nanos).filter(|nanos| nanos % MILLI != 0) {
                 *amount = show((nanos / MILLI + nanos.signum()).saturating_mul(MILLI), amount).into();
+            }
+        }
+    }
+}
+
+/// Rewrites the quantities of one object so that equal amounts have the same text.
+pub(super) fn use_decimal_units(of: &Type, object: &mut Value) {
+    for field in of.fields.iter().filter(|field| matches!(field.value, ValueType::Quantity)) {
+        let amounts: Vec<&mut Value> = match object.get_mut(field.name) {
+            Some(Value::Object(amounts)) => amounts.values_mut().collect(),
+            amount => amount.into_iter().collect(),
+        };
+        for amount in amounts {
+            if let Some(nanos) = amount.as_str().and_then(quantity_nanos) {
+                *amount = show(nanos, &Value::Null).into();
             }
         }
     }

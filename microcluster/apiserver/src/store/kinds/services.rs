@@ -49,12 +49,15 @@ pub(super) fn carry_over(service: &mut Value, old: &Value) {
         }
     }
     let (is_on_nodes, is_balanced, given) = (is_on_nodes(spec), is_load_balancer(spec), node_ports(spec));
+    let (former_ports, mut kept) = (items(&old["ports"]), HashSet::new());
     for port in items_mut(spec, "ports") {
-        let former = items(&old["ports"]).iter().find(|former| former["name"] == port["name"]);
-        match former.and_then(|former| former["nodePort"].as_u64()) {
-            Some(number) if is_on_nodes && !given.contains(&number) => provide(port, &["nodePort"], number),
-            Some(number) if !is_on_nodes && port["nodePort"] == number => remove(port, &["nodePort"]),
-            _ => {}
+        let former = former_ports.iter().find(|former| former["name"] == port["name"]);
+        let number = former.and_then(|former| former["nodePort"].as_u64()).filter(|number| !given.contains(number));
+        // Two ports can share a node port only while their protocols differ.
+        if is_on_nodes && kept.insert((number, port["protocol"].clone())) {
+            provide(port, &["nodePort"], number);
+        } else if !is_on_nodes && port["nodePort"].as_u64().is_some_and(|number| node_ports(old).contains(&number)) {
+            remove(port, &["nodePort"]);
         }
     }
     if !is_balanced && is_load_balancer(old) {
@@ -74,8 +77,6 @@ pub(crate) async fn allocate(
     let Some(spec) = service.get_mut("spec").filter(|spec| spec.is_object() && has_address(spec)) else {
         return Ok(Condition::None);
     };
-    let listed = spec["clusterIPs"][0].clone();
-    provide(spec, &["clusterIP"], listed);
     let wants_ports = is_on_nodes(spec) && spec["allocateLoadBalancerNodePorts"] != false;
     let lacks_port = wants_ports && items(&spec["ports"]).iter().any(|port| port["nodePort"].is_null());
     let lacks_health_check = has_health_check(spec) && spec["healthCheckNodePort"].is_null();

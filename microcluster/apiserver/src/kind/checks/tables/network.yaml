@@ -41,7 +41,7 @@ v1.ServiceSpec:
   clusterIPs:
     - needs-address
     - rule: operation != 'create' || value[0] == self.clusterIP
-      message: must start with clusterIP
+      message: must start with `clusterIP`; set both or neither
     - rule: value.size() == 1 || value.size() == 2 && ip(value[0]).family() != ip(value[1]).family()
       message: may have at most one address of each IP family
   ipFamilies: [needs-address, {unique: [], each: {enum: [IPv4, IPv6]}}]

@@ -95,7 +95,9 @@ container-in-pod:
       message: the pod has no such volume
     volumeDevices.*.name:
       - *volume
-      - rule: self.volumes.all(one, one.name != value || has(one.persistentVolumeClaim) || has(one.ephemeral))
+      - rule: >-
+          self.volumes.all(one, one.name != value || has(one.persistentVolumeClaim) || has(one.ephemeral))
+          || object.?spec.?volumeClaimTemplates.orValue([]).exists(claim, claim.?metadata.?name == optional.of(value))
         message: a device needs a persistentVolumeClaim or an ephemeral volume
     resources.claims.*.name:
       rule: self.?resourceClaims.orValue([]).exists(claim, claim.name == value)
@@ -180,8 +182,9 @@ v1.PodSpec:
   hostNetwork: host-namespace
   hostPID: [linux-only, host-namespace]
   hostUsers: linux-only
-  hostname: dns-label
-  subdomain: dns-label
+  # A stateful set overwrites these two.
+  hostname: &host {when: "object.?kind.orValue('') != 'StatefulSet'", is: dns-label}
+  subdomain: *host
   nodeName: dns-name
   nodeSelector: labels
   os.name: {enum: [linux, windows]}

@@ -12,14 +12,21 @@ csi-driver:
   - {maxSize: 63}
   - {rule: "!format.dns1123Subdomain().validate(value.lowerAscii()).hasValue()", message: must be a DNS name}
 
-v1.Volume: {name: dns-label}
+v1.Volume:
+  name: dns-label
+  persistentVolumeClaim.claimName:
+    # A stateful set replaces a volume that has the name of one of its claim templates.
+    when: >-
+      !has(self.persistentVolumeClaim.claimName) && !object.?spec.?volumeClaimTemplates.orValue([])
+        .exists(claim, claim.?metadata.?name == self.?name)
+    required: true
+
 v1.VolumeSource: {$: {atMostOne: all}}
 v1.ConfigMapVolumeSource: {name: required, defaultMode: file-mode}
 v1.SecretVolumeSource: {secretName: required, defaultMode: file-mode}
 v1.DownwardAPIVolumeSource: {defaultMode: file-mode}
 v1.KeyToPath: {key: required, path: file-path, mode: file-mode}
 v1.EmptyDirVolumeSource: {sizeLimit: non-negative}
-v1.PersistentVolumeClaimVolumeSource: {claimName: required}
 v1.EphemeralVolumeSource: {volumeClaimTemplate: required}
 v1.CSIVolumeSource: {driver: csi-driver, nodePublishSecretRef.name: [required, dns-name]}
 v1.NFSVolumeSource: {server: required, path: [required, absolute-path]}
@@ -163,8 +170,8 @@ v1.PersistentVolumeClaimStatus:
 v1.PersistentVolumeClaim update:
   metadata.annotations:
     rule: >-
-      self.metadata.?annotations[?'volume.beta.kubernetes.io/storage-class']
-        == oldSelf.metadata.?annotations[?'volume.beta.kubernetes.io/storage-class']
+      self.metadata.?annotations[?'volume.beta.kubernetes.io/storage-class'].orValue('')
+        == oldSelf.metadata.?annotations[?'volume.beta.kubernetes.io/storage-class'].orValue('')
       || has(self.spec.storageClassName) && !has(oldSelf.spec.storageClassName)
     message: volume.beta.kubernetes.io/storage-class is immutable
   spec:
@@ -217,7 +224,12 @@ v1.PersistentVolume update:
       persistentVolumeReclaimPolicy, storageClassName, volumeAttributesClassName, volumeMode]
     reason: Forbidden
     message: the source of a volume is immutable after creation
-  spec.nodeAffinity: {when: has(oldSelf.spec.nodeAffinity), is: immutable}
+  spec.nodeAffinity:
+    # The deprecated beta labels of nodes may be replaced.
+    when: >-
+      !oldValue.required.nodeSelectorTerms.exists(term,
+        term.?matchExpressions.orValue([]).exists(one, one.key.contains('beta.kubernetes.io/')))
+    is: immutable
   spec.volumeAttributesClassName: {required: true, message: cannot be removed}
   spec.volumeMode: immutable
 

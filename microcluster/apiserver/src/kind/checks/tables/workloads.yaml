@@ -148,7 +148,9 @@ autoscaler:
 
 autoscaling/v1.HorizontalPodAutoscalerSpec: {$: autoscaler}
 autoscaling/v1.HorizontalPodAutoscalerStatus: {currentReplicas: non-negative, desiredReplicas: non-negative}
-autoscaling/v2.HorizontalPodAutoscalerStatus: {currentReplicas: non-negative, desiredReplicas: non-negative}
+
+autoscaling/v2.HorizontalPodAutoscalerStatus:
+  {currentMetrics: {opaque: true}, currentReplicas: non-negative, desiredReplicas: non-negative}
 
 autoscaling/v2.HorizontalPodAutoscalerSpec:
   $: autoscaler
@@ -185,6 +187,7 @@ autoscaling/v2.MetricTarget:
 autoscaling/v2.HPAScalingRules:
   selectPolicy: {enum: [Disabled, Max, Min]}
   stabilizationWindowSeconds: {minimum: 0, maximum: 3600}
+  policies: {rule: value.size() > 0, reason: Required, message: must specify at least one policy}
   policies.*.type: {enum: [Percent, Pods]}
   policies.*.value: positive
   policies.*.periodSeconds: {minimum: 1, maximum: 1800}
