@@ -1,6 +1,7 @@
 //! Holds the order of the layers: a module uses lower layers and siblings, never what lies above it.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -176,32 +177,44 @@ fn no_room_of_the_api_server_uses_one_above_it() {
     assert!(wrong.is_empty(), "rooms that use one above them:\n{}", wrong.join("\n"));
 }
 
-/// The parent file declares these modules from the highest to the lowest.
+/// In every directory, the modules can be ordered so that each uses only earlier ones.
 #[test]
-fn the_api_servers_write_path_has_no_import_cycle() {
+fn the_api_server_has_no_import_cycle() {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("apiserver/src");
-    let mut wrong = Vec::new();
-    for parent in ["verb/write", "verb/write/admit"] {
-        let folder = source.join(parent);
-        let order = names_after("mod ", &fs::read_to_string(folder.with_extension("rs")).expect("a source file"));
-        let place = |name: &str| order.iter().position(|module| module == name);
-        let mut files = Vec::new();
-        collect(&folder, &mut files);
-        for file in files {
-            let relative = file.strip_prefix(&folder).expect("it is below the folder");
-            let first = Path::new(relative.components().next().expect("it has a name").as_os_str());
-            let module = first.file_stem().and_then(|stem| stem.to_str()).expect("a name in UTF-8");
-            let text = fs::read_to_string(&file).expect("a source file");
-            let mut used = names_after(&format!("crate::{}::", parent.replace('/', "::")), &text);
-            if relative.components().count() == 1 {
+    let mut files = Vec::new();
+    collect(&source, &mut files);
+    // For each parent, what its modules use of it and of each other.
+    let mut parents: BTreeMap<String, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
+    for file in files.iter().filter(|file| !file.ends_with("tests.rs")) {
+        let text = fs::read_to_string(file).expect("a source file");
+        let relative = file.strip_prefix(&source).expect("it is below the source").with_extension("");
+        let path: Vec<&str> = relative.iter().map(|part| part.to_str().expect("a name in UTF-8")).collect();
+        for depth in 1..path.len() {
+            let parent = path[..depth].join("::");
+            let mut used = names_after(&format!("crate::{parent}::"), &text);
+            if depth == path.len() - 1 {
                 used.extend(names_after("super::", &text));
             }
-            // An item of the parent has no place, and so counts as the highest.
-            let above = used.into_iter().filter(|used| place(used) < place(module));
-            wrong.extend(above.map(|used| format!("{parent}/{}: uses {used}", relative.display())));
+            used.retain(|used| used != path[depth]);
+            parents.entry(parent).or_default().entry(path[depth].into()).or_default().extend(used);
         }
     }
-    assert!(wrong.is_empty(), "modules that use one above them:\n{}", wrong.join("\n"));
+    // The tables of checks refer to each other by name, so their compiler and their cache are mutually recursive.
+    parents.remove("kind::checks");
+    // These parents use all their modules, so a module that uses an item of the parent closes a cycle.
+    for parent in ["kind::schema", "verb::write", "verb::write::admit"] {
+        let modules = &parents[parent];
+        let items: Vec<_> = modules.values().flatten().filter(|used| !modules.contains_key(*used)).collect();
+        assert!(items.is_empty(), "modules of {parent} use its items {items:?}");
+    }
+    for (parent, mut modules) in parents {
+        while let Some(lowest) =
+            modules.keys().find(|name| modules[*name].iter().all(|used| !modules.contains_key(used))).cloned()
+        {
+            modules.remove(&lowest);
+        }
+        assert!(modules.is_empty(), "these modules of {parent} are in a cycle or use one: {modules:?}");
+    }
 }
 
 #[test]

@@ -7,6 +7,7 @@ pub(crate) mod definition;
 pub(crate) mod label_selector;
 pub(crate) mod label_text;
 pub(crate) mod metadata;
+pub(crate) mod pod_warnings;
 pub(crate) mod schema;
 pub(crate) mod selector;
 pub(crate) mod table;

@@ -109,23 +109,14 @@ fn is_hexadecimal(text: &str) -> bool {
 }
 
 /// The label of a DNS name (RFC 1123), in lower case.
-pub(crate) fn is_label(text: &str) -> bool {
-    let ends = |end: Option<char>| end.is_some_and(|end| end.is_ascii_lowercase() || end.is_ascii_digit());
-    text.len() <= 63
-        && ends(text.chars().next())
-        && ends(text.chars().next_back())
-        && text.bytes().all(|next| next.is_ascii_lowercase() || next.is_ascii_digit() || next == b'-')
+pub fn is_label(text: &str) -> bool {
+    text.len() <= 63 && !text.contains('.') && is_subdomain(text)
 }
 
 /// A DNS name (RFC 1123), in lower case. Its labels may have any length.
-pub(crate) fn is_subdomain(text: &str) -> bool {
-    let is_part = |part: &str| {
-        !part.starts_with('-')
-            && !part.ends_with('-')
-            && part.as_bytes().chunks(63).all(|chunk| {
-                chunk.iter().all(|next| next.is_ascii_lowercase() || next.is_ascii_digit() || *next == b'-')
-            })
-    };
+pub fn is_subdomain(text: &str) -> bool {
+    let is_allowed = |next: u8| next.is_ascii_lowercase() || next.is_ascii_digit() || next == b'-';
+    let is_part = |part: &str| !part.starts_with('-') && !part.ends_with('-') && part.bytes().all(is_allowed);
     text.len() <= 253 && text.split('.').all(|part| !part.is_empty() && is_part(part))
 }
 
@@ -135,13 +126,13 @@ pub(crate) fn is_old_label(text: &str) -> bool {
 }
 
 /// `name`, or `example.org/name`.
-pub(crate) fn is_qualified_name(text: &str) -> bool {
+pub fn is_qualified_name(text: &str) -> bool {
     let (domain, name) = text.split_once('/').map_or((None, text), |(domain, name)| (Some(domain), name));
     domain.is_none_or(is_subdomain) && !name.is_empty() && is_label_value(name)
 }
 
 /// The value of a label of an object.
-pub(crate) fn is_label_value(text: &str) -> bool {
+pub fn is_label_value(text: &str) -> bool {
     let ends = |end: Option<char>| end.is_none_or(|end| end.is_ascii_alphanumeric());
     text.len() <= 63
         && ends(text.chars().next())

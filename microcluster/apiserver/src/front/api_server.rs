@@ -20,11 +20,11 @@ use serde::Serialize;
 use serde_json::Value;
 use tower::{Layer, Service as TowerService};
 
-use crate::front::endpoint::{self, SERVER};
+use crate::front::endpoint;
 use crate::front::gate::Gate;
 use crate::front::handler::Service;
 use crate::front::product_kinds::{self, Kinds};
-use crate::front::settings::Settings;
+use crate::front::settings::{SERVER, Settings, listen_address};
 use crate::front::{beside, collector, daemon_errors, member_tasks, statuses, stored_roles, user_access};
 use crate::kind::definition::Builtin;
 use crate::store::kinds::{priorities, services};
@@ -418,7 +418,10 @@ async fn provide_accounts(state: State) -> Result<()> {
         tokio::try_join!(services::provide_kubernetes(&store), priorities::provide_system(&store))?;
     }
     // The namespaces of an aggregated server stand for those of the host, which has the accounts.
-    if gate.service.is_bare || gate.rights.host.is_some() { Ok(()) } else { accounts::provide_defaults(&state).await }
+    if gate.service.is_bare || gate.rights.host.is_some() {
+        return Ok(());
+    }
+    accounts::provide_defaults(&state, || endpoint::root_certificates(&state)).await
 }
 
 /// Adds what the metrics show of this moment.
@@ -452,7 +455,7 @@ async fn release(state: State) -> Result<()> {
 
 /// GET /apiserver/1.0/address: where the API server of a member listens now.
 async fn address_show(state: State) -> Result<Json<Address>> {
-    Ok(Json(endpoint::listen_address(&state).ok_or_else(|| Error::not_found("this member has no API server"))?))
+    Ok(Json(listen_address(&state).ok_or_else(|| Error::not_found("this member has no API server"))?))
 }
 
 /// POST /apiserver/1.0/signing-key: replaces the key for service account tokens, which revokes all of them.

@@ -2,20 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::Path;
 
-use microcluster::client::{Address, text};
+use microcluster::client::text;
 use microcluster::{Error, Json, Result, Shared, State};
 use serde::Serialize;
 use x509_parser::extensions::GeneralName;
 
 use crate::front::gate::Gate;
+use crate::front::settings::SERVER;
 use crate::store::objects::Store;
 use crate::who::authority::parse_certificates;
-
-/// The name of the server, for `microctl servers` and `microctl certificates`.
-pub(crate) const SERVER: &str = "apiserver";
 
 #[derive(Serialize)]
 pub(crate) struct Description {
@@ -41,8 +39,7 @@ pub(crate) async fn endpoint_show(state: State, Shared(gate): Shared<Gate>) -> R
     let (service, dir) = (&gate.service, state.state_dir());
     let own = dir.join("certificates").join(SERVER);
     let stem = if read(&own.with_extension("crt")).await?.is_some() { own } else { dir.join("cluster") };
-    let mut certificate = Certificate::read(&stem.with_extension("crt")).await?;
-    certificate.trust = read(&stem.with_extension("ca")).await?.unwrap_or(certificate.trust);
+    let certificate = Certificate::with_ca(&stem).await?;
     let mut sni_certificates = Vec::new();
     for (path, _) in &service.settings.sni_certificates {
         sni_certificates.push(Certificate::read(path).await?);
@@ -59,25 +56,24 @@ pub(crate) async fn endpoint_show(state: State, Shared(gate): Shared<Gate>) -> R
     }))
 }
 
-/// Where this member's API server listens now.
-pub(crate) fn listen_address(state: &State) -> Option<Address> {
-    state.servers().into_iter().find(|(name, _)| *name == SERVER).map(|(_, address)| address)
-}
-
-/// The listen address, with the member's own IP address in place of a wildcard.
-pub(crate) fn reachable_address(state: &State) -> Option<SocketAddr> {
-    let listens = listen_address(state)?;
-    let ip = if listens.ip().is_unspecified() { state.address()?.ip() } else { listens.ip() };
-    Some(SocketAddr::new(ip, listens.port()))
+/// What clients need to verify the server: the cluster certificate, and the CA or the certificate of `certificates set
+/// apiserver`. `None` before initialisation.
+pub(crate) async fn root_certificates(state: &State) -> Option<String> {
+    let (cluster, stem) = (state.cluster_certificate()?, state.state_dir().join("certificates").join(SERVER));
+    let own = Certificate::with_ca(&stem).await.map(|own| format!("{}\n{}", cluster.trim_end(), own.trust));
+    // Most servers have no certificate of their own, and the daemon logs one that is unusable.
+    Some(own.unwrap_or(cluster))
 }
 
 impl Certificate {
+    async fn with_ca(stem: &Path) -> Result<Certificate> {
+        let Certificate { names, trust } = Certificate::read(&stem.with_extension("crt")).await?;
+        Ok(Certificate { names, trust: read(&stem.with_extension("ca")).await?.unwrap_or(trust) })
+    }
+
     async fn read(path: &Path) -> Result<Certificate> {
         let unusable = |reason: &str| Error::unavailable(format!("cannot use {}: {reason}", path.display()));
         let trust = read(path).await?.ok_or_else(|| unusable("it does not exist"))?;
-        if trust.contains("PRIVATE KEY") {
-            return Err(unusable("it contains a private key"));
-        }
         let chain = parse_certificates(&trust).map_err(|reason| unusable(&reason))?;
         let (_, parsed) = x509_parser::parse_x509_certificate(&chain[0]).map_err(|e| unusable(&e.to_string()))?;
         let alternatives = parsed.subject_alternative_name().map_err(|e| unusable(&e.to_string()))?;
@@ -101,6 +97,9 @@ async fn read(path: &Path) -> Result<Option<String>> {
     let owned = path.to_owned();
     let read = tokio::task::spawn_blocking(move || text::read_file(owned)).await;
     match read.unwrap_or_else(|lost| Err(io::Error::other(lost))) {
+        Ok(pem) if pem.contains("PRIVATE KEY") => {
+            Err(Error::unavailable(format!("cannot use {}: it contains a private key", path.display())))
+        }
         Ok(pem) => Ok(Some(pem)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(Error::unavailable(format!("cannot read {}: {error}", path.display()))),

@@ -130,7 +130,9 @@ impl Gate {
             Err(failure) => return refuse(failure, &parts),
         };
         let action = Action::of(&parts, &path);
-        let Some(mut audited) = self.audit.begin(&state, &own.user, &action, &path, &parts) else {
+        let is_proxied = matches!((&own.proof, &self.rights.host), (Proof::External(chain), Some(host))
+            if host.claims_proxy(chain, &parts.headers));
+        let Some(mut audited) = self.audit.begin(&state, &own.user, &action, &path, &parts, is_proxied) else {
             return self.answer(state, (caller, own), action, path, parts, body).await;
         };
         if audited.wants_body() {

@@ -11,7 +11,7 @@ use microcluster::axum::http::{self, Method, StatusCode};
 use microcluster::axum::response::Response;
 use microcluster::changes::History;
 use microcluster::{Metrics, State};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::ApiServer;
 use crate::front::settings::Settings;
@@ -450,17 +450,7 @@ impl Request<'_> {
         let shown = match self.accept.form {
             Form::Object | Form::Groups(_) => object,
             Form::Metadata(meta) => table::metadata_only(&object, meta),
-            Form::Table(meta) => {
-                let (columns, include) = (columns(served), self.parameters.include_object()?);
-                let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
-                json!({
-                    "kind": "Table",
-                    "apiVersion": format!("meta.k8s.io/{meta}"),
-                    "metadata": metadata,
-                    "columnDefinitions": table::header(&columns),
-                    "rows": [table::row(object, &columns, include, meta)],
-                })
-            }
+            Form::Table(meta) => table::single(object, &columns(served), self.parameters.include_object()?, meta, true),
         };
         Ok(Answer { content: Content::Value(shown), ..answer })
     }

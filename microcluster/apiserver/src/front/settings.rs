@@ -1,14 +1,18 @@
 //! The builder's optional settings, as the running server uses them.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use microcluster::State;
 use microcluster::axum::http::uri::Authority;
+use microcluster::client::Address;
 use serde_json::{Value, json};
 
 use crate::who::host::HostCluster;
 use crate::who::sign_in::Check;
 
+/// The name of the server, for `microctl servers` and `microctl certificates`.
+pub(crate) const SERVER: &str = "apiserver";
 /// The version of Kubernetes whose API this is.
 const MINOR: u32 = 37;
 
@@ -100,6 +104,18 @@ impl Default for ServerVersion {
     fn default() -> ServerVersion {
         ServerVersion::new(format!("1.{MINOR}.0+microcluster-{}", env!("CARGO_PKG_VERSION")))
     }
+}
+
+/// Where this member's API server listens now.
+pub(crate) fn listen_address(state: &State) -> Option<Address> {
+    state.servers().into_iter().find(|(name, _)| *name == SERVER).map(|(_, address)| address)
+}
+
+/// The listen address, with the member's own IP address in place of a wildcard.
+pub(crate) fn reachable_address(state: &State) -> Option<SocketAddr> {
+    let listens = listen_address(state)?;
+    let ip = if listens.ip().is_unspecified() { state.address()?.ip() } else { listens.ip() };
+    Some(SocketAddr::new(ip, listens.port()))
 }
 
 #[cfg(test)]

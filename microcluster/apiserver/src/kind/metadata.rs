@@ -1,10 +1,12 @@
 //! Validates object metadata: field types, unknown fields, names and labels.
 
-use serde_json::{Map, Value};
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value, json};
 
 use crate::wire::failure::{Failure, Result};
-use crate::wire::object::{map, metadata, text};
-use crate::wire::validation::{is_dns_name, is_label_value, is_qualified_name};
+use crate::wire::object::{finalizers, items, map, metadata, text};
+use crate::wire::validation::{dns_name_fault, label_value_fault, path_segment_fault, qualified_name_fault, reject};
 use crate::{Cause, FieldError};
 
 /// The largest sum of all keys and values of the annotations, in bytes.
@@ -79,55 +81,53 @@ pub(crate) fn wrong_types(metadata: &Map<String, Value>) -> impl Iterator<Item =
 
 /// What is wrong with metadata whose types are right. `has_free_names` says that a name needs not be one of a host.
 pub(crate) fn check(object: &Value, has_free_names: bool) -> Vec<FieldError> {
-    let mut errors = Vec::new();
-    let mut refuse = |field: String, cause: Cause, message: &str| {
-        errors.push(FieldError { field: format!("metadata.{field}"), cause, message: message.into() });
+    let (mut errors, name) = (Vec::new(), text(object, "/metadata/name"));
+    let mut check_text = |field: &str, text: &str, fault: Option<&str>| {
+        errors.extend(fault.map(|detail| reject(field, Cause::Invalid, &json!(text), detail)));
     };
-    let name = text(object, "/metadata/name");
-    let (is_right, message) = if has_free_names {
-        (!name.contains(['/', '%']) && ![".", ".."].contains(&name), "cannot have / and %, or be . or ..")
-    } else {
-        (is_dns_name(name), "must be a DNS name: at most 253 lowercase letters, digits, hyphens and dots")
+    let fault = match name {
+        "" => None,
+        _ if !has_free_names => dns_name_fault(name),
+        "." => Some("may not be '.'"),
+        ".." => Some("may not be '..'"),
+        _ => path_segment_fault(name),
     };
+    check_text("metadata.name", name, fault);
+    let entries = |field: &str| object["metadata"][field].as_object().into_iter().flatten();
+    for (key, value) in entries("labels") {
+        let value = value.as_str().unwrap_or_default();
+        check_text("metadata.labels", key, qualified_name_fault(key).as_deref());
+        check_text("metadata.labels", value, label_value_fault(value));
+    }
+    for (key, _) in entries("annotations") {
+        check_text("metadata.annotations", key, qualified_name_fault(&key.to_lowercase()).as_deref());
+    }
+    let mut refuse = |field: &str, cause, detail: &str| errors.push(reject(field, cause, None, detail));
     if name.is_empty() {
-        refuse("name".into(), Cause::Required, "an object needs a name or a generateName");
-    } else if !is_right {
-        refuse("name".into(), Cause::Invalid, message);
-    }
-    let texts = |field: &str| {
-        let map = object["metadata"][field].as_object().into_iter().flatten();
-        map.map(|(key, value)| (key.as_str(), value.as_str().unwrap_or_default()))
-    };
-    for (key, value) in texts("labels") {
-        if !is_qualified_name(key) || !is_label_value(value) {
-            let message =
-                format!("{key:?}: {value:?} is not a valid label: use at most 63 letters, digits, -, _ and .");
-            refuse("labels".into(), Cause::Invalid, &message);
-        }
-    }
-    for (key, _) in texts("annotations").filter(|(key, _)| !is_qualified_name(&key.to_lowercase())) {
-        refuse("annotations".into(), Cause::Invalid, &format!("{key:?} is not a valid annotation key"));
+        refuse("metadata.name", Cause::Required, "name or generateName is required");
     }
     if has_long_annotations(object) {
-        let message = format!("the total size of the annotations exceeds {ANNOTATIONS_MAX} bytes");
-        refuse("annotations".into(), Cause::TooLong, &message);
+        refuse("metadata.annotations", Cause::TooLong, &format!("may not be more than {ANNOTATIONS_MAX} bytes"));
     }
-    let owners = object["metadata"]["ownerReferences"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let owners = items(&object["metadata"]["ownerReferences"]);
     for (index, owner) in owners.iter().enumerate() {
         for field in ["apiVersion", "kind", "name", "uid"] {
-            if text(owner, &format!("/{field}")).is_empty() {
-                refuse(
-                    format!("ownerReferences[{index}].{field}"),
-                    Cause::Required,
-                    "is required in an owner reference",
-                );
+            if owner[field].as_str().is_none_or(str::is_empty) {
+                refuse(&format!("metadata.ownerReferences[{index}].{field}"), Cause::Required, "must not be empty");
             }
         }
     }
     if owners.iter().filter(|owner| owner["controller"] == true).count() > 1 {
-        refuse("ownerReferences".into(), Cause::Invalid, "only one owner can have controller: true");
+        refuse("metadata.ownerReferences", Cause::Invalid, "Only one reference can have Controller set to true");
     }
     errors
+}
+
+/// Checks the names of the finalizers that `old` does not have.
+pub(crate) fn check_finalizers(new: &Value, old: Option<&Value>) -> Vec<FieldError> {
+    let known: BTreeSet<&str> = old.into_iter().flat_map(finalizers).collect();
+    let error = |name| Some(reject("metadata.finalizers", Cause::Invalid, &json!(name), &qualified_name_fault(name)?));
+    finalizers(new).into_iter().filter(|name| !known.contains(name)).filter_map(error).collect()
 }
 
 pub(crate) fn has_long_annotations(object: &Value) -> bool {
@@ -152,8 +152,8 @@ pub(crate) fn unite_owners(object: &mut Value) -> Option<String> {
 
 /// Warnings about values that work, but will make trouble.
 pub(crate) fn warnings(object: &Value) -> Vec<String> {
-    let finalizers = object["metadata"]["finalizers"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let odd = finalizers.filter(|name| !name.contains('/') && !["orphan", "foregroundDeletion"].contains(name));
+    let is_odd = |name: &&str| !name.contains('/') && !["orphan", "foregroundDeletion"].contains(name);
+    let odd = finalizers(object).into_iter().filter(is_odd);
     odd.map(|name| format!("metadata.finalizers: {name:?} has no domain, so it can conflict with others")).collect()
 }
 
@@ -194,8 +194,6 @@ fn has_type(value: &Value, wanted: Type) -> bool {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -223,6 +221,13 @@ mod tests {
             [is_right("testNode1", false), is_right("testNode1", true), is_right("a/b", true)],
             [false, true, false]
         );
+    }
+
+    #[test]
+    fn only_new_finalizers_need_valid_names() {
+        let with = |names: &[&str]| json!({"metadata": {"finalizers": names}});
+        let (old, new) = (with(&["a/b/c"]), with(&["a/b/c", "a.example/b", "a b"]));
+        assert_eq!([check_finalizers(&new, None).len(), check_finalizers(&new, Some(&old)).len()], [2, 1]);
     }
 
     #[test]

@@ -99,6 +99,10 @@ impl Schema {
         Self { root, problem: Some(Path::Root.error(Cause::Forbidden, message)) }
     }
 
+    pub(crate) fn shape(&self) -> Shape<'_> {
+        Shape::of_root(&self.root)
+    }
+
     /// Whether an object has to pass rules.
     pub(crate) fn has_rules(&self) -> bool {
         self.root.has_rules

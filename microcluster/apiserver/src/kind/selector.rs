@@ -67,8 +67,7 @@ impl Selector {
             return self.accepts_labels(&labelled.metadata.labels);
         }
         let Ok(object) = serde_json::from_str::<Value>(body) else { return false };
-        let labels = Value::deserialize(&object["metadata"]["labels"]).unwrap_or_default();
-        self.accepts_labels(&labels) && self.fields.iter().all(|field| field.accepts(&object))
+        self.accepts_labels(&object["metadata"]["labels"]) && self.fields.iter().all(|field| field.accepts(&object))
     }
 
     pub fn accepts_labels(&self, labels: &Value) -> bool {

@@ -51,6 +51,18 @@ pub(crate) fn row(object: Value, columns: &[Column], include: IncludeObject, met
     json!({"cells": cells, "object": object})
 }
 
+/// The table of a single object. A watch sends the header only with its first event.
+pub(crate) fn single(object: Value, columns: &[Column], include: IncludeObject, meta: &str, has_header: bool) -> Value {
+    let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
+    json!({
+        "kind": "Table",
+        "apiVersion": format!("meta.k8s.io/{meta}"),
+        "metadata": metadata,
+        "columnDefinitions": has_header.then(|| header(columns)),
+        "rows": [row(object, columns, include, meta)],
+    })
+}
+
 /// The object without everything but its metadata.
 pub(crate) fn metadata_only(object: &Value, meta: &str) -> Value {
     let api_version = format!("meta.k8s.io/{meta}");

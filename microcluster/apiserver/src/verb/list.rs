@@ -152,16 +152,8 @@ fn token(version: u64, after: &Key) -> String {
 
 impl Listing {
     async fn page(&self, freshness: Freshness, version: Option<u64>, after: Option<Key>) -> Result<Page> {
-        let selector = self.selector.clone();
-        let query = Query {
-            resource: self.served.kind.resource.clone(),
-            namespace: self.namespace.clone(),
-            name: self.selector.name.clone(),
-            after,
-            version,
-            limit: self.limit,
-            accepts: move |body: &str| selector.accepts(body),
-        };
+        let query = Query::new(&self.served.kind.resource, self.namespace.clone(), &self.selector);
+        let query = Query { after, version, limit: self.limit, ..query };
         let mut page = self.store.list(freshness, query).await?;
         self.served.convert_stored(&mut page.objects).await?;
         Ok(page)

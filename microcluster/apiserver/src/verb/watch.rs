@@ -152,17 +152,8 @@ impl Watching {
         after: Option<Key>,
         has_end: bool,
     ) -> Result<Bytes> {
-        let selector = self.selector.clone();
-        let query = Query {
-            resource: self.served.kind.resource.clone(),
-            namespace: self.namespace.clone(),
-            name: self.selector.name.clone(),
-            after,
-            version,
-            limit: None,
-            accepts: move |body: &str| selector.accepts(body),
-        };
-        let mut page = self.store.list(freshness, query).await?;
+        let query = Query::new(&self.served.kind.resource, self.namespace.clone(), &self.selector);
+        let mut page = self.store.list(freshness, Query { after, version, ..query }).await?;
         self.served.convert_stored(&mut page.objects).await?;
         let mut text = Vec::new();
         for object in &page.objects {
@@ -264,16 +255,8 @@ impl Watching {
             Form::Object | Form::Groups(_) => object,
             Form::Metadata(meta) => table::metadata_only(&object, meta),
             Form::Table(meta) => {
-                let columns = columns(&self.served);
-                let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
-                let has_header = std::mem::replace(&mut self.has_header, true);
-                json!({
-                    "kind": "Table",
-                    "apiVersion": format!("meta.k8s.io/{meta}"),
-                    "metadata": metadata,
-                    "columnDefinitions": if has_header { Value::Null } else { table::header(&columns) },
-                    "rows": [table::row(object, &columns, include, meta)],
-                })
+                let is_first = !std::mem::replace(&mut self.has_header, true);
+                table::single(object, &columns(&self.served), include, meta, is_first)
             }
         }
     }

@@ -1,37 +1,21 @@
 //! Writes. Each verb decodes its request and hands the new object to `steps`, which has the order of a write.
 
-// Each module uses only the modules below it in this list: `microcluster/tests/layers.rs` checks that.
-mod scale;
-
-mod patch;
-
-mod pods;
-
-mod apply;
-
-mod update;
-
-mod create;
-
-mod steps;
-
-mod budgets;
-
-mod protection;
-
-mod delete;
-
-mod plugins;
-
-mod definitions;
-
-mod part;
-
-mod target;
-
 pub(crate) mod admit;
-
+mod apply;
+mod budgets;
+mod create;
 mod decode;
+mod definitions;
+mod delete;
+mod part;
+mod patch;
+mod plugins;
+mod pods;
+mod protection;
+mod scale;
+mod steps;
+mod target;
+mod update;
 
 pub(crate) use create::create;
 pub(crate) use delete::{

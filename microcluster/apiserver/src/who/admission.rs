@@ -54,7 +54,8 @@ pub struct Change<K> {
 }
 
 impl Change<Value> {
-    /// The same with objects of a type. An old object that does not fit the type is left out.
+    /// The same with objects of a type. An old object that does not fit the type is left out, so that it can be
+    /// deleted.
     pub(crate) fn typed<K: serde::de::DeserializeOwned>(self) -> Result<Change<K>, Refused> {
         let Change { resource, subresource, old, new, user, is_dry_run, state } = self;
         let new = new.map(K::deserialize).transpose().map_err(Refused::unreadable)?;
@@ -115,19 +116,15 @@ impl Rule {
         let typed = move |mut change: Change<Value>| {
             let work = work.clone();
             async move {
-                let mut object = change.new.take();
-                let new: Option<K> = object.as_ref().map(K::deserialize).transpose().map_err(Refused::unreadable)?;
-                let before = serde_json::to_value(&new).map_err(Refused::unreadable)?;
-                // An object from the time of another type must not be in the way of its deletion.
-                let old = change.old.as_ref().and_then(|old| K::deserialize(old).ok());
-                let Change { resource, subresource, user, is_dry_run, state, .. } = change.clone();
-                let done = work(Change { resource, subresource, old, new, user, is_dry_run, state }).await?;
+                let typed = change.clone().typed::<K>()?;
+                let before = serde_json::to_value(&typed.new).map_err(Refused::unreadable)?;
+                let done = work(typed).await?;
                 let after = serde_json::to_value(&done.new).map_err(Refused::unreadable)?;
                 // The difference alone, so that fields stay that the type does not have.
-                if let (Some(object), true) = (&mut object, done.new.is_some()) {
+                if let (Some(object), true) = (&mut change.new, done.new.is_some()) {
                     crate::wire::difference::transfer(&before, &after, object);
                 }
-                Ok(Change { new: object, ..change })
+                Ok(change)
             }
         };
         Rule { resource: Some(resource), work: Arc::new(move |change| Box::pin(typed(change))) }

@@ -19,13 +19,14 @@ use crate::who::caller::Requester;
 use crate::who::rights::{Action, user_info};
 use crate::wire::object::{metadata, text, uid};
 use crate::wire::request::{Path, media_type, parse_object};
-use event::{Event, ObjectReference, now};
+use event::{Event, ObjectReference, now, source_ips};
 use policy::{Decision, Level, Stage};
 
 pub use policy::{AuditPolicy, AuditPolicyError};
 
 /// Clients find the line of a request by it.
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 /// The longest id that a client can give, in bytes.
 const ID_MAX: usize = 64;
 /// Longer answers are left out of the log.
@@ -55,6 +56,7 @@ impl AuditPolicy {
         action: &Action,
         path: &Path,
         parts: &Parts,
+        is_proxied: bool,
     ) -> Option<Audited> {
         if !state.has_audit_log() {
             return None;
@@ -74,7 +76,7 @@ impl AuditPolicy {
             verb: action.verb.clone(),
             user: user_info(user),
             impersonated_user: Requester::acted_for(&parts.headers).ok().flatten().map(|other| user_info(&other)),
-            source_ips: address.map(|address| address.ip().to_string()).into_iter().collect(),
+            source_ips: source_ips(header(&FORWARDED_FOR).filter(|_| is_proxied), address.map(|peer| peer.ip())),
             user_agent: header(&USER_AGENT).unwrap_or_default().into(),
             object_ref: if let Path::Resource(path) = path { Some(ObjectReference::from(path)) } else { None },
             response_status: None,

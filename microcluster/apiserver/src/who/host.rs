@@ -154,13 +154,18 @@ impl Host {
 
     /// The user that the host's front proxy names in the headers; `None` if the request is not from a proxy.
     pub async fn proxied_user(&self, chain: &ClientCertificates, headers: &HeaderMap) -> Result<Option<Requester>> {
-        let known = self.authentication.read().clone().ok();
-        if chain.chain().is_empty() || !authentication::names_user(known.as_deref(), headers) {
+        if !self.claims_proxy(chain, headers) {
             return Ok(None);
         }
         let user = self.authenticate(|authentication| authentication.front_proxy()?.user(chain, headers)).await?;
         let rejected = |reason| format!("only the host cluster's front proxy may name a user in headers: {reason}");
         user.map(Some).map_err(|reason| Failure::unauthorized(rejected(reason)))
+    }
+
+    /// Whether a request claims to come from the front proxy. [`Host::proxied_user`] verifies that.
+    pub fn claims_proxy(&self, chain: &ClientCertificates, headers: &HeaderMap) -> bool {
+        let known = self.authentication.read().clone().ok();
+        !chain.chain().is_empty() && authentication::names_user(known.as_deref(), headers)
     }
 
     /// The user in a certificate of the host's client CA.

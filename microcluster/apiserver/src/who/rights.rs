@@ -29,11 +29,11 @@ use crate::wire::failure::{Failure, Result};
 use loader::Loader;
 
 pub(crate) use action::{Action, On};
-pub(crate) use built_in::{CustomKinds, built_in_roles};
+pub(crate) use built_in::{BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, CustomKinds, KINDS, ROLES, built_in_roles};
 pub(crate) use cluster_roles::{Outdated, check_selectors, overwrite_warning};
 pub(crate) use grant::check_grant;
 pub(crate) use reviews::{REVIEWS, Review, ReviewKind, answer_review, user_info};
-pub(crate) use roles::{BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, KINDS, ROLES, Roles};
+pub(crate) use roles::Roles;
 pub(crate) use rule::Rule;
 
 /// The version of the last change of a role, a binding or a CRD. After a restore, the roles can be others although none

@@ -1,6 +1,8 @@
 //! Applies the changes made to a typed value to the JSON that it was parsed from.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
+
+use crate::wire::object::as_map;
 
 /// Makes the changes between `before` and `after` in `target`. A list counts as one value.
 pub(crate) fn transfer(before: &Value, after: &Value, target: &mut Value) {
@@ -11,10 +13,7 @@ pub(crate) fn transfer(before: &Value, after: &Value, target: &mut Value) {
         *target = without_nulls(after);
         return;
     };
-    if !target.is_object() {
-        *target = Value::Object(Map::new());
-    }
-    let Value::Object(target) = target else { return };
+    let target = as_map(target);
     for field in old.keys().filter(|field| !new.contains_key(*field)) {
         target.remove(field);
     }

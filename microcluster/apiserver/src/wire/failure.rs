@@ -140,7 +140,8 @@ impl Failure {
     pub fn invalid(subject: Subject, mut causes: Vec<FieldError>) -> Failure {
         causes.truncate(ERRORS_MAX);
         let list: Vec<String> = causes.iter().map(FieldError::to_string).collect();
-        let message = format!("{} {:?} is invalid: {}", subject.resource(), subject.name, list.join("; "));
+        let list = if list.len() > 1 { format!("[{}]", list.join(", ")) } else { list.concat() };
+        let message = format!("{} {:?} is invalid: {list}", subject.resource(), subject.name);
         let failure = Failure::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message).about(subject);
         Failure { causes: causes.into(), ..failure }
     }
@@ -255,6 +256,7 @@ impl Failure {
         });
         let mut details = self.subject.as_deref().map(Subject::to_details).unwrap_or_default();
         if !self.causes.is_empty() {
+            let cause = |e: &FieldError| json!({"reason": e.cause.reason(), "message": e.message, "field": e.field});
             details.insert("causes".into(), self.causes.iter().map(cause).collect());
         }
         details.extend(self.details.as_deref().and_then(Value::as_object).cloned().unwrap_or_default());
@@ -280,22 +282,6 @@ impl Subject {
         let present = fields.into_iter().filter(|(_, value)| !value.is_empty());
         present.map(|(field, value)| (field.to_owned(), json!(value))).collect()
     }
-}
-
-fn cause(error: &FieldError) -> Value {
-    use crate::Cause::*;
-    let reason = match error.cause {
-        Required => "FieldValueRequired",
-        Invalid => "FieldValueInvalid",
-        TypeInvalid => "FieldValueTypeInvalid",
-        NotSupported => "FieldValueNotSupported",
-        Duplicate => "FieldValueDuplicate",
-        Forbidden => "FieldValueForbidden",
-        TooLong => "FieldValueTooLong",
-        TooMany => "FieldValueTooMany",
-        Conflict => "FieldManagerConflict",
-    };
-    json!({"reason": reason, "message": error.message, "field": error.field})
 }
 
 /// The SDK decides what a client may see. What it hides goes to the log.

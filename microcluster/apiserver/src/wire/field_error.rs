@@ -26,6 +26,23 @@ pub enum Cause {
     Conflict,
 }
 
+impl Cause {
+    /// The name in `details.causes[].reason`.
+    pub(crate) fn reason(self) -> &'static str {
+        match self {
+            Self::Required => "FieldValueRequired",
+            Self::Invalid => "FieldValueInvalid",
+            Self::TypeInvalid => "FieldValueTypeInvalid",
+            Self::NotSupported => "FieldValueNotSupported",
+            Self::Duplicate => "FieldValueDuplicate",
+            Self::Forbidden => "FieldValueForbidden",
+            Self::TooLong => "FieldValueTooLong",
+            Self::TooMany => "FieldValueTooMany",
+            Self::Conflict => "FieldManagerConflict",
+        }
+    }
+}
+
 /// A validation error for one field.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}{}{message}", separator(.field))]
@@ -46,7 +63,8 @@ impl FieldError {
     /// Prefixes the field path with `parent`, for an object that is nested in that field.
     #[must_use]
     pub fn within(mut self, parent: &str) -> Self {
-        let separator = if self.field.is_empty() || self.field.starts_with('[') { "" } else { "." };
+        let separator =
+            if parent.is_empty() || self.field.is_empty() || self.field.starts_with('[') { "" } else { "." };
         self.field = format!("{parent}{separator}{}", self.field);
         self
     }

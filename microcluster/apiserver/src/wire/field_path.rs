@@ -26,11 +26,7 @@ impl Path<'_> {
 
     /// The path as text. The end of a very long one is left out.
     pub fn shown(&self) -> String {
-        let mut shown = Shown(String::new());
-        if write!(shown, "{self}").is_err() {
-            shown.0.push('…');
-        }
-        shown.0
+        shorten(self)
     }
 }
 
@@ -46,10 +42,10 @@ impl fmt::Display for Path<'_> {
     }
 }
 
-/// A path that is text already, without its end if it is very long.
-pub(crate) fn shorten(path: &str) -> String {
+/// A path or a value as text, without its end if it is very long.
+pub(crate) fn shorten(text: &(impl fmt::Display + ?Sized)) -> String {
     let mut shown = Shown(String::new());
-    if shown.write_str(path).is_err() {
+    if write!(shown, "{text}").is_err() {
         shown.0.push('…');
     }
     shown.0

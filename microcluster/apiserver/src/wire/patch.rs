@@ -3,9 +3,10 @@
 //! Like Kubernetes, and unlike the RFC, an operation may replace a missing field, and a missing field equals `null`.
 //! Clients rely on both.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::wire::depth::{DEPTH_MAX, TOO_DEEP, is_within};
+use crate::wire::object::as_map;
 
 /// The largest number of operations in a patch.
 pub(crate) const OPERATIONS_MAX: usize = 10_000;
@@ -41,10 +42,7 @@ pub(crate) fn merge(target: &mut Value, patch: &Value) {
         *target = patch.clone();
         return;
     };
-    if !target.is_object() {
-        *target = Value::Object(Map::new());
-    }
-    let Value::Object(target) = target else { return };
+    let target = as_map(target);
     for (field, value) in patch {
         match value {
             Value::Null => drop(target.remove(field)),

@@ -1,36 +1,81 @@
-//! Syntax checks for names, labels and annotations.
+//! Syntax checks for names and labels, and Kubernetes' wording of field errors, which the tests of operators compare.
 
-/// A part of a host name: small letters, digits, hyphens.
-pub(crate) fn is_dns_label(text: &str) -> bool {
-    text.len() <= 63 && is_part(text, |character| matches!(character, b'a'..=b'z' | b'0'..=b'9'), |c| c == b'-')
-}
+use std::fmt::Display;
 
-/// A host name: labels with dots between them.
-pub(crate) fn is_dns_name(text: &str) -> bool {
-    let is_label = |text: &str| is_part(text, |c| matches!(c, b'a'..=b'z' | b'0'..=b'9'), |c| c == b'-');
-    text.len() <= 253 && text.split('.').all(is_label)
-}
+use serde_json::Value;
 
-/// The key of a label or an annotation: a name, perhaps after a domain and a slash.
-pub(crate) fn is_qualified_name(text: &str) -> bool {
-    let (domain, name) = match text.split_once('/') {
-        Some((domain, name)) => (Some(domain), name),
-        None => (None, text),
+use crate::wire::field_path::shorten;
+use crate::{Cause, FieldError};
+
+pub(crate) use microcluster_rules::formats::{
+    is_label as is_dns_label, is_label_value, is_qualified_name, is_subdomain as is_dns_name,
+};
+
+pub(crate) const DNS_LABEL: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or \
+    '-', and must start and end with an alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for \
+    validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?')";
+pub(crate) const DNS_1035_LABEL: &str = "a DNS-1035 label must consist of lower case alphanumeric characters or '-', \
+    start with an alphabetic character, and end with an alphanumeric character (e.g. 'my-name',  or 'abc-123', regex \
+    used for validation is '[a-z]([-a-z0-9]*[a-z0-9])?')";
+pub(crate) const MIXED_CASE: &str = "may have mixed case, but should otherwise match: ";
+const DNS_NAME: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', \
+    and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is \
+    '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')";
+const NAME_PART: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an \
+    alphanumeric character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is \
+    '([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]')";
+const LABEL_VALUE: &str = "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or \
+    '.', and must start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex \
+    used for validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')";
+const TOO_LONG: &str = "must be no more than 63 characters";
+
+/// An error such as `spec.size: Invalid value: 3: detail`. Only some causes show the value.
+pub(crate) fn reject<'v>(
+    field: impl Display,
+    cause: Cause,
+    value: impl Into<Option<&'v Value>>,
+    detail: &str,
+) -> FieldError {
+    let (heading, shows_value) = match cause {
+        Cause::Required => ("Required value", false),
+        Cause::Forbidden => ("Forbidden", false),
+        Cause::TooLong => ("Too long", false),
+        Cause::TooMany => ("Too many", false),
+        Cause::Duplicate => ("Duplicate value", true),
+        Cause::NotSupported => ("Unsupported value", true),
+        _ => ("Invalid value", true),
     };
-    domain.is_none_or(is_dns_name) && !name.is_empty() && is_label_value(name)
+    let shown = value.into().filter(|_| shows_value).map(shorten).unwrap_or_default();
+    let parts: Vec<&str> = [heading, &shown, detail].into_iter().filter(|part| !part.is_empty()).collect();
+    FieldError::new(shorten(&field), cause, parts.join(": "))
 }
 
-/// The value of a label. It can be empty.
-pub(crate) fn is_label_value(text: &str) -> bool {
-    let is_inner = |character| matches!(character, b'-' | b'_' | b'.');
-    text.is_empty() || (text.len() <= 63 && is_part(text, |character| character.is_ascii_alphanumeric(), is_inner))
+pub(crate) fn supported_values(values: impl IntoIterator<Item = impl Into<Value>>) -> String {
+    let quoted: Vec<String> = values.into_iter().map(|value| Value::to_string(&value.into())).collect();
+    format!("supported values: {}", quoted.join(", "))
 }
 
-/// Whether the text begins and ends with an outer character, and has only outer and inner ones.
-fn is_part(text: &str, is_outer: impl Fn(u8) -> bool, is_inner: impl Fn(u8) -> bool) -> bool {
-    let bytes = text.as_bytes();
-    let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else { return false };
-    is_outer(*first) && is_outer(*last) && bytes.iter().all(|byte| is_outer(*byte) || is_inner(*byte))
+pub(crate) fn dns_name_fault(text: &str) -> Option<&'static str> {
+    (!is_dns_name(text)).then_some(if text.len() > 253 { "must be no more than 253 characters" } else { DNS_NAME })
+}
+
+pub(crate) fn label_value_fault(text: &str) -> Option<&'static str> {
+    (!is_label_value(text)).then_some(if text.len() > 63 { TOO_LONG } else { LABEL_VALUE })
+}
+
+pub(crate) fn path_segment_fault(text: &str) -> Option<&'static str> {
+    text.contains('/').then_some("may not contain '/'").or(text.contains('%').then_some("may not contain '%'"))
+}
+
+pub(crate) fn qualified_name_fault(text: &str) -> Option<String> {
+    let (prefix, name) = text.split_once('/').map_or((None, text), |(prefix, name)| (Some(prefix), name));
+    (!is_qualified_name(text)).then(|| match prefix.and_then(dns_name_fault) {
+        _ if name.contains('/') => format!(
+            "a qualified name {NAME_PART} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')"
+        ),
+        Some(fault) => format!("prefix part {fault}"),
+        None => format!("name part {}", if name.len() > 63 { TOO_LONG } else { NAME_PART }),
+    })
 }
 
 #[cfg(test)]

@@ -34,6 +34,18 @@ async fn each_namespace_has_the_certificate_of_the_cluster() {
     let patch = json!({"data": {"ca.crt": "other"}}).to_string();
     assert_eq!(api.exchange("PATCH", &path, ["application/merge-patch+json", JSON], patch).await.0, 200);
     is_there().await;
+
+    // The file of `certificates set apiserver`. Without a key, the server keeps the certificate that `api` trusts.
+    let own = rcgen::generate_simple_self_signed(["a.example".to_owned()]).expect("a certificate").cert.pem();
+    let dir = cluster.member(0).state().state_dir().join("certificates");
+    std::fs::create_dir_all(&dir).and_then(|()| std::fs::write(dir.join("apiserver.crt"), &own)).expect("a file");
+    assert_eq!(api.call("POST", MAPS, map("wakes")).await.0, 201);
+    let both = format!("{}\n{own}", expected.as_str().expect("PEM").trim_end());
+    eventually("both certificates are there", async || match api.call("GET", &path, Value::Null).await {
+        (200, map) if map["data"]["ca.crt"] == both => Ok(()),
+        (status, map) => Err(format!("{status}: {map}")),
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -37,6 +37,7 @@ fn respond(path: &str, request: &Value) -> Value {
             {"op": "add", "path": "/spec/tolerations/-", "value": {"key": "a", "operator": "Exists"}},
             {"op": "add", "path": "/spec/containers/-", "value": {"name": "proxy", "image": "proxy"}},
         ])),
+        "/zone" => patched(json!([{"op": "add", "path": "/metadata/annotations", "value": {"zone": "a"}}])),
         "/untyped" => json!({"allowed": true, "patch": STANDARD.encode("[]")}),
         "/double" => patched(json!([{"op": "replace", "path": "/spec/replicas", "value": 6}])),
         "/check" if data["bad"].is_null() => json!({"allowed": true, "warnings": ["looked at"]}),
@@ -195,4 +196,16 @@ async fn a_webhook_that_hangs_blocks_no_other_kind() {
         answer = api.call("POST", MAPS, map("m", "a")) => panic!("the request has not waited: {answer:?}"),
         _ = other => {}
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_webhook_can_change_a_binding() {
+    let ((_cluster, api), server) = (start().await, WebhookServer::start(respond).await);
+    assert_eq!(api.call("POST", MUTATING, configuration([webhook(&server, "/zone", "pods/binding")])).await.0, 201);
+    let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    assert_eq!(api.call("POST", "/api/v1/namespaces/a/pods", pod).await.0, 201);
+    let binding = json!({"metadata": {"name": "p"}, "target": {"name": "n"}});
+    assert_eq!(api.call("POST", "/api/v1/namespaces/a/pods/p/binding", binding).await.0, 201);
+    let (_, pod) = api.call("GET", "/api/v1/namespaces/a/pods/p", Value::Null).await;
+    assert_eq!(pod["metadata"]["annotations"]["zone"], "a");
 }

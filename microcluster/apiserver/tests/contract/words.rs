@@ -142,6 +142,25 @@ async fn messages_have_the_words_that_programs_look_for() {
     }
 }
 
+/// Replays dry runs that kube-apiserver 1.34.3 has rejected. Each of its messages has to be among the causes.
+#[tokio::test(flavor = "multi_thread")]
+async fn errors_of_custom_resources_and_crds_have_the_wording_of_kubernetes() {
+    let (_cluster, api) = start(Limits::default()).await;
+    let mut wrong = Vec::new();
+    for line in include_str!("messages.jsonl").lines() {
+        let case: Value = serde_json::from_str(line).expect("a recorded request");
+        let (status, answer) = api.call("POST", case["path"].as_str().expect("a path"), case["body"].clone()).await;
+        let causes = answer["details"]["causes"].as_array().cloned().unwrap_or_default();
+        let is_found = |message: &Value| causes.iter().any(|cause| cause["message"] == *message);
+        let has_causes = case["causes"].as_array().expect("a list").iter().all(is_found);
+        let has_message = case.get("message").is_none_or(|message| *message == answer["message"]);
+        if case["status"] != status || !has_causes || !has_message {
+            wrong.push(format!("{}: wanted {}, got {}", case["case"], case["causes"], answer["message"]));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
 /// The tests of operators, and those of Kubernetes, tell by these words why an object or a definition was refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn refusals_by_a_schema_have_the_words_that_tests_look_for() {
@@ -185,5 +204,37 @@ async fn refusals_by_a_schema_have_the_words_that_tests_look_for() {
         let (_, _, answer) = api.exchange(method, path, [content_type, JSON], body).await;
         let answer: Value = serde_json::from_slice(&answer).expect("an answer");
         assert!(answer["message"].as_str().is_some_and(|message| message.contains(words)), "{words}: {answer}");
+    }
+}
+
+/// kube-apiserver 1.34.3 gives the same warnings, and repeats them only if the generation changes.
+#[tokio::test(flavor = "multi_thread")]
+async fn repeated_variables_ports_and_secrets_get_warnings() {
+    let (_cluster, api) = crate::workloads::start().await;
+    let (path, ports) = ("/apis/apps/v1/namespaces/a/deployments", json!([{"containerPort": 2}]));
+    let env = json!([{"name": "A"}, {"name": "A"}, {"name": "B"}, {"name": "B", "value": "$(B)x"}]);
+    let spec = json!({
+        "imagePullSecrets": [{"name": "s"}, {"name": "s"}],
+        "initContainers": [{"name": "i", "image": "i", "ports": ports}],
+        "containers": [{"name": "c", "image": "i", "env": env, "ports": ports}],
+    });
+    let template = json!({"metadata": {"labels": {"a": "a"}}, "spec": spec});
+    let spec = json!({"selector": {"matchLabels": {"a": "a"}}, "template": template});
+    let expected = [
+        r#"imagePullSecrets[1].name: duplicate name \"s\""#,
+        r#"containers[0].env[1]: hides previous definition of \"A\", which may be dropped when using apply"#,
+        "containers[0].ports[0]: duplicate port definition with spec.template.spec.initContainers[0].ports[0]",
+    ]
+    .map(|warning| format!("299 - \"spec.template.spec.{warning}\""));
+    let created = json!({"metadata": {"name": "w"}, "spec": spec}).to_string();
+    assert_eq!(api.warnings("POST", path, "application/json", created).await, expected);
+    let path = format!("{path}/w");
+    let changes = [(json!({"metadata": {"labels": {"a": "b"}}}), 0), (json!({"spec": {"replicas": 3}}), 3)];
+    for (change, count) in changes {
+        assert_eq!(
+            api.warnings("PATCH", &path, "application/merge-patch+json", change.to_string()).await.len(),
+            count,
+            "{change}"
+        );
     }
 }

@@ -75,6 +75,12 @@ async fn rules_complete_and_refuse_changes() {
     let label = merge(json!({"metadata": {"labels": {"forbidden": "x"}}}));
     assert!(message(hosts.patch("h1", &patch, &label).await).contains("no hosts.fleet.example can have this label"));
 
+    // The error of the schema has priority over that of a rule, but only while the schema rejects the object.
+    let both = message(hosts.patch("h1", &patch, &merge(json!({"spec": {"zone": "moon", "disks": "x"}}))).await);
+    assert!(both.starts_with("422") && both.contains("spec.disks in body must be of type integer"), "{both}");
+    let stored = hosts.get("h1").await.expect("a host");
+    assert_eq!(stored.metadata.resource_version, created.metadata.resource_version);
+
     let up = merge(json!({"status": {"up": true}}));
     assert_eq!(message(hosts.patch_status("h1", &dry, &up).await), "403 a dry run cannot start a host");
     hosts.patch_status("h1", &patch, &up).await.expect("a status");

@@ -4,7 +4,7 @@ use microcluster::axum::http::header::{ACCEPT, HOST};
 use serde_json::{Value, json};
 
 use super::{Request, nothing};
-use crate::front::endpoint;
+use crate::front::settings::reachable_address;
 use crate::verb::catalog::Catalog;
 use crate::verb::openapi::Format;
 use crate::verb::{discovery, openapi, paths};
@@ -60,7 +60,7 @@ impl Request<'_> {
 
     /// Where clients reach this server. Without a listener of the daemon, that is where this client has reached it.
     fn address(&self) -> Option<String> {
-        let listens = || endpoint::reachable_address(self.state).map(|address| address.to_string());
+        let listens = || reachable_address(self.state).map(|address| address.to_string());
         let host = self.parts.headers.get(HOST).and_then(|host| host.to_str().ok());
         let requested = host.or(self.parts.uri.authority().map(|authority| authority.as_str()));
         self.service.settings.advertised_address.clone().or_else(listens).or(requested.map(Into::into))

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::{Builtin, Kind, Names};
 use crate::kind::conversion::ConversionWebhook;
-use crate::wire::object::{map, text};
-use crate::wire::validation::{is_dns_label, is_dns_name};
+use crate::wire::object::{items, map, text};
+use crate::wire::validation::{DNS_1035_LABEL, MIXED_CASE, dns_name_fault, is_dns_label, reject, supported_values};
 use crate::{Cause, FieldError};
 
 /// Sets what a definition may leave out.
@@ -28,63 +28,62 @@ pub(crate) fn complete(definition: &mut Value) {
 /// What is wrong with a complete definition, whose types are right.
 pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -> Vec<FieldError> {
     let mut errors = Vec::new();
-    let mut refuse = |field: &str, cause: Cause, message: &str| {
-        errors.push(FieldError { field: field.into(), cause, message: message.into() });
+    let mut refuse = |field: &str, cause: Cause, detail: &str| {
+        let pointer = format!("/{}", field.replace(['.', '['], "/").replace(']', ""));
+        let value = definition.pointer(&pointer).filter(|value| !value.is_array());
+        errors.push(reject(field, cause, value, detail));
     };
     let spec = &definition["spec"];
     let (group, names) = (text(spec, "/group"), Names::parse(&spec["names"]));
     if text(definition, "/metadata/name") != format!("{}.{group}", names.plural) {
-        refuse("metadata.name", Cause::Invalid, "must be spec.names.plural, a dot and spec.group");
+        refuse("metadata.name", Cause::Invalid, r#"must be spec.names.plural+"."+spec.group"#);
     }
     if old.is_none() && builtin.has(text(definition, "/metadata/name")) {
         refuse("metadata.name", Cause::Forbidden, "conflicts with a built-in kind");
     }
-    if !is_dns_name(group) || !group.contains('.') {
-        refuse("spec.group", Cause::Invalid, "must be a domain of your own, such as shop.example");
+    let lacks_dot = (!group.contains('.')).then_some("should be a domain with at least one dot");
+    if let Some(fault) = dns_name_fault(group).or(lacks_dot) {
+        refuse("spec.group", Cause::Invalid, fault);
     }
     for (field, name) in [("plural", &names.plural), ("singular", &names.singular)] {
         if !is_dns_label(name) {
-            refuse(
-                &format!("spec.names.{field}"),
-                Cause::Invalid,
-                "must consist of lowercase letters, digits and hyphens",
-            );
+            refuse(&format!("spec.names.{field}"), Cause::Invalid, DNS_1035_LABEL);
         }
     }
     for (field, name) in [("kind", &names.kind), ("listKind", &names.list)] {
         if !is_dns_label(&name.to_lowercase()) {
-            refuse(&format!("spec.names.{field}"), Cause::Invalid, "must consist of letters, digits and hyphens");
+            refuse(&format!("spec.names.{field}"), Cause::Invalid, &format!("{MIXED_CASE}{DNS_1035_LABEL}"));
         }
     }
     if names.kind == names.list {
-        refuse("spec.names.listKind", Cause::Invalid, "must differ from spec.names.kind");
+        refuse("spec.names.listKind", Cause::Invalid, "kind and listKind may not be the same");
     }
-    for (index, short) in names.short.iter().enumerate().filter(|(_, short)| !is_dns_label(short)) {
-        let message = format!("{short:?} must consist of lowercase letters, digits and hyphens");
-        refuse(&format!("spec.names.shortNames[{index}]"), Cause::Invalid, &message);
+    for (index, _) in names.short.iter().enumerate().filter(|(_, short)| !is_dns_label(short)) {
+        refuse(&format!("spec.names.shortNames[{index}]"), Cause::Invalid, DNS_1035_LABEL);
     }
     if spec["preserveUnknownFields"] == true {
-        let message = "must be false: use x-kubernetes-preserve-unknown-fields in the schema";
-        refuse("spec.preserveUnknownFields", Cause::Invalid, message);
+        let detail = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema \
+                      instead";
+        refuse("spec.preserveUnknownFields", Cause::Invalid, detail);
     }
-    let webhook = &spec["conversion"]["webhook"];
     match text(spec, "/conversion/strategy") {
-        "None" if webhook.is_null() => {}
-        "None" => refuse("spec.conversion.webhook", Cause::Forbidden, "requires the strategy Webhook"),
-        "Webhook" => {
-            let faults = ConversionWebhook::of(definition).map(|webhook| webhook.errors().collect::<Vec<_>>());
-            faults.into_iter().flatten().for_each(|fault| refuse(&fault.field, fault.cause, &fault.message));
+        "None" if !spec["conversion"]["webhook"].is_null() => {
+            refuse(
+                "spec.conversion.webhook",
+                Cause::Forbidden,
+                "should not be set when strategy is not set to Webhook",
+            );
         }
-        _ => refuse("spec.conversion.strategy", Cause::NotSupported, "must be None or Webhook"),
+        "None" | "Webhook" => {}
+        _ => refuse("spec.conversion.strategy", Cause::NotSupported, &supported_values(["None", "Webhook"])),
     }
-    check_versions(spec, &mut refuse);
+    check_versions(items(&spec["versions"]), &mut refuse);
     // A version that an update drops, although objects can still be stored in it.
     let versions = |definition: &Value| -> BTreeSet<String> {
-        let versions = definition["spec"]["versions"].as_array().into_iter().flatten();
-        versions.map(|version| text(version, "/name").to_owned()).collect()
+        items(&definition["spec"]["versions"]).iter().map(|version| text(version, "/name").to_owned()).collect()
     };
     let (before, after) = (old.map(versions).unwrap_or_default(), versions(definition));
-    let stored = definition["status"]["storedVersions"].as_array().into_iter().flatten();
+    let stored = items(&definition["status"]["storedVersions"]).iter();
     for version in stored.filter_map(Value::as_str).filter(|name| before.contains(*name) && !after.contains(*name)) {
         let message = format!(
             "must include {version}, because objects may be stored in it: rewrite them all, and remove it from \
@@ -104,6 +103,9 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
             }
         }
     }
+    if let Some(webhook) = ConversionWebhook::of(definition) {
+        errors.extend(webhook.errors());
+    }
     // An earlier release may have taken schemas that this one refuses. Their definition can still lose a finalizer.
     let is_unchanged = old.is_some_and(|old| old["spec"]["versions"] == spec["versions"]);
     if let Err(found) = if is_unchanged { Kind::parse_stored(definition) } else { Kind::parse(definition) } {
@@ -112,19 +114,18 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
     errors
 }
 
-fn check_versions(spec: &Value, refuse: &mut impl FnMut(&str, Cause, &str)) {
-    let versions = spec["versions"].as_array().map(Vec::as_slice).unwrap_or_default();
+fn check_versions(versions: &[Value], refuse: &mut impl FnMut(&str, Cause, &str)) {
     if versions.iter().filter(|version| version["storage"] == true).count() != 1 {
-        refuse("spec.versions", Cause::Invalid, "exactly one version must have storage: true");
+        refuse("spec.versions", Cause::Invalid, "must have exactly one version marked as storage version");
     }
     let mut names = BTreeSet::new();
     for (index, version) in versions.iter().enumerate() {
         let (name, field) = (text(version, "/name"), format!("spec.versions[{index}].name"));
         if !is_dns_label(name) {
-            refuse(&field, Cause::Invalid, "must be lowercase letters, digits and hyphens, such as v1beta1");
+            refuse(&field, Cause::Invalid, DNS_1035_LABEL);
         }
         if !names.insert(name) {
-            refuse(&field, Cause::Duplicate, "another version has the same name");
+            refuse("spec.versions", Cause::Invalid, "must contain unique version names");
         }
     }
 }

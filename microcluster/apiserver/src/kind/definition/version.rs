@@ -5,8 +5,9 @@ use serde_json::Value;
 use super::lazy_schema::LazySchema;
 use crate::wire::depth::DEPTH_MAX;
 use crate::wire::json_path::JsonPath;
-use crate::wire::object::text;
+use crate::wire::object::{items, text};
 use crate::wire::template::Template;
+use crate::wire::validation::reject;
 use crate::{Cause, FieldError, Schema};
 
 /// One version of a kind.
@@ -76,8 +77,7 @@ impl KindVersion {
     pub fn parse(version: &Value) -> Result<KindVersion, Vec<FieldError>> {
         let source = &version["schema"]["openAPIV3Schema"];
         if source.is_null() {
-            let (field, message) = ("schema.openAPIV3Schema".into(), "every version needs a schema".into());
-            return Err(vec![FieldError { field, cause: Cause::Required, message }]);
+            return Err(vec![reject("schema.openAPIV3Schema", Cause::Required, None, "")]);
         }
         let (schema, read) = (Schema::parse(source), KindVersion::parse_stored(version));
         match (schema, read) {
@@ -128,28 +128,26 @@ fn check_replicas(new: &Value, old: Option<&Value>, path: &[String]) -> Option<F
     let is_right = value.as_i64().is_some_and(|number| (0..=i64::from(i32::MAX)).contains(&number))
         || old.and_then(at_path) == Some(value);
     let message = format!("must be an integer from 0 to {} for the scale subresource", i32::MAX);
-    (!is_right).then(|| FieldError { field: path.join("."), cause: Cause::Invalid, message })
+    (!is_right).then(|| reject(path.join("."), Cause::Invalid, value, &message))
 }
 
 fn parse_columns(columns: &Value, errors: &mut Vec<FieldError>) -> Vec<Column> {
     let mut parsed = Vec::new();
-    for (index, column) in columns.as_array().into_iter().flatten().enumerate() {
+    for (index, column) in items(columns).iter().enumerate() {
         let place = format!("additionalPrinterColumns[{index}]");
         let type_name = text(column, "/type");
         if !["boolean", "date", "integer", "number", "string"].contains(&type_name) {
-            let message = "must be one of boolean, date, integer, number, string".into();
-            errors.push(FieldError { field: format!("{place}.type"), cause: Cause::NotSupported, message });
+            errors.push(wrong_field(&place, column, "type", "must be one of boolean,date,integer,number,string"));
         }
         if text(column, "/name").is_empty() {
-            let message = "a column needs a name".into();
-            errors.push(FieldError { field: format!("{place}.name"), cause: Cause::Required, message });
+            errors.push(wrong_field(&place, column, "name", ""));
         }
         let value = match JsonPath::parse(text(column, "/jsonPath")) {
             Ok(path) => ColumnValue::Path(path),
             // Kubernetes checks only the dot. An empty column is better than a kind that cannot be installed.
             Err(_) if text(column, "/jsonPath").starts_with('.') => ColumnValue::Cell(|_| Value::Null),
-            Err(error) => {
-                errors.push(wrong_path(format!("{place}.jsonPath"), column, "jsonPath", error.to_string()));
+            Err(_) => {
+                errors.push(wrong_field(&place, column, "jsonPath", "must be a simple json path starting with ."));
                 continue;
             }
         };
@@ -182,8 +180,9 @@ fn parse_scale(scale: &Value, errors: &mut Vec<FieldError>) -> Option<Scale> {
         match fields.filter(|fields| within.contains(&fields[0])) {
             Some(fields) => fields.into_iter().map(Into::into).collect(),
             None => {
-                let reason = format!("must be a field path under .{}", within.join(" or ."));
-                errors.push(wrong_path(format!("subresources.scale.{field}"), scale, field, reason));
+                let either = if within.len() > 1 { "either " } else { "" };
+                let detail = format!("should be a json path under {either}.{}", within.join(" or ."));
+                errors.push(wrong_field("subresources.scale", scale, field, &detail));
                 Vec::new()
             }
         }
@@ -197,7 +196,7 @@ fn parse_scale(scale: &Value, errors: &mut Vec<FieldError>) -> Option<Scale> {
 
 fn parse_selectable(fields: &Value, schema: &Value, errors: &mut Vec<FieldError>) -> Vec<Selectable> {
     let mut parsed = Vec::new();
-    for (index, field) in fields.as_array().into_iter().flatten().enumerate() {
+    for (index, field) in items(fields).iter().enumerate() {
         let path = JsonPath::parse(text(field, "/jsonPath")).ok();
         let names = path.as_ref().and_then(JsonPath::fields);
         let described = names
@@ -209,16 +208,22 @@ fn parse_selectable(fields: &Value, schema: &Value, errors: &mut Vec<FieldError>
                 parsed.push(Selectable::new(names.join(".")))
             }
             _ => {
-                let reason = "must be a string, integer or boolean field of the schema".into();
-                errors.push(wrong_path(format!("selectableFields[{index}].jsonPath"), field, "jsonPath", reason));
+                let detail = match described {
+                    None => "is an invalid path: does not refer to a valid field",
+                    Some(_) => {
+                        "must point to a field of type string, boolean or integer. Enum string fields and strings with \
+                         formats are allowed."
+                    }
+                };
+                errors.push(wrong_field(&format!("selectableFields[{index}]"), field, "jsonPath", detail));
             }
         }
     }
     parsed
 }
 
-fn wrong_path(field: String, parent: &Value, name: &str, message: String) -> FieldError {
-    let is_missing = parent[name].as_str().is_none_or(str::is_empty);
-    let cause = if is_missing { Cause::Required } else { Cause::Invalid };
-    FieldError { field, cause, message }
+/// The error for a field of `parent`, which is at `place`.
+fn wrong_field(place: &str, parent: &Value, name: &str, detail: &str) -> FieldError {
+    let cause = if parent[name].as_str().is_none_or(str::is_empty) { Cause::Required } else { Cause::Invalid };
+    reject(format_args!("{place}.{name}"), cause, &parent[name], detail)
 }

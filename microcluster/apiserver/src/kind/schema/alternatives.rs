@@ -7,22 +7,23 @@ use super::node::{Limits, Node};
 use super::source::{Reader, Source};
 use crate::Cause;
 use crate::wire::field_path::Path;
+use crate::wire::validation::reject;
 
-/// Keywords that belong to the schema around the alternatives.
-const OUTSIDE: [&str; 13] = [
-    "additionalProperties",
-    "default",
-    "description",
-    "nullable",
-    "title",
-    "type",
-    "x-kubernetes-embedded-resource",
-    "x-kubernetes-int-or-string",
-    "x-kubernetes-list-map-keys",
-    "x-kubernetes-list-type",
-    "x-kubernetes-map-type",
-    "x-kubernetes-preserve-unknown-fields",
-    "x-kubernetes-validations",
+/// Keywords that belong to the schema around the alternatives, with Kubernetes' word for their absence.
+const OUTSIDE: [(&str, &str); 13] = [
+    ("additionalProperties", "undefined"),
+    ("default", "undefined"),
+    ("description", "empty"),
+    ("nullable", "false"),
+    ("title", "empty"),
+    ("type", "empty"),
+    ("x-kubernetes-embedded-resource", "false"),
+    ("x-kubernetes-int-or-string", "false"),
+    ("x-kubernetes-list-map-keys", "empty"),
+    ("x-kubernetes-list-type", "undefined"),
+    ("x-kubernetes-map-type", "undefined"),
+    ("x-kubernetes-preserve-unknown-fields", "false"),
+    ("x-kubernetes-validations", "empty"),
 ];
 
 /// Adds the alternatives of a schema to its limits. `outer` is the node that they restrict.
@@ -59,10 +60,10 @@ fn is_int_or_string(alternatives: &[Value]) -> bool {
 /// An alternative, or a part of it. What it says about fields that the outer node does not have is without effect,
 /// because values lose these fields before.
 fn node(reader: &mut Reader, source: Source<'_>, outer: &Node) -> Node {
-    for keyword in OUTSIDE {
+    for (keyword, absent) in OUTSIDE {
         let empty = [Value::Null, json!(""), json!(false), json!([])];
         if source.keywords.get(keyword).is_some_and(|value| !empty.contains(value)) {
-            reader.refuse(source, keyword, Cause::Forbidden, "must be set outside allOf, anyOf, oneOf and not");
+            reader.refuse(source, keyword, Cause::Forbidden, &format!("must be {absent} to be structural"));
         }
     }
     let unknown = Node::default();
@@ -71,7 +72,7 @@ fn node(reader: &mut Reader, source: Source<'_>, outer: &Node) -> Node {
     for (name, schema) in reader.object(source, "properties").into_iter().flatten() {
         let path = Path::Key(&properties, name);
         if name == "metadata" {
-            reader.errors.push(path.error(Cause::Forbidden, "allOf, anyOf, oneOf and not cannot restrict metadata"));
+            reader.errors.push(reject(path, Cause::Forbidden, None, "must not be specified in a nested context"));
         }
         if let Some(source) = reader.schema(schema, &path) {
             merged

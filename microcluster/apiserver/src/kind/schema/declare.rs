@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 use microcluster_rules::{Environment, Rule, Type};
 use serde_json::{Value, json};
 
-use super::node::{Additional, Kind, Limits, List, Node};
-use super::rules::{Definition, FieldRule, KEYWORD};
+use super::node::{Additional, Definition, FieldRule, Kind, Limits, List, Node};
+use super::rules::KEYWORD;
 use crate::wire::field_path::Path;
 use crate::wire::object::map;
+use crate::wire::validation::reject;
 use crate::{Cause, FieldError};
 
 /// The largest request, in bytes.
@@ -83,7 +84,7 @@ impl Declarer {
         let definitions = std::mem::take(&mut node.definitions);
         if !definitions.is_empty() {
             match &declared {
-                Some(declared) => self.compile_all(node, &definitions, declared, path, count),
+                Some(declared) => self.compile_all(node, definitions, declared, path, count),
                 None => {
                     let message = "rules require a value with a declared type";
                     self.errors.push(Path::Field(path, KEYWORD).error(Cause::Invalid, message));
@@ -145,26 +146,25 @@ impl Declarer {
     fn compile_all(
         &mut self,
         node: &mut Node,
-        definitions: &[Definition],
+        definitions: Vec<Definition>,
         value: &Declared,
         path: &Path<'_>,
         count: Count,
     ) {
         let count = count.unwrap_or(REQUEST_MAX / (value.size_min + 1));
         let parent = Path::Field(path, KEYWORD);
-        for (index, definition) in definitions.iter().enumerate() {
+        for (index, definition) in definitions.into_iter().enumerate() {
             let path = Path::Index(&parent, index);
             let rule = self.compile(definition, &value.value, &path, count);
             node.rules.extend(rule);
         }
     }
 
-    fn compile(&mut self, definition: &Definition, value: &Type, path: &Path<'_>, count: u64) -> Option<FieldRule> {
+    fn compile(&mut self, definition: Definition, value: &Type, path: &Path<'_>, count: u64) -> Option<FieldRule> {
         let optional = definition.optional_former == Some(true);
         let former = if optional { Type::optional(value.clone()) } else { value.clone() };
         let environment = Environment::new().with("self", value.clone()).with("oldSelf", former);
 
-        let rule_path = Path::Field(path, "rule");
         let rule = self.expression(&definition.rule, &environment, &Type::bool(), (path, "rule"), count)?;
         let message_expression = definition
             .message_expression
@@ -172,22 +172,15 @@ impl Declarer {
             .and_then(|text| self.expression(text, &environment, &Type::string(), (path, "messageExpression"), 1));
         let uses_former = rule.uses("oldSelf");
         if uses_former && !definition.has_former {
-            let message = "'oldSelf' has no value in a list without keys or in an atomic map";
-            self.errors.push(rule_path.error(Cause::Invalid, message));
+            let detail = "oldSelf cannot be used on the uncorrelatable portion of the schema: a list without keys, or \
+                          an atomic map";
+            self.errors.push(reject(Path::Field(path, "rule"), Cause::Invalid, &json!(definition.rule), detail));
         }
         if !uses_former && definition.optional_former.is_some() {
-            let message = "the rule does not use 'oldSelf'";
-            self.errors.push(Path::Field(path, "optionalOldSelf").error(Cause::Invalid, message));
+            let detail = "may not be set if oldSelf is not used in rule";
+            self.errors.push(reject(Path::Field(path, "optionalOldSelf"), Cause::Invalid, &json!(optional), detail));
         }
-        Some(FieldRule {
-            rule,
-            uses_former,
-            needs_former: uses_former && !optional,
-            message: definition.message.clone(),
-            message_expression,
-            cause: definition.cause,
-            field: definition.field.clone(),
-        })
+        Some(FieldRule { definition, rule, uses_former, message_expression })
     }
 
     fn expression(
@@ -202,7 +195,7 @@ impl Declarer {
         let rule = match Rule::compile_as(text, environment, result) {
             Ok(rule) => rule,
             Err(error) => {
-                self.errors.push(path.error(Cause::Invalid, error.to_string()));
+                self.errors.push(reject(path, Cause::Invalid, &json!(text), &format!("compilation failed: {error}")));
                 return None;
             }
         };

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::node::{Additional, Node};
 use super::{prune, rules, structure, values};
 use crate::wire::field_path::Path;
+use crate::wire::validation::reject;
 use crate::{Cause, FieldError};
 
 /// The most bytes that defaults add to an object. A default for the elements of a list counts for each of them, so a
@@ -134,6 +135,6 @@ fn check_default(node: &Node, default: &Value, path: &Path<'_>, errors: &mut Vec
         rules::run_at(node, default, path, errors);
     }
     for field in prune::unknown_fields(node, default) {
-        errors.push(Path::Field(path, &field).error(Cause::Invalid, "the schema has no such field"));
+        errors.push(reject(Path::Field(path, &field), Cause::Invalid, default, "must not have unknown fields"));
     }
 }

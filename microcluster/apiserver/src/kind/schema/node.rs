@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 
-use microcluster_rules::Pattern;
+use microcluster_rules::{Pattern, Rule};
 use serde_json::Value;
 
-use super::rules::{Definition, FieldRule};
+use crate::Cause;
 
 #[derive(Debug, Default)]
 pub(super) struct Node {
@@ -61,6 +61,31 @@ pub(super) enum List {
     Set,
     /// The fields that tell the elements apart.
     Map(Vec<String>),
+}
+
+/// A CEL rule as the schema has it.
+#[derive(Debug)]
+pub(super) struct Definition {
+    pub(super) rule: String,
+    pub(super) message: Option<String>,
+    pub(super) message_expression: Option<String>,
+    pub(super) cause: Cause,
+    /// The field that errors name, relative to the value of the rule.
+    pub(super) field: String,
+    /// Whether `oldSelf` is an optional. The rule runs for new values too then.
+    pub(super) optional_former: Option<bool>,
+    /// Whether the rule may use `oldSelf`.
+    pub(super) has_former: bool,
+}
+
+/// A compiled rule.
+#[derive(Debug)]
+pub(super) struct FieldRule {
+    pub(super) definition: Definition,
+    pub(super) rule: Rule,
+    /// The rule compares with the former value.
+    pub(super) uses_former: bool,
+    pub(super) message_expression: Option<Rule>,
 }
 
 /// What a value must be, beyond its type.
@@ -142,6 +167,11 @@ impl Kind {
 
     pub(super) fn name(self) -> &'static str {
         Self::ALL.into_iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
+    }
+
+    /// The name of a value's type.
+    pub(super) fn name_of(value: &Value) -> &'static str {
+        Self::ALL.into_iter().find(|(_, kind)| kind.takes(value)).map_or("null", |(name, _)| name)
     }
 
     pub(super) fn takes(self, value: &Value) -> bool {

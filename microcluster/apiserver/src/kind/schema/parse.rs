@@ -4,31 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::node::{Additional, Kind, List, Node};
-use super::rules::Definition;
-use super::source::{Reader, Source};
+use super::node::{Additional, Definition, Kind, List, Node};
+use super::source::{Level, Place, Reader, Source};
 use super::{alternatives, limits, rules, shape};
 use crate::wire::field_path::Path;
+use crate::wire::validation::supported_values;
 use crate::{Cause, FieldError};
-
-/// Where a schema stands. This decides on what it may contain.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
-    pub(super) level: Level,
-    /// Within `apiVersion`, `kind` or `metadata` of an object.
-    pub(super) in_metadata: bool,
-    /// Why the schema may have no default.
-    pub(super) no_defaults: Option<&'static str>,
-    /// Whether a value has a former value to compare with: not in lists without keys, which may shift.
-    pub(super) has_former: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Level {
-    Root,
-    Field,
-    Item,
-}
 
 /// What a value takes beside its text.
 const NODE_BYTES: usize = 32;
@@ -77,15 +58,16 @@ fn node(reader: &mut Reader, source: Source<'_>, place: Place) -> Node {
     node
 }
 
-pub(super) fn kind(reader: &mut Reader, source: Source<'_>) -> Option<Kind> {
+fn kind(reader: &mut Reader, source: Source<'_>) -> Option<Kind> {
     let name = reader.text(source, "type")?;
     let kind = Kind::ALL.into_iter().find(|(known, _)| *known == name);
-    match (kind, name) {
-        (Some((_, kind)), _) => return Some(kind),
-        (None, "null") => reader.refuse(source, "type", Cause::Forbidden, "use 'nullable' for values that may be null"),
-        (None, _) => reader.refuse(source, "type", Cause::NotSupported, format!("unknown type '{name}'")),
+    if name == "null" {
+        reader.refuse(source, "type", Cause::Forbidden, "type cannot be set to null, use nullable as an alternative");
     }
-    None
+    if kind.is_none() {
+        reader.refuse(source, "type", Cause::NotSupported, &supported_values(Kind::ALL.map(|(name, _)| name)));
+    }
+    kind.map(|(_, kind)| kind)
 }
 
 fn list(reader: &mut Reader, source: Source<'_>) -> List {
@@ -95,7 +77,8 @@ fn list(reader: &mut Reader, source: Source<'_>) -> List {
         Some("map") => List::Map(keys),
         None | Some("atomic") => List::Atomic,
         Some(_) => {
-            reader.refuse(source, "x-kubernetes-list-type", Cause::NotSupported, "must be atomic, set or map");
+            let supported = &supported_values(["atomic", "set", "map"]);
+            reader.refuse(source, "x-kubernetes-list-type", Cause::NotSupported, supported);
             List::Atomic
         }
     }
@@ -112,7 +95,7 @@ fn properties(reader: &mut Reader, source: Source<'_>, place: Place, node: &Node
             level: Level::Field,
             in_metadata: place.in_metadata || metadata,
             no_defaults: match (metadata, place.level) {
-                (true, Level::Root) => Some("object metadata cannot have defaults"),
+                (true, Level::Root) => Some("must not be set in top-level metadata"),
                 _ => place.no_defaults,
             },
             has_former: place.has_former && !node.atomic_map,
@@ -130,8 +113,10 @@ fn additional(reader: &mut Reader, source: Source<'_>, place: Place) -> Option<A
         Value::Bool(true) => Some(Additional::Any),
         Value::Null | Value::Bool(false) => None,
         schema => {
-            let no_defaults =
-                place.in_metadata.then_some("a map within metadata cannot have defaults").or(place.no_defaults);
+            let no_defaults = place
+                .in_metadata
+                .then_some("must not be set inside additionalProperties applying to object metadata")
+                .or(place.no_defaults);
             let place = Place { level: Level::Field, no_defaults, ..place };
             let source = reader.schema(schema, &path)?;
             Some(Additional::Node(Box::new(node(reader, source, place))))

@@ -5,7 +5,6 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use super::Schema;
 use super::node::{Additional, Kind, List, Node};
 use crate::wire::depth::DEPTH_MAX;
 
@@ -35,13 +34,11 @@ pub(crate) enum Parts<'a> {
     Keyed(&'a [String]),
 }
 
-impl Schema {
-    pub(crate) fn shape(&self) -> Shape<'_> {
-        Shape { node: Some(&self.root), is_object: true, level: 0 }
-    }
-}
-
 impl<'a> Shape<'a> {
+    pub(super) fn of_root(root: &'a Node) -> Self {
+        Shape { node: Some(root), is_object: true, level: 0 }
+    }
+
     pub fn parts(self, value: &Value) -> Parts<'a> {
         if self.level >= LEVELS_MAX {
             return Parts::Single;

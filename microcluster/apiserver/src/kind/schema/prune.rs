@@ -38,12 +38,9 @@ fn prune_value(node: Option<&Node>, is_root: bool, value: &mut Value, path: &Pat
             if has_metadata && ["apiVersion", "kind", "metadata"].contains(&name.as_str()) {
                 // That of the object itself has its own checks.
                 if let (false, Value::Object(metadata)) = (is_root, value) {
-                    metadata.retain(|name, _| {
-                        is_field(name) || {
-                            note(&Path::Field(&path, name), dropped);
-                            false
-                        }
-                    });
+                    let unknown = metadata.keys().filter(|name| !is_field(name));
+                    unknown.for_each(|name| note(&Path::Field(&path, name), dropped));
+                    metadata.retain(|name, _| is_field(name));
                 }
                 return true;
             }

@@ -3,47 +3,17 @@
 mod field_path;
 mod run;
 
-use microcluster_rules::Rule;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub(super) use run::{run, run_at};
 
-use super::node::Node;
-use super::parse::Place;
-use super::source::{Reader, Source};
+use super::node::{Definition, Node};
+use super::source::{Place, Reader, Source};
 use crate::Cause;
 use crate::wire::field_path::Path;
+use crate::wire::validation::{reject, supported_values};
 
 pub(super) const KEYWORD: &str = "x-kubernetes-validations";
-
-/// A rule as the schema has it.
-#[derive(Debug)]
-pub(super) struct Definition {
-    pub(super) rule: String,
-    pub(super) message: String,
-    pub(super) message_expression: Option<String>,
-    pub(super) cause: Cause,
-    /// The field that errors name, relative to the value of the rule.
-    pub(super) field: String,
-    /// Whether `oldSelf` is an optional. The rule runs for new values too then.
-    pub(super) optional_former: Option<bool>,
-    /// Whether the rule may use `oldSelf`.
-    pub(super) has_former: bool,
-}
-
-/// A rule that is ready for use.
-#[derive(Debug)]
-pub(super) struct FieldRule {
-    pub(super) rule: Rule,
-    /// The rule compares with the former value.
-    pub(super) uses_former: bool,
-    /// The rule does not run without a former value.
-    pub(super) needs_former: bool,
-    pub(super) message: String,
-    pub(super) message_expression: Option<Rule>,
-    pub(super) cause: Cause,
-    pub(super) field: String,
-}
 
 impl Definition {
     pub(super) fn read_all(reader: &mut Reader, source: Source<'_>, place: Place) -> Vec<Self> {
@@ -62,43 +32,42 @@ impl Definition {
         let mut text = |keyword: &str| {
             let text = reader.text(source, keyword)?;
             if text.trim().is_empty() {
-                reader.refuse(source, keyword, Cause::Invalid, "must not be empty");
+                reader.refuse(source, keyword, Cause::Invalid, "must be non-empty if specified");
             }
             Some(text.trim().to_owned())
         };
         let (rule, message) = (text("rule").unwrap_or_default(), text("message"));
         let (message_expression, field) = (text("messageExpression"), text("fieldPath").unwrap_or_default());
         if !source.keywords.get("rule").is_some_and(|rule| *rule != "") {
-            reader.refuse(source, "rule", Cause::Required, "is missing");
+            reader.refuse(source, "rule", Cause::Required, "rule is not specified");
         }
         match &message {
             Some(message) if message.contains(['\n', '\r']) => {
-                reader.refuse(source, "message", Cause::Invalid, "must be a single line");
+                reader.refuse(source, "message", Cause::Invalid, "must not contain line breaks");
             }
             None if rule.contains(['\n', '\r']) => {
-                reader.refuse(source, "message", Cause::Required, "is required for a multi-line rule");
+                reader.refuse(
+                    source,
+                    "message",
+                    Cause::Required,
+                    "message must be specified if rule contains line breaks",
+                );
             }
             _ => {}
         }
         let optional_former = source.keywords.get("optionalOldSelf").and_then(Value::as_bool);
         let cause = cause(reader, source);
-        let message = message.unwrap_or_else(|| format!("failed rule: {rule}"));
         Self { rule, message, message_expression, cause, field, optional_former, has_former: place.has_former }
     }
 }
 
 fn cause(reader: &mut Reader, source: Source<'_>) -> Cause {
-    match reader.text(source, "reason") {
-        None | Some("FieldValueInvalid") => Cause::Invalid,
-        Some("FieldValueForbidden") => Cause::Forbidden,
-        Some("FieldValueRequired") => Cause::Required,
-        Some("FieldValueDuplicate") => Cause::Duplicate,
-        Some(_) => {
-            let message = "must be FieldValueDuplicate, FieldValueForbidden, FieldValueInvalid or FieldValueRequired";
-            reader.refuse(source, "reason", Cause::NotSupported, message);
-            Cause::Invalid
-        }
-    }
+    let causes = [Cause::Duplicate, Cause::Forbidden, Cause::Invalid, Cause::Required];
+    let Some(reason) = reader.text(source, "reason") else { return Cause::Invalid };
+    causes.into_iter().find(|cause| cause.reason() == reason).unwrap_or_else(|| {
+        reader.refuse(source, "reason", Cause::NotSupported, &supported_values(causes.map(Cause::reason)));
+        Cause::Invalid
+    })
 }
 
 /// Finds the fields that errors of the rules name: `.low` becomes `low`.
@@ -111,7 +80,8 @@ pub(super) fn find_fields(reader: &mut Reader, source: Source<'_>, node: &mut No
             Some(field) => definition.field = field,
             None => {
                 let path = Path::Index(&parent, index);
-                reader.errors.push(Path::Field(&path, "fieldPath").error(Cause::Invalid, "does not refer to a field"));
+                let (path, value) = (Path::Field(&path, "fieldPath"), json!(definition.field));
+                reader.errors.push(reject(path, Cause::Invalid, &value, "must be a valid path"));
             }
         }
     }

@@ -6,6 +6,7 @@ use microcluster_rules::Pattern;
 use serde_json::{Map, Value};
 
 use crate::wire::field_path::Path;
+use crate::wire::validation::reject;
 use crate::{Cause, FieldError};
 
 /// One schema, and where it stands.
@@ -13,6 +14,25 @@ use crate::{Cause, FieldError};
 pub(super) struct Source<'s> {
     pub(super) keywords: &'s Map<String, Value>,
     pub(super) path: &'s Path<'s>,
+}
+
+/// Where a schema stands. This decides on what it may contain.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Place {
+    pub(super) level: Level,
+    /// Within `apiVersion`, `kind` or `metadata` of an object.
+    pub(super) in_metadata: bool,
+    /// Why the schema may have no default.
+    pub(super) no_defaults: Option<&'static str>,
+    /// Whether a value has a former value to compare with: not in lists without keys, which may shift.
+    pub(super) has_former: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Level {
+    Root,
+    Field,
+    Item,
 }
 
 /// The errors of all schemas, and the patterns so far: large definitions repeat theirs.
@@ -23,8 +43,10 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn refuse(&mut self, source: Source<'_>, keyword: &str, cause: Cause, message: impl Into<String>) {
-        self.errors.push(Path::Field(source.path, keyword).error(cause, message));
+    /// Rejects the value of a keyword.
+    pub(super) fn refuse(&mut self, source: Source<'_>, keyword: &str, cause: Cause, detail: &str) {
+        let value = source.keywords.get(keyword).unwrap_or(&Value::Null);
+        self.errors.push(reject(Path::Field(source.path, keyword), cause, value, detail));
     }
 
     /// Reads a keyword. `null` counts as missing.
@@ -38,7 +60,7 @@ impl Reader {
         let value = source.keywords.get(keyword).filter(|value| !value.is_null())?;
         let read = read(value);
         if read.is_none() {
-            self.refuse(source, keyword, Cause::TypeInvalid, format!("must be {wanted}"));
+            self.refuse(source, keyword, Cause::TypeInvalid, &format!("must be {wanted}"));
         }
         read
     }
@@ -87,7 +109,8 @@ impl Reader {
                 Some((text.into(), pattern))
             }
             Err(error) => {
-                self.refuse(source, keyword, Cause::Invalid, error.to_string());
+                let detail = format!("must be a valid regular expression, but isn't: {error}");
+                self.refuse(source, keyword, Cause::Invalid, &detail);
                 None
             }
         }

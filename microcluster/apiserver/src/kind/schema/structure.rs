@@ -8,8 +8,8 @@ use super::node::{List, Node};
 use crate::kind::metadata::{self, wrong_types};
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::field_path::Path;
-use crate::wire::object::{items, name, text};
-use crate::wire::validation::{is_dns_label, is_qualified_name};
+use crate::wire::object::{name, text};
+use crate::wire::validation::{DNS_1035_LABEL, DNS_LABEL, MIXED_CASE, is_dns_label, path_segment_fault, reject};
 use crate::{Cause, FieldError};
 
 /// What is wrong with an object, unless its former state was wrong in such a way too: then a request may change other
@@ -75,8 +75,7 @@ fn check_duplicates(items: &[Value], keys: Option<&[String]>, path: &Path<'_>, e
         if *count == 2 {
             let of_keys = |keys: &[String]| keys.iter().map(|key| (key.clone(), item[key].clone())).collect();
             let shown: Value = keys.map_or_else(|| item.clone(), of_keys);
-            let message = format!("Duplicate value: {:.200}", shown.to_string());
-            errors.push(Path::Index(path, index).error(Cause::Duplicate, message));
+            errors.push(reject(Path::Index(path, index), Cause::Duplicate, &shown, ""));
         }
     }
 }
@@ -84,19 +83,19 @@ fn check_duplicates(items: &[Value], keys: Option<&[String]>, path: &Path<'_>, e
 /// An object within an object has a type and a valid name.
 fn check_embedded(fields: &Map<String, Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     for name in ["apiVersion", "kind"] {
-        let path = Path::Field(path, name);
-        match fields.get(name) {
-            Some(Value::String(text)) if !text.is_empty() => {
-                let is_kind = text.bytes().all(|next| next.is_ascii_alphanumeric() || next == b'-');
-                if name == "kind" && !is_kind {
-                    errors.push(path.error(Cause::Invalid, "must consist of letters, digits and '-'"));
-                } else if text.matches('/').count() > 1 {
-                    errors.push(path.error(Cause::Invalid, "must be VERSION or GROUP/VERSION"));
-                }
+        let value = fields.get(name);
+        let (cause, detail) = match value.map_or(Some(""), Value::as_str) {
+            None => (Cause::TypeInvalid, "must be a string".into()),
+            Some("") => (Cause::Required, String::new()),
+            Some(kind) if name == "kind" && !kind.bytes().all(|next| next.is_ascii_alphanumeric() || next == b'-') => {
+                (Cause::Invalid, format!("{MIXED_CASE}{DNS_1035_LABEL}"))
             }
-            None | Some(Value::String(_)) => errors.push(path.error(Cause::Required, "is missing")),
-            Some(_) => errors.push(path.error(Cause::TypeInvalid, "must be of type string")),
-        }
+            Some(text) if text.matches('/').count() > 1 => {
+                (Cause::Invalid, format!("unexpected GroupVersion string: {text:.100}"))
+            }
+            Some(_) => continue,
+        };
+        errors.push(reject(Path::Field(path, name), cause, value, &detail));
     }
     if let Some(metadata) = fields.get("metadata") {
         check_metadata(metadata, &Path::Field(path, "metadata"), errors);
@@ -119,19 +118,18 @@ pub(super) fn check_metadata(value: &Value, path: &Path<'_>, errors: &mut Vec<Fi
     if name(&object).is_empty() {
         object["metadata"]["name"] = "unnamed".into();
     }
-    errors.extend(metadata::check(&object, true).into_iter().map(|error| {
+    let faults = metadata::check(&object, true).into_iter().chain(metadata::check_finalizers(&object, None));
+    errors.extend(faults.map(|error| {
         let field = error.field.strip_prefix("metadata.").unwrap_or(&error.field);
         Path::Field(path, field).error(error.cause, error.message.as_str())
     }));
-    let namespace = text(value, "/namespace");
-    let is_finalizer = |name: &Value| name.as_str().is_some_and(is_qualified_name);
+    let (namespace, generation) = (text(value, "/namespace"), value["generation"].as_i64().unwrap_or_default());
     let faults = [
-        ("finalizers", items(&value["finalizers"]).iter().all(is_finalizer), "must be qualified names"),
-        ("generateName", !text(value, "/generateName").contains(['/', '%']), "may not contain '/' or '%'"),
-        ("generation", value["generation"].as_i64().unwrap_or_default() >= 0, "must not be negative"),
-        ("namespace", namespace.is_empty() || is_dns_label(namespace), "must be a lowercase RFC 1123 label"),
+        ("generateName", path_segment_fault(text(value, "/generateName"))),
+        ("generation", (generation < 0).then_some("must be greater than or equal to 0")),
+        ("namespace", (!namespace.is_empty() && !is_dns_label(namespace)).then_some(DNS_LABEL)),
     ];
-    for (field, _, message) in faults.into_iter().filter(|(_, is_valid, _)| !is_valid) {
-        errors.push(Path::Field(path, field).error(Cause::Invalid, message));
+    for (field, fault) in faults {
+        errors.extend(fault.map(|detail| reject(Path::Field(path, field), Cause::Invalid, &value[field], detail)));
     }
 }

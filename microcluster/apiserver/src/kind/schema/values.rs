@@ -6,6 +6,7 @@ use super::former::{FormerItems, is_unchanged};
 use super::node::{Bound, Kind, Limits, Node, Sizes, is_whole};
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::field_path::Path;
+use crate::wire::validation::{reject, supported_values};
 use crate::{Cause, FieldError};
 
 /// The most values that an error lists.
@@ -27,7 +28,7 @@ pub(super) fn check(node: &Node, value: &Value, old: Option<&Value>, path: &Path
 
 fn check_all(node: &Node, value: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let Some(wanted) = refused_type(node, value) {
-        let found = Kind::ALL.into_iter().find(|(_, kind)| kind.takes(value)).map_or("null", |(name, _)| name);
+        let found = Kind::name_of(value);
         let message = format!("Invalid value: {found:?}: {} in body must be of type {wanted}: {found:?}", path.shown());
         errors.push(path.error(Cause::TypeInvalid, message));
         return;
@@ -71,17 +72,12 @@ fn refused_type(node: &Node, value: &Value) -> Option<&'static str> {
 
 fn check_limits(limits: &Limits, value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let Some(choices) = limits.choices.as_ref().filter(|choices| !choices.has(value)) {
-        let mut shown: Vec<_> = choices.all.iter().take(CHOICES_SHOWN_MAX).map(Value::to_string).collect();
+        let text = |choice: &Value| choice.as_str().map_or_else(|| choice.to_string(), Into::into);
+        let mut detail = supported_values(choices.all.iter().take(CHOICES_SHOWN_MAX).map(text));
         if choices.all.len() > CHOICES_SHOWN_MAX {
-            shown.push(format!("and {} more", choices.all.len() - CHOICES_SHOWN_MAX));
+            detail += &format!(", and {} more", choices.all.len() - CHOICES_SHOWN_MAX);
         }
-        let sent = shown_value(value);
-        errors.push(
-            path.error(
-                Cause::NotSupported,
-                format!("Unsupported value: {sent}: supported values: {}", shown.join(", ")),
-            ),
-        );
+        errors.push(reject(path, Cause::NotSupported, value, &detail));
     }
     let actual = match value {
         Value::String(text) => text_error(limits, text),
@@ -102,7 +98,7 @@ fn check_limits(limits: &Limits, value: &Value, path: &Path<'_>, errors: &mut Ve
 }
 
 /// The beginning of a value for a message, and the size in place of a list or a map.
-pub(super) fn shown_value(value: &Value) -> String {
+fn shown_value(value: &Value) -> String {
     match value {
         Value::String(text) => Value::from(text.chars().take(SENT_SHOWN_MAX).collect::<String>()).to_string(),
         Value::Array(items) => items.len().to_string(),
@@ -122,7 +118,7 @@ fn text_error(limits: &Limits, text: &str) -> Option<(Cause, String)> {
     if length.least.is_some() || length.most.is_some() {
         let characters = i64::try_from(text.chars().count()).unwrap_or(i64::MAX);
         if let Some(most) = length.most.filter(|most| characters > *most) {
-            return Some((Cause::TooLong, format!("Too long: may not be more than {most} bytes")));
+            return Some((Cause::TooLong, format!("Too long: may not be more than {most} byte{}", plural(most))));
         }
         if let Some(least) = length.least.filter(|least| characters < *least) {
             return Some((Cause::Invalid, format!("should be at least {least} chars long")));
@@ -163,37 +159,44 @@ fn number_error(limits: &Limits, number: &Number) -> Option<(Cause, String)> {
 fn count_error(sizes: Sizes, size: usize, unit: &str) -> Option<(Cause, String)> {
     let size = i64::try_from(size).unwrap_or(i64::MAX);
     if let Some(most) = sizes.most.filter(|most| size > *most) {
-        let plural = if most == 1 { "" } else { "s" };
-        return Some((Cause::TooMany, format!("Too many: {size}: must have at most {most} item{plural}")));
+        return Some((Cause::TooMany, format!("Too many: {size}: must have at most {most} item{}", plural(most))));
     }
     let least = sizes.least.filter(|least| size < *least)?;
     Some((Cause::Invalid, format!("should have at least {least} {unit}")))
 }
 
+fn plural(count: i64) -> &'static str {
+    if count == 1 { "" } else { "s" }
+}
+
 fn check_alternatives(limits: &Limits, value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    // Kubernetes names the field only in the message.
+    let summary = |fault: &str| {
+        FieldError::new("<nil>", Cause::Invalid, format!("Invalid value: \"\": {:?} {fault}", path.shown()))
+    };
+    let mut valid = 0;
     for node in &limits.all_of {
+        let before = errors.len();
         check(node, value, None, path, errors);
+        valid += usize::from(errors.len() == before);
     }
-    if !limits.any_of.is_empty() {
-        let (_, nearest) = compare(&limits.any_of, value, path);
+    if valid < limits.all_of.len() {
+        let none = if valid == 0 { ". None validated" } else { "" };
+        errors.push(summary(&format!("must validate all the schemas (allOf){none}")));
+    }
+    let (_, nearest) = compare(&limits.any_of, value, path);
+    if !nearest.is_empty() {
+        errors.push(summary("must validate at least one schema (anyOf)"));
         errors.extend(nearest);
     }
-    if !limits.one_of.is_empty() {
-        match compare(&limits.one_of, value, path) {
-            (0 | 1, nearest) => errors.extend(nearest),
-            (valid, _) => {
-                errors.push(
-                    path.error(Cause::Invalid, format!("must match exactly one oneOf schema, but matches {valid}")),
-                );
-            }
-        }
+    let (valid, nearest) = compare(&limits.one_of, value, path);
+    if valid > 1 || !nearest.is_empty() {
+        let found = if valid == 0 { "none valid".into() } else { format!("{valid} valid alternatives") };
+        errors.push(summary(&format!("must validate one and only one schema (oneOf). Found {found}")));
+        errors.extend(nearest);
     }
-    if let Some(node) = &limits.not {
-        let mut refusals = Vec::new();
-        check(node, value, None, path, &mut refusals);
-        if refusals.is_empty() {
-            errors.push(path.error(Cause::Invalid, "must not match the schema in 'not'"));
-        }
+    if compare(limits.not.as_slice(), value, path).0 > 0 {
+        errors.push(summary("must not validate the schema (not)"));
     }
 }
 

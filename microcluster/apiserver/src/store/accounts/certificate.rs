@@ -1,4 +1,4 @@
-//! Publishes the cluster certificate to each namespace, in the config map where clients expect it.
+//! Publishes the server's root certificates to each namespace, in the config map where clients expect them.
 
 use serde_json::{Value, json};
 

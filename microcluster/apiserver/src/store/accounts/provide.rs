@@ -1,33 +1,37 @@
-//! Creates the `default` service account and the cluster certificate's config map in each namespace. Runs on one
+//! Creates the `default` service account and the root certificates' config map in each namespace. Runs on one
 //! member.
 
 use std::time::Duration;
 
 use microcluster::{Error, State};
 use serde_json::json;
+use tokio::time::timeout;
 
 use super::certificate;
 use crate::store::objects::{ACCOUNTS, Condition, Place, Store};
-use crate::wire::failure::{Failure, Result};
+use crate::wire::failure::Result;
 use crate::wire::object::{now, uid};
 
 const DEFAULT: &str = "default";
 /// Between two looks for new namespaces.
 const PAUSE: Duration = Duration::from_millis(100);
+/// A new certificate changes no object, so an idle server looks for one this often.
+const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Works for as long as this member runs the jobs.
-pub(crate) async fn provide_defaults(state: &State) -> microcluster::Result<()> {
+/// Works for as long as this member runs the jobs. `certificates` reads the PEM for the config maps.
+pub(crate) async fn provide_defaults<F>(state: &State, certificates: impl Fn() -> F) -> microcluster::Result<()>
+where
+    F: Future<Output = Option<String>>,
+{
     let store = Store::new(state.database()?);
-    tokio::select! {
-        () = state.cancelled() => Ok(()),
-        ended = provide(&store, state) => ended.map_err(|failure| Error::unavailable(failure.to_string())),
-    }
+    let ended = state.cancellation().run_until_cancelled(provide(&store, certificates)).await;
+    ended.transpose().map(drop).map_err(|failure| Error::unavailable(failure.to_string()))
 }
 
-async fn provide(store: &Store, state: &State) -> Result<()> {
+async fn provide<F: Future<Output = Option<String>>>(store: &Store, certificates: impl Fn() -> F) -> Result<()> {
     let (mut changed, mut seen) = (store.watch_objects(), None);
     loop {
-        let newest = Some((store.newest_account().await?, state.cluster_certificate()));
+        let newest = Some((store.newest_account().await?, certificates().await));
         if seen != newest {
             create_missing(store).await?;
             if let Some((_, Some(certificate))) = &newest {
@@ -35,7 +39,7 @@ async fn provide(store: &Store, state: &State) -> Result<()> {
             }
             seen = newest;
         }
-        changed.changed().await.map_err(Failure::from)?;
+        timeout(CERTIFICATE_INTERVAL, changed.changed()).await.ok().transpose()?;
         // One read then covers many changes.
         tokio::time::sleep(PAUSE).await;
     }

@@ -86,7 +86,7 @@ impl Computed {
     }
 
     /// A page of the objects as they are now, or as they were at a version of this member.
-    pub async fn list<F: Fn(&str) -> bool>(&self, state: &State, query: &Query<F>) -> Result<Page> {
+    pub async fn list(&self, state: &State, query: &Query) -> Result<Page> {
         if query.version.is_none() {
             self.refresh(state).await?;
         }
@@ -97,7 +97,7 @@ impl Computed {
         };
         let is_wanted = |key: &FullName| {
             query.namespace.as_ref().is_none_or(|wanted| *wanted == key.0)
-                && query.name.as_ref().is_none_or(|wanted| *wanted == key.1)
+                && query.selector.name.as_ref().is_none_or(|wanted| *wanted == key.1)
         };
         let after = query.after.clone().map(|after| (after.namespace, after.name));
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
@@ -105,7 +105,7 @@ impl Computed {
         let (limit, mut bytes) = (query.limit.unwrap_or(usize::MAX).min(OBJECTS_MAX), 0);
         let mut rest = objects.range((start, Bound::Unbounded)).filter(|(key, _)| is_wanted(key));
         while let Some((_, object)) = rest.next() {
-            if !(query.accepts)(&object.body) {
+            if !query.selector.accepts(&object.body) {
                 continue;
             }
             if page.objects.len() == limit || bytes > BYTES_MAX {

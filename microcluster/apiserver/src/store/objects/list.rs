@@ -4,6 +4,7 @@ use microcluster::db::Consistency;
 use microcluster::db::rusqlite::{self, Connection, named_params};
 
 use super::{Freshness, LOST, Store, Stored, stored};
+use crate::kind::selector::Selector;
 use crate::wire::failure::{Failure, Result};
 use crate::wire::worker;
 
@@ -23,17 +24,16 @@ pub(crate) struct Key {
 }
 
 /// Which objects a page has.
-pub(crate) struct Query<F> {
+#[derive(Default)]
+pub(crate) struct Query {
     pub resource: String,
     /// `None` for all namespaces, and an empty one for a kind without namespaces.
     pub namespace: Option<String>,
-    pub name: Option<String>,
+    pub selector: Selector,
     pub after: Option<Key>,
     /// The version to show; `None` for the present one.
     pub version: Option<u64>,
     pub limit: Option<usize>,
-    /// Whether the selectors accept an object.
-    pub accepts: F,
 }
 
 /// Objects in the order of their keys.
@@ -65,6 +65,13 @@ const REPLACED: &str = "
 /// Finds one object by its key. The conditions above alone read all objects of the kind.
 const SINGLE: &str = "AND namespace = :after_namespace AND name = :name";
 
+impl Query {
+    /// The first page of the present objects that a selector accepts.
+    pub fn new(resource: &str, namespace: Option<String>, selector: &Selector) -> Query {
+        Query { resource: resource.into(), namespace, selector: selector.clone(), ..Query::default() }
+    }
+}
+
 impl Page {
     /// The size of the objects.
     pub fn bytes(&self) -> usize {
@@ -74,10 +81,7 @@ impl Page {
 
 impl Store {
     /// Reads objects and the version of the list.
-    pub async fn list<F>(&self, freshness: Freshness, query: Query<F>) -> Result<Page>
-    where
-        F: Fn(&str) -> bool + Send + 'static,
-    {
+    pub async fn list(&self, freshness: Freshness, query: Query) -> Result<Page> {
         let page = match self.computed(&query.resource) {
             Some(computed) => computed.objects.list(computed.state, &query).await?,
             None => self.stored(freshness, query).await?,
@@ -87,10 +91,7 @@ impl Store {
     }
 
     /// Reads until there is an object, or none is left.
-    async fn stored<F>(&self, freshness: Freshness, mut query: Query<F>) -> Result<Page>
-    where
-        F: Fn(&str) -> bool + Send + 'static,
-    {
+    async fn stored(&self, freshness: Freshness, mut query: Query) -> Result<Page> {
         let mut consistency = self.reach(freshness).await?;
         loop {
             let read = self.database.read(consistency, move |connection| Ok((page(connection, &query)?, query)));
@@ -105,10 +106,7 @@ impl Store {
 
 /// A page, and the last object if the read has ended with none that the selectors accept. `None` if the history has
 /// lost the version.
-fn page<F: Fn(&str) -> bool>(
-    connection: &Connection,
-    query: &Query<F>,
-) -> rusqlite::Result<Option<(Page, Option<Key>)>> {
+fn page(connection: &Connection, query: &Query) -> rusqlite::Result<Option<(Page, Option<Key>)>> {
     let newest: i64 = connection.query_row("SELECT max(version) FROM apiserver_changes", (), |row| row.get(0))?;
     let version = query.version.map_or(newest, |version| version as i64);
     if version < newest && version < connection.query_row(LOST, [&query.resource], |row| row.get(0))? {
@@ -117,12 +115,12 @@ fn page<F: Fn(&str) -> bool>(
     // Names are never empty, so this key is before all objects of the namespace.
     let start = || Key { namespace: query.namespace.clone().unwrap_or_default(), name: String::new() };
     let after = query.after.clone().unwrap_or_else(start);
-    let single = if query.namespace.is_some() && query.name.is_some() { SINGLE } else { "" };
+    let single = if query.namespace.is_some() && query.selector.name.is_some() { SINGLE } else { "" };
     let replaced = if version < newest { format!("UNION ALL {REPLACED} {single}") } else { String::new() };
     let sql = format!("{PRESENT} {single} {replaced} ORDER BY 2, 3");
     let mut statement = connection.prepare_cached(&sql)?;
     let mut rows = statement.query(named_params! {
-        ":resource": query.resource, ":version": version, ":name": query.name,
+        ":resource": query.resource, ":version": version, ":name": query.selector.name,
         ":after_namespace": after.namespace, ":after_name": after.name,
     })?;
     let mut page = Page { version: version as u64, ..Page::default() };
@@ -133,7 +131,7 @@ fn page<F: Fn(&str) -> bool>(
             break;
         }
         seen += 1;
-        if !(query.accepts)(&object.body) {
+        if !query.selector.accepts(&object.body) {
             if seen < SEEN_MAX {
                 continue;
             }

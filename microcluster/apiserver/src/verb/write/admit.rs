@@ -1,27 +1,16 @@
 //! Dynamic admission control: CEL policies and webhooks.
 
-// Each module uses only the modules below it in this list: `microcluster/tests/layers.rs` checks that.
-mod configuration;
-
-mod type_check;
-
-mod webhook;
-
-mod binding;
-
-mod policy;
-
-mod mutation;
-
-mod validation;
-
-mod matcher;
-
-mod expression;
-
 mod attempt;
-
+mod binding;
+mod configuration;
 mod errors;
+mod expression;
+mod matcher;
+mod mutation;
+mod policy;
+mod type_check;
+mod validation;
+mod webhook;
 
 use std::sync::Arc;
 

@@ -114,11 +114,8 @@ fn apply(target: &Target, options: &WriteParameters, part: Part, current: &Value
         let count = conflicts.count();
         let conflicts = conflicts.first(CONFLICTS_MAX);
         let message = conflict_message(count, &conflicts);
-        let cause = |Conflict { manager, path }| FieldError {
-            field: path,
-            cause: Cause::Conflict,
-            message: format!("conflict with {manager}"),
-        };
+        let cause =
+            |Conflict { manager, path }| FieldError::new(path, Cause::Conflict, format!("conflict with {manager}"));
         Failure::managed(message, conflicts.into_iter().map(cause).collect())
     })
 }

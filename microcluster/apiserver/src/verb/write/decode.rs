@@ -75,8 +75,7 @@ pub(super) fn check_type(served: &Served, object: &Value) -> Result<Option<Field
         return Err(failure);
     }
     let own = &served.kind.names.kind;
-    let wrong = FieldError { field: "kind".into(), cause: Cause::Invalid, message: format!("must be {own}") };
-    Ok((kind != own).then_some(wrong))
+    Ok((kind != own).then(|| FieldError::new("kind", Cause::Invalid, format!("must be {own}"))))
 }
 
 /// Drops unknown fields. The result says which, or it is an error if the client wants none.

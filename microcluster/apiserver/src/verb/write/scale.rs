@@ -61,14 +61,7 @@ pub(crate) fn scale_row(scale: Value, include: IncludeObject, meta: &str) -> Val
         column("Available", |scale| scale["status"]["replicas"].clone()),
         table::age(),
     ];
-    let metadata = json!({"resourceVersion": scale["metadata"]["resourceVersion"]});
-    json!({
-        "kind": "Table",
-        "apiVersion": format!("meta.k8s.io/{meta}"),
-        "metadata": metadata,
-        "columnDefinitions": table::header(&columns),
-        "rows": [table::row(scale, &columns, include, meta)],
-    })
+    table::single(scale, &columns, include, meta, true)
 }
 
 async fn change(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use microcluster::axum::http::StatusCode;
 use serde_json::Value;
 
 use super::decode::{apply_defaults, check_depth};
@@ -10,6 +11,7 @@ use super::target::{ATTEMPTS_MAX, Target};
 use super::{admit, definitions, delete, plugins};
 use crate::kind::definition::Trait;
 use crate::kind::metadata;
+use crate::kind::pod_warnings::pod_warnings;
 use crate::kind::schema::Nulls;
 use crate::store::kinds::{self, certificates, namespaces, prepare, resources, services};
 use crate::store::objects::{Condition, Freshness, Stored};
@@ -18,6 +20,7 @@ use crate::wire::answer::Written;
 use crate::wire::failure::{Failure, Result, Subject};
 use crate::wire::object::{self, as_map, copy, finalizers, is_deleting, name, text, timestamp};
 use crate::wire::request::WriteParameters;
+use crate::wire::validation::reject;
 use crate::{Cause, FieldError};
 
 /// The fields of the metadata that only the server sets.
@@ -82,11 +85,12 @@ impl Steps<'_> {
         // 4. The server's fields, the application's rules, which rely on them, and allocation.
         let is_generated = name(&object).is_empty();
         self.set_server_fields(&mut object, is_unlabelled);
-        target.run_rules(old, Some(&mut object), is_dry_run).await?;
+        self.run_rules(&mut object).await?;
         let condition = self.allocate(&mut object).await?;
         // 5. Validation. Validating admission then sees the object as it will be stored.
         self.validate(&object)?;
         self.finish(&mut object)?;
+        self.warn(&object);
         if is_reviewed {
             target.review(old, &object, is_dry_run).await?;
         }
@@ -178,6 +182,16 @@ impl Steps<'_> {
         prepare::creation(kind, object, now, is_unlabelled);
     }
 
+    /// The schema says better what is wrong with an object that both it and the application's rules reject.
+    async fn run_rules(&self, object: &mut Value) -> Result<()> {
+        let admitted = self.target.run_rules(self.old(), Some(&mut *object), self.options.dry_run).await;
+        let is_invalid = admitted.as_ref().is_err_and(|failure| failure.code == StatusCode::UNPROCESSABLE_ENTITY);
+        if is_invalid && !self.target.served.version().schema.validate(object, self.old()).is_empty() {
+            self.validate(object)?;
+        }
+        admitted
+    }
+
     /// Returns the condition under which what it has allocated is still free.
     async fn allocate(&self, object: &mut Value) -> Result<Condition> {
         let Target { store, served, .. } = self.target;
@@ -214,6 +228,9 @@ impl Steps<'_> {
             errors.push(error.clone());
         }
         errors.extend(metadata::check(new, kind.has_free_names));
+        if !kind.is_builtin() {
+            errors.extend(metadata::check_finalizers(new, old));
+        }
         match old {
             None => {
                 errors.extend(version.validate(new, None));
@@ -254,6 +271,19 @@ impl Steps<'_> {
             }
         }
         check_depth(new, self.old())
+    }
+
+    /// Warns about the pod spec of a new object, or of one whose generation changes.
+    fn warn(&self, new: &Value) {
+        let is_changed = self.old().is_none_or(|old| old["metadata"]["generation"] != new["metadata"]["generation"]);
+        let Target { store, served, .. } = self.target;
+        if let Some(admission) = store.admission.as_ref().filter(|_| is_changed && served.kind.is_builtin()) {
+            let warnings = &mut admission.remarks.lock().warnings;
+            // An earlier attempt may have added them.
+            let found = pod_warnings(&served.kind.resource, new);
+            warnings.retain(|warning| !found.contains(warning));
+            warnings.extend(found);
+        }
     }
 
     /// Whether anything has changed outside of the metadata, and outside of a status with a path of its own.
@@ -400,6 +430,6 @@ async fn has_former_version(target: &Target, name: &str) -> Result<bool> {
 fn new_finalizers(current: &Value, new: &Value) -> Option<FieldError> {
     let before: BTreeSet<&str> = finalizers(current).into_iter().collect();
     let is_new = is_deleting(current) && finalizers(new).iter().any(|finalizer| !before.contains(finalizer));
-    let message = "no new finalizers can be added if the object is being deleted".into();
-    is_new.then(|| FieldError { field: "metadata.finalizers".into(), cause: Cause::Forbidden, message })
+    let detail = "no new finalizers can be added if the object is being deleted";
+    is_new.then(|| reject("metadata.finalizers", Cause::Forbidden, None, detail))
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use microcluster::axum::http::StatusCode;
 use serde_json::Value;
 
 use super::admit::{Admitter, Attempt};
@@ -79,16 +78,8 @@ impl Target {
 
     /// The next objects that a selector accepts.
     pub(super) async fn page(&self, selector: &Selector, after: Option<Key>, limit: Option<usize>) -> Result<Page> {
-        let accepting = selector.clone();
-        let query = Query {
-            resource: self.served.kind.resource.clone(),
-            namespace: Some(self.namespace.clone()).filter(|namespace| !namespace.is_empty()),
-            name: selector.name.clone(),
-            after,
-            version: None,
-            limit,
-            accepts: move |body: &str| accepting.accepts(body),
-        };
+        let namespace = Some(self.namespace.clone()).filter(|namespace| !namespace.is_empty());
+        let query = Query { after, limit, ..Query::new(&self.served.kind.resource, namespace, selector) };
         let mut page = self.store.list(Freshness::Newest, query).await?;
         self.convert_stored(&mut page.objects).await?;
         Ok(page)
@@ -198,16 +189,7 @@ impl Target {
         if let Some(new) = new.as_deref_mut().filter(|new| **new != object) {
             kinds::apply_defaults(kind, new);
         }
-        match admitted {
-            // The schema says better what is wrong with an object that it refuses too.
-            Err(failure)
-                if failure.code == StatusCode::UNPROCESSABLE_ENTITY
-                    && new.as_deref().is_some_and(|new| !version.schema.validate(new, old).is_empty()) =>
-            {
-                Ok(())
-            }
-            admitted => admitted,
-        }
+        admitted
     }
 
     /// Whether webhooks or policies may apply.

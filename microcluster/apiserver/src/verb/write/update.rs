@@ -49,8 +49,8 @@ pub(crate) async fn replace(
             return Err(Failure::other_uid(subject(), &uid, found_uid));
         }
         if given.is_empty() && !kinds::take_updates_of_any_version(kind) {
-            let (field, message) = ("metadata.resourceVersion".into(), "must be specified for an update".into());
-            return Err(Failure::invalid(subject(), vec![FieldError { field, cause: Cause::Invalid, message }]));
+            let error = FieldError::new("metadata.resourceVersion", Cause::Invalid, "must be specified for an update");
+            return Err(Failure::invalid(subject(), vec![error]));
         }
         if !given.is_empty() && given != current.stored.version.to_string() {
             return Err(Failure::modified(subject()));

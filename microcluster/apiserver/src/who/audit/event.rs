@@ -1,14 +1,17 @@
 //! An audit event in the Kubernetes format.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use serde::Serialize;
 use serde_json::Value;
 use time::OffsetDateTime;
-use time::macros::format_description;
 
 use super::policy::{Level, Stage};
+use crate::wire::object::precise_timestamp;
 use crate::wire::request::ResourcePath;
+
+const SOURCES_MAX: usize = 16;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -26,7 +29,7 @@ pub(super) struct Event {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub impersonated_user: Option<Value>,
     #[serde(rename = "sourceIPs", skip_serializing_if = "Vec::is_empty")]
-    pub source_ips: Vec<String>,
+    pub source_ips: Vec<IpAddr>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub user_agent: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -78,7 +81,30 @@ impl From<&ResourcePath> for ObjectReference {
 
 /// The present time, in microseconds.
 pub(super) fn now() -> String {
-    let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]Z");
-    // The format has only parts that every date has.
-    OffsetDateTime::now_utc().format(&format).unwrap_or_default()
+    precise_timestamp(OffsetDateTime::now_utc())
+}
+
+/// The addresses that a request has passed: those in the `X-Forwarded-For` of a trusted proxy, then the peer.
+pub(super) fn source_ips(forwarded: Option<&str>, peer: Option<IpAddr>) -> Vec<IpAddr> {
+    // The proxy appends its peer to what the client has sent, so the end of the list counts most.
+    let listed = forwarded.unwrap_or_default().rsplit(',').filter_map(|address| address.trim().parse().ok());
+    let mut addresses: Vec<IpAddr> = peer.into_iter().chain(listed).take(SOURCES_MAX).collect();
+    addresses.reverse();
+    addresses.dedup();
+    addresses
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forwarded_addresses_precede_the_peer() {
+        let [client, proxy] = [1, 2].map(|host| IpAddr::from([10, 0, 0, host]));
+        assert_eq!(source_ips(None, Some(proxy)), [proxy]);
+        assert_eq!(source_ips(Some("unknown, 10.0.0.1, 10.0.0.2"), Some(proxy)), [client, proxy]);
+        let long = format!("{}10.0.0.1", "::1, ::2, ".repeat(100));
+        let addresses = source_ips(Some(&long), Some(proxy));
+        assert!(addresses.len() == SOURCES_MAX && addresses.ends_with(&[client, proxy]), "{addresses:?}");
+    }
 }

@@ -5,7 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::Rule;
-use super::roles::GROUP;
+
+/// The group of the kinds for roles and bindings.
+pub(crate) const GROUP: &str = "rbac.authorization.k8s.io";
+pub(crate) const CLUSTER_BINDINGS: &str = "clusterrolebindings.rbac.authorization.k8s.io";
+pub(crate) const CLUSTER_ROLES: &str = "clusterroles.rbac.authorization.k8s.io";
+pub(crate) const BINDINGS: &str = "rolebindings.rbac.authorization.k8s.io";
+pub(crate) const ROLES: &str = "roles.rbac.authorization.k8s.io";
+/// The kinds whose objects decide about permissions.
+pub(crate) const KINDS: [&str; 4] = [CLUSTER_BINDINGS, CLUSTER_ROLES, BINDINGS, ROLES];
 
 pub(super) const READ: &[&str] = &["get", "list", "watch"];
 const WRITE: &[&str] = &["create", "update", "patch", "delete", "deletecollection"];

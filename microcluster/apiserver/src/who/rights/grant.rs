@@ -4,8 +4,9 @@ use microcluster::State;
 use serde::Deserialize as _;
 use serde_json::Value;
 
+use super::built_in::GROUP;
 use super::cluster_roles::has_expressions;
-use super::roles::{Binding, GROUP};
+use super::roles::Binding;
 use super::{Action, Rights, Rule};
 use crate::who::caller::Requester;
 use crate::wire::failure::{Failure, Result, Subject};

@@ -7,8 +7,9 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 
 use super::built_in::CustomKinds;
+use super::built_in::KINDS;
 use super::reviews::REVIEWS;
-use super::roles::{KINDS, Roles, RolesBuilder};
+use super::roles::{Roles, RolesBuilder};
 use crate::kind::definition::{Builtin, DEFINITIONS};
 
 /// Read from the same snapshot as the roles, because a restore can bring back roles from before the migration.

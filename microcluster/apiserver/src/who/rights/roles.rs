@@ -7,18 +7,9 @@ use serde::Deserialize;
 
 use super::Rule;
 use super::action::Action;
-use super::built_in::{CustomKinds, READ};
+use super::built_in::{CLUSTER_ROLES, CustomKinds, READ, ROLES};
 use super::cluster_roles::{ClusterRoles, Outdated};
 use crate::who::caller::Requester;
-
-/// The group of the kinds for roles and bindings.
-pub(crate) const GROUP: &str = "rbac.authorization.k8s.io";
-pub(crate) const CLUSTER_BINDINGS: &str = "clusterrolebindings.rbac.authorization.k8s.io";
-pub(crate) const CLUSTER_ROLES: &str = "clusterroles.rbac.authorization.k8s.io";
-pub(crate) const BINDINGS: &str = "rolebindings.rbac.authorization.k8s.io";
-pub(crate) const ROLES: &str = "roles.rbac.authorization.k8s.io";
-/// The kinds whose objects decide about permissions.
-pub(crate) const KINDS: [&str; 4] = [CLUSTER_BINDINGS, CLUSTER_ROLES, BINDINGS, ROLES];
 
 /// What every user may do: find out what there is, and what the user may do.
 static BASIC: LazyLock<Vec<Rule>> = LazyLock::new(|| {
@@ -97,7 +88,7 @@ pub(crate) struct RoleRef {
 }
 
 impl RolesBuilder {
-    /// Adds a stored object of one of the [`KINDS`].
+    /// Adds a stored object of one of the RBAC kinds.
     pub fn add(&mut self, resource: &str, namespace: String, name: &str, version: u64, body: &str) {
         let added = match resource {
             CLUSTER_ROLES => self.cluster.add(name.to_owned(), version, body),

@@ -3,8 +3,7 @@
 //! Their stored rules are wildcards, whose exceptions exist only in code. Taken literally, `view` would open Secrets.
 
 use super::Rule;
-use super::built_in::{READ, READ_WRITE};
-use super::roles::KINDS;
+use super::built_in::{KINDS, READ, READ_WRITE};
 use crate::kind::definition::DEFINITIONS;
 
 /// Each role with its rules.

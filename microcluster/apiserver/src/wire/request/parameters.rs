@@ -153,9 +153,8 @@ impl Parameters {
     /// The options of a patch. Only server-side apply can force, and it needs the name of a manager.
     pub fn for_patch(&self, is_apply: bool) -> Result<WriteParameters> {
         let options = self.for_write("PatchOptions")?;
-        let refuse = |field: &str, cause, message: &str| {
-            refuse("PatchOptions", vec![FieldError { field: field.into(), cause, message: message.into() }])
-        };
+        let refuse =
+            |field: &str, cause, message: &str| refuse("PatchOptions", vec![FieldError::new(field, cause, message)]);
         match is_apply {
             true if self.get("fieldManager").is_none() => {
                 refuse("fieldManager", Cause::Required, "is required for server-side apply")?;
@@ -180,9 +179,7 @@ impl Parameters {
                 None
             }
         };
-        let mut forbid = |field: &str, message: &str| {
-            causes.push(FieldError { field: field.into(), cause: Cause::Forbidden, message: message.into() });
-        };
+        let mut forbid = |field: &str, message: &str| causes.push(FieldError::new(field, Cause::Forbidden, message));
         let continuation = self.get("continue").map(Into::into);
         match version_match {
             Some(_) if version.is_none() => forbid("resourceVersionMatch", "requires a resourceVersion"),
@@ -215,11 +212,7 @@ impl Parameters {
             (Some(_), _) => Some("must be NotOlderThan with sendInitialEvents"),
             (None, Some(_)) => Some("requires sendInitialEvents in a watch"),
         };
-        let cause = message.map(|message| FieldError {
-            field: "resourceVersionMatch".into(),
-            cause: Cause::Forbidden,
-            message: message.into(),
-        });
+        let cause = message.map(|message| FieldError::new("resourceVersionMatch", Cause::Forbidden, message));
         refuse("ListOptions", cause.into_iter().collect())?;
         Ok(WatchParameters {
             labels: self.get("labelSelector").unwrap_or_default().into(),
@@ -352,8 +345,7 @@ fn dry_run_of<'a>(values: impl Iterator<Item = &'a str>, causes: &mut Vec<FieldE
 }
 
 fn unsupported(field: &str, value: &str, possible: &str) -> FieldError {
-    let message = format!("cannot be {value:?}; supported values: {possible}");
-    FieldError { field: field.into(), cause: Cause::NotSupported, message }
+    FieldError::new(field, Cause::NotSupported, format!("cannot be {value:?}; supported values: {possible}"))
 }
 
 fn refuse(kind: &str, causes: Vec<FieldError>) -> Result<()> {

@@ -3,12 +3,11 @@
 use microcluster_rules::{Budget, EvaluationError};
 use serde_json::Value;
 
-use super::FieldRule;
 use crate::kind::schema::former::{FormerItems, is_unchanged};
-use crate::kind::schema::node::Node;
-use crate::kind::schema::values::shown_value;
+use crate::kind::schema::node::{FieldRule, Kind, Node};
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::field_path::Path;
+use crate::wire::validation::reject;
 use crate::{Cause, FieldError};
 
 /// What all rules of an object may cost together, and each of them.
@@ -90,7 +89,8 @@ impl Run<'_> {
         pair: Pair<'_>,
         path: &Path<'_>,
     ) -> Result<(), Exhausted> {
-        if rule.needs_former && old.is_none() {
+        let definition = &rule.definition;
+        if rule.uses_former && definition.optional_former != Some(true) && old.is_none() {
             return Ok(());
         }
         if self.errors.len() >= ERRORS_MAX {
@@ -109,19 +109,18 @@ impl Run<'_> {
             _ if is_exempt() => {}
             Ok(_) => {
                 let message = self.message(rule, values);
-                let mut error = path.error(rule.cause, message);
-                if !rule.field.is_empty() {
-                    error.field = FieldError { field: rule.field.clone(), ..error.clone() }.within(&error.field).field;
-                }
-                // Products show the message of a rule for the whole object to their users.
+                let mut error = FieldError::new(&definition.field, definition.cause, message).within(&path.shown());
+                // Applications show the message of a rule for the whole object to their users.
                 if !error.field.is_empty() {
-                    error.message = format!("{}: {}", heading(rule.cause, new), error.message);
+                    let shown = (!new.is_object() && !new.is_array()).then_some(new);
+                    error = reject(&error.field, error.cause, shown, &error.message);
                 }
                 self.errors.push(error);
             }
             Err(error) => {
-                let message = format!("rule evaluation failed with {error}: {}", rule.message);
-                self.errors.push(path.error(Cause::Invalid, message));
+                let name = definition.message.as_ref().unwrap_or(&definition.rule);
+                let detail = format!("{error} evaluating rule: {name}");
+                self.errors.push(reject(path, Cause::Invalid, &Value::from(Kind::name_of(new)), &detail));
             }
         }
         Ok(())
@@ -143,17 +142,7 @@ impl Run<'_> {
         let made = rule.message_expression.as_ref().and_then(|expression| self.evaluate(expression, values).ok());
         let made = made.as_ref().and_then(Value::as_str).map(str::trim);
         let usable = |message: &&str| !message.is_empty() && message.len() <= MESSAGE_MAX && !message.contains('\n');
-        made.filter(usable).unwrap_or(&rule.message).to_owned()
+        let message = made.filter(usable).or(rule.definition.message.as_deref());
+        message.map_or_else(|| format!("failed rule: {}", rule.definition.rule), Into::into)
     }
-}
-
-/// What Kubernetes writes before the message of a rule. The tests of operators compare the whole text.
-fn heading(cause: Cause, value: &Value) -> String {
-    let heading = match cause {
-        Cause::Forbidden => return "Forbidden".into(),
-        Cause::Required => return "Required value".into(),
-        Cause::Duplicate => "Duplicate value",
-        _ => "Invalid value",
-    };
-    if value.is_object() || value.is_array() { heading.into() } else { format!("{heading}: {}", shown_value(value)) }
 }

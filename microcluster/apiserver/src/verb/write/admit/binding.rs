@@ -100,16 +100,9 @@ impl Binding {
     async fn read_params(&self, attempt: &Attempt<'_>, served: &Served, namespace: &str) -> Result<Vec<Stored>> {
         let (mut objects, mut version) = (Vec::<Stored>::new(), None);
         loop {
-            let selector = self.param_selector.clone();
-            let query = Query {
-                resource: served.kind.resource.clone(),
-                namespace: Some(namespace.into()),
-                name: self.param_ref["name"].as_str().map(Into::into),
-                after: objects.last().map(Stored::key),
-                version,
-                limit: None,
-                accepts: move |body: &str| selector.accepts(body),
-            };
+            let mut query = Query::new(&served.kind.resource, Some(namespace.into()), &self.param_selector);
+            query.selector.name = self.param_ref["name"].as_str().map(Into::into);
+            let query = Query { after: objects.last().map(Stored::key), version, ..query };
             let page = attempt.store.list(Freshness::Own, query).await?;
             objects.extend(page.objects);
             version = Some(page.version);
