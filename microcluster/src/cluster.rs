@@ -10,11 +10,11 @@ pub(crate) mod host;
 pub(crate) mod join;
 mod leader;
 mod liveness;
+mod local;
 mod measure;
 pub(crate) mod member_config;
 pub(crate) mod members;
 mod membership;
-mod name;
 mod node;
 pub(crate) mod recovery;
 pub(crate) mod schema;
@@ -31,9 +31,10 @@ pub(crate) use fleet::{MarkError, RegisterError, TicketError, keep_fleet};
 pub use hook_calls::RoleStatus;
 pub(crate) use hook_calls::{Confirmation, HookError, HookRefusal, NodeHooks, RoleChanges};
 pub(crate) use join::{AdmitError, ConfirmError, JoinerState};
-pub(crate) use leader::LeaderError;
+pub(crate) use leader::{LeaderError, make_leader};
 pub(crate) use liveness::{HeartbeatError, keep_heartbeat, keep_room, keep_time};
-pub(crate) use measure::measure_certificate;
+pub(crate) use local::LocalMember;
+pub(crate) use measure::{measure, measure_certificate};
 pub(crate) use member_config::{ConfigError, keep_own_row};
 pub(crate) use membership::{
     DUPLICATE, Move, MoveError, Moved, Removal, RemoveError, already_running, keep_address, keep_reconciled,

@@ -265,14 +265,14 @@ impl Core {
         // Ends running hooks, and so the tasks that wait for them.
         shared.state.stopping().cancel();
         if let Ok(node) = shared.state.joined_node() {
-            node.db.cancel_slow_writes();
+            node.system_db.cancel_slow_writes();
         }
         shared.changes.shutdown(INIT_STOP_TIMEOUT).await;
         // The next member begins the jobs when these have ended.
         tokio::join!(shared.on_stop(drain), shared.has_ended_jobs(drain));
         let (shipping, mut has_led) = (shared.state.shared::<Shipping>(), false);
         if let Ok(node) = shared.state.node() {
-            has_led = node.db.status().is_leader();
+            has_led = node.system_db.status().is_leader();
             if let Some(shipping) = &shipping {
                 shipping.flush_before_stop(&node).await;
             }
@@ -310,11 +310,13 @@ impl Core {
 
 /// If this member leads, lets another voter take over before it stops.
 async fn hand_over(node: &Node) {
-    let status = node.db.status();
+    let status = node.system_db.status();
     if !status.is_leader() || status.voters.len() < 2 {
         return;
     }
-    match tokio::time::timeout(node.db.extend_timeout(TRANSFER_TIMEOUT), node.hand_over()).await {
+    match tokio::time::timeout(node.system_db.extend_timeout(TRANSFER_TIMEOUT), node.upgrades.transfer_leadership())
+        .await
+    {
         Ok(Ok(())) => {}
         Ok(Err(e)) => tracing::warn!(error = %e, "cannot transfer leadership"),
         Err(_) => tracing::warn!("the leadership transfer timed out"),

@@ -120,13 +120,13 @@ impl State {
 /// The checks of the daemon itself, except whether it stops.
 async fn own(state: &State) -> Vec<Outcome> {
     let (member, has_quorum) = match state.lifecycle() {
-        Lifecycle::Member(node) => (node.is_current().map_err(Error::from), node.has_quorum().await),
+        Lifecycle::Member(node) => (node.upgrades.check_serving().map_err(Error::from), node.has_quorum().await),
         other => (Err(other.not_now().into()), false),
     };
     let started = state.is_started().then_some(()).ok_or_else(|| NotNow::Starting.to_string());
     let quorum = has_quorum.then_some(()).ok_or_else(|| "too few members of the cluster can be reached".to_owned());
     let quorum = match state.node() {
-        Ok(node) if has_quorum => node.check_address_recorded().await,
+        Ok(node) if has_quorum => node.announcer.check_recorded().await,
         _ => quorum,
     };
     let outcomes = [started, member.map_err(|e| e.message().to_owned()), quorum];

@@ -208,9 +208,9 @@ impl State {
     /// 503 while the daemon is not a cluster member or is waiting for an upgrade.
     pub fn database(&self) -> Result<Database, Error> {
         let node = self.node()?;
-        node.is_current()?;
+        node.upgrades.check_serving()?;
         let fence = self.1.as_ref().and_then(|call| call.fence.clone());
-        Ok(fence.map_or_else(|| node.database.clone(), |fence| node.database.fenced(fence)))
+        Ok(fence.map_or_else(|| node.app_db.clone(), |fence| node.app_db.fenced(fence)))
     }
 
     /// Subscribes to one of the application's change feeds, starting with the first change after this call.
@@ -242,15 +242,15 @@ impl State {
 
     async fn follow(&self, name: &str, after: Option<i64>) -> Result<Follower<FeedChange>, Error> {
         let node = self.node()?;
-        node.is_current()?;
+        node.upgrades.check_serving()?;
         let feed = node.feeds.find(name)?;
         if node.upgrades.coming().is_some() {
-            node.database.linearize().await?;
-            if !Feeds::has_table(&node.database, name).await? {
+            node.app_db.linearize().await?;
+            if !Feeds::has_table(&node.app_db, name).await? {
                 return Err(versions::comes_with_upgrade(&node, &format!("the feed {name}")));
             }
         }
-        Ok(feed.follow(&node.database, after).await?)
+        Ok(feed.follow(&node.app_db, after).await?)
     }
 
     /// Returns a source of clients for the cluster members. Also works while this member is waiting for an upgrade.
@@ -267,7 +267,7 @@ impl State {
     /// # Errors
     /// 503 while the daemon is not a cluster member.
     pub async fn members(&self) -> Result<Vec<MemberReport>, Error> {
-        Ok(self.node()?.members().await?)
+        Ok(self.node()?.liveness.members().await?)
     }
 
     /// Looks up the user with this bearer token on this member only. Returns `None` if the token is unknown, revoked or
@@ -277,7 +277,7 @@ impl State {
     pub fn user_of_token(&self, token: &str) -> Option<User> {
         let node = self.node().ok()?;
         let (kind, fingerprint) = Credential::of_secret(CredentialKind::Token, token)?;
-        Some(node.users.find(kind, &fingerprint, node.now())?.user.clone())
+        Some(node.users.cache.find(kind, &fingerprint, node.now())?.user.clone())
     }
 
     /// Looks up the user with this bearer token, checking with the cluster if this member does not know it. Returns
@@ -297,7 +297,7 @@ impl State {
                 issued => Ok(issued?.map(|credential| credential.user.clone())),
             };
         };
-        Ok(node.look_up(kind, fingerprint).await?.map(|credential| credential.user.clone()))
+        Ok(node.users.look_up(kind, fingerprint).await?.map(|credential| credential.user.clone()))
     }
 
     /// Returns the value of this type that the application passed to [`crate::Builder::shared`].
@@ -357,7 +357,7 @@ impl State {
     /// The cluster certificate, in PEM; `None` before initialisation.
     #[must_use]
     pub fn cluster_certificate(&self) -> Option<String> {
-        self.node().ok().map(|node| node.certificates.cluster.current().certificate.pem)
+        self.node().ok().map(|node| node.cluster_certificate.current().certificate.pem)
     }
 
     /// The daemon's own certificate, in PEM.

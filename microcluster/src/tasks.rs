@@ -59,6 +59,12 @@ impl Tasks {
         drop(self.run(name, Box::pin(future)));
     }
 
+    /// Spawns a task that is cancelled as soon as the group stops.
+    pub fn spawn_until_stop(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
+        let stopped = self.0.stop.clone().run_until_cancelled_owned(Box::pin(future));
+        self.spawn(name, stopped.map(drop));
+    }
+
     /// Like [`Tasks::spawn`], on another runtime.
     pub fn spawn_on(&self, runtime: &Handle, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
         let _entered = runtime.enter();

@@ -104,6 +104,21 @@ fn no_module_uses_what_lies_above_it() {
     assert!(wrong.is_empty(), "arrows upwards or between siblings:\n{}", wrong.join("\n"));
 }
 
+/// A component receives the components that it uses. Only the metrics read all of them.
+#[test]
+fn no_component_of_a_member_uses_the_whole_node() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/cluster");
+    let mut files = Vec::new();
+    collect(&folder, &mut files);
+    files.retain(|file| {
+        let text = fs::read_to_string(file).expect("a source file");
+        let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+        code.flat_map(|line| line.split(|c: char| !c.is_alphanumeric())).any(|word| word == "Node")
+    });
+    files.sort();
+    assert_eq!(files, ["measure.rs", "node.rs"].map(|name| folder.join(name)));
+}
+
 #[test]
 fn no_room_of_the_database_uses_one_above_it() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/db");

@@ -42,7 +42,7 @@ pub(super) async fn find_caller(route: &Route, context: &RequestContext, headers
             || node.trust.trusted_as(&certificate) == Some(TrustedAs::Joiner))
     {
         // Updates the trust store, because the member may be new. After an error the certificate stays unknown.
-        Box::pin(node.trusted_as(&certificate)).await.ok();
+        Box::pin(node.trust_keeper.trusted_as(&certificate)).await.ok();
     }
     Some(match (context.connected(), forwarded_for) {
         (Caller::Member(_), Some(caller)) => caller,
@@ -69,8 +69,8 @@ pub(super) async fn check(route: &Route, context: &RequestContext, head: Head<'_
     };
     match node {
         Some(Err(NotNow::ShuttingDown)) if route.stop == WhileStopping::Allowed => {}
-        Some(Ok(node)) if route.phase == Phase::Current => node.is_current()?,
-        Some(Ok(node)) if route.phase == Phase::Repair => match node.is_current() {
+        Some(Ok(node)) if route.phase == Phase::Current => node.upgrades.check_serving()?,
+        Some(Ok(node)) if route.phase == Phase::Repair => match node.upgrades.check_serving() {
             Err(waits) if waits.error.is_none() => return Err(waits.into()),
             _ => {}
         },
@@ -78,7 +78,7 @@ pub(super) async fn check(route: &Route, context: &RequestContext, head: Head<'_
         None => {}
     }
     if let Some(version) = route.since
-        && !context.state.node()?.db.has_version(version)
+        && !context.state.node()?.system_db.has_version(version)
     {
         return Err(Error::unavailable(schema::UPGRADING));
     }
@@ -151,13 +151,13 @@ async fn check_access(route: &Route, context: &RequestContext, headers: &HeaderM
                 return Ok(());
             }
             // The member may be new, so the member table decides.
-            match Box::pin(node.trusted_as(&certificate)).await? {
+            match Box::pin(node.trust_keeper.trusted_as(&certificate)).await? {
                 Some(trusted) if may(trusted) => Ok(()),
                 Some(_) => {
                     Err(Error::forbidden("only members of the cluster may do this: your join is not confirmed yet"))
                 }
                 None => {
-                    node.stranger_seen();
+                    node.trust_keeper.unknown_certificate_seen();
                     Err(sign_in::unknown(&route.users, headers, Some(certificate)))
                 }
             }
@@ -172,7 +172,7 @@ fn check_recovery(context: &RequestContext, header: Option<&HeaderValue>) -> Res
     let recovery = header.to_str().ok().and_then(|text| text.parse().ok());
     let recovery = recovery.ok_or_else(|| Error::bad_request(format!("the header {} is invalid", Peers::RECOVERY)))?;
     let is_member = context.connection.certificate.is_some_and(|certificate| node.trust.is_trusted(&certificate));
-    if node.db.stems_from(recovery, is_member) {
+    if node.system_db.stems_from(recovery, is_member) {
         return Ok(());
     }
     let message = format!(

@@ -131,7 +131,7 @@ impl Api {
     /// The credential of a user that a certificate is.
     pub fn user(&self, certificate: &Fingerprint) -> Option<Arc<Credential>> {
         let node = self.state.joined_node().ok()?;
-        node.users.find(CredentialKind::Certificate, certificate, node.now())
+        node.users.cache.find(CredentialKind::Certificate, certificate, node.now())
     }
 
     pub fn runtimes(&self) -> Runtimes {

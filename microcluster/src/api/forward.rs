@@ -113,7 +113,7 @@ async fn with_member_id(node: &Node, mut request: Request) -> Result<Request, Er
 /// Whether the request removes the other one of two members by force. If that one leads and does not answer, this
 /// member handles the request. The other one cannot have done it alone.
 fn is_for_survivor(node: &Node, request: &Request) -> bool {
-    let (query, nodes) = (request.uri().query().unwrap_or_default(), node.db.status().nodes);
+    let (query, nodes) = (request.uri().query().unwrap_or_default(), node.system_db.status().nodes);
     request.method() == Method::DELETE
         && request.uri().path().starts_with(MEMBER_PATH)
         && query.split('&').any(|pair| matches!(pair, "force=1" | "force=true"))
@@ -141,7 +141,7 @@ async fn to_accepted_leader(
     let is_repeatable = head.method.is_safe() || head.uri.path().starts_with("/core/");
     let retries = if is_repeatable { UNKNOWN_MAX } else { 0 };
     let forwarded = Forwarded { node, accepted, head, body, timeout, begun: Instant::now(), retries };
-    let outcome = match call_leader(forwarded, node.db.status_watch(), deadline).await {
+    let outcome = match call_leader(forwarded, node.system_db.status_watch(), deadline).await {
         Ok(answer) => answer,
         Err(NoAnswer::Late { maybe_done: true, .. } | NoAnswer::ShutDown { maybe_done: true }) => Err(unknown()),
         Err(NoAnswer::Late { error, .. }) => Err(error.unwrap_or_else(no_leader)),
@@ -252,7 +252,7 @@ impl<F> Forwarded<'_, F> {
 /// Completes when the leader in this status stops responding.
 async fn gone(node: &Node, status: &Status) {
     match status.leader.zip(status.leader_peer()) {
-        Some((id, peer)) => node.db.gone(id, &peer.address, LOST).await,
+        Some((id, peer)) => node.system_db.gone(id, &peer.address, LOST).await,
         None => std::future::pending().await,
     }
 }
@@ -264,7 +264,7 @@ pub(super) fn is_forwarded(request: &Request) -> bool {
 
 /// The first status for which the condition holds, or `None` at the deadline.
 async fn wait_until(node: &Node, deadline: Instant, condition: impl Fn(&Status) -> bool) -> Option<Status> {
-    let mut watch = node.db.status_watch();
+    let mut watch = node.system_db.status_watch();
     let wait = async { watch.wait_for(|status| condition(status)).await.map(|status| status.clone()) };
     tokio::time::timeout_at(deadline, wait).await.ok()?.ok()
 }

@@ -19,7 +19,7 @@ pub(super) async fn refuse(state: &State, headers: &HeaderMap, secret: &Secret) 
     if !headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(GO_AGENT)) {
         return Ok(());
     }
-    let tokens = state.node()?.db.read(Consistency::Linearizable, tokens::all).await?;
+    let tokens = state.node()?.system_db.read(Consistency::Linearizable, tokens::all).await?;
     if tokens::find(&tokens, secret).is_none() {
         return Ok(());
     }

@@ -93,9 +93,9 @@ async fn to_member(node: &Arc<Node>, name: &Name, request: Request) -> Result<Re
 
 /// Completes when the member stops responding.
 async fn gone(node: &Node, name: &Name, address: Address) {
-    let id = node.db.status().nodes.iter().find(|(_, peer)| peer.name == name.as_str()).map(|(id, _)| *id);
+    let id = node.system_db.status().nodes.iter().find(|(_, peer)| peer.name == name.as_str()).map(|(id, _)| *id);
     match id {
-        Some(id) => node.db.gone(id, &address.to_string(), LOST).await,
+        Some(id) => node.system_db.gone(id, &address.to_string(), LOST).await,
         // The member is not in Raft yet, or not any more.
         None => std::future::pending().await,
     }
@@ -110,7 +110,7 @@ async fn pass_on(node: &Node, name: &Name, address: Address, mut request: Reques
             Error::unavailable(format!("the member {name} cannot be reached")).retry_after(1).caused_by(e)
         })?;
         node.peers.mark(request.headers_mut());
-        upgrade(stream, address, request, node.transports(), owner, removal).await
+        upgrade(stream, address, request, &node.transports, owner, removal).await
     } else {
         forward::pass_on(&node.peers.client_of(name, address), request).await
     }
@@ -130,8 +130,8 @@ async fn address(node: &Arc<Node>, name: &Name) -> Result<Address, Error> {
         return Ok(address);
     }
     // The member may be new.
-    node.db.linearize().await?;
-    node.refresh_trust().await?;
+    node.system_db.linearize().await?;
+    node.trust_keeper.refresh().await?;
     let unknown = || format!("there is no member named {name}; see `microctl cluster list`");
     find().ok_or_else(|| Error::not_found(unknown()))
 }

@@ -128,7 +128,7 @@ impl Revocation {
             }
             if let Some((fingerprint, expiry)) = forwarded_credential(headers) {
                 let kinds = [CredentialKind::Token, CredentialKind::Certificate, CredentialKind::Session];
-                credential = kinds.into_iter().find_map(|kind| node.users.find(kind, &fingerprint, node.now()));
+                credential = kinds.into_iter().find_map(|kind| node.users.cache.find(kind, &fingerprint, node.now()));
                 let seconds = u64::try_from(expiry.saturating_sub(node.now().unix_seconds())).unwrap_or_default();
                 let deadline = tokio::time::Instant::now().checked_add(Duration::from_secs(seconds));
                 expires_at = deadline.filter(|_| credential.is_none());
@@ -211,7 +211,7 @@ impl Admitted {
             return self.end.get().copied().unwrap_or(end);
         }
         if let (Some(tag), Ok(node)) = (self.writes.revoke(), self.state.joined_node()) {
-            let database = node.db.clone();
+            let database = node.system_db.clone();
             self.tasks.spawn("cancel revoked writes", async move {
                 for pause in CANCEL_PAUSES {
                     database.cancel_tagged(tag).await;

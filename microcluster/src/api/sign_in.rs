@@ -92,11 +92,11 @@ pub(super) fn user_of_cluster(context: &RequestContext, request: &Request) -> Si
     if connection.certificate.is_some_and(|certificate| node.trust.is_trusted(&certificate)) {
         return SignIn::NoUser;
     }
-    if node.users.is_empty() {
+    if node.users.cache.is_empty() {
         return SignIn::Unknown(shown);
     }
     let now = node.now();
-    let found = shown.iter().flatten().find_map(|(kind, fingerprint)| node.users.find(*kind, fingerprint, now));
+    let found = shown.iter().flatten().find_map(|(kind, fingerprint)| node.users.cache.find(*kind, fingerprint, now));
     found.map_or(SignIn::Unknown(shown), |credential| {
         connection.user.note(&credential);
         SignIn::User(credential)
@@ -124,7 +124,7 @@ pub(super) async fn look_up(context: &RequestContext, shown: Shown) -> Result<Op
         Err(not_now) => return Err(not_now.into()),
     };
     for (kind, fingerprint) in shown.into_iter().flatten() {
-        if let Some(credential) = node.look_up(kind, fingerprint).await? {
+        if let Some(credential) = node.users.look_up(kind, fingerprint).await? {
             context.connection.user.note(&credential);
             return Ok(Some(credential));
         }

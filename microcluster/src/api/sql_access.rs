@@ -73,7 +73,7 @@ async fn narrowed(state: State, user: User, admitted: SqlPermissions) {
     loop {
         tokio::time::sleep(RECHECK_INTERVAL).await;
         if let Ok(node) = state.joined_node()
-            && node.sql_permissions(&user).await.is_ok_and(|current| !includes(&current, &admitted))
+            && node.users.sql_permissions(&user).await.is_ok_and(|current| !includes(&current, &admitted))
         {
             return;
         }
@@ -94,7 +94,7 @@ fn includes(wide: &SqlPermissions, narrow: &SqlPermissions) -> bool {
 
 /// The SQL permissions of a user who is not an admin; an error if there are none.
 pub(super) async fn granted(state: &State, user: &User) -> Result<SqlPermissions, Error> {
-    let permissions = state.joined_node()?.sql_permissions(user).await?;
+    let permissions = state.joined_node()?.users.sql_permissions(user).await?;
     if permissions.is_empty() {
         return Err(Error::forbidden(
             "this is for users in admins, or in a group with SQL permissions; an admin grants them with `microctl \
@@ -115,7 +115,7 @@ impl<S: Sync> FromRequestParts<S> for CallerDatabase {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Error> {
         let RequestContext { state, caller, user, .. } = RequestContext::of(&parts.extensions)?;
-        let database = state.node()?.database.clone();
+        let database = state.node()?.app_db.clone();
         Ok(CallerDatabase(match (caller, user) {
             (Some(caller), _) => caller.restrict(state, database).await?,
             (None, Some(credential)) => restrict(state, &credential.user, database).await?,

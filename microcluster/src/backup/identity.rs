@@ -24,16 +24,16 @@ impl Identity {
     /// acknowledged writes.
     pub async fn establish(node: &Node) -> Result<Identity, db::Error> {
         loop {
-            if let Some(cluster) = node.db.query_row_as(Consistency::Linearizable, SELECT_ID, ()).await? {
+            if let Some(cluster) = node.system_db.query_row_as(Consistency::Linearizable, SELECT_ID, ()).await? {
                 return Ok(Identity::new(node, cluster));
             }
-            node.db.execute(INSERT_ID, (random_id(),)).await?;
+            node.system_db.execute(INSERT_ID, (random_id(),)).await?;
         }
     }
 
     /// Reads the identity from the local replica. `None` before the cluster's first backup.
     pub async fn local(node: &Node) -> Option<Identity> {
-        let cluster = node.db.query_row_as(Consistency::Local, SELECT_ID, ()).await.ok()??;
+        let cluster = node.system_db.query_row_as(Consistency::Local, SELECT_ID, ()).await.ok()??;
         Some(Identity::new(node, cluster))
     }
 
@@ -44,7 +44,7 @@ impl Identity {
     }
 
     fn new(node: &Node, cluster: String) -> Identity {
-        Identity { cluster, incarnation: node.db.era().own().unwrap_or_default().to_string() }
+        Identity { cluster, incarnation: node.system_db.era().own().unwrap_or_default().to_string() }
     }
 }
 
@@ -56,7 +56,7 @@ impl fmt::Display for Identity {
 
 /// The first Raft term of this incarnation; 0 for a cluster that was never recovered.
 pub(super) fn first_term(node: &Node) -> u64 {
-    node.db.era().own().unwrap_or_default().term
+    node.system_db.era().own().unwrap_or_default().term
 }
 
 pub(super) fn random_id() -> String {

@@ -31,7 +31,7 @@ impl Import {
         let copy = move |to: &Path| copy_sqlite_file(&from, to).map(|()| None).map_err(RestoreError::Copy);
         let versioning = Versioning { version: Some(self.version.clone()), may_assume: false };
         let report = restore_file(state, node, Takeover::Nothing, versioning, copy).await?;
-        node.due_migrations().await?.map_err(|reason| RestoreError::Migration { reason })?;
+        node.upgrades.due_migrations().await?.map_err(|reason| RestoreError::Migration { reason })?;
         for warning in &report.warnings {
             tracing::warn!(%file, warning, "the imported file has a problem");
         }

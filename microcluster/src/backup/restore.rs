@@ -144,17 +144,17 @@ pub(crate) async fn restore(
         Ok(backup)
     };
     // The error of an earlier migration would be mistaken for that of this file.
-    let was_stuck =
-        node.is_current().err().or_else(|| node.upgrades.coming()).is_some_and(|waits| waits.error.is_some());
+    let waits = node.upgrades.check_serving().err().or_else(|| node.upgrades.coming());
+    let was_stuck = waits.is_some_and(|waits| waits.error.is_some());
     let report = restore_file(state, node, takeover, versioning, fill).await?;
     if report.schema_version.is_none() || !report.is_upgrading || was_stuck {
         return Ok(report);
     }
-    match tokio::time::timeout(MIGRATIONS_TIMEOUT, node.due_migrations()).await {
+    match tokio::time::timeout(MIGRATIONS_TIMEOUT, node.upgrades.due_migrations()).await {
         Ok(Ok(Err(reason))) if report.is_kept => {
             restore_replaced(state, node).await?;
             // Until this member has compared the versions again, it rejects requests.
-            node.look_at_versions().await?;
+            node.upgrades.refresh().await?;
             Err(RestoreError::Migration { reason })
         }
         _ => Ok(report),
@@ -174,7 +174,7 @@ fn check_recorded_version(file: &Path, stated: u64) -> Result<(), SchemaError> {
 
 /// Brings back the tables that the last restore on this member replaced.
 pub(crate) async fn restore_replaced(state: &State, node: &Node) -> Result<RestoreReport, RestoreError> {
-    let db = node.db.clone();
+    let db = node.system_db.clone();
     let restored = restore_file(state, node, Takeover::Dropped, Versioning::default(), move |path| {
         match db.copy_replaced(path)? {
             true => Ok(None),
@@ -183,7 +183,7 @@ pub(crate) async fn restore_replaced(state: &State, node: &Node) -> Result<Resto
     });
     match restored.await {
         Err(RestoreError::NothingReplaced { .. }) => {
-            let events = node.newest_events(u64::MAX).await.unwrap_or_default();
+            let events = node.events.newest(u64::MAX).await.unwrap_or_default();
             let last = events.into_iter().rfind(|event| event.kind == EventKind::Restore);
             Err(RestoreError::NothingReplaced { member: last.and_then(|event| event.member) })
         }
@@ -211,10 +211,10 @@ pub(super) async fn restore_file(
     // The daemon adds this value when it starts.
     let restores = state.shared::<Restores>().ok_or(RestoreError::Upgrading)?;
     let _running = restores.running.try_lock().map_err(|_| RestoreError::Running)?;
-    if !node.db.has_version(schema::restores_version()) {
+    if !node.system_db.has_version(schema::restores_version()) {
         return Err(RestoreError::Upgrading);
     }
-    let file = node.db.restore_file();
+    let file = node.system_db.restore_file();
     let path = file.path();
     let fill_and_prepare =
         move || -> Result<_, RestoreError> { Ok((fill(&path)?, prepare(&path, takeover == Takeover::Users)?)) };
@@ -224,7 +224,7 @@ pub(super) async fn restore_file(
     let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
     // A dump has no credentials to take over.
     let takes_credentials = if file_level.is_some() { takeover } else { Takeover::Nothing };
-    let cluster = node.db.read(Consistency::Local, level).await?;
+    let cluster = node.system_db.read(Consistency::Local, level).await?;
     let (file_level, schema_version) = match file_level {
         // The cluster's own tables stay, and so do their versions.
         Some(Level { external, modules, .. }) => (Level { external, modules, ..cluster }, None),
@@ -235,7 +235,7 @@ pub(super) async fn restore_file(
             (found, Some(version))
         }
     };
-    let (schema, is_upgrading) = schema_versions(file_level, node.restorable_level().await?)?;
+    let (schema, is_upgrading) = schema_versions(file_level, node.upgrades.restorable_level().await?)?;
 
     let (replaced, granted, current) = keep_credentials(node, &restores, file.path(), takes_credentials).await?;
     access.append(granted);
@@ -252,23 +252,24 @@ pub(super) async fn restore_file(
     let reached = |step: &str| {
         if step == "restore sent" {
             // As late as possible, because the current state file can be replaced at any time.
-            let hold = node.db.hold_state().and_then(|()| std::fs::write(&dropped, replaced.dropped.join("\n")));
+            let hold = node.system_db.hold_state().and_then(|()| std::fs::write(&dropped, replaced.dropped.join("\n")));
             let hold = hold.inspect_err(|e| tracing::warn!(error = %e, "cannot keep the current tables"));
             is_held.store(hold.is_ok(), Ordering::Relaxed);
         }
         node.reached(step);
     };
     let restoration = Restoration { file: 0, schema, counters, then };
-    let db::Restored { index, without_file } = node.db.restore(file, restoration, reached).await.inspect_err(|_| {
-        // Otherwise the next start removes it.
-        let _ = node.db.forget_unreplaced();
-    })?;
+    let db::Restored { index, without_file } =
+        node.system_db.restore(file, restoration, reached).await.inspect_err(|_| {
+            // Otherwise the next start removes it.
+            let _ = node.system_db.forget_unreplaced();
+        })?;
     let mut report = RestoreReport::default();
     (report.log_index, report.late_members) = (index, without_file);
     (report.backup, report.is_upgrading, report.schema_version) = (backup, is_upgrading, schema_version);
     (report.warnings, report.restored_access) = (bounded(warnings), bounded(access.beyond(&current)));
     if is_held.into_inner() {
-        let db = node.db.clone();
+        let db = node.system_db.clone();
         report.is_kept = blocking("replaced tables", move || db.has_replaced(index)).await?.unwrap_or_else(|e| {
             tracing::warn!(error = %Chain(&e), "cannot keep the replaced tables");
             false
@@ -310,7 +311,7 @@ async fn keep_credentials(
         }
     }
     let queries = credentials.access_queries.clone();
-    let read = node.db.read(Consistency::Linearizable, move |db| {
+    let read = node.system_db.read(Consistency::Linearizable, move |db| {
         let mut access = Access::read(db, USER_ACCESS)?;
         access.append(Access::read(db, &queries)?);
         Ok((tables.iter().map(|table| Rows::read(db, table)).collect::<Result<Vec<_>, _>>()?, access))

@@ -22,7 +22,7 @@ use crate::db::{self, DiskRoom, SnapshotError, check_room};
 use crate::error::Chain;
 use crate::metrics::{Metrics, number};
 use crate::state::State;
-use crate::tasks::{TaskLost, Tasks, blocking};
+use crate::tasks::{TaskLost, blocking};
 
 /// The longest time between two scans of the directory.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -113,13 +113,9 @@ fn late(interval: Duration, newest: Option<Timestamp>, up: Duration, now: Timest
 }
 
 /// Makes a backup whenever one is due, until the member stops.
-pub(crate) async fn keep_backups(state: State, node: Arc<Node>, tasks: Tasks) {
+pub(crate) async fn keep_backups(state: State, node: Arc<Node>) {
+    node.upgrades.wait_until_usable().await;
     tokio::select! {
-        () = tasks.stopping() => return,
-        () = node.is_usable() => {}
-    }
-    tokio::select! {
-        () = tasks.stopping() => {}
         () = make_all(&state, &node) => {}
         () = give_room(&node) => {}
         () = ship(&state, &node) => {}
@@ -137,11 +133,11 @@ async fn ship(state: &State, node: &Node) {
 async fn make_all(state: &State, node: &Node) {
     // The start of the daemon has added it.
     let backups = state.shared::<Backups>().unwrap_or_default();
-    if let Err(e) = node.db.forget_unreplaced() {
+    if let Err(e) = node.system_db.forget_unreplaced() {
         tracing::debug!(error = %e, "cannot remove the files of an interrupted restore");
     }
     loop {
-        if let Err(e) = node.db.remove_old_restore_files().await {
+        if let Err(e) = node.system_db.remove_old_restore_files().await {
             tracing::debug!(error = %Chain(&e), "cannot scan for the files of old restores");
         }
         let pause = match &state.settings().backups {
@@ -154,7 +150,7 @@ async fn make_all(state: &State, node: &Node) {
 
 /// Removes the tables that a restore has replaced as soon as writes need their disk space.
 async fn give_room(node: &Node) {
-    let mut room = node.db.room();
+    let mut room = node.system_db.room();
     loop {
         // The sender lives as long as the database.
         if room.wait_for(|room| *room < DiskRoom::Enough).await.is_err() {
@@ -167,7 +163,7 @@ async fn give_room(node: &Node) {
 
 /// Removes the tables that a restore has replaced, and returns whether there were any.
 fn forget_replaced(node: &Node) -> bool {
-    match node.db.forget_replaced() {
+    match node.system_db.forget_replaced() {
         Ok(true) => {
             tracing::warn!("disk space is low: deleted the tables that the last restore replaced");
             true
@@ -185,7 +181,7 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
     let dir = schedule.dir.clone().unwrap_or_else(|| state.state_dir().join("backups"));
     let lineage = Lineage {
         owner: Identity::local(node).await.map(|identity| identity.to_string()),
-        certificate: node.certificates.cluster.current().fingerprint(),
+        certificate: node.cluster_certificate.current().fingerprint(),
         first_term: first_term(node),
     };
     let files = KeptFiles::new(dir, node.name.as_str(), state.state_dir().join(RECORD), lineage);
@@ -210,7 +206,7 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
         Ok((path, made_at)) => {
             tracing::info!(path = %path.display(), "made a backup");
             *backups.last.lock() = LastTry { newest: Some(made_at), error: None, foreign_files };
-            node.tell_of(EventKind::Backup, &made_at.to_string()).await;
+            node.events.record(EventKind::Backup, &made_at.to_string()).await;
             schedule.interval.min(PAUSE_MAX)
         }
         Err(e) => {
@@ -229,7 +225,7 @@ async fn make(
     kept: usize,
 ) -> Result<(PathBuf, Timestamp), MakeError> {
     let (database, now) = (state.dir().database().join("state"), node.now());
-    let bytes = node.db.state_size().await?.bytes;
+    let bytes = node.system_db.state_size().await?.bytes;
     let folder = files.clone();
     let has_room = move || -> Result<Option<PathBuf>, MakeError> {
         folder.prepare()?;

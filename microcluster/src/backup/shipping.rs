@@ -102,7 +102,7 @@ impl Shipping {
 
     /// Ships while this member is the leader, and mirrors the leader's status otherwise. Never returns.
     pub async fn keep(&self, state: &State, node: &Node) {
-        let mut statuses = node.db.status_watch();
+        let mut statuses = node.system_db.status_watch();
         loop {
             let status = statuses.borrow_and_update().clone();
             let work = async {
@@ -123,7 +123,7 @@ impl Shipping {
 
     async fn lead(&self, state: &State, node: &Node) {
         // From the start, because the entries that the previous leader did not ship are the oldest that are needed.
-        let hold = node.db.hold_log();
+        let hold = node.system_db.hold_log();
         // The result decides whether retention may delete.
         self.compare_members(node).await;
         let ship = async {
@@ -163,7 +163,7 @@ impl Shipping {
 
 /// Version 0.1.2 cannot read objects that authenticate their names. The next level tells that no member runs it.
 fn object_format(node: &Node) -> Format {
-    if node.db.has_version(Level::WRITE_LOCK) { Format::Named } else { Format::Unnamed }
+    if node.system_db.has_version(Level::WRITE_LOCK) { Format::Named } else { Format::Unnamed }
 }
 
 async fn sleep_unless_requested(duration: Duration, requests: &mut watch::Receiver<u64>) {

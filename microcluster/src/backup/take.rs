@@ -43,15 +43,15 @@ pub(crate) enum TakeError {
 /// Copies the database with all writes that the cluster has acknowledged, or this member's replica if `is_local`.
 pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<Taken, TakeError> {
     if !is_local {
-        node.db.linearize().await.map_err(TakeError::NoQuorum)?;
+        node.system_db.linearize().await.map_err(TakeError::NoQuorum)?;
     }
     // A cluster that cannot write, for example with a full disk, still needs its backup.
     let identity = match Identity::local(node).await {
         None if !is_local => Identity::establish(node).await.ok(),
         identity => identity,
     };
-    let (copy, (rows, level)) = node.db.copy(|db| Ok((members::all(db)?, level(db)?))).await?;
-    let cluster = node.certificates.cluster.current().fingerprint();
+    let (copy, (rows, level)) = node.system_db.copy(|db| Ok((members::all(db)?, level(db)?))).await?;
+    let cluster = node.cluster_certificate.current().fingerprint();
     let mut description = BackupDescription::new(FORMAT, node.now(), node.name.clone(), cluster);
     description.version = state.version().to_owned();
     description.owner = identity.map(|identity| identity.to_string());

@@ -82,7 +82,7 @@ impl Drop for Held<'_> {
 
 /// The phases of the other members that respond.
 async fn phases(node: &Node) -> Vec<(Name, Phase)> {
-    let rows = node.db.read(Consistency::Local, members::all).await.unwrap_or_default();
+    let rows = node.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
     let others = rows.iter().filter(|row| row.id != node.id && row.role.is_full());
     let phase_of = async |row: &MemberRow| {
         let client = node.peers.client(row.identity.address).timeout(ASK_TIMEOUT);

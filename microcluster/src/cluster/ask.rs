@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use microcluster_client::{Client, Empty, Error};
 
-use super::liveness::NEWS;
+use super::liveness::{ALIVE, NEWS};
 use super::members::{self, MemberRow};
-use super::node::Node;
-use crate::db::{Consistency, NodeId};
+use crate::cluster::local::LocalMember;
+use crate::db::{Consistency, NodeId, SilenceTimeout};
 use crate::error::Chain;
 
 /// Calls each of these members and returns the responses that arrive.
@@ -27,20 +27,20 @@ where
     join_all(questions).await.into_iter().flatten().collect()
 }
 
-impl Node {
+impl LocalMember {
     /// Notifies all other full members concurrently and waits for those that respond. An unresponsive
     /// member learns the same from the log later.
-    pub async fn tell_others<F>(&self, what: &str, timeout: Duration, tell: impl Fn(Client) -> F)
+    pub async fn notify_others<F>(&self, what: &str, timeout: Duration, tell: impl Fn(Client) -> F)
     where
         F: Future<Output = Result<Empty, Error>>,
     {
-        let rows = self.db.read(Consistency::Local, members::all).await.unwrap_or_default();
+        let rows = self.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
         let others = rows.iter().filter(|row| row.id != self.id && row.role.is_full());
         let calls = others.map(|row| {
             let call = tell(self.peers.client(row.identity.address).timeout(timeout).notification());
             async move {
                 let member = &row.identity.name;
-                match self.while_there(row, NEWS, call).await {
+                match self.while_responsive(row, NEWS, call).await {
                     Some(Ok(Empty {})) => {}
                     Some(Err(e)) => tracing::debug!(%member, error = %Chain(&e), "cannot notify a member of {what}"),
                     None => tracing::debug!(%member, "a member is unresponsive and was not notified of {what}"),
@@ -48,5 +48,25 @@ impl Node {
             }
         });
         join_all(calls).await;
+    }
+
+    /// Whether a member answers a new ping.
+    pub async fn responds(&self, row: &MemberRow) -> bool {
+        self.system_db.is_there(row.id, &row.identity.address.to_string(), ALIVE).await.is_ok()
+    }
+
+    /// Runs `work`, which needs another member. Returns `None` as soon as that member stops answering.
+    pub async fn while_responsive<T>(
+        &self,
+        row: &MemberRow,
+        patience: SilenceTimeout,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let address = row.identity.address.to_string();
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = self.system_db.gone(row.id, &address, patience) => None,
+        }
     }
 }

@@ -5,6 +5,7 @@ mod keeper;
 mod renewal;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
@@ -14,9 +15,10 @@ use tokio::sync::Notify;
 
 pub(crate) use self::keeper::keep_certificates;
 pub(crate) use self::renewal::{RenewalError, SERVER, keep_own_certificate};
+use crate::cluster::local::LocalMember;
 use crate::cluster::members;
-use crate::cluster::node::Node;
-use crate::db::{self, Consistency, Transaction};
+use crate::cluster::trust::TrustKeeper;
+use crate::db::{self, Consistency, Database, Transaction};
 use crate::state_dir::{FileError, StateDir, read_file};
 use crate::tasks::{TaskLost, blocking};
 use crate::tls::{Certificate, CertificateCell, KeyPair, KeyPairError, SharedPair, install};
@@ -29,10 +31,11 @@ const CLUSTER_NAME: &str = "cluster.microcluster";
 /// Timeout for telling another member to install a new certificate. Without an answer it follows the log.
 const TELL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The certificates as this member uses them.
+/// Installs and renews the cluster-wide certificates and this member's own.
 pub(crate) struct Certificates {
-    /// What clients see on the cluster address.
-    pub cluster: CertificateCell,
+    local: Arc<LocalMember>,
+    system_db: Database,
+    trust_keeper: Arc<TrustKeeper>,
     /// This member's own.
     server: CertificateCell,
     /// Held while this member renews its own certificate.
@@ -45,19 +48,6 @@ pub(crate) struct Certificates {
     installed: tokio::sync::Mutex<Vec<CertificateRow>>,
     /// Wakes the keeper after another certificate was installed.
     changed: Notify,
-}
-
-impl Certificates {
-    pub fn new(cluster: CertificateCell, server: CertificateCell) -> Certificates {
-        let (renewing, installed) = (tokio::sync::Mutex::default(), tokio::sync::Mutex::default());
-        let (next_due, changed, renewal_error) = (Notify::new(), Notify::new(), parking_lot::Mutex::default());
-        Certificates { cluster, server, renewing, renewal_error, next_due, installed, changed }
-    }
-
-    /// Why this member cannot switch to its next certificate.
-    pub fn renewal_error(&self) -> Option<String> {
-        self.renewal_error.lock().clone()
-    }
 }
 
 /// The validity period of a named certificate.
@@ -160,31 +150,50 @@ pub(crate) fn put(tx: &Transaction<'_>, row: &CertificateRow) -> Result<(), db::
     tx.execute(PUT, values).map(|_| ())
 }
 
-impl Node {
+impl Certificates {
+    pub fn new(local: Arc<LocalMember>, trust_keeper: Arc<TrustKeeper>, server: CertificateCell) -> Certificates {
+        Certificates {
+            system_db: local.system_db.clone(),
+            local,
+            trust_keeper,
+            server,
+            renewing: tokio::sync::Mutex::default(),
+            renewal_error: parking_lot::Mutex::default(),
+            next_due: Notify::new(),
+            installed: tokio::sync::Mutex::default(),
+            changed: Notify::new(),
+        }
+    }
+
+    /// Why this member cannot switch to its next certificate.
+    pub fn renewal_error(&self) -> Option<String> {
+        self.renewal_error.lock().clone()
+    }
+
     /// Replaces a certificate on all members. When this returns, the members that answered in time have installed it;
     /// the others do so as soon as they have the log entry.
-    pub async fn set_certificate(&self, name: &str, shared: &SharedPair) -> Result<(), InstallError> {
+    pub async fn set(&self, name: &str, shared: &SharedPair) -> Result<(), InstallError> {
         let row = CertificateRow::new(name, shared);
         let values = (row.name, row.certificate, row.key.into_string(), row.authority);
-        self.db.execute(PUT, values).await?;
+        self.system_db.execute(PUT, values).await?;
         tracing::info!(name, fingerprint = %shared.pair.fingerprint(), "a certificate was replaced");
-        self.db.linearize().await?;
-        let (installed, ()) = tokio::join!(self.install_certificates(), self.tell_of_certificates());
+        self.system_db.linearize().await?;
+        let (installed, ()) = tokio::join!(self.install_all(), self.notify_members());
         installed.map(|_| ())
     }
 
     /// Rotates the generated cluster certificate. The new one lists the members' current addresses, and
     /// either `names` or the names in the old one. Returns the old and the new certificate.
-    pub async fn renew_certificate(
+    pub async fn renew_cluster(
         &self,
         names: Option<Vec<CertificateName>>,
     ) -> Result<(Certificate, Certificate), RenewError> {
         // From the table, because this member may not have installed the latest certificate yet.
         let (members, certificates) =
-            self.db.read(Consistency::Linearizable, |db| Ok((members::all(db)?, all(db)?))).await?;
+            self.system_db.read(Consistency::Linearizable, |db| Ok((members::all(db)?, all(db)?))).await?;
         let replaced = match certificates.iter().find(|row| row.name == CLUSTER) {
             Some(row) => row.read()?.pair.certificate,
-            None => self.certificates.cluster.current().certificate,
+            None => self.local.cluster_certificate.current().certificate,
         };
         if !replaced.is_generated {
             return Err(RenewError::Given);
@@ -193,14 +202,14 @@ impl Node {
         let members = members.into_iter().filter(|member| member.role.is_full());
         let pair = cluster_pair(members.map(|member| member.identity.address), names)?;
         let renewed = pair.certificate.clone();
-        self.set_certificate(CLUSTER, &SharedPair::own(pair)).await?;
+        self.set(CLUSTER, &SharedPair::own(pair)).await?;
         Ok((replaced, renewed))
     }
 
     /// Installs the certificates in the table that are not installed yet; returns whether a file changed.
-    pub async fn install_certificates(&self) -> Result<bool, InstallError> {
-        let mut installed = self.certificates.installed.lock().await;
-        let rows = self.db.read(Consistency::Local, all).await?;
+    pub async fn install_all(&self) -> Result<bool, InstallError> {
+        let mut installed = self.installed.lock().await;
+        let rows = self.system_db.read(Consistency::Local, all).await?;
         let (mut changed, mut failed) = (false, None);
         for row in rows {
             if installed.contains(&row) {
@@ -219,23 +228,23 @@ impl Node {
     }
 
     /// Installs all certificates in the table again, whatever the files contain.
-    pub async fn restore_certificates(&self) -> Result<bool, InstallError> {
-        self.certificates.installed.lock().await.clear();
-        self.install_certificates().await
+    pub async fn reinstall_all(&self) -> Result<bool, InstallError> {
+        self.installed.lock().await.clear();
+        self.install_all().await
     }
 
     /// The validity of all certificates that this member uses: the cluster's, its own, and those of additional servers.
     pub async fn validities(&self) -> Vec<Validity> {
-        let own = [(CLUSTER, &self.certificates.cluster), (SERVER, &self.certificates.server)];
+        let own = [(CLUSTER, &self.local.cluster_certificate), (SERVER, &self.server)];
         let mut all = Vec::from(own.map(|(name, cell)| Validity::of(name, &cell.current().certificate)));
         {
-            let installed = self.certificates.installed.lock().await;
+            let installed = self.installed.lock().await;
             let additional = installed.iter().filter(|row| row.name != CLUSTER);
             all.extend(
                 additional.filter_map(|row| Some(Validity::of(&row.name, &Certificate::parse(&row.certificate).ok()?))),
             );
         }
-        let dir = self.dir.clone();
+        let dir = self.local.dir.clone();
         // Without unreadable files, whose errors the additional servers report.
         let local = blocking("local certificates", move || local_validities(&dir)).await.unwrap_or_default();
         for certificate in local {
@@ -247,8 +256,8 @@ impl Node {
     }
 
     /// The certificates of additional servers, for the answer to a joiner.
-    pub(super) async fn additional_certificates(&self) -> Result<BTreeMap<String, client::KeyPair>, db::Error> {
-        let rows = self.db.read(Consistency::Local, all).await?;
+    pub(super) async fn additional(&self) -> Result<BTreeMap<String, client::KeyPair>, db::Error> {
+        let rows = self.system_db.read(Consistency::Local, all).await?;
         let additional = rows.into_iter().filter(|row| row.name != CLUSTER);
         let public = |row: CertificateRow| client::KeyPair { cert: row.certificate, key: row.key, ca: row.authority };
         Ok(additional.map(|row| (row.name.clone(), public(row))).collect())
@@ -256,22 +265,22 @@ impl Node {
 
     async fn install(&self, row: &CertificateRow) -> Result<bool, InstallError> {
         let shared = row.read()?;
-        let (dir, name, installed) = (self.dir.clone(), row.name.clone(), shared.clone());
+        let (dir, name, installed) = (self.local.dir.clone(), row.name.clone(), shared.clone());
         let changed = blocking("certificate", move || install(&dir, &name, &installed, true)).await??;
         // Even if the files are unchanged, the listener may still have an older certificate.
-        if row.name == CLUSTER && self.certificates.cluster.current().certificate != shared.pair.certificate {
-            self.certificates.cluster.set(shared.pair);
+        if row.name == CLUSTER && self.local.cluster_certificate.current().certificate != shared.pair.certificate {
+            self.local.cluster_certificate.set(shared.pair);
         }
         if changed {
-            self.certificates.changed.notify_one();
+            self.changed.notify_one();
         }
         Ok(changed)
     }
 
     /// Has the other members install the certificates at once.
-    async fn tell_of_certificates(&self) {
+    async fn notify_members(&self) {
         let tell = |client: Client| async move { client.query(Method::POST, "/core/internal/certificates", ()).await };
-        self.tell_others("a new certificate", TELL_TIMEOUT, tell).await;
+        self.local.notify_others("a new certificate", TELL_TIMEOUT, tell).await;
     }
 }
 

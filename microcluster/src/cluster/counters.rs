@@ -7,59 +7,50 @@ use std::sync::Arc;
 
 use rusqlite::Connection;
 
-use crate::cluster::node::Node;
 use crate::cluster::schema;
-use crate::db::{self, Consistency, Counter, Statement, Transaction};
+use crate::cluster::upgrade::Upgrades;
+use crate::db::{self, Consistency, Counter, Database, Statement, Transaction};
 use crate::error::Chain;
-use crate::tasks::Tasks;
 
 /// How far AUTOINCREMENT is advanced. Less than other counters, because applications display these numbers.
 const ROWS: i64 = 1_000_000;
 
 /// Notes the counters once all members know the table, and again when this member begins to lead.
-pub(crate) async fn keep_counters(node: Arc<Node>, counters: Vec<Counter>, tasks: Tasks) {
-    let counters = counters.into_iter().chain(node.feeds.counters()).chain([node.events.counter()]);
+pub(crate) async fn keep_counters(system_db: Database, upgrades: Arc<Upgrades>, counters: Vec<Counter>) {
     // Texts always have a JSON form.
-    let counters: BTreeSet<String> = counters.filter_map(|counter| serde_json::to_string(&counter).ok()).collect();
-    let mut status = node.db.status_watch();
-    let kept = async {
-        loop {
-            node.is_upgraded().await;
-            if status.wait_for(|status| status.is_leader()).await.is_err() {
-                return;
-            }
-            if let Err(e) = node.note_counters(&counters).await {
-                tracing::debug!(error = %Chain(&e), "cannot record the application's counters");
-            }
-            if status.changed().await.is_err() {
-                return;
-            }
+    let counters: BTreeSet<String> =
+        counters.iter().filter_map(|counter| serde_json::to_string(counter).ok()).collect();
+    let mut status = system_db.status_watch();
+    loop {
+        upgrades.wait_until_upgraded().await;
+        if status.wait_for(|status| status.is_leader()).await.is_err() {
+            return;
         }
-    };
-    tokio::select! {
-        () = tasks.stopping() => {}
-        () = kept => {}
+        if let Err(e) = record(&system_db, &counters).await {
+            tracing::debug!(error = %Chain(&e), "cannot record the application's counters");
+        }
+        if status.changed().await.is_err() {
+            return;
+        }
     }
 }
 
-impl Node {
-    async fn note_counters(&self, counters: &BTreeSet<String>) -> Result<(), db::Error> {
-        if !self.db.has_version(schema::bounded_version()) {
-            return Ok(());
-        }
-        let noted = self.db.query(Consistency::Local, SELECT, (), |row| row.get::<_, String>(0)).await?;
-        if noted.into_iter().collect::<BTreeSet<_>>() == *counters {
-            return Ok(());
-        }
-        let counters = counters.clone();
-        let note = move |tx: &Transaction<'_>| {
-            tx.execute("DELETE FROM core_cluster_counters", ())?;
-            counters.iter().try_for_each(|counter| {
-                tx.execute("INSERT INTO core_cluster_counters VALUES (?1)", [counter.as_str()]).map(drop)
-            })
-        };
-        self.db.transaction(note).await
+async fn record(system_db: &Database, counters: &BTreeSet<String>) -> Result<(), db::Error> {
+    if !system_db.has_version(schema::bounded_version()) {
+        return Ok(());
     }
+    let noted = system_db.query(Consistency::Local, SELECT, (), |row| row.get::<_, String>(0)).await?;
+    if noted.into_iter().collect::<BTreeSet<_>>() == *counters {
+        return Ok(());
+    }
+    let counters = counters.clone();
+    let note = move |tx: &Transaction<'_>| {
+        tx.execute("DELETE FROM core_cluster_counters", ())?;
+        counters.iter().try_for_each(|counter| {
+            tx.execute("INSERT INTO core_cluster_counters VALUES (?1)", [counter.as_str()]).map(drop)
+        })
+    };
+    system_db.transaction(note).await
 }
 
 const SELECT: &str = "SELECT counter FROM core_cluster_counters";

@@ -6,17 +6,36 @@ mod marks;
 pub mod registrations;
 mod tickets;
 
+use std::sync::Arc;
+
 pub(crate) use self::marks::{MarkError, Marks};
 use self::registrations::Heard;
 pub(crate) use self::registrations::{RegisterError, keep_fleet};
 pub(crate) use self::tickets::TicketError;
+use crate::cluster::join::tokens::JoinTokens;
+use crate::cluster::local::LocalMember;
+use crate::db::Database;
 use crate::tls::TicketKey;
 
-/// What a member keeps in memory for machines that register.
-#[derive(Default)]
-pub struct Fleet {
+/// Manages tickets, the machines that register with them, and the labels of members.
+pub(crate) struct Fleet {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    tokens: Arc<JoinTokens>,
     /// The machines that wait for their approval, while this member leads.
     heard: Heard,
     /// The certificate that machines with a ticket see on the cluster address.
     pub ticket_key: TicketKey,
+}
+
+impl Fleet {
+    pub fn new(local: Arc<LocalMember>, tokens: Arc<JoinTokens>) -> Fleet {
+        Fleet {
+            system_db: local.system_db.clone(),
+            local,
+            tokens,
+            heard: Heard::default(),
+            ticket_key: TicketKey::default(),
+        }
+    }
 }

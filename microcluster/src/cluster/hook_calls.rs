@@ -8,9 +8,10 @@ use futures_util::future::{BoxFuture, join_all};
 use microcluster_client::{Client, Hook, MemberLocal, Name, NewMemberHook, RemovalHook, Role};
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::liveness::Liveness;
+use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow};
-use crate::cluster::node::Node;
-use crate::db::SilenceTimeout;
+use crate::db::{Database, SilenceTimeout};
 use crate::error::Error;
 
 /// Timeouts for a member that stops answering while it runs a hook.
@@ -39,9 +40,9 @@ pub(crate) type RoleChanges = BTreeMap<Name, RoleStatus>;
 /// Runs the product's hooks on this member, for its node.
 pub(crate) trait NodeHooks: Send + Sync {
     /// Runs a hook that other members can request.
-    fn run(&self, node: Arc<Node>, hook: Hook) -> BoxFuture<'_, Result<(), HookError>>;
+    fn run(&self, hook: Hook) -> BoxFuture<'_, Result<(), HookError>>;
     /// Runs `on_heartbeat`.
-    fn heartbeat(&self, node: Arc<Node>, roles: RoleChanges) -> BoxFuture<'_, Result<(), HookError>>;
+    fn heartbeat(&self, roles: RoleChanges) -> BoxFuture<'_, Result<(), HookError>>;
     /// Whether the daemon is stopping, so that no further hook starts.
     fn is_stopping(&self) -> bool;
     /// The timeout of a hook, which is the same on all members because they run the same product.
@@ -91,33 +92,36 @@ pub(super) enum HookCall {
     Skipped,
 }
 
-impl Node {
-    /// Runs a hook on this member.
-    pub async fn run_hook(self: &Arc<Self>, hook: Hook) -> Result<(), HookError> {
-        self.hooks.run(self.clone(), hook).await
+/// Runs the application's hooks on this member and on others.
+pub(crate) struct HookCalls {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    liveness: Arc<Liveness>,
+    pub runner: Arc<dyn NodeHooks>,
+}
+
+impl HookCalls {
+    pub fn new(local: Arc<LocalMember>, liveness: Arc<Liveness>, runner: Arc<dyn NodeHooks>) -> HookCalls {
+        HookCalls { system_db: local.system_db.clone(), local, liveness, runner }
     }
 
     /// Runs `on_new_member` on all members at the same time.
     ///
     /// Members that are down are skipped, because they must not prevent joins; they find the new member in the list
     /// later. The join fails if the hook fails or times out on a member that is alive.
-    pub(super) async fn tell_new_member(
-        self: &Arc<Self>,
-        rows: &[MemberRow],
-        new_member: &MemberLocal,
-    ) -> Result<(), HookError> {
+    pub(super) async fn on_new_member(&self, rows: &[MemberRow], new_member: &MemberLocal) -> Result<(), HookError> {
         let hook = Hook::OnNewMember(NewMemberHook { new_member: new_member.clone() });
         let others = rows.iter().filter(|row| row.role.is_full() && row.identity.name != new_member.name);
-        first_failure(join_all(others.map(|row| self.run_hook_on(row, &hook))).await)
+        first_failure(join_all(others.map(|row| self.run_on(row, &hook))).await)
     }
 
     /// Runs `pre_remove` on a member. With `force` a failure is only logged.
-    pub(super) async fn tell_pre_remove(self: &Arc<Self>, row: &MemberRow, force: bool) -> Result<HookCall, HookError> {
+    pub(super) async fn pre_remove(&self, row: &MemberRow, force: bool) -> Result<HookCall, HookError> {
         if !row.role.is_full() {
             // A joiner was never a member.
             return Ok(HookCall::Ran);
         }
-        let outcome = self.run_hook_on(row, &Hook::PreRemove(RemovalHook { force })).await;
+        let outcome = self.run_on(row, &Hook::PreRemove(RemovalHook { force })).await;
         match outcome {
             Err(e) if force => {
                 tracing::warn!(member = %row.identity.name, error = %e, "removing a member although its hook failed");
@@ -128,44 +132,44 @@ impl Node {
     }
 
     /// Runs `post_remove` on all remaining members at the same time.
-    pub(super) async fn tell_post_remove(self: &Arc<Self>, force: bool) -> Result<(), HookError> {
+    pub(super) async fn post_remove(&self, force: bool) -> Result<(), HookError> {
         let hook = Hook::PostRemove(RemovalHook { force });
-        let rows = self.db.read(crate::db::Consistency::Local, members::all).await.unwrap_or_default();
+        let rows = self.system_db.read(crate::db::Consistency::Local, members::all).await.unwrap_or_default();
         let members = rows.iter().filter(|row| row.role.is_full());
-        first_failure(join_all(members.map(|row| self.run_hook_on(row, &hook))).await)
+        first_failure(join_all(members.map(|row| self.run_on(row, &hook))).await)
     }
 
     /// Runs a hook on all other members at the same time. Failures are only logged.
-    pub(super) async fn run_hook_on_others(self: &Arc<Self>, hook: &Hook) {
-        let rows = self.db.read(crate::db::Consistency::Local, members::all).await.unwrap_or_default();
-        let others = rows.iter().filter(|row| row.role.is_full() && row.id != self.id);
-        first_failure(join_all(others.map(|row| self.run_hook_on(row, hook))).await).ok();
+    pub(super) async fn run_on_others(&self, hook: &Hook) {
+        let rows = self.system_db.read(crate::db::Consistency::Local, members::all).await.unwrap_or_default();
+        let others = rows.iter().filter(|row| row.role.is_full() && row.id != self.local.id);
+        first_failure(join_all(others.map(|row| self.run_on(row, hook))).await).ok();
     }
 
     /// Runs a hook on a member, unless the member is down.
-    async fn run_hook_on(self: &Arc<Self>, row: &MemberRow, hook: &Hook) -> Result<HookCall, HookError> {
-        if row.id == self.id {
-            return self.run_hook(hook.clone()).await.map(|()| HookCall::Ran);
+    async fn run_on(&self, row: &MemberRow, hook: &Hook) -> Result<HookCall, HookError> {
+        if row.id == self.local.id {
+            return self.runner.run(hook.clone()).await.map(|()| HookCall::Ran);
         }
-        if !self.is_alive(row).await {
+        if !self.liveness.is_alive(row).await {
             return Ok(skipped(row, hook));
         }
-        self.while_there(row, SILENT, self.call_hook(row, hook)).await.unwrap_or_else(|| {
+        self.local.while_responsive(row, SILENT, self.call(row, hook)).await.unwrap_or_else(|| {
             let (member, hook) = (&row.identity.name, hook.name());
             tracing::warn!(%member, hook, "a member stopped responding while it ran a hook; the outcome is unknown");
             Ok(HookCall::Skipped)
         })
     }
 
-    async fn call_hook(&self, row: &MemberRow, hook: &Hook) -> Result<HookCall, HookError> {
-        let client = self.peers.client_of(&row.identity.name, row.identity.address);
-        let client = client.timeout(self.hooks.timeout() + ANSWER_TIMEOUT).notification();
+    async fn call(&self, row: &MemberRow, hook: &Hook) -> Result<HookCall, HookError> {
+        let client = self.local.peers.client_of(&row.identity.name, row.identity.address);
+        let client = client.timeout(self.runner.timeout() + ANSWER_TIMEOUT).notification();
         let (begun, mut was_up) = (Instant::now(), false);
         loop {
             match client.run_hook(hook, Some(&row.identity.name)).await {
                 Ok(()) => return Ok(HookCall::Ran),
                 // The member has died, which is not a failure of the hook.
-                Err(e) if e.code().is_none() && !self.is_alive(row).await => {
+                Err(e) if e.code().is_none() && !self.liveness.is_alive(row).await => {
                     return Ok(skipped(row, hook));
                 }
                 // The member may still be joining or starting. If it was up before the request, the 503 comes from its

@@ -28,9 +28,9 @@
 //! joiner has the leader remove it (`Withdraw`) before it deletes its log. In both cases the token can be used again,
 //! because the joiner spends it last.
 
-mod admission;
+pub(super) mod admission;
 pub mod rebuild;
-mod repair;
+pub(crate) mod repair;
 pub mod tokens;
 mod versions;
 mod way_back;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use microcluster_client::Name;
 
 use super::members::{self, MemberRow};
-use super::node::Node;
 use super::settings;
+use crate::cluster::local::LocalMember;
 use crate::db::{self, Consistency, NodeId, Unfit};
 
 /// Why a member was not made the leader.
@@ -29,42 +29,43 @@ pub(crate) enum LeaderError {
     Database(#[from] db::Error),
 }
 
-impl Node {
-    /// On the leader: transfers leadership to the member `name`, and returns when it leads.
-    pub async fn make_leader(&self, name: Name) -> Result<(), LeaderError> {
-        let (rows, domain) = self.rows_and_leader_domain(Consistency::Linearizable).await?;
-        let Some(id) = rows.iter().find(|row| row.identity.name == name).map(|row| row.id) else {
-            return Err(LeaderError::NotFound { name });
-        };
-        let status = self.db.status();
-        if status.leader == Some(id) {
-            return Ok(());
-        }
-        if !status.voters.contains(&id) || !rows.iter().any(|row| row.id == id && can_lead(row)) {
-            return Err(LeaderError::NotVoter { name });
-        }
-        let preferred = &in_domain(&rows, domain) & &status.voters;
-        if !preferred.is_empty() && !preferred.contains(&id) {
-            return Err(LeaderError::OtherDomain { name, domain });
-        }
-        if let Err(reason) = self.db.check_successor(id).await {
-            return Err(LeaderError::Unfit { name, reason });
-        }
-        tracing::info!(to = %name, "transferring leadership at an operator's request");
-        if self.db.make_leader(id).await? == id { Ok(()) } else { Err(LeaderError::Lost { name }) }
+/// On the leader: transfers leadership to the member `name`, and returns when it leads.
+pub async fn make_leader(local: &LocalMember, name: Name) -> Result<(), LeaderError> {
+    let (rows, domain) = rows_and_leader_domain(local, Consistency::Linearizable).await?;
+    let Some(id) = rows.iter().find(|row| row.identity.name == name).map(|row| row.id) else {
+        return Err(LeaderError::NotFound { name });
+    };
+    let status = local.system_db.status();
+    if status.leader == Some(id) {
+        return Ok(());
     }
+    if !status.voters.contains(&id) || !rows.iter().any(|row| row.id == id && can_lead(row)) {
+        return Err(LeaderError::NotVoter { name });
+    }
+    let preferred = &in_domain(&rows, domain) & &status.voters;
+    if !preferred.is_empty() && !preferred.contains(&id) {
+        return Err(LeaderError::OtherDomain { name, domain });
+    }
+    if let Err(reason) = local.system_db.check_successor(id).await {
+        return Err(LeaderError::Unfit { name, reason });
+    }
+    tracing::info!(to = %name, "transferring leadership at an operator's request");
+    if local.system_db.make_leader(id).await? == id { Ok(()) } else { Err(LeaderError::Lost { name }) }
+}
 
-    /// Tells Raft which members are in the preferred failure domain, from the local replica.
-    pub(super) async fn update_preferred_leaders(&self) -> Result<(), db::Error> {
-        let (rows, domain) = self.rows_and_leader_domain(Consistency::Local).await?;
-        self.db.prefer_leaders(in_domain(&rows, domain));
-        Ok(())
-    }
+/// Tells Raft which members are in the preferred failure domain, from the local replica.
+pub(super) async fn update_preferred_leaders(local: &LocalMember) -> Result<(), db::Error> {
+    let (rows, domain) = rows_and_leader_domain(local, Consistency::Local).await?;
+    local.system_db.prefer_leaders(in_domain(&rows, domain));
+    Ok(())
+}
 
-    async fn rows_and_leader_domain(&self, consistency: Consistency) -> Result<(Vec<MemberRow>, u64), db::Error> {
-        let domain = |rows: Option<_>| rows.as_ref().map_or(0, settings::leader_domain);
-        self.db.read(consistency, move |db| Ok((members::all(db)?, domain(settings::all(db)?)))).await
-    }
+async fn rows_and_leader_domain(
+    local: &LocalMember,
+    consistency: Consistency,
+) -> Result<(Vec<MemberRow>, u64), db::Error> {
+    let domain = |rows: Option<_>| rows.as_ref().map_or(0, settings::leader_domain);
+    local.system_db.read(consistency, move |db| Ok((members::all(db)?, domain(settings::all(db)?)))).await
 }
 
 /// The members of a failure domain that can lead. None for 0, which means no domain.

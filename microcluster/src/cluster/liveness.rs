@@ -10,6 +10,7 @@ mod silence;
 mod status;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use microcluster_client::{Name, Role};
@@ -20,23 +21,25 @@ pub(crate) use self::clocks::{ClockDifference, keep_time};
 pub(crate) use self::full_disk::keep_room;
 use self::hanging::{Hanging, Progress};
 pub(crate) use self::heartbeat::{HeartbeatError, keep_heartbeat};
-use self::probe::TestWrite;
+pub(crate) use self::probe::HealthProbe;
 use self::silence::SilentMembers;
 use super::members::MemberRow;
-use super::node::Node;
-use crate::db::{NodeId, SilenceTimeout};
+use crate::cluster::local::LocalMember;
+use crate::db::{Database, NodeId, SilenceTimeout};
 
 /// Timeouts of a ping when the next step depends on the answer.
-const ALIVE: SilenceTimeout = SilenceTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(250) };
+pub const ALIVE: SilenceTimeout =
+    SilenceTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(250) };
 /// Timeouts for telling a member what it finds in the log soon anyway.
 pub const NEWS: SilenceTimeout =
     SilenceTimeout { silence: Duration::from_millis(250), least: Duration::from_millis(100) };
 /// A silent member that has asked something within this time reaches this one.
 const HEARD_TIME: Duration = Duration::from_secs(30);
 
-/// A member's in-memory observations of the other members.
-#[derive(Default)]
-pub struct Liveness {
+/// This member's observations of the other members.
+pub(crate) struct Liveness {
+    local: Arc<LocalMember>,
+    system_db: Database,
     /// Which members answer the heartbeats while this member leads.
     silent: Mutex<SilentMembers>,
     /// Which of them store nothing.
@@ -49,78 +52,90 @@ pub struct Liveness {
     wrong_clocks: Mutex<BTreeSet<NodeId>>,
     /// The roles in this leader's last heartbeat round.
     last_roles: Mutex<BTreeMap<Name, Role>>,
-    /// Locked while a test write is in flight.
-    test_write: tokio::sync::Mutex<TestWrite>,
     /// Wakes those that compare times after the time of the cluster was corrected.
     pub time_changed: Notify,
 }
 
-impl Node {
+impl Liveness {
+    pub fn new(local: Arc<LocalMember>) -> Liveness {
+        Liveness {
+            system_db: local.system_db.clone(),
+            local,
+            silent: Mutex::default(),
+            hanging: Mutex::default(),
+            heard_from: Mutex::default(),
+            not_reached_by: Mutex::default(),
+            wrong_clocks: Mutex::default(),
+            last_roles: Mutex::default(),
+            time_changed: Notify::new(),
+        }
+    }
+
     /// Records which members have answered a heartbeat. The reconciler may replace members that are silent for long.
-    pub fn note_heartbeat(&self, pinged: &[NodeId], alive: &[NodeId]) {
-        let term = self.db.status().term;
-        if self.liveness.silent.lock().note(term, pinged, alive, Instant::now()) {
+    pub fn record_pings(&self, pinged: &[NodeId], alive: &[NodeId]) {
+        let term = self.system_db.status().term;
+        if self.silent.lock().note(term, pinged, alive, Instant::now()) {
             tracing::info!(unreachable = ?self.unreachable(), "the set of unreachable members has changed");
-            self.nudge();
+            self.local.wake_reconciler();
         }
     }
 
     /// Counts a member as unreachable at once, without further heartbeats.
-    pub fn note_silent(&self, id: NodeId) {
-        let term = self.db.status().term;
-        self.liveness.silent.lock().note_silent(term, id, Instant::now());
+    pub fn mark_unreachable(&self, id: NodeId) {
+        let term = self.system_db.status().term;
+        self.silent.lock().note_silent(term, id, Instant::now());
     }
 
     /// Members that have been silent for long while this member leads.
     pub fn unreachable(&self) -> BTreeSet<NodeId> {
-        self.liveness.silent.lock().unreachable(self.db.status().term)
+        self.silent.lock().unreachable(self.system_db.status().term)
     }
 
     /// Records how far the members are that have answered a heartbeat.
-    pub fn note_progress(&self, last: u64, answers: &BTreeMap<NodeId, Progress>) {
-        let (term, before) = (self.db.status().term, self.hanging());
-        self.liveness.hanging.lock().note(term, last, answers, Instant::now());
-        let now = self.hanging();
+    pub fn record_progress(&self, last: u64, answers: &BTreeMap<NodeId, Progress>) {
+        let (term, before) = (self.system_db.status().term, self.stalled());
+        self.hanging.lock().note(term, last, answers, Instant::now());
+        let now = self.stalled();
         if now != before {
             tracing::warn!(members = ?now, "the set of members with stalled disks has changed");
-            self.nudge();
+            self.local.wake_reconciler();
         }
     }
 
     /// Members that answer, and store nothing.
-    pub fn hanging(&self) -> BTreeSet<NodeId> {
-        self.liveness.hanging.lock().members(self.db.status().term)
+    pub fn stalled(&self) -> BTreeSet<NodeId> {
+        self.hanging.lock().members(self.system_db.status().term)
     }
 
     /// Members that cannot do the work of a voter.
     pub fn unfit(&self) -> BTreeSet<NodeId> {
-        self.unreachable().union(&self.hanging()).copied().collect()
+        self.unreachable().union(&self.stalled()).copied().collect()
     }
 
     /// A member has connected to this one.
-    pub fn note_heard(&self, id: NodeId) {
-        self.liveness.heard_from.lock().insert(id, Instant::now());
+    pub fn record_contact(&self, id: NodeId) {
+        self.heard_from.lock().insert(id, Instant::now());
     }
 
     fn has_heard_from(&self, id: NodeId) -> bool {
-        self.liveness.heard_from.lock().get(&id).is_some_and(|heard| heard.elapsed() < HEARD_TIME)
+        self.heard_from.lock().get(&id).is_some_and(|heard| heard.elapsed() < HEARD_TIME)
     }
 
     /// The members that answer this one, and do not reach it at its cluster address.
     pub fn not_reached_by(&self) -> Vec<Name> {
-        self.liveness.not_reached_by.lock().clone()
+        self.not_reached_by.lock().clone()
     }
 
     /// Notes which members do not reach this one, and logs a change.
-    pub fn note_not_reached_by(&self, members: Vec<Name>) {
-        let before = std::mem::replace(&mut *self.liveness.not_reached_by.lock(), members.clone());
+    pub fn set_not_reached_by(&self, members: Vec<Name>) {
+        let before = std::mem::replace(&mut *self.not_reached_by.lock(), members.clone());
         if !members.is_empty() && members != before {
             let names = members.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
             tracing::warn!(
                 "{names} cannot reach this member at {}, although it reaches them: if this machine's address has \
                  changed, run `microctl cluster readdress IP:PORT`; otherwise a firewall is dropping new \
                  connections to it",
-                self.address
+                self.local.address
             );
         }
     }
@@ -130,29 +145,9 @@ impl Node {
     pub async fn is_alive(&self, row: &MemberRow) -> bool {
         let address = row.identity.address.to_string();
         // It has missed several heartbeats, and all of Raft's requests since.
-        if self.unreachable().contains(&row.id) && self.db.is_silent(row.id, &address, ALIVE.silence) {
+        if self.unreachable().contains(&row.id) && self.system_db.is_silent(row.id, &address, ALIVE.silence) {
             return false;
         }
-        self.answers(row).await
-    }
-
-    /// Whether a member answers a new ping.
-    pub async fn answers(&self, row: &MemberRow) -> bool {
-        self.db.is_there(row.id, &row.identity.address.to_string(), ALIVE).await.is_ok()
-    }
-
-    /// Runs `work`, which needs another member. Returns `None` as soon as that member stops answering.
-    pub async fn while_there<T>(
-        &self,
-        row: &MemberRow,
-        patience: SilenceTimeout,
-        work: impl Future<Output = T>,
-    ) -> Option<T> {
-        let address = row.identity.address.to_string();
-        tokio::select! {
-            biased;
-            done = work => Some(done),
-            () = self.db.gone(row.id, &address, patience) => None,
-        }
+        self.local.responds(row).await
     }
 }

@@ -8,104 +8,94 @@ use crate::cluster::certificates::Validity;
 use crate::cluster::join::tokens;
 use crate::cluster::members;
 use crate::cluster::node::Node;
-use crate::db::{self, Consistency, DiskRoom, Status};
+use crate::db::{self, Consistency, Database, DiskRoom, Status};
 use crate::metrics::{Metrics, number};
 
-impl Node {
-    /// Adds what this member knows, without asking another one.
-    pub async fn measure(&self, into: &Metrics) {
-        let status = self.db.status();
-        self.measure_database(&status, into).await;
-        if let Err(error) = self.measure_tables(&status, into).await {
-            tracing::warn!(%error, "cannot collect the member and token metrics");
-        }
-        for certificate in self.validities().await {
-            measure_certificate(into, &certificate);
-        }
+/// Adds what this member knows, without asking another one.
+pub async fn measure(node: &Node, into: &Metrics) {
+    let status = node.system_db.status();
+    measure_database(&node.system_db, &status, into).await;
+    if let Err(error) = measure_tables(node, &status, into).await {
+        tracing::warn!(%error, "cannot collect the member and token metrics");
     }
+    for certificate in node.certificates.validities().await {
+        measure_certificate(into, &certificate);
+    }
+}
 
-    async fn measure_database(&self, status: &Status, into: &Metrics) {
-        let figures = self.db.figures().await;
-        let gauge = |name: &str, help: &str, value: u64| into.gauge(name, help).set(number(value));
-        gauge("microcluster_raft_term", "Current Raft term, which increases with each election", status.term);
-        gauge("microcluster_raft_is_leader", "1 if this member is the leader", status.is_leader().into());
-        gauge(
-            "microcluster_raft_has_quorum",
-            "1 if this member knows a leader that has a quorum",
-            status.has_quorum.into(),
-        );
-        gauge("microcluster_raft_last_log_index", "Index of the last log entry", status.last_log_index);
-        gauge(
-            "microcluster_raft_applied_index",
-            "Index of the last log entry applied to the database",
-            status.applied_index,
-        );
-        if let Some(index) = figures.commit_index {
-            gauge("microcluster_raft_commit_index", "Index of the last log entry known to be committed", index);
-        }
-        for (id, lag) in &figures.lag {
-            if let Some(peer) = status.nodes.get(id) {
-                let lags = into.gauge(
-                    "microcluster_raft_follower_lag_entries",
-                    "Log entries by which a follower lags behind this leader",
-                );
-                lags.with("member", &peer.name).set(number(*lag));
-            }
-        }
-        let elections = into.counter("microcluster_raft_elections_total", "Elections started by this member");
-        elections.add(number(figures.candidacies));
-        let help = "How long the current write or transaction on this member has been running";
-        into.gauge("microcluster_write_running_seconds", help).set(self.db.running_write().as_secs_f64());
-        let help = "Writes and transactions on this member that ran for more than two seconds";
-        into.counter("microcluster_slow_writes_total", help).add(number(self.db.slow_writes()));
-        into.show_histogram(
-            "microcluster_log_sync_seconds",
-            "Time to sync log entries to stable storage",
-            &figures.sync_times,
-        );
-        gauge("microcluster_log_bytes", "Size of the Raft log", figures.log_bytes);
-        gauge(
-            "microcluster_state_bytes",
-            "Size of the database file and its write-ahead log",
-            figures.disk.state_bytes,
-        );
-        gauge("microcluster_disk_free_bytes", "Free disk space available to the daemon", figures.disk.free_bytes);
-        let full = match *self.db.room().borrow() {
-            DiskRoom::Enough => 0,
-            DiskRoom::Reserve => 1,
-            DiskRoom::None => 2,
-        };
-        let help = "1 if the disk is too full for client writes, 2 if it is also too full for log entries";
-        gauge("microcluster_disk_full", help, full);
-        gauge(
-            "microcluster_disk_size_bytes",
-            "Size of the file system that holds the database",
-            figures.disk.size_bytes,
-        );
+async fn measure_database(system_db: &Database, status: &Status, into: &Metrics) {
+    let figures = system_db.figures().await;
+    let gauge = |name: &str, help: &str, value: u64| into.gauge(name, help).set(number(value));
+    gauge("microcluster_raft_term", "Current Raft term, which increases with each election", status.term);
+    gauge("microcluster_raft_is_leader", "1 if this member is the leader", status.is_leader().into());
+    gauge(
+        "microcluster_raft_has_quorum",
+        "1 if this member knows a leader that has a quorum",
+        status.has_quorum.into(),
+    );
+    gauge("microcluster_raft_last_log_index", "Index of the last log entry", status.last_log_index);
+    gauge(
+        "microcluster_raft_applied_index",
+        "Index of the last log entry applied to the database",
+        status.applied_index,
+    );
+    if let Some(index) = figures.commit_index {
+        gauge("microcluster_raft_commit_index", "Index of the last log entry known to be committed", index);
     }
+    for (id, lag) in &figures.lag {
+        if let Some(peer) = status.nodes.get(id) {
+            let lags = into.gauge(
+                "microcluster_raft_follower_lag_entries",
+                "Log entries by which a follower lags behind this leader",
+            );
+            lags.with("member", &peer.name).set(number(*lag));
+        }
+    }
+    let elections = into.counter("microcluster_raft_elections_total", "Elections started by this member");
+    elections.add(number(figures.candidacies));
+    let help = "How long the current write or transaction on this member has been running";
+    into.gauge("microcluster_write_running_seconds", help).set(system_db.running_write().as_secs_f64());
+    let help = "Writes and transactions on this member that ran for more than two seconds";
+    into.counter("microcluster_slow_writes_total", help).add(number(system_db.slow_writes()));
+    into.show_histogram(
+        "microcluster_log_sync_seconds",
+        "Time to sync log entries to stable storage",
+        &figures.sync_times,
+    );
+    gauge("microcluster_log_bytes", "Size of the Raft log", figures.log_bytes);
+    gauge("microcluster_state_bytes", "Size of the database file and its write-ahead log", figures.disk.state_bytes);
+    gauge("microcluster_disk_free_bytes", "Free disk space available to the daemon", figures.disk.free_bytes);
+    let full = match *system_db.room().borrow() {
+        DiskRoom::Enough => 0,
+        DiskRoom::Reserve => 1,
+        DiskRoom::None => 2,
+    };
+    let help = "1 if the disk is too full for client writes, 2 if it is also too full for log entries";
+    gauge("microcluster_disk_full", help, full);
+    gauge("microcluster_disk_size_bytes", "Size of the file system that holds the database", figures.disk.size_bytes);
+}
 
-    async fn measure_tables(&self, status: &Status, into: &Metrics) -> Result<(), db::Error> {
-        let (rows, tokens) =
-            self.db.read(Consistency::Local, |tables| Ok((members::all(tables)?, tokens::all(tables)?))).await?;
-        let mut roles: BTreeMap<String, u64> = BTreeMap::new();
-        for row in &rows {
-            *roles.entry(row.role(&status.voters).to_string()).or_default() += 1;
-        }
-        for (role, count) in roles {
-            into.gauge("microcluster_members", "Members by role").with("role", role).set(number(count));
-        }
-        if status.is_leader() {
-            let silent = into.gauge("microcluster_members_unreachable", "Members that do not respond to this leader");
-            silent.set(number(self.unreachable().len() as u64));
-            let help = "Members that respond to this leader but whose disk is stalled";
-            into.gauge("microcluster_members_hanging", help).set(number(self.hanging().len() as u64));
-        }
-        let valid = tokens.iter().filter(|token| !token.is_expired(self.now())).count();
-        into.gauge("microcluster_join_tokens", "Usable join tokens").set(number(valid as u64));
-        let help = "User certificates and tokens that expire soon or have expired, with no replacement";
-        into.gauge("microcluster_credentials_ending", help).set(number(self.credentials_ending().await? as u64));
-        Ok(())
+async fn measure_tables(node: &Node, status: &Status, into: &Metrics) -> Result<(), db::Error> {
+    let (rows, tokens) =
+        node.system_db.read(Consistency::Local, |tables| Ok((members::all(tables)?, tokens::all(tables)?))).await?;
+    let mut roles: BTreeMap<String, u64> = BTreeMap::new();
+    for row in &rows {
+        *roles.entry(row.role(&status.voters).to_string()).or_default() += 1;
     }
+    for (role, count) in roles {
+        into.gauge("microcluster_members", "Members by role").with("role", role).set(number(count));
+    }
+    if status.is_leader() {
+        let silent = into.gauge("microcluster_members_unreachable", "Members that do not respond to this leader");
+        silent.set(number(node.liveness.unreachable().len() as u64));
+        let help = "Members that respond to this leader but whose disk is stalled";
+        into.gauge("microcluster_members_hanging", help).set(number(node.liveness.stalled().len() as u64));
+    }
+    let valid = tokens.iter().filter(|token| !token.is_expired(node.now())).count();
+    into.gauge("microcluster_join_tokens", "Usable join tokens").set(number(valid as u64));
+    let help = "User certificates and tokens that expire soon or have expired, with no replacement";
+    into.gauge("microcluster_credentials_ending", help).set(number(node.users.expiring_credentials().await? as u64));
+    Ok(())
 }
 
 /// Adds the validity period of a certificate.

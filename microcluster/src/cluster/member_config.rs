@@ -10,10 +10,10 @@ use tokio::net::TcpListener;
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::hook_calls::HookError;
+use crate::cluster::hook_calls::{HookCalls, HookError};
+use crate::cluster::local::LocalMember;
 use crate::cluster::members;
 use crate::cluster::membership::NotTold;
-use crate::cluster::node::Node;
 use crate::config::{MemberConfig, Settings};
 use crate::db::{self, Consistency};
 use crate::state_dir::{FileError, StateDir};
@@ -194,6 +194,26 @@ impl CurrentConfig {
         self.write(self.current()).await
     }
 
+    /// Changes the configuration of this member, if the hook `on_daemon_config_update` succeeds.
+    pub async fn update(
+        &self,
+        update: DaemonConfigUpdate,
+        missing: Missing,
+        settings: &Settings,
+        hooks: &HookCalls,
+    ) -> Result<(), ConfigError> {
+        let agreed = |config| async move {
+            let hook = Hook::OnDaemonConfigUpdate(config);
+            hooks.runner.run(hook.clone()).await?;
+            // Within the change, so that the other members see successive changes in their order.
+            if settings.broadcasts_config {
+                hooks.run_on_others(&hook).await;
+            }
+            Ok(())
+        };
+        self.change(update, missing, &settings.servers, agreed).await
+    }
+
     /// Changes the configuration, and returns when the change is in force. `known` has the servers that can be set.
     /// Undoes the change if a server cannot listen on its new address, or if the hook `agreed` fails.
     pub async fn change<F>(
@@ -253,11 +273,11 @@ impl CurrentConfig {
 }
 
 /// Keeps the failure domain in this member's row up to date, until the tasks are stopped.
-pub(crate) async fn keep_own_row(node: Arc<Node>, tasks: Tasks) {
-    let (mut config, mut changes) = (node.config.watch(), node.db.changes());
+pub(crate) async fn keep_own_row(local: Arc<LocalMember>, config: Arc<CurrentConfig>, tasks: Tasks) {
+    let (mut config, mut changes) = (config.watch(), local.system_db.changes());
     loop {
         let wanted = config.borrow_and_update().failure_domain;
-        let recorded = node.record_failure_domain(wanted).await;
+        let recorded = record_failure_domain(&local, wanted).await;
         if let Err(e) = &recorded {
             tracing::debug!(error = %e, "cannot record the failure domain yet");
         }
@@ -271,39 +291,18 @@ pub(crate) async fn keep_own_row(node: Arc<Node>, tasks: Tasks) {
     }
 }
 
-impl Node {
-    /// Changes the configuration of this member, if the hook `on_daemon_config_update` succeeds.
-    pub async fn change_config(
-        self: &Arc<Self>,
-        update: DaemonConfigUpdate,
-        missing: Missing,
-        settings: &Settings,
-    ) -> Result<(), ConfigError> {
-        let agreed = |config| async move {
-            let hook = Hook::OnDaemonConfigUpdate(config);
-            self.run_hook(hook.clone()).await?;
-            // Within the change, so that the other members see successive changes in their order.
-            if settings.broadcasts_config {
-                self.run_hook_on_others(&hook).await;
-            }
-            Ok(())
-        };
-        self.config.change(update, missing, &settings.servers, agreed).await
+/// Writes the failure domain into this member's row; returns whether the row exists.
+async fn record_failure_domain(local: &LocalMember, wanted: u64) -> Result<bool, db::Error> {
+    let rows = local.system_db.read(Consistency::AtLeast(local.system_db.seen_index()), members::all).await?;
+    let Some(own_row) = rows.iter().find(|row| row.id == local.id) else {
+        return Ok(false);
+    };
+    if own_row.failure_domain != wanted {
+        let sql = "UPDATE core_cluster_members SET failure_domain = ?2 WHERE id = ?1";
+        local.system_db.execute(sql, (local.id.cast_signed(), wanted.cast_signed())).await?;
+        local.wake_reconciler();
     }
-
-    /// Writes the failure domain into this member's row; returns whether the row exists.
-    async fn record_failure_domain(&self, wanted: u64) -> Result<bool, db::Error> {
-        let rows = self.db.read(Consistency::AtLeast(self.db.seen_index()), members::all).await?;
-        let Some(own_row) = rows.iter().find(|row| row.id == self.id) else {
-            return Ok(false);
-        };
-        if own_row.failure_domain != wanted {
-            let sql = "UPDATE core_cluster_members SET failure_domain = ?2 WHERE id = ?1";
-            self.db.execute(sql, (self.id.cast_signed(), wanted.cast_signed())).await?;
-            self.nudge();
-        }
-        Ok(true)
-    }
+    Ok(true)
 }
 
 /// The configuration after an update. Pure.

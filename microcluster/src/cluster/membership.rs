@@ -9,57 +9,129 @@ mod removal;
 pub mod roles;
 
 use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
-pub(crate) use self::announce::{NotTold, keep_address};
+pub(crate) use self::announce::{Announcer, NotTold, keep_address};
 pub(crate) use self::readdress::{DUPLICATE, Move, MoveError, Moved, already_running};
 pub(crate) use self::reconcile::keep_reconciled;
 pub(crate) use self::removal::{Removal, RemoveError};
-use super::node::Node;
-use crate::config::RoleFlags;
-use crate::db::{self, NodeId};
+use crate::cluster::hook_calls::HookCalls;
+use crate::cluster::join::tokens;
+use crate::cluster::liveness::Liveness;
+use crate::cluster::local::LocalMember;
+use crate::cluster::members::{self, MemberRow, RowRole};
+use crate::cluster::membership::roles::{Candidate, Candidates, FullRole};
+use crate::cluster::settings::SettingsStore;
+use crate::cluster::trust::TrustKeeper;
+use crate::db::{self, Database, NodeId};
 
-/// What the changes of a leader need.
-pub struct MembershipChanges {
+/// Adds, moves and removes members and assigns their roles, on the leader.
+pub(crate) struct MembershipChanges {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    liveness: Arc<Liveness>,
+    trust_keeper: Arc<TrustKeeper>,
+    settings: Arc<SettingsStore>,
+    hooks: Arc<HookCalls>,
     /// Held during a change. Only the leader makes changes, so a lock in the process is enough.
     pub turn: tokio::sync::Mutex<()>,
     /// Joiners that are catching up. The reconciler does not touch them.
     pub confirming: Mutex<HashSet<NodeId>>,
-    /// Wakes the reconciler.
-    due: Notify,
     /// How long an admitted joiner may take to ask for its confirmation while this member leads.
     pending_timeout: Duration,
-    /// The wanted numbers of voters and stand-bys, if this daemon's flags give them.
-    pub role_flags: RoleFlags,
 }
 
 impl MembershipChanges {
-    pub fn new(pending_timeout: Duration, role_flags: RoleFlags) -> MembershipChanges {
+    pub fn new(
+        local: Arc<LocalMember>,
+        liveness: Arc<Liveness>,
+        trust_keeper: Arc<TrustKeeper>,
+        settings: Arc<SettingsStore>,
+        hooks: Arc<HookCalls>,
+        pending_timeout: Duration,
+    ) -> MembershipChanges {
         MembershipChanges {
+            system_db: local.system_db.clone(),
+            local,
+            liveness,
+            trust_keeper,
+            settings,
+            hooks,
             turn: tokio::sync::Mutex::new(()),
             confirming: Mutex::default(),
-            due: Notify::new(),
             pending_timeout,
-            role_flags,
         }
-    }
-}
-
-impl Node {
-    /// Wakes the reconciler, because the membership may need a change.
-    pub fn nudge(&self) {
-        self.changes.due.notify_one();
     }
 
     /// Makes these nodes the voters, and finishes an interrupted change.
     pub async fn ensure_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), db::Error> {
-        let status = self.db.status();
+        let status = self.system_db.status();
         if status.voters == voters && !status.is_joint {
             return Ok(());
         }
-        self.db.set_voters(voters).await
+        self.system_db.set_voters(voters).await
+    }
+
+    /// Gives a joiner that has caught up its role. The role in the row changes last, so that a retry finds the row of a
+    /// joiner until everything is done.
+    pub async fn make_member(&self, row: &MemberRow) -> Result<(), db::Error> {
+        let rows = self.local.member_rows().await?;
+        let raft = self.system_db.status();
+        let unreachable = self.liveness.unfit();
+        let full = rows.iter().filter(|row| row.role.is_full());
+        let mut members: Candidates = full.map(|row| (row.id, row.candidate(&raft.voters, &unreachable))).collect();
+        let is_voter = raft.voters.contains(&row.id);
+        // The joiner has just caught up, so it is reachable.
+        let joiner = Candidate { is_reachable: true, ..row.candidate(&raft.voters, &unreachable) };
+        members.insert(row.id, Candidate { role: is_voter.then_some(FullRole::Voter), ..joiner });
+        let assigned = roles::assign(self.settings.role_counts().await, self.local.id, &members);
+        let role = assigned.get(&row.id).copied().unwrap_or(FullRole::Spare);
+        if role == FullRole::Voter {
+            let mut wanted = roles::voters(&assigned);
+            // The reconciler adds other voters, after it has checked whether they answer.
+            wanted.retain(|id| *id == row.id || raft.voters.contains(id));
+            let next = if is_voter { raft.voters } else { roles::next_voters(&raft.voters, &wanted, &members) };
+            self.ensure_voters(next).await?;
+            self.local.reached("voter");
+        }
+        let role = RowRole::from(role);
+        let (id, from) = (row.id, row.role);
+        // A joiner spends its token itself, after `post_join`. The token of a member that is rebuilt is spent here.
+        let (token_id, spends_token) = (row.token_id, from == RowRole::Rebuilding);
+        self.system_db
+            .transaction(move |tx| {
+                if !members::change_role(tx, id, from, role)? {
+                    return Err(db::Error::Busy { detail: "the row of the joining member has changed" });
+                }
+                // A voter is a member even if its token was revoked.
+                let has_token = tokens::all_in(tx)?.iter().any(|token| Some(token.id) == token_id);
+                if !has_token && role != RowRole::Voter && !spends_token {
+                    return Err(db::Error::Busy { detail: "the token of the joining member was revoked" });
+                }
+                token_id.filter(|_| spends_token).map_or(Ok(()), |token| tokens::spend(tx, token))
+            })
+            .await?;
+        self.local.reached("taken in");
+        self.trust_keeper.refresh().await?;
+        self.local.wake_reconciler();
+        Ok(())
+    }
+
+    /// Deletes the row of a joiner and removes it from Raft, unless it votes already; returns whether it did. The
+    /// caller holds the membership lock.
+    pub async fn drop_pending(&self, id: NodeId) -> Result<bool, db::Error> {
+        if self.system_db.status().voters.contains(&id) {
+            return Ok(false);
+        }
+        let dropped = self.system_db.transaction(move |tx| members::delete_joining(tx, id)).await?;
+        // If no row was deleted, another leader may have made the joiner a member.
+        if dropped && self.system_db.status().learners.contains(&id) {
+            self.system_db.remove_node(id).await?;
+        }
+        self.trust_keeper.refresh().await?;
+        Ok(dropped)
     }
 }

@@ -1,196 +1,121 @@
-//! This daemon as a cluster member. `Node` holds the member's components, each implemented in its own module.
+//! The composition root of a member: creates its components and gives each the others that it uses.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster_client::{Address, Client, HostAddress, Name, Role};
-
 use super::certificates::Certificates;
+use super::events::Events;
 use super::fleet::Fleet;
-use super::hook_calls::NodeHooks;
-use super::liveness::Liveness;
+use super::hook_calls::{HookCalls, NodeHooks};
+use super::join::admission::Joins;
+use super::join::tokens::JoinTokens;
+use super::liveness::{HealthProbe, Liveness};
+use super::local::LocalMember;
 use super::member_config::CurrentConfig;
-use super::members::{self, MemberRow};
-use super::membership::MembershipChanges;
-use super::trust::{Peers, TrustKeeper};
-use super::upgrade::{Upgrades, Versions};
+use super::membership::{Announcer, MembershipChanges};
+use super::settings::SettingsStore;
+use super::trust::TrustKeeper;
+use super::upgrade::Upgrades;
 use super::users::Users;
-use crate::changes::{Feeds, History};
+use crate::changes::Feeds;
 use crate::config::{MemberConfig, RoleFlags};
-use crate::db::{self, Consistency, Database, Level, ModuleSchemas, NodeId, SchemaUpdate, Status};
-use crate::events::{self, StoredEvent};
-use crate::state_dir::StateDir;
+use crate::db::{Database, Level, ModuleSchemas, SchemaUpdate};
 use crate::tasks::Tasks;
-use crate::test_breakpoints;
 use crate::tls::CertificateCell;
-use crate::trust::Trust;
 
-/// How long the list of members waits for the leader before it shows the local replica.
-pub(super) const LINEARIZE_TIMEOUT: Duration = Duration::from_millis(900);
-
-/// Most members that a client is told of.
-const CONTACTS_MAX: usize = 16;
-
-/// This daemon as a member or an admitted joiner.
+/// The components of a member. It dereferences to the context that they share.
 pub(crate) struct Node {
-    pub id: NodeId,
-    pub name: Name,
-    pub address: Address,
-    /// The address to listen on, which differs from `address` behind NAT.
-    listens_on: Address,
-    pub versions: Versions,
-    /// `daemon.yaml`.
-    pub config: CurrentConfig,
-    pub(super) dir: StateDir,
-    /// The database with the right to write the cluster's own tables.
-    pub db: Database,
-    /// The database for everything else.
-    pub database: Database,
-    pub trust: Trust,
-    pub peers: Peers,
-    /// The Raft connections from other members.
-    transports: Tasks,
-    /// The product's feeds.
-    pub feeds: Feeds,
-    /// The product's hooks.
-    pub(super) hooks: Arc<dyn NodeHooks>,
-    /// The events of the cluster.
-    pub(super) events: History<StoredEvent>,
-    pub(super) liveness: Liveness,
-    pub(super) changes: MembershipChanges,
-    pub(super) trust_keeper: TrustKeeper,
-    pub certificates: Certificates,
-    pub fleet: Fleet,
-    /// The valid credentials of users.
-    pub users: Users,
-    pub upgrades: Upgrades,
+    pub local: Arc<LocalMember>,
+    /// The database handle for the application's tables. It cannot write system tables.
+    pub app_db: Database,
+    /// The tasks that serve the Raft connections from other members.
+    pub transports: Tasks,
+    pub config: Arc<CurrentConfig>,
+    pub feeds: Arc<Feeds>,
+    pub liveness: Arc<Liveness>,
+    pub health_probe: HealthProbe,
+    pub hooks: Arc<HookCalls>,
+    pub events: Arc<Events>,
+    pub trust_keeper: Arc<TrustKeeper>,
+    pub settings: Arc<SettingsStore>,
+    pub membership: Arc<MembershipChanges>,
+    pub announcer: Arc<Announcer>,
+    pub certificates: Arc<Certificates>,
+    pub tokens: Arc<JoinTokens>,
+    pub joins: Joins,
+    pub fleet: Arc<Fleet>,
+    pub users: Arc<Users>,
+    pub upgrades: Arc<Upgrades>,
 }
 
 /// What a `Node` is made of.
 pub(crate) struct NodeParts {
+    pub local: Arc<LocalMember>,
     pub config: MemberConfig,
-    pub listens_on: Address,
-    pub versions: Versions,
     /// The lowest level of a cluster in which this member serves.
     pub serves_since: Level,
     pub role_flags: RoleFlags,
     pub pending_timeout: Duration,
     pub external_schema: Vec<SchemaUpdate>,
-    pub feeds: Feeds,
+    pub feeds: Arc<Feeds>,
     pub module_schemas: ModuleSchemas,
-    pub db: Database,
-    pub trust: Trust,
-    pub peers: Peers,
-    pub cluster_certificate: CertificateCell,
+    pub app_db: Database,
     pub server_certificate: CertificateCell,
-    pub dir: StateDir,
     pub hooks: Arc<dyn NodeHooks>,
 }
 
 impl Node {
-    pub fn new(parts: NodeParts) -> Arc<Node> {
-        let NodeParts { config, listens_on, versions, feeds, db, trust, peers, dir, hooks, .. } = parts;
-        // Not from the status, which Raft has not filled yet.
-        let applied_at_start = (*db.changes().borrow()).max(1);
-        let MemberConfig { id, name, address, .. } = config.clone();
-        Arc::new(Node {
-            id,
-            name,
-            address,
-            listens_on,
-            versions,
-            config: CurrentConfig::new(dir.clone(), config, listens_on),
-            dir,
-            db: db.core(),
-            database: db,
-            peers,
+    pub fn new(parts: NodeParts) -> Node {
+        let local = parts.local.clone();
+        let config = Arc::new(CurrentConfig::new(local.dir.clone(), parts.config.clone(), local.listens_on));
+        let liveness = Arc::new(Liveness::new(local.clone()));
+        let tokens = Arc::new(JoinTokens::new(local.clone()));
+        let settings = Arc::new(SettingsStore::new(local.clone(), parts.role_flags));
+        let hooks = Arc::new(HookCalls::new(local.clone(), liveness.clone(), parts.hooks.clone()));
+        let trust_keeper = Arc::new(TrustKeeper::new(local.clone(), liveness.clone()));
+        let membership = Arc::new(MembershipChanges::new(
+            local.clone(),
+            liveness.clone(),
+            trust_keeper.clone(),
+            settings.clone(),
+            hooks.clone(),
+            parts.pending_timeout,
+        ));
+        let announcer = Arc::new(Announcer::new(local.clone(), config.clone(), membership.clone()));
+        let upgrades =
+            Arc::new(Upgrades::new(local.clone(), liveness.clone(), membership.clone(), announcer.clone(), &parts));
+        let certificates = Arc::new(Certificates::new(local.clone(), trust_keeper.clone(), parts.server_certificate));
+        let joins =
+            Joins::new(local.clone(), membership.clone(), trust_keeper.clone(), certificates.clone(), hooks.clone());
+        Node {
+            health_probe: HealthProbe::new(local.clone(), parts.app_db.clone(), upgrades.clone()),
+            events: Arc::new(Events::new(local.clone())),
+            fleet: Arc::new(Fleet::new(local.clone(), tokens.clone())),
+            users: Arc::new(Users::new(local.clone())),
             transports: Tasks::new("Raft transports"),
-            feeds,
+            app_db: parts.app_db,
+            feeds: parts.feeds,
+            local,
+            config,
+            liveness,
+            tokens,
+            settings,
             hooks,
-            events: events::history(),
-            liveness: Liveness::default(),
-            changes: MembershipChanges::new(parts.pending_timeout, parts.role_flags),
-            trust_keeper: TrustKeeper::new(trust.current()),
-            trust,
-            certificates: Certificates::new(parts.cluster_certificate, parts.server_certificate),
-            fleet: Fleet::default(),
-            users: Users::default(),
-            upgrades: Upgrades::new(applied_at_start, parts.serves_since, parts.external_schema, parts.module_schemas),
-        })
-    }
-
-    /// Stops here in a test that has a breakpoint after this step.
-    pub(crate) fn reached(&self, step: &str) {
-        test_breakpoints::reached(step, self.dir.path());
-    }
-
-    /// The tasks that serve the Raft connections from other members.
-    pub fn transports(&self) -> &Tasks {
-        &self.transports
-    }
-
-    /// The id of a member by its name, from the local replica.
-    pub async fn id_of(&self, name: &Name) -> Result<Option<NodeId>, db::Error> {
-        let rows = self.db.read(Consistency::Local, members::all).await?;
-        Ok(rows.into_iter().find(|row| row.identity.name == *name).map(|row| row.id))
-    }
-
-    /// This member's role and how many members there are, from the local replica.
-    pub async fn own_role(&self) -> Result<(Role, u64), db::Error> {
-        let rows = self.db.read(Consistency::Local, members::all).await?;
-        let voters = self.db.status().voters;
-        let own_row = rows.iter().find(|row| row.id == self.id);
-        let role = own_row.map_or(Role::Pending, |row| row.role(&voters));
-        Ok((role, rows.len() as u64))
-    }
-
-    /// Whether the cluster has a quorum. A follower asks the leader, because it may follow a leader that has lost its
-    /// quorum.
-    pub async fn has_quorum(&self) -> bool {
-        let status = self.db.status();
-        if !status.has_quorum || status.is_leader() {
-            return status.has_quorum;
+            trust_keeper,
+            membership,
+            announcer,
+            upgrades,
+            certificates,
+            joins,
         }
-        matches!(tokio::time::timeout(self.db.extend_timeout(LINEARIZE_TIMEOUT), self.db.linearize()).await, Ok(Ok(())))
     }
+}
 
-    /// A client of a member. For this member it uses the address to listen on, because the cluster address may not work
-    /// from the inside.
-    pub fn client(&self, address: Address) -> Client {
-        let trusted = self.trust.current();
-        if !trusted.at(address).map_or(address == self.address, |member| member.name == self.name) {
-            return self.peers.client(address);
-        }
-        let listening = self.listens_on.socket_addr();
-        let ip = match listening.ip() {
-            IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-            IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-            ip => ip,
-        };
-        self.peers.client_at(Some(&self.name), SocketAddr::new(ip, listening.port()).into())
-    }
+impl Deref for Node {
+    type Target = LocalMember;
 
-    /// The addresses that a client should store: those of this member, the voters and some others, then their names.
-    pub fn contact_addresses(&self) -> Vec<HostAddress> {
-        let (trusted, voters) = (self.trust.current(), self.db.status().voters);
-        let mut members: Vec<_> = trusted.members().collect();
-        members.sort_by_key(|member| {
-            (member.name != self.name, !member.id.is_some_and(|id| voters.contains(&id)), member.id)
-        });
-        members.truncate(CONTACTS_MAX);
-        let addresses = members.iter().map(|member| HostAddress::from(member.address));
-        addresses.chain(members.iter().filter_map(|member| member.host.clone())).collect()
-    }
-
-    /// A client of the leader, if another member leads.
-    pub fn leader_client(&self, status: &Status) -> Option<Client> {
-        let leader = status.leader.filter(|leader| *leader != self.id)?;
-        self.peers.client_of_peer(status.nodes.get(&leader)?)
-    }
-
-    /// Reads the rows, linearizable.
-    pub(super) async fn rows(&self) -> Result<Vec<MemberRow>, db::Error> {
-        self.db.read(Consistency::Linearizable, members::all).await
+    fn deref(&self) -> &LocalMember {
+        &self.local
     }
 }

@@ -4,18 +4,20 @@
 //! Bootstrap initialises the settings from the first member's flags. In a cluster created by an earlier
 //! version, the leader initialises them from its own flags after the upgrade. The flags have no effect
 //! afterwards, and a daemon logs a warning if they differ.
+//!
+//! The cluster's display name is a settings row too, which earlier versions ignore.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster_client::{ClusterSettings, ClusterSettingsUpdate};
+use microcluster_client::{ClusterName, ClusterSettings, ClusterSettingsUpdate};
 use rusqlite::Connection;
 
+use crate::cluster::local::LocalMember;
 use crate::cluster::members;
-use crate::cluster::node::Node;
 use crate::config::{RoleCounts, RoleFlags};
-use crate::db::{self, Consistency, Level, Transaction};
+use crate::db::{self, Consistency, Database, Level, Transaction};
 
 const VOTERS: &str = "voters";
 const STAND_BYS: &str = "stand_bys";
@@ -123,42 +125,54 @@ pub(super) struct Remarks {
     has_one_voter: bool,
 }
 
-impl Node {
+/// Reads and changes the cluster settings.
+pub(crate) struct SettingsStore {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    /// This daemon's flags, which apply until the cluster has settings.
+    pub role_flags: RoleFlags,
+}
+
+impl SettingsStore {
+    pub fn new(local: Arc<LocalMember>, role_flags: RoleFlags) -> SettingsStore {
+        SettingsStore { system_db: local.system_db.clone(), local, role_flags }
+    }
+
     /// How many members vote and stand by, from the local replica.
     pub(super) async fn role_counts(&self) -> RoleCounts {
-        let flags = self.changes.role_flags;
-        let read = self.db.read(Consistency::Local, move |db| role_counts(db, flags)).await;
+        let flags = self.role_flags;
+        let read = self.system_db.read(Consistency::Local, move |db| role_counts(db, flags)).await;
         // A read fails only while the database closes, and then the result is not used any more.
         read.unwrap_or_else(|_| flags.counts())
     }
 
     /// The settings of the cluster.
-    pub async fn settings(&self) -> Result<ClusterSettings, SettingsError> {
-        let rows = self.db.read(Consistency::Linearizable, all).await?;
-        Ok(public(rows.unwrap_or_default(), self.changes.role_flags))
+    pub async fn get(&self) -> Result<ClusterSettings, SettingsError> {
+        let rows = self.system_db.read(Consistency::Linearizable, all).await?;
+        Ok(public(rows.unwrap_or_default(), self.role_flags))
     }
 
     /// The settings in the local replica, which may be outdated.
-    pub async fn local_settings(&self) -> Result<ClusterSettings, db::Error> {
-        Ok(public(self.db.read(Consistency::Local, all).await?.unwrap_or_default(), self.changes.role_flags))
+    pub async fn get_local(&self) -> Result<ClusterSettings, db::Error> {
+        Ok(public(self.system_db.read(Consistency::Local, all).await?.unwrap_or_default(), self.role_flags))
     }
 
     /// Changes the settings of the cluster, and returns the new ones. The reconciler then changes the roles.
-    pub async fn change_settings(&self, update: ClusterSettingsUpdate) -> Result<ClusterSettings, SettingsError> {
+    pub async fn update(&self, update: ClusterSettingsUpdate) -> Result<ClusterSettings, SettingsError> {
         if let Some(voters) = update.voters.filter(|voters| voters % 2 == 0) {
             return Err(SettingsError::Voters { voters });
         }
-        let has_table = self.db.read(Consistency::Linearizable, stored).await?.is_some();
-        if !has_table || update.leader_domain.is_some() && !self.db.has_version(Level::PROBES) {
+        let has_table = self.system_db.read(Consistency::Linearizable, stored).await?.is_some();
+        if !has_table || update.leader_domain.is_some() && !self.system_db.has_version(Level::PROBES) {
             return Err(SettingsError::Upgrading);
         }
         if let Some(domain @ 1..) = update.leader_domain
-            && !self.rows().await?.iter().any(|row| row.failure_domain == domain)
+            && !self.local.member_rows().await?.iter().any(|row| row.failure_domain == domain)
         {
             return Err(SettingsError::EmptyDomain { domain });
         }
-        let flags = self.changes.role_flags;
-        let changed = self.db.transaction(move |tx| {
+        let flags = self.role_flags;
+        let changed = self.system_db.transaction(move |tx| {
             set_first(tx, flags.counts())?;
             let seconds = update.upgrade_without_after_seconds;
             for (name, value) in [
@@ -183,25 +197,25 @@ impl Node {
             leader_domain,
             "the cluster settings were changed"
         );
-        self.nudge();
+        self.local.wake_reconciler();
         Ok(settings)
     }
 
     /// Stores the settings of the cluster if it has none. Logs once if this daemon's flags have no effect, and once if
     /// only one member votes.
-    pub(super) async fn check_settings(self: &Arc<Self>, remarks: &mut Remarks) -> Result<(), db::Error> {
-        let read = self.db.read(Consistency::Local, |db| Ok((stored(db)?, members::all(db)?))).await?;
+    pub(super) async fn check(&self, remarks: &mut Remarks) -> Result<(), db::Error> {
+        let read = self.system_db.read(Consistency::Local, |db| Ok((stored(db)?, members::all(db)?))).await?;
         let (Some(stored), rows) = read else {
             return Ok(());
         };
-        if !rows.iter().any(|row| row.id == self.id) {
+        if !rows.iter().any(|row| row.id == self.local.id) {
             return Ok(());
         }
-        let (flags, leads) = (self.changes.role_flags, self.db.status().is_leader());
+        let (flags, leads) = (self.role_flags, self.system_db.status().is_leader());
         if !stored.is_whole() {
             if leads {
                 let counts = flags.counts();
-                self.db.transaction(move |tx| set_first(tx, counts)).await?;
+                self.system_db.transaction(move |tx| set_first(tx, counts)).await?;
                 tracing::info!(
                     voters = counts.voters,
                     stand_bys = counts.stand_bys,
@@ -234,6 +248,23 @@ impl Node {
         }
         remarks.has_one_voter = has_one_voter;
         Ok(())
+    }
+
+    /// The name in the local replica, because people need it most when the cluster has no quorum.
+    pub async fn cluster_name(&self) -> Result<Option<ClusterName>, db::Error> {
+        if !self.system_db.has_version(Level::STATEMENTS) {
+            return Ok(None);
+        }
+        let sql = "SELECT value FROM core_cluster_settings WHERE name = 'name'";
+        self.system_db.query_row_as(Consistency::Local, sql, ()).await
+    }
+
+    /// Returns once the local replica has the new name.
+    pub async fn set_cluster_name(&self, name: ClusterName) -> Result<(), db::Error> {
+        let sql = "INSERT OR REPLACE INTO core_cluster_settings (name, value) VALUES ('name', ?1)";
+        self.system_db.execute(sql, (name.as_str(),)).await?;
+        tracing::info!(%name, "the cluster was renamed");
+        self.system_db.linearize().await
     }
 }
 

@@ -1,11 +1,9 @@
 //! Returns the space of deleted rows to the file system, on one member at a time.
 
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use super::node::Node;
 use crate::aligned_timers::due;
-use crate::db::{NodeId, StateSize};
+use crate::db::{Database, NodeId, StateSize};
 use crate::error::Chain;
 use crate::tasks::Tasks;
 
@@ -17,22 +15,22 @@ const TURN: Duration = Duration::from_secs(600);
 const UNUSED_BYTES_MIN: u64 = 64 << 20;
 
 /// Makes the database smaller when it is this member's turn and much of the file is unused.
-pub(crate) async fn keep_small(node: Arc<Node>, tasks: Tasks) {
+pub(crate) async fn keep_small(system_db: Database, id: NodeId, tasks: Tasks) {
     loop {
         tokio::select! {
             () = tasks.stopping() => return,
             () = due(LOOK_INTERVAL) => {}
         }
-        let nodes: Vec<NodeId> = node.db.status().nodes.into_keys().collect();
-        let now = node.db.now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        if !is_turn(now, &nodes, node.id) {
+        let nodes: Vec<NodeId> = system_db.status().nodes.into_keys().collect();
+        let now = system_db.now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        if !is_turn(now, &nodes, id) {
             continue;
         }
-        let before = match node.db.state_size().await {
+        let before = match system_db.state_size().await {
             Ok(size) if is_worth_it(size) => size,
             _ => continue,
         };
-        match node.db.shrink().await {
+        match system_db.shrink().await {
             Ok(()) => tracing::info!(bytes = before.bytes, unused = before.unused, "shrank the database file"),
             Err(e) => tracing::warn!(error = %Chain(&e), "cannot reclaim the space of deleted rows now"),
         }

@@ -14,6 +14,7 @@ mod sqlite;
 mod versions;
 mod view;
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use microcluster_client::{Name, UpgradeStatus};
@@ -21,9 +22,13 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use self::view::View;
-use crate::cluster::node::Node;
+use crate::changes::Feeds;
+use crate::cluster::NodeParts;
+use crate::cluster::liveness::Liveness;
+use crate::cluster::local::LocalMember;
+use crate::cluster::membership::{Announcer, MembershipChanges};
 use crate::cluster::schema::INTERNAL;
-use crate::db::{self, Consistency, Level, ModuleSchemas, SchemaUpdate, Upgrade};
+use crate::db::{self, Consistency, Database, Level, ModuleSchemas, SchemaUpdate, Upgrade};
 
 pub(crate) use absent::LeaveOutError;
 pub(crate) use feeds::keep_feeds;
@@ -36,8 +41,15 @@ const CONFIRM_PAUSE: Duration = Duration::from_millis(50);
 /// How long the member that completes an upgrade waits for the updates before its product starts without them.
 const UPDATES_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How far the upgrade of this member is.
+/// This member's standing in a rolling upgrade, and the migrations that it applies as the leader.
 pub(crate) struct Upgrades {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    app_db: Database,
+    feeds: Arc<Feeds>,
+    liveness: Arc<Liveness>,
+    membership: Arc<MembershipChanges>,
+    announcer: Arc<Announcer>,
     /// Whether this member has the versions of its cluster.
     standing: watch::Sender<Standing>,
     /// The level of the cluster that `standing` follows from.
@@ -54,40 +66,6 @@ pub(crate) struct Upgrades {
     pub external_schema: Vec<SchemaUpdate>,
     /// The schema updates of the product's modules.
     pub module_schemas: ModuleSchemas,
-}
-
-impl Upgrades {
-    pub fn new(
-        applied_at_start: u64,
-        serves_since: Level,
-        external_schema: Vec<SchemaUpdate>,
-        module_schemas: ModuleSchemas,
-    ) -> Upgrades {
-        Upgrades {
-            // Until the versions are compared.
-            standing: watch::Sender::new(Standing::Waits(WaitsForUpgrade::default())),
-            cluster: Mutex::default(),
-            looking: tokio::sync::Mutex::new(()),
-            upgraded: Notify::new(),
-            applied_at_start,
-            serves_since,
-            external_schema,
-            module_schemas,
-        }
-    }
-
-    /// The level of the cluster. It follows the local replica within moments.
-    pub fn cluster(&self) -> Level {
-        self.cluster.lock().clone()
-    }
-
-    /// The upgrade that this member has and its cluster lacks, if the member serves meanwhile.
-    pub fn coming(&self) -> Option<WaitsForUpgrade> {
-        match &*self.standing.borrow() {
-            Standing::Ahead(waits) => Some(waits.clone()),
-            _ => None,
-        }
-    }
 }
 
 /// How the versions of this member compare with those of its cluster.
@@ -161,14 +139,54 @@ impl From<WaitsForUpgrade> for UpgradeStatus {
     }
 }
 
-impl Node {
+impl Upgrades {
+    pub fn new(
+        local: Arc<LocalMember>,
+        liveness: Arc<Liveness>,
+        membership: Arc<MembershipChanges>,
+        announcer: Arc<Announcer>,
+        parts: &NodeParts,
+    ) -> Upgrades {
+        Upgrades {
+            system_db: local.system_db.clone(),
+            local,
+            liveness,
+            membership,
+            announcer,
+            app_db: parts.app_db.clone(),
+            feeds: parts.feeds.clone(),
+            standing: watch::Sender::new(Standing::Waits(WaitsForUpgrade::default())),
+            cluster: Mutex::default(),
+            looking: tokio::sync::Mutex::new(()),
+            upgraded: Notify::new(),
+            // Not from the status, which Raft has not filled yet.
+            applied_at_start: (*parts.app_db.changes().borrow()).max(1),
+            serves_since: parts.serves_since.clone(),
+            external_schema: parts.external_schema.clone(),
+            module_schemas: parts.module_schemas.clone(),
+        }
+    }
+
+    /// The level of the cluster. It follows the local replica within moments.
+    pub fn cluster(&self) -> Level {
+        self.cluster.lock().clone()
+    }
+
+    /// The upgrade that this member has and its cluster lacks, if the member serves meanwhile.
+    pub fn coming(&self) -> Option<WaitsForUpgrade> {
+        match &*self.standing.borrow() {
+            Standing::Ahead(waits) => Some(waits.clone()),
+            _ => None,
+        }
+    }
+
     /// Compares the versions of this member with those of the cluster, by the local replica.
-    pub async fn look_at_versions(&self) -> Result<Standing, db::Error> {
+    pub async fn refresh(&self) -> Result<Standing, db::Error> {
         // One at a time, so that an older result does not overwrite a newer one.
-        let _looking = self.upgrades.looking.lock().await;
-        let (view, level) = (self.view().await?, self.versions.level());
-        let mut standing = view.standing(self.id, &level, &self.upgrades.serves_since);
-        if standing.serves() && sqlite::has_unchecked_rows(&view, self.id, &level) {
+        let _looking = self.looking.lock().await;
+        let (view, level) = (self.view().await?, self.local.versions.level());
+        let mut standing = view.standing(self.local.id, &level, &self.serves_since);
+        if standing.serves() && sqlite::has_unchecked_rows(&view, self.local.id, &level) {
             standing = Standing::Waits(WaitsForUpgrade::default());
         }
         if standing.serves()
@@ -176,8 +194,8 @@ impl Node {
         {
             standing = Standing::Waits(waits);
         }
-        self.upgrades.cluster.lock().clone_from(&view.cluster);
-        self.upgrades.standing.send_if_modified(|before| {
+        self.cluster.lock().clone_from(&view.cluster);
+        self.standing.send_if_modified(|before| {
             if let (Some(before), Some(waits)) = (before.due(), standing.due())
                 && waits.error.is_none()
             {
@@ -194,8 +212,8 @@ impl Node {
     }
 
     /// Whether the product can use the database.
-    pub fn is_current(&self) -> Result<(), WaitsForUpgrade> {
-        match &*self.upgrades.standing.borrow() {
+    pub fn check_serving(&self) -> Result<(), WaitsForUpgrade> {
+        match &*self.standing.borrow() {
             Standing::Current | Standing::Ahead(_) => Ok(()),
             Standing::Waits(waits) => Err(waits.clone()),
             Standing::TooOld(_) => Err(WaitsForUpgrade::default()),
@@ -204,15 +222,15 @@ impl Node {
 
     /// Waits until the product can use the database after all committed entries. The member that completes an upgrade
     /// also waits a while for the updates, so that a script finds them when that member is ready.
-    pub async fn is_usable(&self) {
+    pub async fn wait_until_usable(&self) {
         let mut since = None;
         loop {
-            self.is_serving().await;
+            self.wait_until_serving().await;
             let is_patient = since.get_or_insert_with(Instant::now).elapsed() < UPDATES_TIMEOUT;
             // The cluster may have been upgraded while this member was down.
-            if self.db.status().is_leader() || self.db.linearize().await.is_ok() {
-                let is_last = |members: &[Name]| members.iter().all(|member| *member == self.name);
-                match self.look_at_versions().await {
+            if self.system_db.status().is_leader() || self.system_db.linearize().await.is_ok() {
+                let is_last = |members: &[Name]| members.iter().all(|member| *member == self.local.name);
+                match self.refresh().await {
                     Ok(Standing::Ahead(waits)) if is_patient && waits.error.is_none() && is_last(&waits.members) => {}
                     Ok(Standing::Current | Standing::Ahead(_)) => return,
                     Ok(Standing::Waits(_) | Standing::TooOld(_)) | Err(_) => {}
@@ -223,20 +241,20 @@ impl Node {
     }
 
     /// Waits until the product can use the database by this member's replica, and there is a quorum.
-    pub async fn is_serving(&self) {
-        self.reaches(Standing::serves).await;
+    pub async fn wait_until_serving(&self) {
+        self.wait_for(Standing::serves).await;
     }
 
     /// Waits until the cluster has all versions of this member, and there is a quorum.
-    pub(super) async fn is_upgraded(&self) {
-        self.reaches(|standing| *standing == Standing::Current).await;
+    pub(super) async fn wait_until_upgraded(&self) {
+        self.wait_for(|standing| *standing == Standing::Current).await;
     }
 
-    async fn reaches(&self, is_so: impl FnMut(&Standing) -> bool) {
+    async fn wait_for(&self, is_so: impl FnMut(&Standing) -> bool) {
         // The sender lives as long as this does.
-        let _ = self.upgrades.standing.subscribe().wait_for(is_so).await;
+        let _ = self.standing.subscribe().wait_for(is_so).await;
         // A closed database never has a quorum again. The stop of the daemon ends this wait.
-        if self.db.status_watch().wait_for(|status| status.has_quorum).await.is_err() {
+        if self.system_db.status_watch().wait_for(|status| status.has_quorum).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
@@ -245,15 +263,15 @@ impl Node {
     /// support it, even while the restore of an older file has set the cluster back.
     pub async fn restorable_level(&self) -> Result<Level, db::Error> {
         let view = self.view().await?;
-        let Some(due) = view.due(&self.versions.level()) else { return Ok(view.cluster) };
+        let Some(due) = view.due(&self.local.versions.level()) else { return Ok(view.cluster) };
         let Level { external, modules, .. } = view.cluster.highest(&due);
         Ok(Level { external, modules, ..view.cluster })
     }
 
     /// Waits while the leader applies the migrations that all members have. The inner error is why it cannot.
     pub async fn due_migrations(&self) -> Result<Result<(), String>, db::Error> {
-        let mut standing = self.upgrades.standing.subscribe();
-        self.look_at_versions().await?;
+        let mut standing = self.standing.subscribe();
+        self.refresh().await?;
         loop {
             let mut now = standing.borrow_and_update().clone();
             match now.due().map(|waits| waits.error.take()) {
@@ -266,27 +284,27 @@ impl Node {
     }
 
     /// Another member was upgraded.
-    pub fn upgrade_seen(&self) {
-        self.upgrades.upgraded.notify_one();
+    pub fn wake(&self) {
+        self.upgraded.notify_one();
     }
 
     /// Applies the schema updates of a new cluster.
-    pub async fn apply_first_updates(&self) -> Result<(), db::Error> {
-        let to = self.versions.level();
-        self.db.upgrade(self.updates(Level { internal: to.internal, ..Level::default() }, to)).await?;
-        self.make_feeds().await?;
-        self.look_at_versions().await.map(|_| ())
+    pub async fn apply_first_migrations(&self) -> Result<(), db::Error> {
+        let to = self.local.versions.level();
+        self.system_db.upgrade(self.updates(Level { internal: to.internal, ..Level::default() }, to)).await?;
+        self.create_feeds().await?;
+        self.refresh().await.map(|_| ())
     }
 
     /// The updates of this member between two levels.
     fn updates(&self, from: Level, to: Level) -> Upgrade<'_> {
-        let (external, modules) = (&self.upgrades.external_schema, &self.upgrades.module_schemas);
+        let (external, modules) = (&self.external_schema, &self.module_schemas);
         Upgrade { from, to, internal: INTERNAL, external, modules, unless: "false", first: "", finally: "" }
     }
 
     async fn view(&self) -> Result<View, db::Error> {
-        let (voters, now) = (self.db.status().voters, self.now());
-        self.db.read(Consistency::Local, move |db| View::read(db, voters, now)).await
+        let (voters, now) = (self.system_db.status().voters, self.local.now());
+        self.system_db.read(Consistency::Local, move |db| View::read(db, voters, now)).await
     }
 }
 

@@ -15,17 +15,17 @@ use microcluster_client::{
     Client, CredentialKind, Fingerprint, Invitation, Name, Secret, SignedIn, Timestamp, UserRecord, UserRequest,
 };
 
-use crate::cluster::members;
-use crate::cluster::node::Node;
+use crate::cluster::liveness::Liveness;
+use crate::cluster::local::LocalMember;
 use crate::cluster::schema;
-use crate::db::{self, Consistency, Transaction};
+use crate::db::{self, Consistency, Database, Transaction};
 use crate::error::Chain;
-use crate::tasks::Tasks;
 use crate::tls::{Certificate, CertificateError, DateError};
 use crate::token;
 
+pub(crate) use credentials::Credential;
+use credentials::CredentialCache;
 pub use credentials::User;
-pub(crate) use credentials::{Credential, Users};
 pub(crate) use sql_grants::{GrantError, ModuleTables};
 use table::{CredentialRow, Grant};
 
@@ -128,11 +128,22 @@ impl Owner {
     }
 }
 
-impl Node {
+/// Manages users, their credentials and their SQL permissions.
+pub(crate) struct Users {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    pub cache: CredentialCache,
+}
+
+impl Users {
+    pub fn new(local: Arc<LocalMember>) -> Users {
+        Users { system_db: local.system_db.clone(), local, cache: CredentialCache::default() }
+    }
+
     /// All users with their valid credentials.
-    pub async fn user_records(&self) -> Result<Vec<UserRecord>, UserError> {
-        let (users, credentials) = self.db.read(Consistency::Linearizable, table::all).await?;
-        let now = self.now();
+    pub async fn list(&self) -> Result<Vec<UserRecord>, UserError> {
+        let (users, credentials) = self.system_db.read(Consistency::Linearizable, table::all).await?;
+        let now = self.local.now();
         let record = |(name, groups): (Name, Vec<Name>)| {
             let valid = credentials.iter().filter(|(user, credential)| *user == name && credential.expires_at > now);
             let valid = valid.map(|(_, credential)| credential.public()).collect();
@@ -142,12 +153,12 @@ impl Node {
     }
 
     /// How many credentials end soon, or have ended without a later one: see [`UserRecord::ending`].
-    pub(super) async fn credentials_ending(&self) -> Result<usize, db::Error> {
-        if !self.has_users() {
+    pub(super) async fn expiring_credentials(&self) -> Result<usize, db::Error> {
+        if !self.is_enabled() {
             return Ok(0);
         }
-        let (users, credentials) = self.db.read(Consistency::Local, table::all).await?;
-        let now = self.now();
+        let (users, credentials) = self.system_db.read(Consistency::Local, table::all).await?;
+        let now = self.local.now();
         let ending = users.into_iter().map(|(name, groups)| {
             let of_user =
                 credentials.iter().filter(|(user, _)| *user == name).map(|(_, credential)| credential.public());
@@ -157,13 +168,13 @@ impl Node {
     }
 
     /// Makes a user, or another credential of a user. Returns an invitation or a bearer token.
-    pub async fn add_user(&self, request: UserRequest) -> Result<Secret, UserError> {
+    pub async fn add(&self, request: UserRequest) -> Result<Secret, UserError> {
         let UserRequest { name, groups, token: is_token, expire_after, .. } = request;
         if RESERVED.contains(&name.as_str()) {
             return Err(UserError::Reserved { name });
         }
         let usual = if is_token { TOKEN_TIME } else { CERTIFICATE_TIME };
-        let now = self.now();
+        let now = self.local.now();
         let access_until = until(now, expire_after.unwrap_or(usual))?;
         let secret = token::new_secret();
         let credential = if is_token {
@@ -174,37 +185,35 @@ impl Node {
             CredentialRow { access_until: Some(access_until), ..invitation }
         };
         let grant = Grant { user: name.clone(), groups, credential };
-        self.db.transaction(move |tx| table::grant(tx, &grant, now)).await?;
+        self.system_db.transaction(move |tx| table::grant(tx, &grant, now)).await?;
         tracing::info!(user = %name, is_token, "a user was granted access");
-        self.tell_of_users().await;
+        self.notify_members().await;
         if is_token {
             return Ok(Secret::new(format!("{TOKEN_PREFIX}{}", secret.expose())));
         }
-        let mut rows = self.db.read(Consistency::Local, members::all).await?;
-        rows.retain(|row| row.role.is_full());
-        rows.sort_by_key(|row| row.id != self.id);
+        let rows = self.local.full_members().await?;
         let addresses = rows.iter().map(|row| row.identity.address).collect();
-        let fingerprint = self.certificates.cluster.current().fingerprint();
+        let fingerprint = self.local.cluster_certificate.current().fingerprint();
         let mut invitation = Invitation::new(name, secret, fingerprint, addresses);
         invitation.hosts = rows.into_iter().filter_map(|row| row.host).collect();
         Ok(invitation.encode())
     }
 
     /// Removes a user with all credentials.
-    pub async fn remove_user(&self, name: Name) -> Result<(), UserError> {
+    pub async fn remove(&self, name: Name) -> Result<(), UserError> {
         let user_name = name.clone();
-        self.db.transaction(move |tx| table::remove(tx, &user_name)).await?;
+        self.system_db.transaction(move |tx| table::remove(tx, &user_name)).await?;
         tracing::info!(user = %name, "a user was removed");
-        self.tell_of_users().await;
+        self.notify_members().await;
         Ok(())
     }
 
     /// Revokes one credential of a user.
     pub async fn revoke_credential(&self, name: Name, fingerprint: Fingerprint) -> Result<(), UserError> {
         let user_name = name.clone();
-        self.db.transaction(move |tx| table::revoke(tx, &user_name, fingerprint)).await?;
+        self.system_db.transaction(move |tx| table::revoke(tx, &user_name, fingerprint)).await?;
         tracing::info!(user = %name, %fingerprint, "a credential was revoked");
-        self.tell_of_users().await;
+        self.notify_members().await;
         Ok(())
     }
 
@@ -215,35 +224,35 @@ impl Node {
         certificate: Option<Fingerprint>,
     ) -> Result<SignedIn, UserError> {
         let certificate = certificate.ok_or(UserError::NoCertificate)?;
-        if self.trust.is_trusted(&certificate) {
+        if self.local.trust.is_trusted(&certificate) {
             return Err(UserError::MemberCertificate);
         }
         let invitation = hash(secret);
         // Only the holder of an invitation may cause a write.
         let is_known = move |db: &rusqlite::Connection| table::is_usable(db, invitation, certificate);
-        if !self.db.read(Consistency::Linearizable, is_known).await? {
+        if !self.system_db.read(Consistency::Linearizable, is_known).await? {
             return Err(UserError::Invitation);
         }
-        let now = self.now();
+        let now = self.local.now();
         let accept = move |tx: &Transaction<'_>| table::accept(tx, invitation, certificate, now);
-        let user = self.db.transaction(accept).await?;
+        let user = self.system_db.transaction(accept).await?;
         tracing::info!(user = %user.name, fingerprint = %certificate, "an invitation was accepted");
-        self.tell_of_users().await;
+        self.notify_members().await;
         Ok(user)
     }
 
     /// Gives a browser access for an hour, with the rights of a bearer token. Returns the secret of its cookie.
-    pub async fn begin_session(&self, token: &Credential) -> Result<(Secret, SignedIn), UserError> {
+    pub async fn create_session(&self, token: &Credential) -> Result<(Secret, SignedIn), UserError> {
         let secret = token::new_secret();
-        let now = self.now();
+        let now = self.local.now();
         let expires_at = until(now, SESSION_TIME)?.min(token.expires_at);
         let session = CredentialRow {
             made_from: Some(token.fingerprint),
             ..CredentialRow::new(CredentialKind::Session, hash(&secret), now, expires_at)
         };
         let grant = Grant { user: token.user.name.clone(), groups: Vec::new(), credential: session };
-        self.db.transaction(move |tx| table::begin_session(tx, &grant, now)).await?;
-        self.tell_of_users().await;
+        self.system_db.transaction(move |tx| table::begin_session(tx, &grant, now)).await?;
+        self.notify_members().await;
         let User { name, groups, .. } = token.user.clone();
         Ok((secret, SignedIn::new(name, groups, expires_at)))
     }
@@ -254,76 +263,69 @@ impl Node {
         kind: CredentialKind,
         fingerprint: Fingerprint,
     ) -> Result<Option<Arc<Credential>>, db::Error> {
-        if !self.has_users() {
+        if !self.is_enabled() {
             return Ok(None);
         }
-        let now = self.now();
+        let now = self.local.now();
         let is_valid = move |db: &rusqlite::Connection| table::is_valid(db, kind, fingerprint, now);
         // One row, because any client can cause this read.
-        let read = tokio::time::timeout(LOOK_UP_TIMEOUT, self.db.read(Consistency::Linearizable, is_valid));
+        let read = tokio::time::timeout(LOOK_UP_TIMEOUT, self.system_db.read(Consistency::Linearizable, is_valid));
         let late = |_| Err(db::Error::NoQuorum { detail: "cannot read the users now".to_owned() });
         if !read.await.unwrap_or_else(late)? {
             return Ok(None);
         }
-        self.refresh_users().await?;
-        Ok(self.users.find(kind, &fingerprint, self.now()))
+        self.refresh().await?;
+        Ok(self.cache.find(kind, &fingerprint, self.local.now()))
     }
 
     /// Reads the users again. Another member has told of a change, or the log has.
-    pub async fn refresh_users(&self) -> Result<(), db::Error> {
+    pub async fn refresh(&self) -> Result<(), db::Error> {
         // One at a time, so that an older result does not overwrite a newer one.
-        let _reading = self.users.reading().await;
+        let _reading = self.cache.reading().await;
         self.refresh_sql_grants().await?;
-        if self.has_users() {
-            let (users, credentials) = self.db.read(Consistency::Local, table::all).await?;
-            self.users.replace(&users, credentials, self.now());
+        if self.is_enabled() {
+            let (users, credentials) = self.system_db.read(Consistency::Local, table::all).await?;
+            self.cache.replace(&users, credentials, self.local.now());
         }
         Ok(())
     }
 
     /// Reads a change of the users that another member has made.
-    pub async fn follow_users(&self) -> Result<(), db::Error> {
-        self.db.linearize().await?;
-        self.refresh_users().await
+    pub async fn sync(&self) -> Result<(), db::Error> {
+        self.system_db.linearize().await?;
+        self.refresh().await
     }
 
     /// Has all members use the changed users. Members that do not answer in time follow the log.
-    async fn tell_of_users(&self) {
+    async fn notify_members(&self) {
         let tell = |client: Client| async move { client.query(Method::POST, "/core/internal/users", ()).await };
         let (followed, ()) =
-            tokio::join!(self.follow_users(), self.tell_others("a change of users", TELL_TIMEOUT, tell));
+            tokio::join!(self.sync(), self.local.notify_others("a change of users", TELL_TIMEOUT, tell));
         if let Err(e) = followed {
             tracing::debug!(error = %Chain(&e), "cannot read the users yet");
         }
     }
 
     /// Whether all members know users, so that the cluster has their tables.
-    fn has_users(&self) -> bool {
-        self.db.has_version(schema::users_version())
+    fn is_enabled(&self) -> bool {
+        self.system_db.has_version(schema::users_version())
     }
 }
 
 /// Keeps the users in memory equal to the tables, and ends credentials when they expire.
-pub(crate) async fn keep_users(node: Arc<Node>, tasks: Tasks) {
-    tokio::select! {
-        () = tasks.stopping() => {}
-        () = follow(&node) => {}
-    }
-}
-
-async fn follow(node: &Node) {
-    let mut changes = node.db.watch(table::TABLES);
+pub(crate) async fn keep_users(users: Arc<Users>, liveness: Arc<Liveness>) {
+    let mut changes = users.system_db.watch(table::TABLES);
     loop {
-        let read = node.refresh_users().await;
+        let read = users.refresh().await;
         if let Err(e) = &read {
             tracing::warn!(error = %Chain(e), "cannot read the users");
         }
         tokio::time::sleep(PAUSE).await;
-        let next = node.users.next_expiry().map(|at| at.since(node.now()).unwrap_or_default().min(SLEEP_MAX));
+        let next = users.cache.next_expiry().map(|at| at.since(users.local.now()).unwrap_or_default().min(SLEEP_MAX));
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
             // Credentials that had expired by the wrong time may be valid again.
-            () = node.liveness.time_changed.notified() => {}
+            () = liveness.time_changed.notified() => {}
             () = tokio::time::sleep(next.unwrap_or_default()), if next.is_some() || read.is_err() => {}
         }
     }

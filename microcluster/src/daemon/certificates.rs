@@ -112,7 +112,7 @@ impl CoreShared {
     /// closing.
     pub(super) async fn reload_shared_certificates(&self) {
         if let Ok(node) = self.state.joined_node() {
-            match node.restore_certificates().await {
+            match node.certificates.reinstall_all().await {
                 Ok(true) => tracing::warn!(
                     "a certificate in the state directory differed from the cluster's and was overwritten; to \
                      change it on all members use `microctl certificates set`"

@@ -157,7 +157,7 @@ impl CoreShared {
         let node = self.open_node(identity).await?;
         self.reached("database opened");
         self.serve(&node, tcp).await?;
-        node.db.initialise(Peer { name: name.to_string(), address: address.to_string() }).await?;
+        node.system_db.initialise(Peer { name: name.to_string(), address: address.to_string() }).await?;
         self.reached("Raft begun");
         self.first_entries(&node, me, request.owner.clone()).await?;
         self.reached("first entries");
@@ -178,7 +178,7 @@ impl CoreShared {
 
     /// Writes the schema, the settings, the cluster's certificate and the row of the first member.
     async fn first_entries(&self, node: &Node, me: MemberLocal, owner: Option<Owner>) -> Result<(), InitError> {
-        node.apply_first_updates().await?;
+        node.upgrades.apply_first_migrations().await?;
         let first = NewMember {
             id: Some(node.id),
             identity: me,
@@ -188,28 +188,28 @@ impl CoreShared {
             last_heartbeat: Timestamp::now(),
             token_id: None,
         };
-        let cluster = CertificateRow::new(CLUSTER, &SharedPair::own(node.certificates.cluster.current()));
+        let cluster = CertificateRow::new(CLUSTER, &SharedPair::own(node.cluster_certificate.current()));
         let counts = self.state.settings().role_flags.counts();
-        let entry = node.db.transaction(move |tx| {
+        let entry = node.system_db.transaction(move |tx| {
             settings::set_first(tx, counts)?;
             certificates::put(tx, &cluster)?;
             owner.iter().try_for_each(|owner| owner.insert(tx))?;
             members::insert(tx, &first)
         });
         entry.await?;
-        node.refresh_users().await?;
+        node.users.refresh().await?;
         Ok(())
     }
 
     /// The last step of a bootstrap, a join and a start.
     pub(super) async fn become_member(&self, node: &Arc<Node>) {
         self.state.set_lifecycle(Lifecycle::Member(node.clone()));
-        node.back_up_own_certificate().await;
+        node.certificates.back_up_own().await;
         self.close_pre_init().await;
         self.watch_membership(node).await;
-        node.nudge();
+        node.wake_reconciler();
         // A rebuild begins only on a member, so damage that was found before is reported again.
-        let damage = node.db.damage().borrow().clone();
+        let damage = node.system_db.damage().borrow().clone();
         if let Some(reason) = damage {
             self.control.send(super::Internal::Rebuild(reason)).await.ok();
         }

@@ -228,7 +228,7 @@ impl Joining<'_> {
         let node = self.core.open_node(identity).await?;
         if let Err(e) = self.core.serve(&node, tcp).await {
             // The next try opens the database again.
-            node.db.shutdown().await;
+            node.system_db.shutdown().await;
             return Err(e);
         }
         self.core.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
@@ -251,11 +251,11 @@ impl Joining<'_> {
     async fn await_membership(&self) -> Result<(), InitError> {
         let node = self.node()?;
         let (id, begun) = (self.record.id, Instant::now());
-        let mut changes = node.db.changes();
+        let mut changes = node.system_db.changes();
         loop {
-            let is_member = match node.db.linearize().await {
+            let is_member = match node.system_db.linearize().await {
                 Ok(()) => {
-                    let rows = node.db.read(Consistency::Local, members::all).await?;
+                    let rows = node.system_db.read(Consistency::Local, members::all).await?;
                     // Without a row the leader is asked again, because it knows whether the row was dropped.
                     let own_row = rows.iter().find(|row| row.id == id).ok_or(InitError::StillJoining)?;
                     own_row.role.is_full()
@@ -280,14 +280,14 @@ impl Joining<'_> {
     /// Ends the join. From here on the state directory is that of a member.
     async fn commit(&mut self) -> Result<(), InitError> {
         let node = self.node()?;
-        node.look_at_versions().await?;
+        node.upgrades.refresh().await?;
         if !self.record.is_agreed && !self.record.is_rebuild {
             // The hook needs a database with the product's schema.
             tokio::select! {
                 () = self.core.changes.stopping() => return Err(InitError::NotNow(NotNow::ShuttingDown)),
                 // The database of a node that was removed meanwhile never becomes usable.
                 () = tokio::time::sleep(AWAIT_TIMEOUT) => return Err(InitError::StillJoining),
-                () = node.is_usable() => {}
+                () = node.upgrades.wait_until_usable() => {}
             }
             let event = Event::PostJoin { config: self.record.config.clone() };
             self.core.run_hook(Some(&node), event).await?;
@@ -295,7 +295,7 @@ impl Joining<'_> {
             self.core.write_record(&self.record).await?;
         }
         // From here on the join cannot be undone.
-        node.spend_own_token().await?;
+        node.joins.spend_own_token().await?;
         self.core.reached("token spent");
         node.config.store().await?;
         self.core.reached("stored");
@@ -317,8 +317,8 @@ impl Joining<'_> {
         let path = format!("/core/internal/cluster/{}/drop", self.record.name);
         let timeout = WITHDRAW_TIMEOUT + self.core.state.settings().hook_timeout;
         while !self.core.changes.is_stopping() {
-            if node.db.status().is_leader()
-                && let Err(e) = node.db.transfer_leadership().await
+            if node.system_db.status().is_leader()
+                && let Err(e) = node.system_db.transfer_leadership().await
             {
                 // Only another leader can remove this node.
                 tracing::warn!(error = %e, "cannot transfer leadership");
@@ -328,9 +328,11 @@ impl Joining<'_> {
             while let Some((member, answer)) = calls.next(ask).await {
                 match answer {
                     // This node deletes its log after this answer, so it counts only from a member of this cluster.
-                    Ok(Empty {}) if node.is_of_this_cluster(member.address).await => return Ok(()),
+                    Ok(Empty {}) if node.trust_keeper.is_of_this_cluster(member.address).await => return Ok(()),
                     // The cluster does not know this node's certificate any more, because it has removed the node.
-                    Err(e) if e.code() == Some(403) && node.is_of_this_cluster(member.address).await => return Ok(()),
+                    Err(e) if e.code() == Some(403) && node.trust_keeper.is_of_this_cluster(member.address).await => {
+                        return Ok(());
+                    }
                     // The token is spent or revoked, so the join cannot be undone. It goes on without the hook.
                     Err(e) if e.code() == Some(409) => {
                         tracing::warn!(error = %Chain(&e), "a hook rejected the join too late; already a member");
@@ -401,8 +403,8 @@ async fn ask_to_drop<'a>(
 async fn until_member(node: &Node) {
     loop {
         tokio::time::sleep(RETRY_PAUSE).await;
-        if node.db.linearize().await.is_ok()
-            && let Ok(rows) = node.db.read(Consistency::Local, members::all).await
+        if node.system_db.linearize().await.is_ok()
+            && let Ok(rows) = node.system_db.read(Consistency::Local, members::all).await
             && rows.iter().any(|row| row.id == node.id && row.role.is_full())
         {
             return;

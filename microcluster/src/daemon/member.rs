@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use super::former_cluster::WatchingResolver;
 use super::own_host::follow_host;
@@ -17,9 +17,9 @@ use crate::backup::{Restores, keep_backups};
 use crate::changes::{Feeds, Histories};
 use crate::cluster::join::rebuild::keep_verified;
 use crate::cluster::{
-    Node, NodeParts, Peers, Versions, keep_address, keep_certificates, keep_counters, keep_events, keep_feeds,
-    keep_fleet, keep_heartbeat, keep_own_certificate, keep_own_row, keep_reconciled, keep_room, keep_searching,
-    keep_small, keep_time, keep_trust, keep_upgraded, keep_users, removal_found, schema,
+    LocalMember, Node, NodeParts, Peers, Versions, keep_address, keep_certificates, keep_counters, keep_events,
+    keep_feeds, keep_fleet, keep_heartbeat, keep_own_certificate, keep_own_row, keep_reconciled, keep_room,
+    keep_searching, keep_small, keep_time, keep_trust, keep_upgraded, keep_users, removal_found, schema,
 };
 use crate::config::MemberConfig;
 use crate::db::{Database, Level, Options, RaftState, Timings};
@@ -60,8 +60,8 @@ impl Running {
         // Without a drain time: the next leader or the next start finishes what the tasks leave half done.
         self.tasks.shutdown(Duration::ZERO).await;
         last_work.await;
-        self.node.db.shutdown().await;
-        self.node.transports().shutdown(TRANSPORTS_STOP_TIMEOUT).await;
+        self.node.system_db.shutdown().await;
+        self.node.transports.shutdown(TRANSPORTS_STOP_TIMEOUT).await;
     }
 }
 
@@ -112,30 +112,39 @@ impl CoreShared {
         peers.stem_from(db.era());
         let feeds = Feeds::new(&self.product.feeds);
         feeds.protect(&db);
-        Ok(Node::new(NodeParts {
+        let local = Arc::new(LocalMember {
+            id: config.id,
+            name: config.name.clone(),
+            address: config.address,
             listens_on: state.settings().listens_on(config.address),
-            config,
             versions: versions(state),
+            dir: state.dir().clone(),
+            system_db: db.core(),
+            trust,
+            peers,
+            cluster_certificate: CertificateCell::new(cluster),
+            reconcile_due: Notify::new(),
+        });
+        let parts = |hooks| NodeParts {
+            local,
+            config,
             serves_since: serves_since(state),
             role_flags: state.settings().role_flags,
             pending_timeout: state.settings().pending_timeout,
             external_schema: self.product.schema.clone(),
-            feeds,
+            feeds: Arc::new(feeds),
             module_schemas: self.product.module_schemas.clone(),
-            db,
-            trust,
-            peers,
-            cluster_certificate: CertificateCell::new(cluster),
+            app_db: db,
             server_certificate: state.server_certificate().clone(),
-            dir: state.dir().clone(),
-            hooks: self.product.hooks.of_node(state),
-        }))
+            hooks,
+        };
+        Ok(Arc::new_cyclic(|node| Node::new(parts(self.product.hooks.of_node(state, node.clone())))))
     }
 
     /// Serves the cluster address, and starts the background tasks.
     pub(super) async fn serve(&self, node: &Arc<Node>, tcp: TcpListener) -> Result<(), InitError> {
         let member = self.state.server_certificate().clone();
-        let (cluster, tickets) = (node.certificates.cluster.clone(), node.fleet.ticket_key.clone());
+        let (cluster, tickets) = (node.cluster_certificate.clone(), node.fleet.ticket_key.clone());
         let certificates = ClusterResolver { tickets, cluster, member };
         let resolver =
             WatchingResolver { certificates, trust: node.trust.clone(), former: self.former_cluster.clone() };
@@ -145,36 +154,47 @@ impl CoreShared {
         let tasks = Tasks::new("keepers");
         let settings = self.state.settings();
         let (interval, verify_interval) = (settings.heartbeat_interval, settings.verify_interval);
-        tasks.spawn("trust", keep_trust(node.clone(), self.state.dir().truststore(), tasks.clone()));
-        tasks.spawn("search for members", keep_searching(node.clone(), tasks.clone()));
-        tasks.spawn("time", keep_time(node.clone(), tasks.clone()));
-        tasks.spawn("users", keep_users(node.clone(), tasks.clone()));
+        tasks.spawn_until_stop("trust", keep_trust(node.trust_keeper.clone()));
+        tasks.spawn_until_stop("search for members", keep_searching(node.trust_keeper.clone()));
+        tasks.spawn("time", keep_time(node.liveness.clone(), tasks.clone()));
+        tasks.spawn_until_stop("users", keep_users(node.users.clone(), node.liveness.clone()));
         if let Some(issuers) = self.state.shared::<Issuers>() {
             tasks.spawn("issuers", keep_issuers(issuers, self.state.clone(), tasks.clone()));
         }
-        tasks.spawn("tickets and machines", keep_fleet(node.clone(), tasks.clone()));
-        tasks.spawn("certificates", keep_certificates(node.clone(), tasks.clone()));
-        tasks.spawn("own certificate", keep_own_certificate(node.clone(), tasks.clone()));
+        tasks.spawn("tickets and machines", keep_fleet(node.fleet.clone(), tasks.clone()));
+        tasks.spawn_until_stop("certificates", keep_certificates(node.certificates.clone()));
+        tasks.spawn_until_stop(
+            "own certificate",
+            keep_own_certificate(node.certificates.clone(), node.upgrades.clone()),
+        );
         tasks.spawn("servers", keep_servers(self.servers.clone(), node.clone(), tasks.clone()));
-        tasks.spawn("own row", keep_own_row(node.clone(), tasks.clone()));
-        tasks.spawn("reconciler", keep_reconciled(node.clone(), tasks.clone()));
+        tasks.spawn("own row", keep_own_row(node.local.clone(), node.config.clone(), tasks.clone()));
+        tasks.spawn("reconciler", keep_reconciled(node.membership.clone(), tasks.clone()));
         let Runtimes { app, control, .. } = self.state.runtimes();
-        tasks.spawn_on(&control, "heartbeat", keep_heartbeat(node.clone(), interval, tasks.clone(), app));
-        tasks.spawn("verification", keep_verified(node.clone(), verify_interval, tasks.clone()));
+        tasks.spawn_on(
+            &control,
+            "heartbeat",
+            keep_heartbeat(node.liveness.clone(), node.hooks.clone(), interval, tasks.clone(), app),
+        );
+        tasks.spawn(
+            "verification",
+            keep_verified(node.local.clone(), node.upgrades.clone(), verify_interval, tasks.clone()),
+        );
         tasks.spawn("upgrade", report_if_too_old(node.clone(), self.control.clone(), tasks.clone()));
         if !self.product.jobs.is_empty() {
             let (jobs, state) = (self.product.jobs.clone(), self.state.clone());
             tasks.spawn("jobs", keep_jobs(jobs, state, node.clone(), tasks.clone()));
         }
-        tasks.spawn("feeds", keep_feeds(node.clone(), tasks.clone()));
-        tasks.spawn("events", keep_events(node.clone(), tasks.clone()));
-        tasks.spawn("disk space", keep_room(node.clone(), tasks.clone()));
-        tasks.spawn("size of the database", keep_small(node.clone(), tasks.clone()));
-        let counters = self.state.shared::<Restores>().map_or_else(Vec::new, |restores| restores.counters());
-        tasks.spawn("counters", keep_counters(node.clone(), counters, tasks.clone()));
-        tasks.spawn("backups", keep_backups(self.state.clone(), node.clone(), tasks.clone()));
-        tasks.spawn("histories", run_histories(self.product.histories.clone(), node.clone(), tasks.clone()));
-        let watch = watch_database(node.db.clone(), self.control.clone(), tasks.clone());
+        tasks.spawn_until_stop("feeds", keep_feeds(node.upgrades.clone()));
+        tasks.spawn_until_stop("events", keep_events(node.events.clone()));
+        tasks.spawn_until_stop("disk space", keep_room(node.local.clone()));
+        tasks.spawn("size of the database", keep_small(node.system_db.clone(), node.id, tasks.clone()));
+        let mut counters = self.state.shared::<Restores>().map_or_else(Vec::new, |restores| restores.counters());
+        counters.extend(node.feeds.counters().into_iter().chain([node.events.history.counter()]));
+        tasks.spawn_until_stop("counters", keep_counters(node.system_db.clone(), node.upgrades.clone(), counters));
+        tasks.spawn_until_stop("backups", keep_backups(self.state.clone(), node.clone()));
+        tasks.spawn_until_stop("histories", run_histories(self.product.histories.clone(), node.clone()));
+        let watch = watch_database(node.system_db.clone(), self.control.clone(), tasks.clone());
         tasks.spawn("database watch", watch);
         *self.running.lock().await = Some(Running { node: node.clone(), listener, tasks });
         Ok(())
@@ -184,18 +204,18 @@ impl CoreShared {
     /// member.
     pub(super) async fn watch_membership(&self, node: &Arc<Node>) {
         if let Some(running) = &*self.running.lock().await {
-            let (kept, control) = (keep_address(node.clone(), running.tasks.clone()), self.control.clone());
+            let (kept, control) = (keep_address(node.announcer.clone(), running.tasks.clone()), self.control.clone());
             running.tasks.spawn("address", async move {
                 if let Err(fatal) = kept.await {
                     control.send(Internal::Fatal(fatal)).await.ok();
                 }
             });
             let (hooks, state) = (self.product.hooks.clone(), self.state.clone());
-            running.tasks.spawn("newer members", watch_versions(hooks, state, node.clone(), running.tasks.clone()));
-            running.tasks.spawn("DNS name", follow_host(self.state.clone(), node.clone(), running.tasks.clone()));
-            let (node, control, tasks) = (node.clone(), self.control.clone(), running.tasks.clone());
+            running.tasks.spawn_until_stop("newer members", watch_versions(hooks, state, node.clone()));
+            running.tasks.spawn_until_stop("DNS name", follow_host(self.state.clone(), node.clone()));
+            let (keeper, control, tasks) = (node.trust_keeper.clone(), self.control.clone(), running.tasks.clone());
             running.tasks.spawn("membership", async move {
-                if removal_found(node, tasks).await {
+                if removal_found(keeper, tasks).await {
                     control.send(Internal::Removed).await.ok();
                 }
             });
@@ -220,25 +240,19 @@ async fn keep_issuers(issuers: Arc<Issuers>, state: State, tasks: Tasks) {
 }
 
 /// Reads the histories for the followers on this member, and shortens them while it leads.
-async fn run_histories(histories: Histories, node: Arc<Node>, tasks: Tasks) {
+async fn run_histories(histories: Histories, node: Arc<Node>) {
     if histories.is_empty() {
         return;
     }
-    let run = async {
-        node.is_serving().await;
-        histories.run(&node.database).await
-    };
-    tokio::select! {
-        () = tasks.stopping() => {}
-        ended = run => if let Err(error) = ended {
-            tracing::debug!(%error, "the histories are closed");
-        },
+    node.upgrades.wait_until_serving().await;
+    if let Err(error) = histories.run(&node.app_db).await {
+        tracing::debug!(%error, "the histories are closed");
     }
 }
 
 /// Carries out upgrades, and tells the daemon if the cluster was upgraded past its version.
 async fn report_if_too_old(node: Arc<Node>, control: mpsc::Sender<Internal>, tasks: Tasks) {
-    if let Err(too_old) = keep_upgraded(node, tasks).await {
+    if let Err(too_old) = keep_upgraded(node.upgrades.clone(), tasks).await {
         control.send(Internal::TooOld(too_old)).await.ok();
     }
 }

@@ -10,7 +10,7 @@ use crate::cluster::Node;
 use crate::cluster::host::{self, Advertised, HostError};
 use crate::config::MemberConfig;
 use crate::state::{InitError, OnRefusal, State};
-use crate::tasks::{Tasks, blocking};
+use crate::tasks::blocking;
 
 /// How long a member that cannot listen waits for its DNS record to catch up, before the start fails.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,23 +49,17 @@ pub(super) async fn resolve_at_start(state: &State, config: &mut MemberConfig) -
 }
 
 /// Moves a running member whenever its name resolves to another address, until the tasks are stopped.
-pub(super) async fn follow_host(state: State, node: Arc<Node>, tasks: Tasks) {
+pub(super) async fn follow_host(state: State, node: Arc<Node>) {
     let Some(name) = node.config.current().host else { return };
-    let following = async {
-        let mut last_error = None;
-        loop {
-            let is_settled = node.db.status().has_quorum && node.check_address_recorded().await.is_ok();
-            tokio::time::sleep(if is_settled { INTERVAL } else { RETRY_INTERVAL }).await;
-            let error = move_if_changed(&state, &node, &name).await.err().map(|error| error.to_string());
-            if error.is_some() && error != last_error {
-                tracing::warn!(error, address = %node.address, "cannot follow this member's DNS name");
-            }
-            last_error = error;
+    let mut last_error = None;
+    loop {
+        let is_settled = node.system_db.status().has_quorum && node.announcer.check_recorded().await.is_ok();
+        tokio::time::sleep(if is_settled { INTERVAL } else { RETRY_INTERVAL }).await;
+        let error = move_if_changed(&state, &node, &name).await.err().map(|error| error.to_string());
+        if error.is_some() && error != last_error {
+            tracing::warn!(error, address = %node.address, "cannot follow this member's DNS name");
         }
-    };
-    tokio::select! {
-        () = tasks.stopping() => {}
-        () = following => {}
+        last_error = error;
     }
 }
 

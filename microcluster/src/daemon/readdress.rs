@@ -132,7 +132,7 @@ impl CoreShared {
         tcp: Option<TcpListener>,
     ) -> Result<Arc<Node>, StartError> {
         let config = MemberConfig { address, host, ..node.config.current() };
-        let (cluster, trusted) = (node.certificates.cluster.current(), (*node.trust.current()).clone());
+        let (cluster, trusted) = (node.cluster_certificate.current(), (*node.trust.current()).clone());
         let running = self.running.lock().await.as_ref().map(|running| running.node.clone());
         if let Some(running) = running {
             hand_over(&running).await;

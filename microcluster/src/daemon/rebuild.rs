@@ -63,7 +63,7 @@ impl Core {
         shared.is_rebuilding.store(true, Ordering::Relaxed);
         self.shared.changes.spawn("rebuild", async move {
             // On disk before the others are asked, because this id is invalid as soon as they agree.
-            node.db.condemn_own(reason).await;
+            node.system_db.condemn_own(reason).await;
             shared.rebuild(damaged).await;
         });
     }
@@ -152,7 +152,7 @@ impl Damaged {
             name: node.name.clone(),
             address: node.address,
             peers: node.peers.clone(),
-            cluster: node.certificates.cluster.current().fingerprint(),
+            cluster: node.cluster_certificate.current().fingerprint(),
             others,
             node: Some(node.clone()),
         }
@@ -161,8 +161,8 @@ impl Damaged {
     /// Lets another member lead, because a leader cannot admit itself again.
     async fn hand_over(&self) {
         if let Some(node) = &self.node
-            && node.db.status().is_leader()
-            && let Err(e) = node.db.transfer_leadership().await
+            && node.system_db.status().is_leader()
+            && let Err(e) = node.system_db.transfer_leadership().await
         {
             tracing::warn!(error = %e, "cannot transfer leadership");
         }

@@ -283,8 +283,8 @@ impl CoreShared {
             }
             opened => opened.map_err(failed)?,
         };
-        if let Ok(Standing::TooOld(too_old)) = node.look_at_versions().await {
-            node.db.shutdown().await;
+        if let Ok(Standing::TooOld(too_old)) = node.upgrades.refresh().await {
+            node.system_db.shutdown().await;
             if !too_old.is_left_behind {
                 return Err(StartError::TooOld { reason: too_old.to_string() });
             }
@@ -292,9 +292,9 @@ impl CoreShared {
             return Ok(());
         }
         // A database that cannot be read is rebuilt anyway.
-        node.distrust_entries_of_old_version().await.ok();
+        node.upgrades.distrust_entries_of_old_version().await.ok();
         // Before the first request. The task `users` logs a failure, and tries again.
-        node.refresh_users().await.ok();
+        node.users.refresh().await.ok();
         self.serve(&node, tcp).await.map_err(failed)?;
         let moved = config_servers.into_iter().map(|(name, server)| (name, server.address)).collect();
         self.servers.open_each(&moved).await;

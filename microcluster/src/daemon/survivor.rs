@@ -39,7 +39,7 @@ impl Core {
 impl CoreShared {
     async fn go_on_alone(self: &Arc<Self>, node: &Arc<Node>, lost: NodeId) -> Result<(), InitError> {
         tracing::warn!(lost, "an operator has removed the other voter: this member recovers the cluster from its log");
-        let (config, cluster) = (node.config.current(), node.certificates.cluster.current());
+        let (config, cluster) = (node.config.current(), node.cluster_certificate.current());
         let trusted = (*node.trust.current()).clone();
         self.stop_member(self.state.settings().drain_timeout).await;
         let dir = self.state.dir().clone();

@@ -8,22 +8,15 @@ use crate::db::{self, Consistency};
 use crate::error::Chain;
 use crate::hooks::{Event, Runner};
 use crate::state::State;
-use crate::tasks::Tasks;
 
 /// The pause between two runs of the hook.
 const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Watches the versions of the other members until this one stops.
-pub(super) async fn watch_versions(hooks: Runner, state: State, node: Arc<Node>, tasks: Tasks) {
-    let watch = async {
-        state.has_started().await;
-        while falls_behind(&node).await.is_ok() {
-            run_hook(&hooks, &state).await;
-        }
-    };
-    tokio::select! {
-        () = tasks.stopping() => {}
-        () = watch => {}
+pub(super) async fn watch_versions(hooks: Runner, state: State, node: Arc<Node>) {
+    state.has_started().await;
+    while falls_behind(&node).await.is_ok() {
+        run_hook(&hooks, &state).await;
     }
 }
 
@@ -36,10 +29,10 @@ pub(super) async fn while_left_behind(hooks: Runner, state: State) {
 
 /// Waits until another member has recorded a version that this one lacks.
 async fn falls_behind(node: &Node) -> Result<(), db::Error> {
-    let (mut changes, own) = (node.db.watch(["core_cluster_members"]), node.versions.level());
+    let (mut changes, own) = (node.system_db.watch(["core_cluster_members"]), node.versions.level());
     loop {
         // After a failed read, the next heartbeat changes the table again.
-        let rows = node.db.read(Consistency::Local, members::all).await.unwrap_or_default();
+        let rows = node.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
         if rows.iter().any(|row| row.id != node.id && row.role.is_full() && own.is_behind(&row.versions.level())) {
             return Ok(());
         }

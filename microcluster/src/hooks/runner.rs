@@ -1,7 +1,7 @@
 //! Runs this member's hooks one at a time, with a timeout. A panic counts as an ordinary failure.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -57,8 +57,8 @@ impl Runner {
     }
 
     /// Runs hooks for this member's node.
-    pub fn of_node(&self, state: &State) -> Arc<dyn NodeHooks> {
-        Arc::new(ForNode { runner: self.clone(), state: state.clone() })
+    pub fn of_node(&self, state: &State, node: Weak<Node>) -> Arc<dyn NodeHooks> {
+        Arc::new(ForNode { runner: self.clone(), state: state.clone(), node })
     }
 }
 
@@ -140,26 +140,30 @@ impl Drop for Running<'_> {
 struct ForNode {
     runner: Runner,
     state: State,
+    /// Weak, because the node owns its hooks.
+    node: Weak<Node>,
 }
 
 impl NodeHooks for ForNode {
-    fn run(&self, node: Arc<Node>, hook: Hook) -> BoxFuture<'_, Result<(), HookError>> {
+    fn run(&self, hook: Hook) -> BoxFuture<'_, Result<(), HookError>> {
         Box::pin(async move {
-            if let Err(waits) = node.is_current() {
+            let node = self.node.upgrade();
+            if let Some(Err(waits)) = node.as_ref().map(|node| node.upgrades.check_serving()) {
                 // The product has not started yet. The hook is skipped, as on a member that is down.
                 tracing::warn!(hook = hook.name(), reason = %waits, "skipping a hook");
                 return Ok(());
             }
             let event = Event::try_from(hook).map_err(|hook| HookError::Unknown { hook: hook.name().into() })?;
+            let node = node.ok_or(HookError::Stopped { hook: event.hook() })?;
             self.runner.run(&self.state, Some(node), event).await
         })
     }
 
-    fn heartbeat(&self, node: Arc<Node>, roles: RoleChanges) -> BoxFuture<'_, Result<(), HookError>> {
+    fn heartbeat(&self, roles: RoleChanges) -> BoxFuture<'_, Result<(), HookError>> {
         Box::pin(async move {
-            if node.is_current().is_err() {
+            let Some(node) = self.node.upgrade().filter(|node| node.upgrades.check_serving().is_ok()) else {
                 return Ok(());
-            }
+            };
             self.runner.run(&self.state, Some(node), Event::OnHeartbeat { roles }).await
         })
     }

@@ -77,7 +77,7 @@ pub(crate) async fn keep_jobs(jobs: Vec<Job>, state: State, node: Arc<Node>, tas
 impl Keeper {
     /// Returns when the database is closed.
     async fn keep(&mut self) {
-        let (mut raft, mut rows) = (self.node.db.status_watch(), self.node.db.watch([TABLE]));
+        let (mut raft, mut rows) = (self.node.system_db.status_watch(), self.node.system_db.watch([TABLE]));
         let mut is_due = false;
         loop {
             let status = raft.borrow_and_update().clone();
@@ -99,7 +99,7 @@ impl Keeper {
 
     /// Takes the next step, and returns after which time to look again without a change.
     async fn go_on(&mut self, raft: &db::Status, is_due: bool) -> Result<Option<Duration>, db::Error> {
-        let part = Part::read(&self.node.db).await?;
+        let part = Part::read(&self.node.system_db).await?;
         let next = step(part, self.held.as_ref().map(|held| held.generation), raft);
         if !matches!(next, Step::Run | Step::Record) {
             self.end().await;
@@ -107,7 +107,7 @@ impl Keeper {
         match next {
             Step::Run if raft.is_leader() => Ok(None),
             Step::Run => Ok(Some(self.confirm().await)),
-            Step::Record => part.record_term(&self.node.db, raft.term).await.map(|()| None),
+            Step::Record => part.record_term(&self.node.system_db, raft.term).await.map(|()| None),
             Step::Take => self.take(part, raft.term).await,
             // First the leader has its time.
             Step::TakeIfFree if !is_due => Ok(Some(LOOK)),
@@ -119,7 +119,7 @@ impl Keeper {
 
     /// Becomes the job runner, waits until the previous runner's jobs have stopped, and starts the jobs.
     async fn take(&mut self, part: Part, term: u64) -> Result<Option<Duration>, db::Error> {
-        let Some(generation) = part.take(&self.node.db, self.node.id, term).await? else {
+        let Some(generation) = part.take(&self.node.system_db, self.node.id, term).await? else {
             // The row of the faster member wakes this one.
             return Ok(Some(LOOK));
         };
@@ -189,7 +189,7 @@ impl Keeper {
         let Some(held) = &mut self.held else { return CONFIRM };
         if held.confirmed.elapsed() >= CONFIRM {
             let begun = Instant::now();
-            match tokio::time::timeout(self.node.db.extend_timeout(CONFIRM_TIMEOUT), self.node.db.linearize()).await {
+            match self.node.linearize_within(CONFIRM_TIMEOUT).await {
                 Ok(Ok(())) => held.confirmed = begun,
                 _ => {
                     self.end().await;

@@ -74,28 +74,28 @@ impl Progress {
 
 /// Asks another member what it runs. Returns `None` if the member does not answer.
 pub(super) async fn ask(node: &Node, member: NodeId) -> Option<Running> {
-    let status = node.db.status();
+    let status = node.system_db.status();
     let peer = status.nodes.get(&member)?;
     let client = node.peers.client_of_peer(peer)?.timeout(ANSWER_TIMEOUT).notification();
     tokio::select! {
         answer = client.query::<Running>(Method::GET, ROUTE, ()) => answer.ok(),
-        () = node.db.gone(member, &peer.address, SILENCE) => None,
+        () = node.system_db.gone(member, &peer.address, SILENCE) => None,
     }
 }
 
 /// The jobs of the cluster for the status of a member. `own` is what this member runs.
 pub(crate) async fn report(node: &Node, progress: &Progress) -> Result<BTreeMap<String, JobStatus>, Error> {
-    if node.is_current().is_err() {
+    if node.upgrades.check_serving().is_err() {
         // The tables may be missing until the upgrade.
         return Ok(BTreeMap::new());
     }
-    let part = super::part::Part::read(&node.db).await?;
+    let part = super::part::Part::read(&node.system_db).await?;
     if part.generation == 0 {
         return Ok(BTreeMap::new());
     }
-    let mut jobs = recorded(&node.db).await?;
+    let mut jobs = recorded(&node.system_db).await?;
     let running = if part.member == node.id { Some(progress.running()) } else { ask(node, part.member).await };
-    let name = node.db.status().nodes.get(&part.member).and_then(|peer| peer.name.parse::<Name>().ok());
+    let name = node.system_db.status().nodes.get(&part.member).and_then(|peer| peer.name.parse::<Name>().ok());
     if let Some(running) = running.filter(|running| running.generation == Some(part.generation)) {
         jobs = running.jobs;
         jobs.values_mut().for_each(|job| job.member.clone_from(&name));

@@ -66,7 +66,7 @@ impl Runs {
 
     /// Returns `None` when the member has to stop the job.
     async fn repeat(&self) -> Option<()> {
-        let mut record = self.retry(|| Record::read(&self.node.db, &self.job.name)).await?;
+        let mut record = self.retry(|| Record::read(&self.node.system_db, &self.job.name)).await?;
         let (mut failures, mut last_run) = (0, Duration::ZERO);
         loop {
             self.progress.change(&self.job.name, |job| {
@@ -98,7 +98,8 @@ impl Runs {
             });
             // Before the next run, which must not begin while a write of a dropped one can still be applied.
             if next != record || is_record_stale {
-                self.retry(|| next.write(&self.node.db, self.generation, &self.job.name, error.as_deref())).await?;
+                self.retry(|| next.write(&self.node.system_db, self.generation, &self.job.name, error.as_deref()))
+                    .await?;
             }
             record = next;
             if let Some(error) = error {
@@ -122,7 +123,7 @@ impl Runs {
             *is_cleared = true;
             self.progress.change(&self.job.name, |job| (job.failing_since, job.error) = (None, None));
             tracing::info!(job = &*self.job.name, "a job has recovered");
-            self.retry(|| record.clear(&self.node.db, self.generation, &self.job.name)).await;
+            self.retry(|| record.clear(&self.node.system_db, self.generation, &self.job.name)).await;
         }
         std::future::pending().await
     }
@@ -170,7 +171,7 @@ impl Runs {
     async fn grace(&self) {
         if self.state.stopping().is_cancelled() {
             // Without a quorum a write of the job would only wait.
-            let mut raft = self.node.db.status_watch();
+            let mut raft = self.node.system_db.status_watch();
             let is_alone = raft.wait_for(|status| !status.has_quorum);
             if tokio::time::timeout(self.state.settings().drain_timeout, is_alone).await.is_err() {
                 return;

@@ -46,7 +46,7 @@ impl Connect {
     /// # Errors
     /// 503 while no leader is known.
     pub fn leader(&self) -> Result<MemberClient, Error> {
-        let status = self.node.db.status();
+        let status = self.node.system_db.status();
         let peer = status.leader_peer().and_then(|peer| Some((peer.name.parse().ok()?, peer.address.parse().ok()?)));
         let no_leader = || Error::unavailable("the cluster has no leader at the moment").retry_after(1);
         let (name, address) = peer.ok_or_else(no_leader)?;

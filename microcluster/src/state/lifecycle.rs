@@ -76,7 +76,7 @@ impl State {
             let now = lifecycle.borrow_and_update().clone();
             let usable = async {
                 match now {
-                    Lifecycle::Member(node) => node.is_usable().await,
+                    Lifecycle::Member(node) => node.upgrades.wait_until_usable().await,
                     Lifecycle::Uninitialised | Lifecycle::ShuttingDown => {}
                     // Wait for the next state.
                     Lifecycle::Starting

@@ -45,11 +45,11 @@ impl State {
             return Ok(());
         }
         let node = self.node()?;
-        node.db.linearize().await?;
-        node.look_at_versions().await?;
+        node.system_db.linearize().await?;
+        node.upgrades.refresh().await?;
         match node.upgrades.coming() {
             _ if is_in(self) => Ok(()),
-            None if node.is_current().is_ok() => {
+            None if node.upgrades.check_serving().is_ok() => {
                 Err(Error::internal(format!("this action needs {what}, which the application does not have")))
             }
             _ => Err(comes_with_upgrade(&node, what)),

@@ -11,7 +11,7 @@ use crate::state::State;
 
 /// GET `/core/1.0/database/activity`
 pub(in crate::api) async fn activity_list(state: State) -> Result<Answer<Vec<RunningStatement>>, Error> {
-    Ok(Answer(state.node()?.db.activity().await.into_iter().map(public).collect()))
+    Ok(Answer(state.node()?.system_db.activity().await.into_iter().map(public).collect()))
 }
 
 /// DELETE `/core/1.0/database/activity/{id}`
@@ -20,7 +20,7 @@ pub(in crate::api) async fn statement_cancel(state: State, Path(id): Path<String
     let number = u32::from_str_radix(&id, 16).map_err(|_| {
         Error::bad_request(format!("{id:?} is not the id of a statement; see `microctl sql --running`"))
     })?;
-    if !node.db.cancel(number).await {
+    if !node.system_db.cancel(number).await {
         return Err(Error::not_found(format!(
             "statement {id} is not running on a reachable member, or is already committed and cannot be cancelled"
         )));

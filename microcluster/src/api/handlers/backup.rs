@@ -40,7 +40,7 @@ pub(in crate::api) async fn backup_take(
         match written.await {
             Ok(()) => {
                 tracing::info!("sent a backup to a client");
-                node.tell_of(EventKind::Backup, &made_at).await;
+                node.events.record(EventKind::Backup, &made_at).await;
             }
             Err(e) => tracing::warn!(error = %Chain(&e), "backup transfer was interrupted"),
         }
@@ -83,7 +83,7 @@ pub(in crate::api) async fn backup_restore(
     let node = state.node()?;
     if flags.has("replaced") {
         let restored = backup::restore_replaced(&state, &node).await?;
-        node.tell_of(EventKind::Restore, &node.now().to_string()).await;
+        node.events.record(EventKind::Restore, &node.now().to_string()).await;
         return Ok(Answer(restored));
     }
     let version = flags.number("schema_version")?;
@@ -101,7 +101,7 @@ pub(in crate::api) async fn backup_restore(
     let restore = backup::restore(&state, &node, upload, flags.has("users"), version);
     let ((), restored) = tokio::join!(send, restore);
     let restored = restored?;
-    node.tell_of(EventKind::Restore, &node.now().to_string()).await;
+    node.events.record(EventKind::Restore, &node.now().to_string()).await;
     Ok(Answer(restored))
 }
 

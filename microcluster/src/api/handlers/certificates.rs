@@ -16,7 +16,7 @@ const NAME_LENGTH_MAX: usize = 200;
 pub(in crate::api) async fn certificate_show(state: State, PathName(name): PathName) -> Result<Answer<String>, Error> {
     let node = state.node()?;
     match name.as_str() {
-        CLUSTER => Ok(Answer(node.certificates.cluster.current().certificate.pem)),
+        CLUSTER => Ok(Answer(node.cluster_certificate.current().certificate.pem)),
         SERVER => Ok(Answer(state.server_certificate().current().certificate.pem)),
         other => Err(Error::not_found(format!("{other} is neither {CLUSTER} nor {SERVER}"))),
     }
@@ -31,9 +31,9 @@ pub(in crate::api) async fn certificate_set(
     check_name(&state, &name)?;
     let shared = check(&given.cert, &given.key, &given.ca, Timestamp::now())?;
     match (name.as_str(), state.node()) {
-        (SERVER, Ok(node)) => node.set_own_certificate(shared).await?,
+        (SERVER, Ok(node)) => node.certificates.set_own(shared).await?,
         (SERVER, Err(_)) => state.set_server_certificate(shared).await?,
-        (name, node) => node?.set_certificate(name, &shared).await?,
+        (name, node) => node?.certificates.set(name, &shared).await?,
     }
     Ok(EMPTY)
 }
@@ -45,8 +45,8 @@ pub(in crate::api) async fn certificate_renew(
     Body(renewal): Body<CertificateRenewal>,
 ) -> Result<Answer<RenewedCertificate>, Error> {
     let (replaced, renewed) = match (name.as_str(), renewal.names) {
-        (CLUSTER, names) => state.node()?.renew_certificate(names).await?,
-        (SERVER, None) => state.node()?.renew_own_certificate().await?,
+        (CLUSTER, names) => state.node()?.certificates.renew_cluster(names).await?,
+        (SERVER, None) => state.node()?.certificates.renew_own().await?,
         (SERVER, Some(_)) => {
             return Err(Error::bad_request(
                 "a member's own certificate has only the member's name; it cannot have additional names",
@@ -65,8 +65,8 @@ pub(in crate::api) async fn certificate_renew(
 /// POST `/core/internal/certificates`: a certificate was replaced. This member installs it from the database.
 pub(in crate::api) async fn certificates_nudge(state: State) -> Result<Answer<Empty>, Error> {
     let node = state.node()?;
-    node.db.linearize().await?;
-    node.install_certificates().await?;
+    node.system_db.linearize().await?;
+    node.certificates.install_all().await?;
     Ok(EMPTY)
 }
 

@@ -13,6 +13,7 @@ use crate::api::context::RequestContext;
 use crate::api::envelope::{Answer, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
 use crate::api::{ListenerKind, forward, other_program};
+use crate::cluster::fleet::filter::members_where;
 use crate::cluster::join::rebuild::{Readmission, RebuildRequest};
 use crate::cluster::join::{Claim, JoinerVersions};
 use crate::cluster::{ConfirmError, Confirmation, HookRefusal, JoinerState, Membership, Peers, Removal, RemoveError};
@@ -24,19 +25,19 @@ use crate::tasks::blocking;
 pub(in crate::api) async fn members_list(state: State, flags: Flags) -> Result<Answer<Vec<MemberReport>>, Error> {
     let node = state.node()?;
     Ok(Answer(match flags.text("filter")? {
-        Some(filter) => node.members_where(filter).await?,
-        None => node.members().await?,
+        Some(filter) => members_where(&node, &node.liveness, filter).await?,
+        None => node.liveness.members().await?,
     }))
 }
 
 /// GET `/core/1.0/cluster/{name}`
 pub(in crate::api) async fn member_show(state: State, PathName(name): PathName) -> Result<Answer<MemberReport>, Error> {
     let node = state.node()?;
-    let mut member = node.member(&name).await?;
+    let mut member = node.liveness.member(&name).await?;
     if member.is_none() {
         // The local replica may lack a new member.
-        node.db.linearize().await?;
-        member = node.member(&name).await?;
+        node.system_db.linearize().await?;
+        member = node.liveness.member(&name).await?;
     }
     member.map(Answer).ok_or_else(|| RemoveError::NotFound { name }.into())
 }
@@ -47,7 +48,7 @@ pub(in crate::api) async fn member_change(
     PathName(name): PathName,
     Body(update): Body<MemberUpdate>,
 ) -> Result<Answer<MemberReport>, Error> {
-    state.node()?.change_labels(name.clone(), update).await?;
+    state.node()?.fleet.update_labels(name.clone(), update).await?;
     member_show(state, PathName(name)).await
 }
 
@@ -57,7 +58,7 @@ pub(in crate::api) async fn member_role_set(
     PathName(name): PathName,
     Body(wish): Body<RoleWish>,
 ) -> Result<Answer<Empty>, Error> {
-    state.node()?.wish_role(name, wish).await?;
+    state.node()?.fleet.set_voter_eligibility(name, wish).await?;
     Ok(EMPTY)
 }
 
@@ -74,17 +75,17 @@ pub(in crate::api) async fn member_remove(
     let (force, delete_data) = (flags.has("force"), flags.has("delete-data"));
     let removal = Removal { name, id, address, force, delete_data };
     let is_on_socket = RequestContext::of(request.extensions())?.connection.listener == ListenerKind::Unix;
-    match node.remove(&removal).await {
+    match node.membership.remove(&removal).await {
         Ok(()) => Ok(EMPTY.into_response()),
         // Only for an operator of this machine, because the cluster address is closed meanwhile.
         Err(RemoveError::LostPartner { id, .. }) if is_on_socket => {
             state.go_on_alone(id).await?;
-            state.node()?.remove(&removal).await?;
+            state.node()?.membership.remove(&removal).await?;
             Ok(EMPTY.into_response())
         }
         Err(RemoveError::Leads { .. }) => {
             node.reached("handing over");
-            node.db.transfer_leadership().await?;
+            node.system_db.transfer_leadership().await?;
             node.reached("handed over");
             forward::to_new_leader(&node, request).await
         }
@@ -94,15 +95,15 @@ pub(in crate::api) async fn member_remove(
 
 /// PUT `/core/1.0/leader/{name}`
 pub(in crate::api) async fn leader_set(state: State, PathName(name): PathName) -> Result<Answer<Empty>, Error> {
-    state.node()?.make_leader(name).await?;
+    crate::cluster::make_leader(&state.node()?.local, name).await?;
     Ok(EMPTY)
 }
 
 /// GET `/core/1.0/settings`
 pub(in crate::api) async fn settings_show(state: State) -> Result<Answer<ClusterSettings>, Error> {
     let node = state.node()?;
-    let mut settings = node.settings().await?;
-    settings.name = node.cluster_name().await?;
+    let mut settings = node.settings.get().await?;
+    settings.name = node.settings.cluster_name().await?;
     Ok(Answer(settings))
 }
 
@@ -112,17 +113,17 @@ pub(in crate::api) async fn settings_change(
     Body(update): Body<ClusterSettingsUpdate>,
 ) -> Result<Answer<ClusterSettings>, Error> {
     let node = state.node()?;
-    let mut settings = node.change_settings(update).await?;
+    let mut settings = node.settings.update(update).await?;
     if let Some(name) = update.name {
-        node.name_cluster(name).await?;
+        node.settings.set_cluster_name(name).await?;
     }
-    settings.name = node.cluster_name().await?;
+    settings.name = node.settings.cluster_name().await?;
     Ok(Answer(settings))
 }
 
 /// GET `/core/1.0/upgrade`
 pub(in crate::api) async fn upgrade_show(state: State) -> Result<Answer<UpgradeReport>, Error> {
-    Ok(Answer(state.node()?.upgrade_report().await?))
+    Ok(Answer(state.node()?.upgrades.report().await?))
 }
 
 /// POST `/core/1.0/upgrade`: continues the upgrade without unresponsive members.
@@ -130,7 +131,7 @@ pub(in crate::api) async fn upgrade_continue(
     state: State,
     Body(request): Body<UpgradeRequest>,
 ) -> Result<Answer<UpgradeReport>, Error> {
-    state.node()?.upgrade_without(&request.without).await?;
+    state.node()?.upgrades.skip_members(&request.without).await?;
     upgrade_show(state).await
 }
 
@@ -149,7 +150,7 @@ pub(in crate::api) async fn joiner_admit(
         sqlite: flags.number("sqlite")?,
         further,
     };
-    Ok(Answer(state.node()?.admit(request, joiner).await?))
+    Ok(Answer(state.node()?.joins.admit(request, joiner).await?))
 }
 
 /// POST `/core/internal/cluster/{name}/confirm`: an admitted joiner has its database open.
@@ -158,7 +159,7 @@ pub(in crate::api) async fn joiner_confirm(
     PathName(name): PathName,
     Body(claim): Body<Claim>,
 ) -> Result<Answer<Confirmation>, Error> {
-    match state.node()?.confirm(name, claim.member_id, claim.secret).await {
+    match state.node()?.joins.confirm(name, claim.member_id, claim.secret).await {
         Ok(()) => Ok(Answer(Confirmation::default())),
         // A success, because the joiner retries after an error, but must undo its join here.
         Err(ConfirmError::Hook { hook, .. }) => {
@@ -176,7 +177,7 @@ pub(in crate::api) async fn joiner_drop(
     PathName(name): PathName,
     Body(claim): Body<Claim>,
 ) -> Result<Answer<Empty>, Error> {
-    state.node()?.drop_joiner(name, claim.member_id, claim.secret).await?;
+    state.node()?.joins.drop_joiner(name, claim.member_id, claim.secret).await?;
     Ok(EMPTY)
 }
 
@@ -186,7 +187,7 @@ pub(in crate::api) async fn member_readmit(
     PathName(name): PathName,
     Body(request): Body<RebuildRequest>,
 ) -> Result<Answer<Readmission>, Error> {
-    Ok(Answer(state.node()?.readmit(name, request).await?))
+    Ok(Answer(state.node()?.joins.readmit(name, request).await?))
 }
 
 /// GET `/core/internal/membership`: whether the caller's certificate belongs to a member. A member that was removed
@@ -197,7 +198,7 @@ pub(in crate::api) async fn membership_show(
 ) -> Result<Answer<Membership>, Error> {
     let certificate =
         context.connection.certificate.ok_or_else(|| Error::forbidden("no client certificate was presented"))?;
-    Ok(Answer(state.node()?.membership(certificate).await?))
+    Ok(Answer(state.node()?.trust_keeper.membership(certificate).await?))
 }
 
 /// PUT `/core/internal/cluster/{name}`: this member was removed and forgets the cluster. Its database stays in
@@ -220,7 +221,7 @@ pub(in crate::api) async fn member_reset(
     // Members of earlier versions do not send the recovery that their database stems from.
     if !headers.contains_key(Peers::RECOVERY)
         && let Some(certificate) = context.connection.certificate
-        && let Some(reason) = node.differs_in_recovery(&certificate).await
+        && let Some(reason) = node.trust_keeper.differs_in_recovery(&certificate).await
     {
         let message = format!("{member_name} will not reset its cluster state: {reason}");
         return Err(Error::new(StatusCode::PRECONDITION_FAILED, message));

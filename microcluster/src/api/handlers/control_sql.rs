@@ -21,7 +21,7 @@ pub(in crate::api) async fn control_sql_run(
     Body(request): Body<SqlRequest>,
 ) -> Result<Answer<SqlResults>, Error> {
     let text = request.query.clone();
-    let results = sql::run(&state, state.node()?.database.clone(), key, &flags, request).await?;
+    let results = sql::run(&state, state.node()?.app_db.clone(), key, &flags, request).await?;
     let mut types = declared_types(&state, &text, &results).await.into_iter();
     let typed = |result| match result {
         QueryResult::Changed { rows_affected } => SqlResult::exec(rows_affected),
@@ -33,7 +33,7 @@ pub(in crate::api) async fn control_sql_run(
 
 /// GET `/core/control/sql`: the database as SQL, or with `schema=1` only its schema.
 pub(in crate::api) async fn control_sql_dump(state: State, flags: Flags) -> Result<Answer<SqlDump>, Error> {
-    sql::dump(&state.node()?.database, flags.has("schema")).await
+    sql::dump(&state.node()?.app_db, flags.has("schema")).await
 }
 
 /// The declared types of the columns of each result with rows. An empty list instead of an error, because an error
@@ -48,7 +48,7 @@ async fn declared_types(state: &State, text: &str, results: &[QueryResult]) -> V
     if columns.is_empty() {
         return Vec::new();
     }
-    node.database.declared_types(text, columns).await.unwrap_or_else(|e| {
+    node.app_db.declared_types(text, columns).await.unwrap_or_else(|e| {
         tracing::warn!(
             error = %e,
             "cannot read the declared column types of a result; returning its values as stored"

@@ -38,12 +38,12 @@ pub(in crate::api) async fn server_show(state: State) -> Answer<ServerStatus> {
 /// GET `/core/1.0/ready`: whether the daemon has started, and has a quorum if it is a member.
 pub(in crate::api) async fn ready_show(state: State) -> Result<Answer<Empty>, Error> {
     match state.lifecycle() {
-        Lifecycle::Member(node) if let Err(waits) = node.is_current() => Err(waits.into()),
+        Lifecycle::Member(node) if let Err(waits) = node.upgrades.check_serving() => Err(waits.into()),
         Lifecycle::LeftBehind { .. } => Err(NotNow::LeftBehind.into()),
         _ if !state.is_started() => Err(NotNow::Starting.into()),
         Lifecycle::Uninitialised => Ok(EMPTY),
         Lifecycle::Member(node) if node.has_quorum().await => {
-            node.check_address_recorded().await.map_err(|reason| Error::unavailable(reason).retry_after(1))?;
+            node.announcer.check_recorded().await.map_err(|reason| Error::unavailable(reason).retry_after(1))?;
             Ok(EMPTY)
         }
         Lifecycle::Member(_) => {
@@ -65,7 +65,7 @@ pub(in crate::api) async fn config_replace(
     Body(update): Body<DaemonConfigUpdate>,
 ) -> Result<Answer<Empty>, Error> {
     flags.boolean(RESTART)?;
-    state.node()?.change_config(update, Missing::Clear, state.settings()).await?;
+    update_config(&state, update, Missing::Clear).await?;
     Ok(EMPTY)
 }
 
@@ -77,7 +77,7 @@ pub(in crate::api) async fn config_change(
 ) -> Result<Answer<Empty>, Error> {
     flags.boolean(RESTART)?;
     let update = DaemonConfigUpdate { name: None, address: None, ..update };
-    state.node()?.change_config(update, Missing::Keep, state.settings()).await?;
+    update_config(&state, update, Missing::Keep).await?;
     Ok(EMPTY)
 }
 
@@ -93,20 +93,20 @@ pub(in crate::api) async fn servers_replace(
     MapBody(servers): MapBody<BTreeMap<Name, ServerConfig>>,
 ) -> Result<Answer<Empty>, Error> {
     let update = DaemonConfigUpdate { servers: Some(servers), ..DaemonConfigUpdate::default() };
-    state.node()?.change_config(update, Missing::Keep, state.settings()).await?;
+    update_config(&state, update, Missing::Keep).await?;
     Ok(EMPTY)
 }
 
 /// GET `/core/1.0/daemon/status`
 pub(in crate::api) async fn status_show(state: State, caller: Caller) -> Result<Answer<DaemonReport>, Error> {
     let node = state.node()?;
-    let (quorum, mut slow_writes) = tokio::join!(node.has_quorum(), slow_writes(&node.db));
-    let raft = node.db.status();
+    let (quorum, mut slow_writes) = tokio::join!(node.has_quorum(), slow_writes(&node.system_db));
+    let raft = node.system_db.status();
     let (role, members) = node.own_role().await?;
     let leader = raft
         .leader_peer()
         .and_then(|peer| Some(Leader { name: peer.name.parse().ok()?, address: peer.address.parse().ok()? }));
-    let validities = node.validities().await;
+    let validities = node.certificates.validities().await;
     let mut report = DaemonReport::new(DaemonStatus {
         name: node.name.clone(),
         address: node.address,
@@ -126,9 +126,9 @@ pub(in crate::api) async fn status_show(state: State, caller: Caller) -> Result<
     });
     report.certificates_valid_from =
         validities.into_iter().map(|validity| (validity.expiry.name, validity.valid_from)).collect();
-    report.divergences = node.divergences().await?;
+    report.divergences = node.events.divergences().await?;
     report.sqlite = Some(rusqlite::version().to_owned());
-    report.upgrade = node.is_current().err().map(UpgradeStatus::from);
+    report.upgrade = node.upgrades.check_serving().err().map(UpgradeStatus::from);
     report.coming_upgrade = node.upgrades.coming().map(UpgradeStatus::from);
     let addresses = state.servers();
     let closed = node.config.closed_servers().into_iter();
@@ -144,8 +144,8 @@ pub(in crate::api) async fn status_show(state: State, caller: Caller) -> Result<
         }
     }
     report.slow_writes = slow_writes;
-    report.not_reached_by = node.not_reached_by();
-    report.cluster_name = node.cluster_name().await?;
+    report.not_reached_by = node.liveness.not_reached_by();
+    report.cluster_name = node.settings.cluster_name().await?;
     report.backups = state.shared::<Backups>().and_then(|backups| backups.status(&state));
     report.bucket = state.shared::<Shipping>().map(|shipping| shipping.status(node.now()));
     report.failed_issuers = state.shared::<Issuers>().map(|issuers| issuers.failures()).unwrap_or_default();
@@ -166,4 +166,9 @@ fn state_name(state: &RaftState) -> &'static str {
         RaftState::Learner => "learner",
         RaftState::Shutdown => "shutdown",
     }
+}
+
+async fn update_config(state: &State, update: DaemonConfigUpdate, missing: Missing) -> Result<(), Error> {
+    let node = state.node()?;
+    Ok(node.config.update(update, missing, state.settings(), &node.hooks).await?)
 }

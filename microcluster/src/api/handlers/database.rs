@@ -12,6 +12,7 @@ use crate::api::context::RequestContext;
 use crate::api::envelope::Answer;
 use crate::api::extract::PathName;
 use crate::cluster::Node;
+use crate::cluster::join::{rebuild, repair};
 use crate::db::{self, PROTOCOL};
 use crate::error::Error;
 use crate::state::State;
@@ -35,7 +36,7 @@ pub(in crate::api) async fn transport_open(state: State, mut request: Request) -
     let certificate = certificate.ok_or_else(|| {
         Error::bad_request("the Raft transport must be opened on the cluster address, with a client certificate")
     })?;
-    node.transports().spawn_on(&state.runtimes().raft, "raft transport", {
+    node.transports.spawn_on(&state.runtimes().raft, "raft transport", {
         let node = node.clone();
         async move {
             let mut trust = node.trust.watch();
@@ -55,20 +56,21 @@ pub(in crate::api) async fn transport_open(state: State, mut request: Request) -
 
 /// PATCH `/core/internal/database`: a member was upgraded. The answer is empty, without an envelope.
 pub(in crate::api) async fn upgrade_notice(state: State) -> Result<Response, Error> {
-    state.node()?.upgrade_seen();
+    state.node()?.upgrades.wake();
     Ok(StatusCode::OK.into_response())
 }
 
 async fn serve(node: &Node, upgrade: OnUpgrade) {
     match upgrade.await {
-        Ok(upgraded) => node.db.serve_peer(Box::new(TokioIo::new(upgraded))).await,
+        Ok(upgraded) => node.system_db.serve_peer(Box::new(TokioIo::new(upgraded))).await,
         Err(e) => tracing::debug!(error = %e, "cannot open a Raft transport"),
     }
 }
 
 /// POST `/core/1.0/database/verify`: compares the databases of the members. A member that differs from most is rebuilt.
 pub(in crate::api) async fn database_verify(state: State) -> Result<Answer<Verification>, Error> {
-    let verification = state.node()?.verify().await?;
+    let node = state.node()?;
+    let verification = rebuild::verify(&node, &node.upgrades).await?;
     let wrong: Vec<_> = verification.wrong().map(|(id, _, _)| *id).collect();
     let members = verification.members.into_iter().map(|(id, peer, verdict)| {
         let (verdict, mut detail) = match verdict {
@@ -100,5 +102,6 @@ pub(in crate::api) async fn database_repair(
     state: State,
     PathName(name): PathName,
 ) -> Result<Answer<RepairProgress>, Error> {
-    Ok(Answer(state.node()?.repair(name).await?))
+    let node = state.node()?;
+    Ok(Answer(repair::repair(&node, &node.upgrades, name).await?))
 }

@@ -21,7 +21,7 @@ const PROFILE_SECONDS_MAX: u64 = 60;
 /// GET `/core/1.0/daemon/probe`
 pub(in crate::api) async fn probe_run(state: State) -> Result<Answer<MemberProbe>, Error> {
     let node = state.node()?;
-    let (write, links) = tokio::join!(node.probe_write(), node.probe_links());
+    let (write, links) = tokio::join!(node.health_probe.test_write(), node.health_probe.ping_peers());
     let mut probe = MemberProbe::default();
     (probe.write, probe.links) = (write, links?);
     (probe.settings, probe.renewal_error) = (uniform_settings(&state), node.certificates.renewal_error());
@@ -58,10 +58,10 @@ pub(in crate::api) async fn debug_show(state: State) -> Result<Answer<BTreeMap<S
         "uniform": uniform_settings(&state),
     });
     let or_error = |result: Result<Value, Error>| result.unwrap_or_else(|error| json!({"error": error.to_string()}));
-    let cluster_settings = node.local_settings().await.map(|settings| json!(settings)).map_err(Error::from);
-    let events = node.local_events().await.map(|events| json!(events));
+    let cluster_settings = node.settings.get_local().await.map(|settings| json!(settings)).map_err(Error::from);
+    let events = node.events.newest_local().await.map(|events| json!(events));
     let parts = [
-        ("raft", node.db.debug_state().await),
+        ("raft", node.system_db.debug_state().await),
         ("settings", settings),
         ("cluster_settings", or_error(cluster_settings)),
         ("events", or_error(events)),

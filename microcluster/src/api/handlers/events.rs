@@ -15,10 +15,10 @@ use crate::state::State;
 pub(in crate::api) async fn events_show(state: State, flags: Flags, headers: HeaderMap) -> Result<Response, Error> {
     let node = state.node()?;
     if let Some(count) = flags.number("newest")? {
-        return Ok(Answer(node.newest_events(count).await?).into_response());
+        return Ok(Answer(node.events.newest(count).await?).into_response());
     }
     let after = begins_after(&headers, flags.number("after")?)?;
-    Ok(answer_events(node.follow_events(after).await?))
+    Ok(answer_events(node.events.subscribe(after).await?))
 }
 
 impl ServerSent for StoredEvent {

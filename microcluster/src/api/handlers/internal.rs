@@ -29,14 +29,14 @@ pub(in crate::api) async fn heartbeat_run(state: State, request: Request) -> Res
     if info.begin_round && !is_notification {
         let body = serde_json::to_vec(&info).map_err(|error| Error::internal(error.to_string()))?;
         if let Outcome::Answered(answer) = forward::to_leader(&state, Request::from_parts(head, body.into())).await? {
-            node.nudge();
+            node.wake_reconciler();
             return Ok(answer);
         }
     }
     if info.begin_round {
-        node.begin_heartbeat().await?;
+        node.liveness.run_heartbeat(&node.hooks).await?;
     }
-    node.nudge();
+    node.wake_reconciler();
     Ok(EMPTY.into_response())
 }
 
@@ -53,7 +53,7 @@ pub(in crate::api) async fn hook_run(
         "on-daemon-config-update" => Hook::OnDaemonConfigUpdate(Body::<_>::from_request(request, &state).await?.0),
         _ => return Err(HookError::Unknown { hook }.into()),
     };
-    state.node()?.run_hook(hook).await?;
+    state.node()?.hooks.runner.run(hook).await?;
     Ok(EMPTY)
 }
 
@@ -75,7 +75,7 @@ pub(in crate::api) async fn presence_show(state: State, Body(question): Body<Que
 
 /// POST `/core/internal/truststore`: a hint that there is a new member. The member table decides.
 pub(in crate::api) async fn trust_nudge(state: State, Body(member): Body<MemberLocal>) -> Result<Answer<Empty>, Error> {
-    state.node()?.be_introduced(member).await?;
+    state.node()?.trust_keeper.accept_introduction(member).await?;
     Ok(EMPTY)
 }
 
@@ -84,6 +84,6 @@ pub(in crate::api) async fn trust_nudge_removed(
     state: State,
     PathName(_name): PathName,
 ) -> Result<Answer<Empty>, Error> {
-    state.node()?.nudge();
+    state.node()?.wake_reconciler();
     Ok(EMPTY)
 }

@@ -45,7 +45,7 @@ async fn collect(state: State) -> Result<String, Error> {
         lost.add(number(audit.lost()));
     }
     if let Ok(node) = state.joined_node() {
-        node.measure(&core).await;
+        crate::cluster::measure(&node, &core).await;
         if let Some(shipping) = state.shared::<Shipping>() {
             shipping.measure(node.now(), &core);
         }

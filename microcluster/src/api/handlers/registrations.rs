@@ -16,7 +16,7 @@ pub(in crate::api) async fn registrations_list(
     state: State,
     flags: Flags,
 ) -> Result<Answer<Vec<RegistrationRecord>>, Error> {
-    let machines = state.node()?.registrations().await?;
+    let machines = state.node()?.fleet.registrations().await?;
     Ok(Answer(match flags.text("filter")? {
         Some(filter) => matching(Subject::Machine, filter, machines).await?,
         None => machines,
@@ -29,12 +29,12 @@ pub(in crate::api) async fn machine_approve(
     Path(machine): Path<String>,
     Body(approval): Body<Approval>,
 ) -> Result<Answer<RegistrationRecord>, Error> {
-    Ok(Answer(state.node()?.approve(fingerprint(&machine)?, approval).await?))
+    Ok(Answer(state.node()?.fleet.approve(fingerprint(&machine)?, approval).await?))
 }
 
 /// DELETE `/core/1.0/registrations/{fingerprint}`
 pub(in crate::api) async fn machine_refuse(state: State, Path(machine): Path<String>) -> Result<Answer<Empty>, Error> {
-    state.node()?.refuse(fingerprint(&machine)?).await?;
+    state.node()?.fleet.reject(fingerprint(&machine)?).await?;
     Ok(EMPTY)
 }
 
@@ -49,7 +49,7 @@ pub(in crate::api) async fn machine_register(
         Caller::Certificate(machine) => Some(machine),
         _ => None,
     };
-    Ok(Answer(state.node()?.register(machine, request).await?))
+    Ok(Answer(state.node()?.fleet.register(machine, request).await?))
 }
 
 fn fingerprint(text: &str) -> Result<Fingerprint, Error> {

@@ -76,7 +76,7 @@ pub(in crate::api) async fn member_moved(
     Extension(context): Extension<RequestContext>,
     Body(moved): Body<Move>,
 ) -> Result<Answer<Moved>, Error> {
-    Ok(Answer(state.node()?.note_move(name, context.connection.certificate, moved).await?))
+    Ok(Answer(state.node()?.membership.accept_move(name, context.connection.certificate, moved).await?))
 }
 
 impl From<MoveError> for Error {

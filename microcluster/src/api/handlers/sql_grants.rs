@@ -24,7 +24,7 @@ pub(in crate::api) struct SqlGrantRequest {
 
 /// GET `/core/1.0/sql-grants`
 pub(in crate::api) async fn sql_grants_list(state: State) -> Result<Answer<Vec<SqlGrant>>, Error> {
-    Ok(Answer(state.node()?.sql_grants().await?))
+    Ok(Answer(state.node()?.users.sql_grants().await?))
 }
 
 /// PUT `/core/1.0/sql-grants/{group}`
@@ -38,12 +38,12 @@ pub(in crate::api) async fn sql_grant_set(
         .write(request.write.unwrap_or_default())
         .schema(request.schema.unwrap_or_default());
     let modules = module_tables(&state)?;
-    state.node()?.grant_sql(SqlGrant::new(group, permissions), &modules).await?;
+    state.node()?.users.grant_sql(SqlGrant::new(group, permissions), &modules).await?;
     Ok(EMPTY)
 }
 
 /// DELETE `/core/1.0/sql-grants/{group}`
 pub(in crate::api) async fn sql_grant_revoke(state: State, Path(group): Path<String>) -> Result<Answer<Empty>, Error> {
-    state.node()?.revoke_sql(group).await?;
+    state.node()?.users.revoke_sql(group).await?;
     Ok(EMPTY)
 }

@@ -9,7 +9,7 @@ use crate::state::State;
 
 /// GET `/core/1.0/tickets`
 pub(in crate::api) async fn tickets_list(state: State) -> Result<Answer<Vec<TicketRecord>>, Error> {
-    Ok(Answer(state.node()?.tickets().await?))
+    Ok(Answer(state.node()?.fleet.tickets().await?))
 }
 
 /// POST `/core/1.0/tickets`
@@ -17,11 +17,11 @@ pub(in crate::api) async fn ticket_add(
     state: State,
     Body(request): Body<TicketRequest>,
 ) -> Result<Answer<Secret>, Error> {
-    Ok(Answer(state.node()?.add_ticket(request).await?))
+    Ok(Answer(state.node()?.fleet.add_ticket(request).await?))
 }
 
 /// DELETE `/core/1.0/tickets/{name}`
 pub(in crate::api) async fn ticket_revoke(state: State, PathName(name): PathName) -> Result<Answer<Empty>, Error> {
-    state.node()?.revoke_ticket(name).await?;
+    state.node()?.fleet.revoke_ticket(name).await?;
     Ok(EMPTY)
 }

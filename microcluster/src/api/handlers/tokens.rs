@@ -9,7 +9,7 @@ use crate::state::State;
 
 /// GET `/core/control/tokens`
 pub(in crate::api) async fn tokens_list(state: State) -> Result<Answer<Vec<TokenRecord>>, Error> {
-    Ok(Answer(state.node()?.tokens().await?))
+    Ok(Answer(state.node()?.tokens.list().await?))
 }
 
 /// POST `/core/control/tokens`
@@ -17,7 +17,7 @@ pub(in crate::api) async fn token_add(
     state: State,
     Body(request): Body<TokenRequest>,
 ) -> Result<Answer<Secret>, Error> {
-    Ok(Answer(state.node()?.add_token(request.name, request.expire_after).await?))
+    Ok(Answer(state.node()?.tokens.add(request.name, request.expire_after).await?))
 }
 
 /// GET `/core/1.0/tokens`: the same, for members and admins over TLS.
@@ -32,7 +32,7 @@ pub(in crate::api) async fn join_token_add(state: State, request: Body<TokenRequ
 
 /// DELETE `/core/1.0/tokens/{name}`
 pub(in crate::api) async fn token_revoke(state: State, PathName(name): PathName) -> Result<Answer<Empty>, Error> {
-    state.node()?.revoke_token(name).await?;
+    state.node()?.tokens.revoke(name).await?;
     Ok(EMPTY)
 }
 

@@ -38,7 +38,7 @@ pub(in crate::api) async fn caller_show(
             caller.name = user.full_name().to_owned();
             caller.groups = user.all_groups().map(str::to_owned).collect();
             caller.sql_unrestricted = user.is_admin();
-            caller.sql = Some(context.state.node()?.sql_permissions(&user).await?);
+            caller.sql = Some(context.state.node()?.users.sql_permissions(&user).await?);
         }
         Caller::Member(name) => (caller.name, caller.sql_unrestricted) = (name.into(), true),
         other => caller.sql_unrestricted = other == Caller::Socket,
@@ -55,12 +55,12 @@ pub(in crate::api) async fn caller_show(
 
 /// GET `/core/1.0/users`
 pub(in crate::api) async fn users_list(state: State) -> Result<Answer<Vec<UserRecord>>, Error> {
-    Ok(Answer(state.node()?.user_records().await?))
+    Ok(Answer(state.node()?.users.list().await?))
 }
 
 /// POST `/core/1.0/users`
 pub(in crate::api) async fn user_add(state: State, Body(request): Body<UserRequest>) -> Result<Answer<Secret>, Error> {
-    Ok(Answer(state.node()?.add_user(request).await?))
+    Ok(Answer(state.node()?.users.add(request).await?))
 }
 
 /// DELETE `/core/1.0/users/{name}`
@@ -70,7 +70,7 @@ pub(in crate::api) async fn user_remove(
     flags: Flags,
 ) -> Result<Answer<UserRemoval>, Error> {
     let withdrawn = if flags.has("keep_access") { Vec::new() } else { state.withdraw_access(&name).await? };
-    match state.node()?.remove_user(name).await {
+    match state.node()?.users.remove(name).await {
         // A module can know a name that the cluster does not, for example from a certificate that it has signed.
         Err(UserError::NotFound { .. }) if !withdrawn.is_empty() => {}
         removed => removed?,
@@ -85,7 +85,7 @@ pub(in crate::api) async fn credential_revoke(
 ) -> Result<Answer<Empty>, Error> {
     let name = name.parse::<Name>().map_err(|e| Error::bad_request(e.to_string()))?;
     let fingerprint = fingerprint.parse::<Fingerprint>().map_err(|e| Error::bad_request(e.to_string()))?;
-    state.node()?.revoke_credential(name, fingerprint).await?;
+    state.node()?.users.revoke_credential(name, fingerprint).await?;
     Ok(EMPTY)
 }
 
@@ -95,7 +95,7 @@ pub(in crate::api) async fn invitation_accept(
     Extension(context): Extension<RequestContext>,
     Body(request): Body<InvitationRequest>,
 ) -> Result<Answer<SignedIn>, Error> {
-    Ok(Answer(state.node()?.accept_invitation(&request.secret, context.connection.certificate).await?))
+    Ok(Answer(state.node()?.users.accept_invitation(&request.secret, context.connection.certificate).await?))
 }
 
 /// POST `/core/1.0/users/session`: turns the bearer token of the request into a cookie.
@@ -117,7 +117,7 @@ pub(in crate::api) async fn session_begin(
         let time_left = token.expires_at.since(state.node()?.now()).unwrap_or_default();
         return Ok(with_cookie(Answer(user).into_response(), issued, time_left.as_secs()));
     }
-    let (secret, user) = state.node()?.begin_session(&token).await?;
+    let (secret, user) = state.node()?.users.create_session(&token).await?;
     Ok(with_cookie(Answer(user).into_response(), secret.expose(), SESSION_TIME.as_secs()))
 }
 
@@ -131,7 +131,7 @@ pub(in crate::api) async fn session_end(
     }
     let session = context.user.filter(|credential| credential.kind == CredentialKind::Session);
     let session = session.ok_or_else(|| Error::bad_request("the request has no session cookie"))?;
-    state.node()?.revoke_credential(session.user.name.clone(), session.fingerprint).await?;
+    state.node()?.users.revoke_credential(session.user.name.clone(), session.fingerprint).await?;
     Ok(with_cookie(EMPTY.into_response(), "", 0))
 }
 
@@ -147,6 +147,6 @@ fn with_cookie(mut response: Response, secret: &str, seconds: u64) -> Response {
 
 /// POST `/core/internal/users`: another member has changed the users. The tables decide.
 pub(in crate::api) async fn users_nudge(state: State) -> Result<Answer<Empty>, Error> {
-    state.node()?.follow_users().await?;
+    state.node()?.users.sync().await?;
     Ok(EMPTY)
 }

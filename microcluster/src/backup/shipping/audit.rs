@@ -68,7 +68,7 @@ impl Shipper<'_> {
         }
 
         // A successor of this leader would look the same, but the cluster would know it.
-        self.node.db.linearize().await?;
+        self.node.system_db.linearize().await?;
         let current = Ledger::load(self.node, bucket, &books.identity).await?;
         let is_known_writer = current.knows_writer(stored.writer.as_ref());
         if !stored.is(&books.identity) || (stored.claim != books.owner.claim && !is_known_writer) {
@@ -117,7 +117,7 @@ impl Shipper<'_> {
         let mut all = listed.to_vec();
         all.extend(absent.filter_map(|name| Full::parse(Object { name: name.clone(), bytes: 0 })));
         all.sort_by_key(|full| (full.run, full.index, full.made_at_ms));
-        let kept = &all[expired(&all, &self.shipping.schedule, self.node.db.now_ms())..];
+        let kept = &all[expired(&all, &self.shipping.schedule, self.node.system_db.now_ms())..];
         let lost: Vec<&Full> = kept.iter().filter(|full| !is_listed(&full.object.name)).collect();
         let what = match lost[..] {
             [] => return,
@@ -177,6 +177,6 @@ impl Shipper<'_> {
     }
 
     fn now(&self) -> Timestamp {
-        timestamp(self.node.db.now_ms() / 1000 * 1000)
+        timestamp(self.node.system_db.now_ms() / 1000 * 1000)
     }
 }

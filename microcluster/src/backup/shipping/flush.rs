@@ -44,9 +44,9 @@ impl Shipping {
     }
 
     async fn ship_now(&self, node: &Node) -> Result<(), Error> {
-        let mut statuses = node.db.status_watch();
-        node.db.linearize().await?;
-        let applied = *node.db.changes().borrow();
+        let mut statuses = node.system_db.status_watch();
+        node.system_db.linearize().await?;
+        let applied = *node.system_db.changes().borrow();
         let (request, mut updates) = (self.request(), self.known.subscribe());
         let is_done = |known: &Known| known.has_full && known.shipped.0 >= applied && known.shipped.1 >= request;
         let outcome = async {
@@ -69,7 +69,7 @@ impl Shipping {
 
     /// Flushes while a stopping leader still has its quorum. This also waits for the first full backup of a run.
     pub async fn flush_before_stop(&self, node: &Node) {
-        let status = node.db.status();
+        let status = node.system_db.status();
         if status.is_leader() && status.has_quorum {
             // `flush_after_stop` tries again, and reports a failure.
             drop(timeout(STOP_TIMEOUT, self.ship_now(node)).await);
@@ -78,7 +78,7 @@ impl Shipping {
 
     /// Ships the entries that were committed since then. Needs no quorum, because the other members may have stopped.
     pub async fn flush_after_stop(&self, node: &Node, has_led: bool) {
-        let status = node.db.status();
+        let status = node.system_db.status();
         if !has_led && !status.is_leader() && status.has_quorum {
             // The leader is alive, and ships them.
             return;
@@ -96,7 +96,7 @@ impl Shipping {
 
     /// Returns whether the bucket has all entries of this member.
     async fn ship_rest(&self, node: &Node) -> Result<bool, ShipError> {
-        let applied = *node.db.changes().borrow();
+        let applied = *node.system_db.changes().borrow();
         let is_shipped = |known: &Known| known.has_full && known.shipped.0 >= applied;
         if is_shipped(&self.known.borrow()) {
             return Ok(true);

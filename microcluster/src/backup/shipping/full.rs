@@ -52,7 +52,7 @@ impl Shipper<'_> {
     /// Makes a full backup if the run has no recent one of the current level, or if the log after it has a gap.
     /// Returns how long to wait.
     async fn make_due(&self, books: &mut Books) -> Result<Duration, ShipError> {
-        let (db, schedule) = (&self.node.db, &self.shipping.schedule);
+        let (db, schedule) = (&self.node.system_db, &self.shipping.schedule);
         let Some(fulls) = self.own_fulls(books).await? else { return Ok(Duration::ZERO) };
         self.check_fulls(books, &fulls);
         let (old, kept) = fulls.split_at(expired(&fulls, schedule, db.now_ms()));
@@ -104,17 +104,17 @@ impl Shipper<'_> {
         tracing::info!(object = bucket.s3.address.url(&name), "made a backup");
         books.ledger.fulls.push(name);
         self.note_full((made_at.unix_seconds() + 1) * 1000);
-        self.node.tell_of(EventKind::Backup, &made_at.to_string()).await;
+        self.node.events.record(EventKind::Backup, &made_at.to_string()).await;
         Ok(())
     }
 
     async fn level(&self) -> Result<u64, db::Error> {
-        Ok(Full::level_of(&kinds(&self.node.db.read(Consistency::Local, level).await?)))
+        Ok(Full::level_of(&kinds(&self.node.system_db.read(Consistency::Local, level).await?)))
     }
 
     /// Returns when the level of the cluster changes. The watch also fires for other schema changes.
     async fn other_level(&self, known: Option<u64>) {
-        let mut changes = self.node.db.watch(["core_schema"]);
+        let mut changes = self.node.system_db.watch(["core_schema"]);
         while self.level().await.ok() == known {
             if changes.changed().await.is_err() {
                 return std::future::pending().await;

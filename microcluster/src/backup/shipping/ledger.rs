@@ -38,16 +38,16 @@ pub(super) struct Ledger {
 impl Ledger {
     /// Reads the record from the local replica. That of an earlier incarnation counts as empty.
     pub async fn load(node: &Node, bucket: &BackupBucket, identity: &Identity) -> Result<Ledger, db::Error> {
-        let text: Option<String> = node.db.query_row_as(Consistency::Local, SELECT, (row_name(bucket),)).await?;
+        let text: Option<String> = node.system_db.query_row_as(Consistency::Local, SELECT, (row_name(bucket),)).await?;
         let stored = text.and_then(|text| serde_json::from_str::<Ledger>(&text).ok());
         let stored = stored.filter(|ledger| ledger.incarnation == identity.incarnation).unwrap_or_default();
-        Ok(Ledger { incarnation: identity.incarnation.clone(), term: node.db.status().term, ..stored })
+        Ok(Ledger { incarnation: identity.incarnation.clone(), term: node.system_db.status().term, ..stored })
     }
 
     /// Returns whether the record was committed. Backups continue without it, for example while the disk is full.
     pub async fn save(&self, node: &Node, bucket: &BackupBucket) -> bool {
         let text = serde_json::to_string(self).unwrap_or_default();
-        let saved = node.db.execute(UPSERT, (row_name(bucket), text)).await;
+        let saved = node.system_db.execute(UPSERT, (row_name(bucket), text)).await;
         saved.inspect_err(|error| tracing::debug!(%error, "cannot record the state of the bucket")).is_ok_and(|n| n > 0)
     }
 

@@ -60,7 +60,7 @@ impl Shipper<'_> {
         let (mut requests, mut served) = (self.shipping.requests.subscribe(), 0);
         loop {
             hold.keep_from(sent.index);
-            let (log_bytes, request) = (self.node.db.log_bytes(), *requests.borrow_and_update());
+            let (log_bytes, request) = (self.node.system_db.log_bytes(), *requests.borrow_and_update());
             let next = self.send_due(&mut sent, request > served).await;
             self.shipping.note(Work::Log, request, next.as_ref().err());
             if let Some(until_ms) = sent.until_ms.filter(|_| self.has_full.is_cancelled()) {
@@ -83,7 +83,7 @@ impl Shipper<'_> {
     }
 
     async fn send_due(&self, sent: &mut Sent, is_requested: bool) -> Result<Next, ShipError> {
-        let db = &self.node.db;
+        let db = &self.node.system_db;
         let is_idle = *db.changes().borrow() == sent.index && !is_requested;
         if is_idle && sent.at.is_some_and(|at| at.elapsed() < IDLE_INTERVAL) {
             return Ok(Next::Wait);
@@ -99,7 +99,7 @@ impl Shipper<'_> {
     async fn wait_for_entries(&self, log_bytes: u64, requests: &mut watch::Receiver<u64>) {
         let grown = async {
             // A log that has shrunk was compacted, so its size says nothing about the new entries.
-            while self.node.db.log_bytes().abs_diff(log_bytes) < UNSENT_BYTES_MAX {
+            while self.node.system_db.log_bytes().abs_diff(log_bytes) < UNSENT_BYTES_MAX {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
         };
@@ -121,9 +121,11 @@ impl Shipping {
         applied: u64,
         complete_ms: Option<i64>,
     ) -> Result<Next, ShipError> {
-        let Some(piece) = node.db.log_piece(sent.index, applied, PART_BYTES).await? else { return Ok(Next::EndRun) };
+        let Some(piece) = node.system_db.log_piece(sent.index, applied, PART_BYTES).await? else {
+            return Ok(Next::EndRun);
+        };
         let LogPiece { bytes, last, last_digest, last_time_ms, restore_time_ms } = piece;
-        let now_ms = complete_ms.unwrap_or_else(|| node.db.now_ms());
+        let now_ms = complete_ms.unwrap_or_else(|| node.system_db.now_ms());
         let last_time_ms = last_time_ms.or(sent.until_ms).unwrap_or(0).min(now_ms);
         let (next, until_ms) = match restore_time_ms {
             Some(time_ms) => (Next::EndRun, time_ms.min(now_ms)),

@@ -30,7 +30,7 @@ pub(super) struct Comparison {
 impl Shipping {
     /// Polls the members that can become the leader, and records how they differ from this one.
     pub(super) async fn compare_members(&self, node: &Node) -> Comparison {
-        let rows = node.db.read(Consistency::Local, members::all).await.unwrap_or_default();
+        let rows = node.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
         let others = || rows.iter().filter(|row| row.id != node.id && row.role.is_full() && !row.marks.never_votes);
         let report_of = async |row: &MemberRow| {
             let report = node.peers.client(row.identity.address).timeout(POLL_TIMEOUT).daemon_report().await.ok()?;
@@ -61,7 +61,7 @@ impl Shipping {
 
     /// Repeats the comparison periodically, and when members join or leave. Never returns.
     pub(super) async fn keep_comparing(&self, node: &Node) {
-        let (mut statuses, mut is_settled) = (node.db.status_watch(), false);
+        let (mut statuses, mut is_settled) = (node.system_db.status_watch(), false);
         loop {
             let nodes = statuses.borrow_and_update().nodes.len();
             let interval = if is_settled { self.check_interval() } else { self.poll_interval() };

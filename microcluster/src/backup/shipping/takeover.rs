@@ -78,7 +78,7 @@ impl Shipping {
         }
         let (run, shipped) = match survey.fit {
             Fit::Follows(run, shipped) => (run, shipped),
-            _ => (Run::new(next.max(owner.first_run)), *node.db.changes().borrow()),
+            _ => (Run::new(next.max(owner.first_run)), *node.system_db.changes().borrow()),
         };
         let writer = ledger.add_writer(run, owner.writer.as_ref());
         if ledger.save(node, &self.bucket).await {
@@ -137,18 +137,18 @@ impl Shipping {
     }
 
     async fn fit(&self, node: &Node, run: Run, full: &Full, last: Option<Part>) -> Result<Fit, ShipError> {
-        let applied = *node.db.changes().borrow();
+        let applied = *node.system_db.changes().borrow();
         if last.as_ref().map_or(0, |part| part.last).max(full.index) > applied {
             return Ok(Fit::Diverged);
         }
         // The digest of a segment depends on the key.
         let has_same_key = self.bucket.has_same_key(&full.object).await?;
         let Some(last) = last.filter(|_| has_same_key) else { return Ok(Fit::Unknown) };
-        let Some(entry) = node.db.log_piece(last.last, last.last, 0).await? else { return Ok(Fit::Unknown) };
+        let Some(entry) = node.system_db.log_piece(last.last, last.last, 0).await? else { return Ok(Fit::Unknown) };
         if Part::digest_of(&entry.last_digest, self.bucket.key_id()) != last.digest {
             return Ok(Fit::Diverged);
         }
-        Ok(match node.db.log_piece(last.last, applied, 0).await? {
+        Ok(match node.system_db.log_piece(last.last, applied, 0).await? {
             None => Fit::Unknown,
             Some(next) if next.restore_time_ms.is_some() && next.last == last.last => Fit::Restored,
             Some(_) => Fit::Follows(run, last.last),

@@ -6,9 +6,8 @@ use std::time::Duration;
 use microcluster_client::{CertificateExpiry, Timestamp};
 
 use super::Validity;
-use crate::cluster::node::Node;
+use crate::cluster::certificates::Certificates;
 use crate::error::Chain;
-use crate::tasks::Tasks;
 
 /// Pause after a change, so that a busy database does not cause a read for every write.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -26,18 +25,11 @@ enum Expiry {
 }
 
 /// Follows the table until the tasks are stopped.
-pub(crate) async fn keep_certificates(node: Arc<Node>, tasks: Tasks) {
-    tokio::select! {
-        () = tasks.stopping() => {}
-        () = follow(&node) => {}
-    }
-}
-
-async fn follow(node: &Node) {
-    let mut changes = node.db.watch(["core_certificates"]);
+pub(crate) async fn keep_certificates(certificates: Arc<Certificates>) {
+    let mut changes = certificates.system_db.watch(["core_certificates"]);
     let mut dates = tokio::time::interval(DATES_INTERVAL);
     loop {
-        let installed = node.install_certificates().await;
+        let installed = certificates.install_all().await;
         if let Err(e) = &installed {
             tracing::error!(error = %Chain(e), "cannot install a cluster-wide certificate");
         }
@@ -45,8 +37,10 @@ async fn follow(node: &Node) {
         tokio::select! {
             () = tokio::time::sleep(RETRY_PAUSE), if installed.is_err() => {}
             changed = changes.changed() => if changed.is_err() { return },
-            () = node.certificates.changed.notified() => dates.reset_immediately(),
-            _ = dates.tick() => node.validities().await.iter().for_each(|certificate| warn(certificate, node.now())),
+            () = certificates.changed.notified() => dates.reset_immediately(),
+            _ = dates.tick() => for certificate in certificates.validities().await {
+                warn(&certificate, certificates.local.now());
+            },
         }
     }
 }

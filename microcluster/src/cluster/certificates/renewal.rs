@@ -14,12 +14,13 @@ use std::time::Duration;
 
 use microcluster_client::{MemberLocal, Name, Secret, Timestamp, TlsError};
 
-use crate::cluster::node::Node;
+use crate::cluster::certificates::Certificates;
+use crate::cluster::upgrade::Upgrades;
 use crate::cluster::{members, schema};
 use crate::db::{self, Consistency};
 use crate::error::Chain;
 use crate::state_dir::{FileError, SERVER_TRUSTED, StateDir, read_file, remove_file, sync_directory};
-use crate::tasks::{TaskLost, Tasks, blocking};
+use crate::tasks::{TaskLost, blocking};
 use crate::tls::{Certificate, Generate, KeyPair, KeyPairError, PairError, SharedPair, check, install};
 
 /// The name of a daemon's own certificate.
@@ -68,61 +69,55 @@ pub(crate) enum RenewalError {
 
 /// Takes the next pair from the state directory, and renews a generated certificate before its end, until the tasks are
 /// stopped.
-pub(crate) async fn keep_own_certificate(node: Arc<Node>, tasks: Tasks) {
-    let kept = async {
-        loop {
-            node.is_usable().await;
-            let pause = match node.renew_if_due().await {
-                Ok(()) => {
-                    *node.certificates.renewal_error.lock() = None;
-                    INTERVAL
+pub(crate) async fn keep_own_certificate(certificates: Arc<Certificates>, upgrades: Arc<Upgrades>) {
+    loop {
+        upgrades.wait_until_usable().await;
+        let pause = match certificates.renew_if_due().await {
+            Ok(()) => {
+                *certificates.renewal_error.lock() = None;
+                INTERVAL
+            }
+            Err(RenewalError::Database(error)) => {
+                tracing::debug!(%error, "cannot continue the renewal of this member's certificate now");
+                RETRY_PAUSE
+            }
+            Err(error) => {
+                let error = Chain(&error).to_string();
+                // Some reasons include the current time, so only the first one is logged.
+                if certificates.renewal_error.lock().replace(error.clone()).is_none() {
+                    tracing::error!(%error, "cannot renew this member's certificate");
                 }
-                Err(RenewalError::Database(error)) => {
-                    tracing::debug!(%error, "cannot continue the renewal of this member's certificate now");
-                    RETRY_PAUSE
-                }
-                Err(error) => {
-                    let error = Chain(&error).to_string();
-                    // Some reasons include the current time, so only the first one is logged.
-                    if node.certificates.renewal_error.lock().replace(error.clone()).is_none() {
-                        tracing::error!(%error, "cannot renew this member's certificate");
-                    }
-                    RECHECK_INTERVAL
-                }
-            };
-            tokio::time::timeout(pause, node.certificates.next_due.notified()).await.ok();
-        }
-    };
-    tokio::select! {
-        () = tasks.stopping() => {}
-        () = kept => {}
+                RECHECK_INTERVAL
+            }
+        };
+        tokio::time::timeout(pause, certificates.next_due.notified()).await.ok();
     }
 }
 
-impl Node {
+impl Certificates {
     /// Replaces this member's generated certificate by a new one. Returns the old and the new certificate.
-    pub async fn renew_own_certificate(&self) -> Result<(Certificate, Certificate), RenewalError> {
-        let replaced = self.certificates.server.current().certificate;
+    pub async fn renew_own(&self) -> Result<(Certificate, Certificate), RenewalError> {
+        let replaced = self.server.current().certificate;
         if !replaced.is_generated {
-            return Err(RenewalError::Given { name: self.name.clone() });
+            return Err(RenewalError::Given { name: self.local.name.clone() });
         }
         let new = self.generate()?;
         let renewed = new.pair.certificate.clone();
-        self.set_own_certificate(new).await?;
+        self.set_own(new).await?;
         Ok((replaced, renewed))
     }
 
     /// Replaces this member's certificate. If the cluster fails partway, the member finishes the
     /// rotation later.
-    pub async fn set_own_certificate(&self, new: SharedPair) -> Result<(), RenewalError> {
-        let _renewing = self.certificates.renewing.lock().await;
-        self.change_to(new).await.inspect_err(|_| self.certificates.next_due.notify_one())
+    pub async fn set_own(&self, new: SharedPair) -> Result<(), RenewalError> {
+        let _renewing = self.renewing.lock().await;
+        self.change_to(new).await.inspect_err(|_| self.next_due.notify_one())
     }
 
     /// Keeps a copy of the pair that the cluster knows, for the case that a tool overwrites `server.crt`.
-    pub async fn back_up_own_certificate(&self) {
-        let (dir, pair) = (self.dir.clone(), self.certificates.server.current());
-        if !self.trust.is_trusted(&pair.fingerprint()) {
+    pub async fn back_up_own(&self) {
+        let (dir, pair) = (self.local.dir.clone(), self.server.current());
+        if !self.local.trust.is_trusted(&pair.fingerprint()) {
             return;
         }
         let copy = move || install(&dir, SERVER_TRUSTED, &SharedPair::own(pair), false);
@@ -132,68 +127,74 @@ impl Node {
     }
 
     async fn renew_if_due(&self) -> Result<(), RenewalError> {
-        let _renewing = self.certificates.renewing.lock().await;
-        let rows = self.db.read(Consistency::Local, members::all).await?;
-        let Some(row) = rows.iter().find(|row| row.id == self.id && row.role.is_full()) else { return Ok(()) };
-        let (dir, now) = (self.dir.clone(), self.now());
-        let present = self.certificates.server.current().certificate;
+        let _renewing = self.renewing.lock().await;
+        let rows = self.system_db.read(Consistency::Local, members::all).await?;
+        let Some(row) = rows.iter().find(|row| row.id == self.local.id && row.role.is_full()) else { return Ok(()) };
+        let (dir, now) = (self.local.dir.clone(), self.local.now());
+        let present = self.server.current().certificate;
         let ends_soon = present.expires_at.since(now).is_none_or(|left| left < RENEWAL_AHEAD);
         match blocking("next certificate", move || read_next(&dir, now)).await?? {
             Some(next) => self.change_to(next).await,
             None if present.is_generated && ends_soon => self.change_to(self.generate()?).await,
-            None if row.replaced_certificate.is_some() => self.record_certificates(present.pem, None).await,
+            None if row.replaced_certificate.is_some() => self.record(present.pem, None).await,
             None => Ok(()),
         }
     }
 
     fn generate(&self) -> Result<SharedPair, KeyPairError> {
-        KeyPair::generate(&Generate { name: self.name.as_str(), addresses: &[] }).map(SharedPair::own)
+        KeyPair::generate(&Generate { name: self.local.name.as_str(), addresses: &[] }).map(SharedPair::own)
     }
 
     /// All steps of a renewal. Idempotent.
     async fn change_to(&self, new: SharedPair) -> Result<(), RenewalError> {
         let certificate = new.pair.certificate.clone();
-        self.check_own_certificate(&certificate).await?;
-        let (dir, next) = (self.dir.clone(), new.clone());
+        self.check_own(&certificate).await?;
+        let (dir, next) = (self.local.dir.clone(), new.clone());
         blocking("next certificate", move || install(&dir, NEXT, &next, false)).await??;
-        self.reached("certificate written");
+        self.local.reached("certificate written");
 
-        let in_use = self.certificates.server.current().certificate.pem;
-        self.record_certificates(certificate.pem.clone(), Some(in_use)).await?;
-        let identity =
-            MemberLocal { name: self.name.clone(), address: self.address, certificate: certificate.pem.clone() };
-        self.be_introduced(identity.clone()).await?;
-        self.introduce_within(&identity, TELL_TIMEOUT).await;
-        self.reached("certificate recorded");
+        let in_use = self.server.current().certificate.pem;
+        self.record(certificate.pem.clone(), Some(in_use)).await?;
+        let identity = MemberLocal {
+            name: self.local.name.clone(),
+            address: self.local.address,
+            certificate: certificate.pem.clone(),
+        };
+        self.trust_keeper.accept_introduction(identity.clone()).await?;
+        self.trust_keeper.introduce_within(&identity, TELL_TIMEOUT).await;
+        self.local.reached("certificate recorded");
 
-        let (dir, next) = (self.dir.clone(), new.clone());
+        let (dir, next) = (self.local.dir.clone(), new.clone());
         blocking("server certificate", move || install(&dir, SERVER, &next, false)).await??;
-        self.peers.identify_as(new.pair.identity())?;
-        self.certificates.server.set(new.pair);
-        self.back_up_own_certificate().await;
-        let dir = self.dir.clone();
+        self.local.peers.identify_as(new.pair.identity())?;
+        self.server.set(new.pair);
+        self.back_up_own().await;
+        let dir = self.local.dir.clone();
         blocking("next certificate", move || remove_next(&dir)).await??;
         tracing::info!(fingerprint = %certificate.fingerprint, "this member has a new certificate");
-        self.reached("certificate in use");
+        self.local.reached("certificate in use");
 
         tokio::time::sleep(OVERLAP).await;
-        self.record_certificates(certificate.pem, None).await
+        self.record(certificate.pem, None).await
     }
 
-    async fn check_own_certificate(&self, certificate: &Certificate) -> Result<(), RenewalError> {
-        if !certificate.carries(self.name.as_str()) {
-            return Err(RenewalError::OtherName { name: self.name.clone(), names: certificate.names().join(", ") });
+    async fn check_own(&self, certificate: &Certificate) -> Result<(), RenewalError> {
+        if !certificate.carries(self.local.name.as_str()) {
+            let names = certificate.names().join(", ");
+            return Err(RenewalError::OtherName { name: self.local.name.clone(), names });
         }
-        let rows = self.rows().await?;
-        if let Some(other) = rows.iter().find(|row| row.id != self.id && row.has_certificate(certificate.fingerprint)) {
+        let rows = self.local.member_rows().await?;
+        if let Some(other) =
+            rows.iter().find(|row| row.id != self.local.id && row.has_certificate(certificate.fingerprint))
+        {
             return Err(RenewalError::Taken { member: other.identity.name.clone() });
         }
-        if self.db.has_version(schema::renewals_version()) { Ok(()) } else { Err(RenewalError::Upgrading) }
+        if self.system_db.has_version(schema::renewals_version()) { Ok(()) } else { Err(RenewalError::Upgrading) }
     }
 
-    async fn record_certificates(&self, new: String, replaced: Option<String>) -> Result<(), RenewalError> {
-        let id = self.id;
-        Ok(self.db.transaction(move |tx| members::set_certificates(tx, id, &new, replaced.as_deref())).await?)
+    async fn record(&self, new: String, replaced: Option<String>) -> Result<(), RenewalError> {
+        let id = self.local.id;
+        Ok(self.system_db.transaction(move |tx| members::set_certificates(tx, id, &new, replaced.as_deref())).await?)
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use microcluster_client::{ClusterEvent, EventKind};
 
-use crate::cluster::node::Node;
+use crate::cluster::events::Events;
 use crate::db::{self, Consistency, DIVERGENCE_NOTE};
 use crate::events::{self, TABLE};
 use crate::state_dir::{read_file, remove_file};
@@ -17,23 +17,23 @@ use crate::tasks::blocking;
 const REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Node {
+impl Events {
     /// The recent divergences of all members, from the local replica.
     pub async fn divergences(&self) -> Result<Vec<ClusterEvent>, db::Error> {
-        if !self.has_events() {
+        if !self.is_enabled() {
             return Ok(Vec::new());
         }
-        let since_ms = (self.now().unix_seconds() - REPORTED_FOR.as_secs().cast_signed()) * 1_000;
+        let since_ms = (self.local.now().unix_seconds() - REPORTED_FOR.as_secs().cast_signed()) * 1_000;
         let sql = format!("SELECT * FROM {TABLE} WHERE kind = 'member-diverged' AND at > ?1 ORDER BY number");
-        self.db.query(Consistency::Local, &sql, (since_ms,), events::read).await
+        self.system_db.query(Consistency::Local, &sql, (since_ms,), events::read).await
     }
 
     /// Records the note of this member's previous database as an event, if there is one. Idempotent.
     pub(super) async fn record_divergence(&self) {
-        let path = self.dir.damaged_database().join(DIVERGENCE_NOTE);
+        let path = self.local.dir.damaged_database().join(DIVERGENCE_NOTE);
         let note = path.clone();
         let Ok(Ok(Some(detail))) = blocking("divergence note", move || read_file(&note)).await else { return };
-        while let Err(error) = self.add_event(EventKind::MemberDiverged, &detail).await {
+        while let Err(error) = self.add(EventKind::MemberDiverged, &detail).await {
             tracing::debug!(%error, "cannot record the divergence in the cluster events yet");
             tokio::time::sleep(RETRY_INTERVAL).await;
         }

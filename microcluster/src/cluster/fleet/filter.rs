@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use microcluster_client::MemberReport;
 use serde::Serialize;
 
-use crate::cluster::node::Node;
+use crate::cluster::liveness::Liveness;
+use crate::cluster::local::LocalMember;
 use crate::db;
 
 /// Stands for the time since the heartbeat of a member that has never answered one. CEL has no longer durations.
@@ -41,23 +42,25 @@ struct FilteredMember {
     time_since_heartbeat: String,
 }
 
-impl Node {
-    /// The members for which a filter is true.
-    pub async fn members_where(&self, filter: String) -> Result<Vec<MemberReport>, FilterError> {
-        let begun = Instant::now();
-        let reports = self.members().await?;
-        let (answered, now) = (begun.elapsed(), self.now());
-        let member = |report: MemberReport| {
-            let since = match report.member.status {
-                // These members have answered this request, whatever the time of the stored heartbeat.
-                status if status.is_online() => answered,
-                _ => now.since(report.member.last_heartbeat).unwrap_or_default().min(NEVER),
-            };
-            FilteredMember { report, time_since_heartbeat: format!("{}ms", since.as_millis()) }
+/// The members for which a filter is true.
+pub async fn members_where(
+    local: &LocalMember,
+    liveness: &Liveness,
+    filter: String,
+) -> Result<Vec<MemberReport>, FilterError> {
+    let begun = Instant::now();
+    let reports = liveness.members().await?;
+    let (answered, now) = (begun.elapsed(), local.now());
+    let member = |report: MemberReport| {
+        let since = match report.member.status {
+            // These members have answered this request, whatever the time of the stored heartbeat.
+            status if status.is_online() => answered,
+            _ => now.since(report.member.last_heartbeat).unwrap_or_default().min(NEVER),
         };
-        let selected = matching(Subject::Member, filter, reports.into_iter().map(member).collect()).await?;
-        Ok(selected.into_iter().map(|member| member.report).collect())
-    }
+        FilteredMember { report, time_since_heartbeat: format!("{}ms", since.as_millis()) }
+    };
+    let selected = matching(Subject::Member, filter, reports.into_iter().map(member).collect()).await?;
+    Ok(selected.into_iter().map(|member| member.report).collect())
 }
 
 /// The object that a filter tests, by its variable name.

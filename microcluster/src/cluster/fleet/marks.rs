@@ -3,8 +3,8 @@
 use microcluster_client::{Fingerprint, Labels, MemberUpdate, Name, RoleWish};
 use rusqlite::Row;
 
+use crate::cluster::fleet::Fleet;
 use crate::cluster::members::{self, MemberRow, bad_text, new_column};
-use crate::cluster::node::Node;
 use crate::cluster::schema;
 use crate::db::{self, NodeId, Transaction};
 
@@ -72,9 +72,9 @@ pub fn labels_json(labels: &Labels) -> String {
     serde_json::to_string(labels).unwrap_or_default()
 }
 
-impl Node {
+impl Fleet {
     /// Changes the labels of a member.
-    pub async fn change_labels(&self, name: Name, update: MemberUpdate) -> Result<(), MarkError> {
+    pub async fn update_labels(&self, name: Name, update: MemberUpdate) -> Result<(), MarkError> {
         let change = move |tx: &Transaction<'_>| {
             let row = named(tx, &name)?;
             let mut labels = row.marks.labels.clone();
@@ -90,11 +90,11 @@ impl Node {
             let sql = "UPDATE core_cluster_members SET labels = ?2 WHERE id = ?1";
             tx.execute(sql, (row.id.cast_signed(), labels_json(&labels))).map(drop)
         };
-        Ok(self.db.transaction(change).await?)
+        Ok(self.system_db.transaction(change).await?)
     }
 
     /// Decides whether a member may vote. The reconciler then changes the roles.
-    pub async fn wish_role(&self, name: Name, wish: RoleWish) -> Result<(), MarkError> {
+    pub async fn set_voter_eligibility(&self, name: Name, wish: RoleWish) -> Result<(), MarkError> {
         let (never_votes, member) = (wish.never_votes, name.clone());
         let change = move |tx: &Transaction<'_>| {
             let row = named(tx, &name)?;
@@ -104,15 +104,15 @@ impl Node {
             let sql = "UPDATE core_cluster_members SET never_votes = ?2 WHERE id = ?1";
             tx.execute(sql, (row.id.cast_signed(), never_votes)).map(drop)
         };
-        self.db.transaction(change).await?;
+        self.system_db.transaction(change).await?;
         tracing::info!(%member, never_votes, "an operator changed whether a member may vote");
-        self.nudge();
+        self.local.wake_reconciler();
         Ok(())
     }
 
     /// Whether all members have the fleet tables.
-    pub fn has_fleet(&self) -> bool {
-        self.db.has_version(schema::fleet_version())
+    pub fn is_enabled(&self) -> bool {
+        self.system_db.has_version(schema::fleet_version())
     }
 }
 

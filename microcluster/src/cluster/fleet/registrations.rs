@@ -17,10 +17,10 @@ use microcluster_client::{
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::fleet::Fleet;
 use crate::cluster::fleet::tickets::{self, TicketRow};
 use crate::cluster::join::tokens::{self, AddError};
 use crate::cluster::members::{self, MemberRow};
-use crate::cluster::node::Node;
 use crate::db::{self, Consistency, Transaction};
 use crate::error::Chain;
 use crate::tasks::Tasks;
@@ -200,7 +200,7 @@ impl Situation {
     }
 }
 
-impl Node {
+impl Fleet {
     /// Handles a machine's registration or poll. Only the first request and later changes write to the log.
     pub async fn register(
         &self,
@@ -208,19 +208,19 @@ impl Node {
         request: RegistrationRequest,
     ) -> Result<RegistrationAnswer, RegisterError> {
         let machine = machine.ok_or(RegisterError::NoCertificate)?;
-        let (sent_request, now) = (request.clone(), self.now());
+        let (sent_request, now) = (request.clone(), self.local.now());
         let read = move |db: &Connection| {
             let (tickets, machines, members) = (tickets::all(db)?, all(db, now)?, members::all(db)?);
             Ok(Situation::new(machine, &sent_request, tickets, machines, &members, now))
         };
         // The leader's own replica is enough for a machine that waits: it asks again. A refusal needs the newest state.
-        let mut situation = self.db.read(Consistency::Local, read.clone()).await?;
+        let mut situation = self.system_db.read(Consistency::Local, read.clone()).await?;
         if situation.decide(machine, &request).is_err() {
-            situation = self.db.read(Consistency::Linearizable, read).await?;
+            situation = self.system_db.read(Consistency::Linearizable, read).await?;
         }
         let wanted = situation.decide(machine, &request)?;
         // Only now, because machines without a ticket must not fill the leader's memory.
-        if let Err(Twins) = self.fleet.heard.note(machine, request.run, Instant::now()) {
+        if let Err(Twins) = self.heard.note(machine, request.run, Instant::now()) {
             return Err(RegisterError::Twins);
         }
         let mut approved = situation.secret.zip(situation.machine.as_ref().and_then(|row| row.joins_as.clone()));
@@ -238,45 +238,45 @@ impl Node {
                 let was_removed = table::was_removed(tx, machine)?;
                 (approves && !was_removed).then(|| approve(tx, machine, None, now)).transpose()
             };
-            approved = self.db.transaction(record).await?;
-            self.reached("machine registered");
+            approved = self.system_db.transaction(record).await?;
+            self.local.reached("machine registered");
             tracing::info!(
                 machine = %wanted.fingerprint, name = %wanted.name, address = %wanted.address, ticket = %wanted.ticket,
                 is_approved = approved.is_some(), "a machine has registered"
             );
         }
         let approved = match approved {
-            Some((secret, name)) => Some(Approved { name, token: self.join_token(secret).await?.encode() }),
+            Some((secret, name)) => Some(Approved { name, token: self.tokens.with_secret(secret).await?.encode() }),
             None => None,
         };
         let machines = u32::try_from(situation.registered).unwrap_or(u32::MAX).saturating_add(1);
         let pause = (Duration::from_secs(1) * machines / REQUESTS_PER_SECOND).clamp(PAUSE.0, PAUSE.1);
-        let addresses = self.member_addresses().await?;
+        let addresses = self.local.member_addresses().await?;
         Ok(RegistrationAnswer { approved, pause_ms: pause.as_millis() as u64, addresses })
     }
 
     /// The machines that have registered but not yet joined, oldest first.
     pub async fn registrations(&self) -> Result<Vec<RegistrationRecord>, RegisterError> {
-        let now = self.now();
-        let rows = self.db.read(Consistency::Linearizable, move |db| all(db, now)).await?;
+        let now = self.local.now();
+        let rows = self.system_db.read(Consistency::Linearizable, move |db| all(db, now)).await?;
         Ok(rows.into_iter().map(|row| row.record).collect())
     }
 
     /// Approves a machine, which then gets a join token. Idempotent.
     pub async fn approve(&self, machine: Fingerprint, given: Approval) -> Result<RegistrationRecord, RegisterError> {
-        let now = self.now();
+        let now = self.local.now();
         let approve = move |tx: &Transaction<'_>| {
             approve(tx, machine, given.name.clone(), now)?;
             table::find(tx, machine, now)
         };
-        let row = self.db.transaction(approve).await?.ok_or(RegisterError::NotFound { machine })?;
-        self.reached("machine approved");
+        let row = self.system_db.transaction(approve).await?.ok_or(RegisterError::NotFound { machine })?;
+        self.local.reached("machine approved");
         tracing::info!(%machine, joins_as = ?row.record.joins_as, "a machine was approved");
         Ok(row.record)
     }
 
     /// Rejects a machine. If it is joining, the reconciler drops it.
-    pub async fn refuse(&self, machine: Fingerprint) -> Result<(), RegisterError> {
+    pub async fn reject(&self, machine: Fingerprint) -> Result<(), RegisterError> {
         let refuse = move |tx: &Transaction<'_>| {
             let is_member = |row: &MemberRow| row.role.is_full() && row.marks.machine == Some(machine);
             if let Some(member) = members::all_in(tx)?.into_iter().find(is_member) {
@@ -287,25 +287,25 @@ impl Node {
                 false => Err(db::Error::other(RegisterError::NotFound { machine })),
             }
         };
-        self.db.transaction(refuse).await?;
-        self.nudge();
+        self.system_db.transaction(refuse).await?;
+        self.local.wake_reconciler();
         tracing::info!(%machine, "a machine was rejected");
         Ok(())
     }
 
     /// Forgets the machines that this leader has not heard of for a day.
-    async fn forget_silent_machines(&self) -> Result<(), RegisterError> {
-        let now = self.now();
-        let rows = self.db.read(Consistency::Local, move |db| all(db, now)).await?;
+    async fn delete_stale_registrations(&self) -> Result<(), RegisterError> {
+        let now = self.local.now();
+        let rows = self.system_db.read(Consistency::Local, move |db| all(db, now)).await?;
         let machines = rows.iter().map(|row| row.record.fingerprint);
-        let silent = self.fleet.heard.silent(self.db.status().term, machines, FORGOTTEN_AFTER, Instant::now());
+        let silent = self.heard.silent(self.system_db.status().term, machines, FORGOTTEN_AFTER, Instant::now());
         if !silent.is_empty() {
             tracing::info!(
                 machines = silent.len(),
                 "deleting the registrations of machines that have not polled for a day"
             );
             let forget = move |tx: &Transaction<'_>| silent.iter().try_for_each(|machine| table::forget(tx, *machine));
-            self.db.transaction(forget).await?;
+            self.system_db.transaction(forget).await?;
         }
         Ok(())
     }
@@ -344,22 +344,22 @@ fn approve(
 }
 
 /// Follows the tickets, and forgets machines that do not ask any more.
-pub(crate) async fn keep_fleet(node: Arc<Node>, tasks: Tasks) {
-    let mut tickets = node.watch_tickets();
+pub(crate) async fn keep_fleet(fleet: Arc<Fleet>, tasks: Tasks) {
+    let mut changes = fleet.system_db.watch([tickets::TABLE]);
     let mut looked = Instant::now();
     loop {
-        if let Err(e) = node.refresh_ticket_key().await {
+        if let Err(e) = fleet.refresh_ticket_key().await {
             tracing::warn!(error = %Chain(&e), "cannot read the ticket key");
         }
-        if node.db.status().is_leader() && looked.elapsed() >= LOOK_INTERVAL && node.has_fleet() {
+        if fleet.system_db.status().is_leader() && looked.elapsed() >= LOOK_INTERVAL && fleet.is_enabled() {
             looked = Instant::now();
-            if let Err(e) = node.forget_silent_machines().await {
+            if let Err(e) = fleet.delete_stale_registrations().await {
                 tracing::warn!(error = %Chain(&e), "cannot delete stale registrations");
             }
         }
         tokio::select! {
             () = tasks.stopping() => return,
-            changed = tickets.changed() => if changed.is_err() { return },
+            changed = changes.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(LOOK_INTERVAL) => {}
         }
     }

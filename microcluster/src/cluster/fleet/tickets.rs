@@ -10,9 +10,8 @@ use microcluster_client::{
 use rusqlite::{Connection, Row};
 
 use crate::cluster::fleet::marks::{LABELS_MAX, labels_json};
-use crate::cluster::fleet::registrations;
-use crate::cluster::members::{self, bad_text, parsed};
-use crate::cluster::node::Node;
+use crate::cluster::fleet::{Fleet, registrations};
+use crate::cluster::members::{bad_text, parsed};
 use crate::db::{self, Consistency, Transaction};
 use crate::tls::{Generate, KeyPair, KeyPairError, TICKET_SERVER_NAME};
 use crate::token;
@@ -20,7 +19,7 @@ use crate::token;
 /// Most tickets at the same time.
 const TICKETS_MAX: usize = 256;
 /// The table that the members' copies of the key pair follow.
-const TABLE: &str = "core_cluster_tickets";
+pub const TABLE: &str = "core_cluster_tickets";
 
 /// A ticket as the table has it.
 #[derive(Clone, Debug)]
@@ -67,12 +66,12 @@ impl TicketRow {
     }
 }
 
-impl Node {
+impl Fleet {
     /// The tickets, by name.
     pub async fn tickets(&self) -> Result<Vec<TicketRecord>, TicketError> {
-        let now = self.now();
+        let now = self.local.now();
         let read = move |db: &Connection| Ok((all(db)?, registrations::all(db, now)?));
-        let (rows, machines) = self.db.read(Consistency::Linearizable, read).await?;
+        let (rows, machines) = self.system_db.read(Consistency::Linearizable, read).await?;
         let record = |TicketRow { mut record, .. }: TicketRow| {
             record.waiting = registrations::waiting(&machines, &record.name);
             record
@@ -96,7 +95,7 @@ impl Node {
             count: request.uses,
             max: i64::MAX.unsigned_abs(),
         })?;
-        let now = self.now();
+        let now = self.local.now();
         let expires_at = match request.expire_after {
             None => Timestamp::ZERO,
             Some(after) => now.checked_add(after).ok_or(TicketError::ExpiresTooLate)?,
@@ -139,15 +138,15 @@ impl Node {
             )?;
             Ok(certificate)
         };
-        let certificate = self.db.transaction(add).await?;
+        let certificate = self.system_db.transaction(add).await?;
         self.refresh_ticket_key().await?;
         let fingerprint = Fingerprint::of_pem(&certificate).map_err(db::Error::other)?;
         let addresses = match request.addresses.is_empty() {
             true => {
-                let trusted = self.trust.current();
+                let trusted = self.local.trust.current();
                 let by_name = |address| trusted.at(address).and_then(|member| member.host.clone());
                 let stable = |address| by_name(address).unwrap_or_else(|| HostAddress::from(address));
-                self.member_addresses().await?.into_iter().map(stable).collect()
+                self.local.member_addresses().await?.into_iter().map(stable).collect()
             }
             false => request.addresses,
         };
@@ -165,14 +164,14 @@ impl Node {
                 _ => Ok(()),
             }
         };
-        self.db.transaction(revoke).await?;
+        self.system_db.transaction(revoke).await?;
         tracing::info!(ticket = %name, "a ticket was revoked");
         Ok(())
     }
 
     /// Updates the key pair presented to registering machines to match the current tickets.
     pub async fn refresh_ticket_key(&self) -> Result<(), db::Error> {
-        if !self.has_fleet() {
+        if !self.is_enabled() {
             return Ok(());
         }
         let read = |db: &Connection| {
@@ -180,23 +179,10 @@ impl Node {
             let mut rows = statement.query_map((), |row| Ok((row.get(0)?, Secret::new(row.get::<_, String>(1)?))))?;
             rows.next().transpose()
         };
-        let pair: Option<(String, Secret)> = self.db.read(Consistency::Local, read).await?;
+        let pair: Option<(String, Secret)> = self.system_db.read(Consistency::Local, read).await?;
         let pair = pair.map(|(certificate, key)| KeyPair::parse(&certificate, &key)).transpose();
-        self.fleet.ticket_key.set(pair.map_err(db::Error::other)?);
+        self.ticket_key.set(pair.map_err(db::Error::other)?);
         Ok(())
-    }
-
-    /// Follows the tickets that other members have made or revoked.
-    pub fn watch_tickets(&self) -> db::Watch {
-        self.db.watch([TABLE])
-    }
-
-    /// The addresses of the members, with this one first.
-    pub async fn member_addresses(&self) -> Result<Vec<microcluster_client::Address>, db::Error> {
-        let mut rows = self.db.read(Consistency::Local, members::all).await?;
-        rows.retain(|row| row.role.is_full());
-        rows.sort_by_key(|row| row.id != self.id);
-        Ok(rows.into_iter().map(|row| row.identity.address).collect())
     }
 }
 

@@ -4,16 +4,18 @@ use std::sync::Arc;
 
 use microcluster_client::{Address, JoinRequest, JoinResponse, MemberLocal, Name, Secret, Timestamp};
 
+use crate::cluster::certificates::Certificates;
 use crate::cluster::fleet::registrations;
-use crate::cluster::hook_calls::HookError;
+use crate::cluster::hook_calls::{HookCalls, HookError};
 use crate::cluster::join::tokens;
 use crate::cluster::join::way_back::{NoWayBack, try_way_back};
 use crate::cluster::join::{self, Admission, Earlier, Joiner, JoinerVersions, Refusal, Situation};
 use crate::cluster::liveness::ClockDifference;
+use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow, NewMember, RowRole};
-use crate::cluster::membership::roles::{self, Candidate, Candidates, FullRole};
-use crate::cluster::node::Node;
-use crate::db::{self, Level, NodeId};
+use crate::cluster::membership::MembershipChanges;
+use crate::cluster::trust::TrustKeeper;
+use crate::db::{self, Database, Level, NodeId};
 use crate::tls::{Certificate, CertificateError};
 
 /// Why a joiner was not admitted.
@@ -93,7 +95,27 @@ impl AdmitError {
     }
 }
 
-impl Node {
+/// Coordinates the admission of joining and rebuilt members.
+pub(crate) struct Joins {
+    pub(super) local: Arc<LocalMember>,
+    pub(super) system_db: Database,
+    pub(super) membership: Arc<MembershipChanges>,
+    pub(super) trust_keeper: Arc<TrustKeeper>,
+    certificates: Arc<Certificates>,
+    hooks: Arc<HookCalls>,
+}
+
+impl Joins {
+    pub fn new(
+        local: Arc<LocalMember>,
+        membership: Arc<MembershipChanges>,
+        trust_keeper: Arc<TrustKeeper>,
+        certificates: Arc<Certificates>,
+        hooks: Arc<HookCalls>,
+    ) -> Joins {
+        Joins { system_db: local.system_db.clone(), local, membership, trust_keeper, certificates, hooks }
+    }
+
     /// Admits a joiner: checks its token and inserts its row with a new id.
     pub async fn admit(&self, request: JoinRequest, joiner: JoinerState) -> Result<JoinResponse, AdmitError> {
         let clock_ms = joiner.clock_ms;
@@ -101,10 +123,12 @@ impl Node {
             Err(refused) if refused.depends_on_clock() => refused,
             other => return other,
         };
-        let own_ms = self.now().unix_seconds().saturating_mul(1_000);
+        let own_ms = self.local.now().unix_seconds().saturating_mul(1_000);
         let clock_ms = clock_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
         Err(match clock_ms.and_then(|clock_ms| ClockDifference::between(clock_ms, own_ms)) {
-            Some(difference) => AdmitError::Clock { refused: Box::new(refused), leader: self.name.clone(), difference },
+            Some(difference) => {
+                AdmitError::Clock { refused: Box::new(refused), leader: self.local.name.clone(), difference }
+            }
             None => refused,
         })
     }
@@ -112,7 +136,7 @@ impl Node {
     async fn admit_now(&self, request: JoinRequest, state: JoinerState) -> Result<JoinResponse, AdmitError> {
         request.address.cluster()?;
         let certificate = Certificate::parse(&request.certificate)?;
-        certificate.check_dates(self.now()).map_err(CertificateError::from)?;
+        certificate.check_dates(self.local.now()).map_err(CertificateError::from)?;
         if !certificate.carries(request.name.as_str()) {
             let names = match certificate.names() {
                 [] => "no name".to_owned(),
@@ -128,14 +152,14 @@ impl Node {
         self.check_admission(&joiner).await?;
         if state.answering {
             let tried = try_way_back(address, joiner.fingerprint).await;
-            let leader = self.name.clone();
+            let leader = self.local.name.clone();
             tried.map_err(|reason| AdmitError::NoWayBack { leader, name: name.clone(), address, reason })?;
-            self.reached("way back tried");
+            self.local.reached("way back tried");
         }
-        let _membership = self.changes.turn.lock().await;
-        let raft = self.db.status();
-        let (local, now) = (self.versions.clone(), self.now());
-        let admitted = self.db.transaction(move |tx| {
+        let _membership = self.membership.turn.lock().await;
+        let raft = self.system_db.status();
+        let (local, now) = (self.local.versions.clone(), self.local.now());
+        let admitted = self.system_db.transaction(move |tx| {
             let (tokens, members, cluster) = (tokens::all_in(tx)?, members::all_in(tx)?, db::level_in(tx)?);
             let situation = Situation { tokens: &tokens, members: &members, leader: &local, cluster, now };
             let Admission { token_id, earlier } =
@@ -165,14 +189,14 @@ impl Node {
                 return Err(admit_error.unwrap_or_else(|source| AdmitError::Database { name, source }));
             }
         };
-        self.reached("admitted");
-        self.nudge();
+        self.local.reached("admitted");
+        self.local.wake_reconciler();
         let database = |source| AdmitError::Database { name: name.clone(), source };
         // Before the answer, because the joiner's next request is authenticated by its certificate.
-        self.refresh_trust().await.map_err(&database)?;
-        let rows = self.rows().await.map_err(&database)?;
+        self.trust_keeper.refresh().await.map_err(&database)?;
+        let rows = self.local.member_rows().await.map_err(&database)?;
         if let Some(joiner) = rows.iter().find(|row| row.id == id) {
-            self.introduce(&joiner.identity).await;
+            self.trust_keeper.introduce(&joiner.identity).await;
         }
         tracing::info!(member = %name, id, "admitted a joining member");
         self.join_response(id, &rows).await.map_err(&database)
@@ -180,19 +204,20 @@ impl Node {
 
     /// Checks whether a joiner would be admitted, without a change.
     async fn check_admission(&self, joiner: &Joiner) -> Result<(), AdmitError> {
-        let read =
-            self.db.read(db::Consistency::Linearizable, |db| Ok((tokens::all(db)?, members::all(db)?, db::level(db)?)));
+        let read = self
+            .system_db
+            .read(db::Consistency::Linearizable, |db| Ok((tokens::all(db)?, members::all(db)?, db::level(db)?)));
         let read = read.await.map_err(|source| AdmitError::Database { name: joiner.identity.name.clone(), source });
         let (tokens, members, cluster) = read?;
-        let (leader, now) = (&self.versions, self.now());
+        let (leader, now) = (&self.local.versions, self.local.now());
         join::admit(&Situation { tokens: &tokens, members: &members, leader, cluster, now }, joiner)?;
         Ok(())
     }
 
     /// Makes an admitted joiner a member. Idempotent: a retry does the missing parts.
-    pub async fn confirm(self: &Arc<Self>, name: Name, id: NodeId, secret: Secret) -> Result<(), ConfirmError> {
+    pub async fn confirm(&self, name: Name, id: NodeId, secret: Secret) -> Result<(), ConfirmError> {
         let database = |source| ConfirmError::Database { name: name.clone(), source };
-        let is_confirming = || self.changes.confirming.lock().contains(&id);
+        let is_confirming = || self.membership.confirming.lock().contains(&id);
         let was_confirming = is_confirming();
         let row = match self.joining_row(&name, id, &secret).await {
             // Another call may be making this joiner a member, so `Gone` could be wrong.
@@ -204,38 +229,39 @@ impl Node {
         let Some(row) = row else {
             return Ok(());
         };
-        let _guard = Confirming::begin(self, id).ok_or_else(|| ConfirmError::InProgress { name: name.clone() })?;
-        if !self.db.status().voters.contains(&id) {
-            self.db.add_learner(id, row.peer()).await.map_err(database)?;
-            self.reached("learner");
+        let _guard =
+            Confirming::begin(&self.membership, id).ok_or_else(|| ConfirmError::InProgress { name: name.clone() })?;
+        if !self.system_db.status().voters.contains(&id) {
+            self.system_db.add_learner(id, row.peer()).await.map_err(database)?;
+            self.local.reached("learner");
             if row.role == RowRole::Pending {
                 self.run_new_member_hooks(&row).await?;
             }
         }
-        let _membership = self.changes.turn.lock().await;
+        let _membership = self.membership.turn.lock().await;
         // The row may have been deleted or the token revoked meanwhile.
         let Some(row) = self.joining_row(&name, id, &secret).await? else {
             return Ok(());
         };
-        if !self.db.status().voters.contains(&id) && !self.answers(&row).await {
+        if !self.system_db.status().voters.contains(&id) && !self.local.responds(&row).await {
             // The joiner may have stopped meanwhile. A voter that does not answer could cost the cluster its quorum.
             return Err(ConfirmError::InProgress { name });
         }
-        self.make_member(&row).await.map_err(database)?;
+        self.membership.make_member(&row).await.map_err(database)?;
         tracing::info!(member = %name, id, "a member joined");
         Ok(())
     }
 
     /// Runs the hook `on_new_member` on all members, and drops the joiner if one of them fails. No lock is held
     /// meanwhile, because hooks may use the cluster.
-    async fn run_new_member_hooks(self: &Arc<Self>, joiner: &MemberRow) -> Result<(), ConfirmError> {
+    async fn run_new_member_hooks(&self, joiner: &MemberRow) -> Result<(), ConfirmError> {
         let name = joiner.identity.name.clone();
         let database = |source| ConfirmError::Database { name: name.clone(), source };
-        let rows = self.rows().await.map_err(database)?;
-        if self.hooks.is_stopping() {
+        let rows = self.local.member_rows().await.map_err(database)?;
+        if self.hooks.runner.is_stopping() {
             return Err(database(db::Error::ShuttingDown));
         }
-        let Err(hook) = self.tell_new_member(&rows, &joiner.identity).await else {
+        let Err(hook) = self.hooks.on_new_member(&rows, &joiner.identity).await else {
             return Ok(());
         };
         if matches!(hook, HookError::Stopped { .. }) {
@@ -243,15 +269,15 @@ impl Node {
             return Err(database(db::Error::ShuttingDown));
         }
         tracing::warn!(member = %name, error = %hook, "dropping a joining member because a hook failed");
-        let _membership = self.changes.turn.lock().await;
-        if self.drop_pending(joiner.id).await.map_err(database)? {
+        let _membership = self.membership.turn.lock().await;
+        if self.membership.drop_pending(joiner.id).await.map_err(database)? {
             return Err(ConfirmError::Hook { name, hook });
         }
         Ok(())
     }
 
     /// Drops a joiner that has given up, also when it is a member already but has not spent its token.
-    pub async fn drop_joiner(self: &Arc<Self>, name: Name, id: NodeId, secret: Secret) -> Result<(), ConfirmError> {
+    pub async fn drop_joiner(&self, name: Name, id: NodeId, secret: Secret) -> Result<(), ConfirmError> {
         let database = |source| ConfirmError::Database { name: name.clone(), source };
         let row = match self.joining_row(&name, id, &secret).await {
             Ok(Some(row)) => row,
@@ -259,19 +285,19 @@ impl Node {
             Err(ConfirmError::Gone { .. }) => return Ok(()),
             Err(e) => return Err(e),
         };
-        let _membership = self.changes.turn.lock().await;
-        if !self.drop_pending(row.id).await.map_err(database)? {
+        let _membership = self.membership.turn.lock().await;
+        if !self.membership.drop_pending(row.id).await.map_err(database)? {
             return Err(ConfirmError::IsMember { name });
         }
         Ok(())
     }
 
     /// Removes a member that has not spent its token, so its join is not finished.
-    async fn withdraw(self: &Arc<Self>, name: Name, id: NodeId, secret: Secret) -> Result<(), ConfirmError> {
+    async fn withdraw(&self, name: Name, id: NodeId, secret: Secret) -> Result<(), ConfirmError> {
         let database = |source| ConfirmError::Database { name: name.clone(), source };
-        let membership = self.changes.turn.lock().await;
-        let (leader_id, joiner) = (self.id, name.clone());
-        let marked = self.db.transaction(move |tx| {
+        let membership = self.membership.turn.lock().await;
+        let (leader_id, joiner) = (self.local.id, name.clone());
+        let marked = self.system_db.transaction(move |tx| {
             let Some(row) = members::all_in(tx)?.into_iter().find(|row| row.id == id && row.identity.name == joiner)
             else {
                 return Ok(None);
@@ -289,65 +315,20 @@ impl Node {
             return Ok(());
         };
         tracing::warn!(member = %name, id, "removing a member that abandoned its join");
-        self.leave_raft(id).await.map_err(&database)?;
-        self.forget(&row).await.map_err(&database)?;
+        self.membership.leave_raft(id).await.map_err(&database)?;
+        self.membership.delete_row(&row).await.map_err(&database)?;
         drop(membership);
         // The other members have run `on_new_member`. Failures are in their logs; the join has failed already.
-        drop(self.tell_post_remove(true).await);
-        Ok(())
-    }
-
-    /// Gives a joiner that has caught up its role. The role in the row changes last, so that a retry finds the row of a
-    /// joiner until everything is done.
-    pub async fn make_member(&self, row: &MemberRow) -> Result<(), db::Error> {
-        let rows = self.rows().await?;
-        let raft = self.db.status();
-        let unreachable = self.unfit();
-        let full = rows.iter().filter(|row| row.role.is_full());
-        let mut members: Candidates = full.map(|row| (row.id, row.candidate(&raft.voters, &unreachable))).collect();
-        let is_voter = raft.voters.contains(&row.id);
-        // The joiner has just caught up, so it is reachable.
-        let joiner = Candidate { is_reachable: true, ..row.candidate(&raft.voters, &unreachable) };
-        members.insert(row.id, Candidate { role: is_voter.then_some(FullRole::Voter), ..joiner });
-        let assigned = roles::assign(self.role_counts().await, self.id, &members);
-        let role = assigned.get(&row.id).copied().unwrap_or(FullRole::Spare);
-        if role == FullRole::Voter {
-            let mut wanted = roles::voters(&assigned);
-            // The reconciler adds other voters, after it has checked whether they answer.
-            wanted.retain(|id| *id == row.id || raft.voters.contains(id));
-            let next = if is_voter { raft.voters } else { roles::next_voters(&raft.voters, &wanted, &members) };
-            self.ensure_voters(next).await?;
-            self.reached("voter");
-        }
-        let role = RowRole::from(role);
-        let (id, from) = (row.id, row.role);
-        // A joiner spends its token itself, after `post_join`. The token of a member that is rebuilt is spent here.
-        let (token_id, spends_token) = (row.token_id, from == RowRole::Rebuilding);
-        self.db
-            .transaction(move |tx| {
-                if !members::change_role(tx, id, from, role)? {
-                    return Err(db::Error::Busy { detail: "the row of the joining member has changed" });
-                }
-                // A voter is a member even if its token was revoked.
-                let has_token = tokens::all_in(tx)?.iter().any(|token| Some(token.id) == token_id);
-                if !has_token && role != RowRole::Voter && !spends_token {
-                    return Err(db::Error::Busy { detail: "the token of the joining member was revoked" });
-                }
-                token_id.filter(|_| spends_token).map_or(Ok(()), |token| tokens::spend(tx, token))
-            })
-            .await?;
-        self.reached("taken in");
-        self.refresh_trust().await?;
-        self.nudge();
+        drop(self.hooks.post_remove(true).await);
         Ok(())
     }
 
     /// Spends the token that this member has joined with: the join is complete.
     pub async fn spend_own_token(&self) -> Result<(), db::Error> {
-        let id = self.id;
+        let id = self.local.id;
         // A closure that finds no row on an old replica writes nothing, and succeeds.
-        self.db.linearize().await?;
-        self.db
+        self.system_db.linearize().await?;
+        self.system_db
             .transaction(move |tx| {
                 let rows = members::all_in(tx)?;
                 let token_id = rows.iter().find(|row| row.id == id).and_then(|row| row.token_id);
@@ -356,30 +337,15 @@ impl Node {
             .await
     }
 
-    /// Deletes the row of a joiner and removes it from Raft, unless it votes already; returns whether it did. The
-    /// caller holds the membership lock.
-    pub async fn drop_pending(&self, id: NodeId) -> Result<bool, db::Error> {
-        if self.db.status().voters.contains(&id) {
-            return Ok(false);
-        }
-        let dropped = self.db.transaction(move |tx| members::delete_joining(tx, id)).await?;
-        // If no row was deleted, another leader may have made the joiner a member.
-        if dropped && self.db.status().learners.contains(&id) {
-            self.db.remove_node(id).await?;
-        }
-        self.refresh_trust().await?;
-        Ok(dropped)
-    }
-
     /// The row of a joiner, or `None` if it is a member already.
     async fn joining_row(&self, name: &Name, id: NodeId, secret: &Secret) -> Result<Option<MemberRow>, ConfirmError> {
-        let votes = self.db.status().voters.contains(&id);
+        let votes = self.system_db.status().voters.contains(&id);
         // `Gone` makes the joiner delete its log, which a voter must keep. The reconciler makes a voter a member.
         let gone = || match votes {
             true => ConfirmError::InProgress { name: name.clone() },
             false => ConfirmError::Gone { name: name.clone() },
         };
-        let read = self.db.read(db::Consistency::Linearizable, |db| Ok((members::all(db)?, tokens::all(db)?)));
+        let read = self.system_db.read(db::Consistency::Linearizable, |db| Ok((members::all(db)?, tokens::all(db)?)));
         let (rows, tokens) = read.await.map_err(|source| ConfirmError::Database { name: name.clone(), source })?;
         let row = rows.into_iter().find(|row| row.id == id && row.identity.name == *name).ok_or_else(gone)?;
         match row.role {
@@ -396,22 +362,22 @@ impl Node {
 
     /// The answer to an admitted joiner.
     pub async fn join_response(&self, id: NodeId, rows: &[MemberRow]) -> Result<JoinResponse, db::Error> {
-        let cluster = self.certificates.cluster.current();
+        let cluster = self.local.cluster_certificate.current();
         let mut cluster_members: Vec<MemberLocal> =
             rows.iter().filter(|row| row.role.is_full()).map(|row| row.identity.clone()).collect();
         // The leader comes first, because the joiner asks the members in this order.
-        cluster_members.sort_by_key(|member| member.name != self.name);
-        let trusted_member = rows.iter().find(|row| row.id == self.id).map(|row| row.identity.clone());
+        cluster_members.sort_by_key(|member| member.name != self.local.name);
+        let trusted_member = rows.iter().find(|row| row.id == self.local.id).map(|row| row.identity.clone());
         Ok(JoinResponse {
             cluster_cert: cluster.certificate.pem.clone(),
             cluster_key: cluster.key_pem().clone(),
             trusted_member: trusted_member.unwrap_or_else(|| MemberLocal {
-                name: self.name.clone(),
-                address: self.address,
+                name: self.local.name.clone(),
+                address: self.local.address,
                 certificate: String::new(),
             }),
             cluster_members,
-            cluster_additional_certs: self.additional_certificates().await?,
+            cluster_additional_certs: self.certificates.additional().await?,
             member_id: id,
         })
     }
@@ -434,21 +400,21 @@ impl NewMember {
 
 /// Marks a joiner as catching up until this is dropped.
 struct Confirming<'a> {
-    node: &'a Node,
+    membership: &'a MembershipChanges,
     id: NodeId,
 }
 
 impl<'a> Confirming<'a> {
     /// `None` if the joiner is marked already.
-    fn begin(node: &'a Node, id: NodeId) -> Option<Self> {
+    fn begin(membership: &'a MembershipChanges, id: NodeId) -> Option<Self> {
         // Not `then_some`: that would make and drop a second `Confirming`, which would remove the first one's mark.
-        let is_first = node.changes.confirming.lock().insert(id);
-        is_first.then(|| Confirming { node, id })
+        let is_first = membership.confirming.lock().insert(id);
+        is_first.then(|| Confirming { membership, id })
     }
 }
 
 impl Drop for Confirming<'_> {
     fn drop(&mut self) {
-        self.node.changes.confirming.lock().remove(&self.id);
+        self.membership.confirming.lock().remove(&self.id);
     }
 }

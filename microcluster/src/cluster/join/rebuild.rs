@@ -13,9 +13,11 @@ use microcluster_client::{JoinResponse, Name, Secret, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior};
 
+use crate::cluster::join::admission::Joins;
 use crate::cluster::join::tokens::{self, TokenRow};
+use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow, NewMember, RowRole};
-use crate::cluster::node::Node;
+use crate::cluster::upgrade::Upgrades;
 use crate::db::{self, Level, NodeId, Verdict, Verification};
 use crate::tasks::Tasks;
 use crate::token;
@@ -55,7 +57,7 @@ pub(crate) enum ReadmitError {
 }
 
 /// Compares the members once per `interval` while this member leads, until the tasks are stopped.
-pub(crate) async fn keep_verified(node: Arc<Node>, interval: Duration, tasks: Tasks) {
+pub(crate) async fn keep_verified(local: Arc<LocalMember>, upgrades: Arc<Upgrades>, interval: Duration, tasks: Tasks) {
     let mut times = tokio::time::interval_at(Instant::now() + interval.min(VERIFY_FIRST), interval);
     times.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -63,10 +65,10 @@ pub(crate) async fn keep_verified(node: Arc<Node>, interval: Duration, tasks: Ta
             () = tasks.stopping() => return,
             _ = times.tick() => {}
         }
-        if !node.db.status().is_leader() {
+        if !local.system_db.status().is_leader() {
             continue;
         }
-        match node.verify().await {
+        match verify(&local, &upgrades).await {
             Ok(found) if found.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same) => {
                 tracing::info!(index = found.index, "all members hold the same data");
             }
@@ -78,28 +80,28 @@ pub(crate) async fn keep_verified(node: Arc<Node>, interval: Duration, tasks: Ta
     }
 }
 
-impl Node {
-    /// Compares the data of all members, and has those rebuilt that differ from the majority.
-    pub async fn verify(&self) -> Result<Verification, db::Error> {
-        let mut verification = self.db.verify().await?;
-        if self.applies_differently().await? {
-            verification
-                .excuse("members may differ until the upgrade is complete, because their versions of SQLite differ");
-        }
-        self.db.condemn(&verification).await;
-        Ok(verification)
+/// Compares the data of all members, and has those rebuilt that differ from the majority.
+pub async fn verify(local: &LocalMember, upgrades: &Upgrades) -> Result<Verification, db::Error> {
+    let mut verification = local.system_db.verify().await?;
+    if upgrades.applies_differently().await? {
+        verification
+            .excuse("members may differ until the upgrade is complete, because their versions of SQLite differ");
     }
+    local.system_db.condemn(&verification).await;
+    Ok(verification)
+}
 
+impl Joins {
     /// Gives a member with damaged files a new id. Idempotent: retries get the same id until the member uses it.
     pub async fn readmit(&self, name: Name, request: RebuildRequest) -> Result<Readmission, ReadmitError> {
         let database = |source| ReadmitError::Database { name: name.clone(), source };
-        let _membership = self.changes.turn.lock().await;
+        let _membership = self.membership.turn.lock().await;
         // A former leader may not know this member yet.
-        self.db.linearize().await.map_err(&database)?;
-        let (leader_id, joiner) = (self.id, name.clone());
-        let in_raft: BTreeSet<NodeId> = self.db.status().nodes.into_keys().collect();
+        self.system_db.linearize().await.map_err(&database)?;
+        let (leader_id, joiner) = (self.local.id, name.clone());
+        let in_raft: BTreeSet<NodeId> = self.system_db.status().nodes.into_keys().collect();
         let new_secret = token::new_secret();
-        let replaced = self.db.transaction(move |tx| {
+        let replaced = self.system_db.transaction(move |tx| {
             let rows = members::all_in(tx)?;
             let claimed = request.member_id;
             let row = replaceable(&rows, &joiner, claimed, leader_id, &in_raft).map_err(db::Error::other)?;
@@ -131,11 +133,11 @@ impl Node {
         };
         // The old id must not count for a majority any more, because its votes are lost.
         for id in &gone {
-            self.leave_raft(*id).await.map_err(&database)?;
+            self.membership.leave_raft(*id).await.map_err(&database)?;
         }
-        self.nudge();
-        self.refresh_trust().await.map_err(&database)?;
-        let rows = self.rows().await.map_err(&database)?;
+        self.local.wake_reconciler();
+        self.trust_keeper.refresh().await.map_err(&database)?;
+        let rows = self.local.member_rows().await.map_err(&database)?;
         tracing::warn!(member = %name, ?gone, new, "readmitting a member with corrupt files");
         let welcome = self.join_response(new, &rows).await.map_err(&database)?;
         Ok(Readmission { welcome, secret })

@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 
 use microcluster_client::{Name, RepairProgress};
 
+use crate::cluster::local::LocalMember;
 use crate::cluster::members::RowRole;
-use crate::cluster::node::Node;
+use crate::cluster::upgrade::Upgrades;
 use crate::db::{self, Verdict};
 use crate::error::Error;
 
@@ -41,52 +42,50 @@ pub(crate) enum RepairError {
     Database(#[from] db::Error),
 }
 
-impl Node {
-    /// Takes the next step towards all members having the data of `source`. Runs on the leader.
-    pub async fn repair(&self, source: Name) -> Result<RepairProgress, RepairError> {
-        self.db.linearize().await?;
-        let rows = self.rows().await?;
-        let Some(source_id) = rows.iter().find(|row| row.identity.name == source).map(|row| row.id) else {
-            return Err(RepairError::Unknown { name: source });
-        };
-        if let Some(row) = rows.iter().find(|row| row.role == RowRole::Rebuilding) {
-            return Ok(RepairProgress::pending(format!("rebuilding {}", row.identity.name)));
-        }
-        if self.applies_differently().await? {
-            return Err(RepairError::Upgrading);
-        }
-        let (by_majority, by_source) = self.db.verify_both_ways(source_id).await?;
-        for (id, peer, verdict) in &by_source.members {
-            match verdict.clone() {
-                Verdict::Unknown(reason) => return Err(RepairError::NotCompared { name: peer.name.clone(), reason }),
-                Verdict::Damaged(reason) if *id == source_id => {
-                    return Err(RepairError::Corrupt { name: source, reason });
-                }
-                _ => {}
-            }
-        }
-        if by_source.digest.is_none() {
-            let reason = "it has not finished joining".to_owned();
-            return Err(RepairError::NotCompared { name: source.to_string(), reason });
-        }
-        if by_majority.digest.is_some() && by_majority.digest != by_source.digest {
-            return Err(RepairError::Outvoted { name: source });
-        }
-        let Some((id, peer, _)) = by_source.members.iter().find(|(.., verdict)| *verdict != Verdict::Same) else {
-            return Ok(RepairProgress::complete());
-        };
-        if by_source.verdict(self.id) != Some(&Verdict::Same) {
-            if !self.db.status().voters.contains(&source_id) {
-                return Err(RepairError::NotVoter { name: source });
-            }
-            self.db.transfer_leadership_to(&BTreeSet::from([source_id])).await?;
-            return Ok(RepairProgress::pending(format!("transferring leadership to {source}")));
-        }
-        // Replaying the log could produce yet another state.
-        self.db.require_snapshot_for_joiners().await?;
-        self.db.condemn_member(*id, peer, format!("an operator is repairing the cluster from {source}")).await;
-        Ok(RepairProgress::pending(format!("rebuilding {}", peer.name)))
+/// Takes the next step towards all members having the data of `source`. Runs on the leader.
+pub async fn repair(local: &LocalMember, upgrades: &Upgrades, source: Name) -> Result<RepairProgress, RepairError> {
+    local.system_db.linearize().await?;
+    let rows = local.member_rows().await?;
+    let Some(source_id) = rows.iter().find(|row| row.identity.name == source).map(|row| row.id) else {
+        return Err(RepairError::Unknown { name: source });
+    };
+    if let Some(row) = rows.iter().find(|row| row.role == RowRole::Rebuilding) {
+        return Ok(RepairProgress::pending(format!("rebuilding {}", row.identity.name)));
     }
+    if upgrades.applies_differently().await? {
+        return Err(RepairError::Upgrading);
+    }
+    let (by_majority, by_source) = local.system_db.verify_both_ways(source_id).await?;
+    for (id, peer, verdict) in &by_source.members {
+        match verdict.clone() {
+            Verdict::Unknown(reason) => return Err(RepairError::NotCompared { name: peer.name.clone(), reason }),
+            Verdict::Damaged(reason) if *id == source_id => {
+                return Err(RepairError::Corrupt { name: source, reason });
+            }
+            _ => {}
+        }
+    }
+    if by_source.digest.is_none() {
+        let reason = "it has not finished joining".to_owned();
+        return Err(RepairError::NotCompared { name: source.to_string(), reason });
+    }
+    if by_majority.digest.is_some() && by_majority.digest != by_source.digest {
+        return Err(RepairError::Outvoted { name: source });
+    }
+    let Some((id, peer, _)) = by_source.members.iter().find(|(.., verdict)| *verdict != Verdict::Same) else {
+        return Ok(RepairProgress::complete());
+    };
+    if by_source.verdict(local.id) != Some(&Verdict::Same) {
+        if !local.system_db.status().voters.contains(&source_id) {
+            return Err(RepairError::NotVoter { name: source });
+        }
+        local.system_db.transfer_leadership_to(&BTreeSet::from([source_id])).await?;
+        return Ok(RepairProgress::pending(format!("transferring leadership to {source}")));
+    }
+    // Replaying the log could produce yet another state.
+    local.system_db.require_snapshot_for_joiners().await?;
+    local.system_db.condemn_member(*id, peer, format!("an operator is repairing the cluster from {source}")).await;
+    Ok(RepairProgress::pending(format!("rebuilding {}", peer.name)))
 }
 
 impl From<RepairError> for Error {

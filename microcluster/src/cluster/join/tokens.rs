@@ -1,5 +1,6 @@
 //! The table of unused join tokens.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster_client::{Name, Secret, Timestamp, TokenRecord};
@@ -7,9 +8,9 @@ use rusqlite::{Connection, Row};
 use subtle::ConstantTimeEq;
 
 use crate::cluster::fleet::registrations;
+use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, RowRole, parsed};
-use crate::cluster::node::Node;
-use crate::db::{self, Consistency, Transaction};
+use crate::db::{self, Consistency, Database, Transaction};
 use crate::token::{self, JoinToken};
 
 /// One row of the token table.
@@ -127,34 +128,44 @@ pub(crate) fn find<'a>(tokens: &'a [TokenRow], secret: &Secret) -> Option<&'a To
     matching_row
 }
 
-impl Node {
+/// Issues, lists and revokes join tokens.
+pub(crate) struct JoinTokens {
+    local: Arc<LocalMember>,
+    system_db: Database,
+}
+
+impl JoinTokens {
+    pub fn new(local: Arc<LocalMember>) -> JoinTokens {
+        JoinTokens { system_db: local.system_db.clone(), local }
+    }
+
     /// Makes a join token for a name.
-    pub async fn add_token(&self, name: Name, expire_after: Option<Duration>) -> Result<Secret, AddError> {
-        let now = self.now();
+    pub async fn add(&self, name: Name, expire_after: Option<Duration>) -> Result<Secret, AddError> {
+        let now = self.local.now();
         let expires_at = match expire_after {
             None => Timestamp::ZERO,
             Some(after) => now.checked_add(after).ok_or(AddError::ExpiresTooLate)?,
         };
         let secret = token::new_secret();
         let (token_name, key) = (name.clone(), secret.clone());
-        let added = self.db.transaction(move |tx| add(tx, &token_name, &key, expires_at, now)).await;
+        let added = self.system_db.transaction(move |tx| add(tx, &token_name, &key, expires_at, now)).await;
         match added {
             Ok(()) => {}
             Err(db::Error::Constraint { unique: true, .. }) => return Err(AddError::NameTaken { name }),
             Err(e) => return Err(e.downcast::<AddError>().unwrap_or_else(AddError::Database)),
         }
-        Ok(self.join_token(secret).await.map_err(AddError::Database)?.encode())
+        Ok(self.with_secret(secret).await.map_err(AddError::Database)?.encode())
     }
 
     /// The tokens that a new joiner can use, by name.
-    pub async fn tokens(&self) -> Result<Vec<TokenRecord>, db::Error> {
-        let mut rows = self.db.read(Consistency::Linearizable, unused).await?;
+    pub async fn list(&self) -> Result<Vec<TokenRecord>, db::Error> {
+        let mut rows = self.system_db.read(Consistency::Linearizable, unused).await?;
         let now = Timestamp::now();
         rows.retain(|row| !row.is_expired(now));
         let Some(first) = rows.first() else {
             return Ok(Vec::new());
         };
-        let mut token = self.join_token(first.secret.clone()).await?;
+        let mut token = self.with_secret(first.secret.clone()).await?;
         let mut records = Vec::with_capacity(rows.len());
         for row in rows {
             token.secret = row.secret;
@@ -164,9 +175,9 @@ impl Node {
     }
 
     /// Revokes a token.
-    pub async fn revoke_token(&self, name: Name) -> Result<(), RevokeError> {
+    pub async fn revoke(&self, name: Name) -> Result<(), RevokeError> {
         let sql = format!("DELETE FROM core_token_records WHERE name = ?1 AND {IS_UNUSED}");
-        match self.db.execute(&sql, [name.to_string()]).await {
+        match self.system_db.execute(&sql, [name.to_string()]).await {
             Ok(0) => Err(RevokeError::NotFound { name }),
             Ok(_) => Ok(()),
             Err(e) => Err(RevokeError::Database(e)),
@@ -174,12 +185,9 @@ impl Node {
     }
 
     /// The token for a secret, with the addresses of the present members. This member comes first.
-    pub async fn join_token(&self, secret: Secret) -> Result<JoinToken, db::Error> {
-        let mut rows = self.db.read(Consistency::Local, members::all).await?;
-        rows.retain(|row| row.role.is_full());
-        rows.sort_by_key(|row| row.id != self.id);
-        let join_addresses = rows.into_iter().map(|row| row.identity.address).collect();
-        let fingerprint = self.certificates.cluster.current().fingerprint();
+    pub async fn with_secret(&self, secret: Secret) -> Result<JoinToken, db::Error> {
+        let join_addresses = self.local.member_addresses().await?;
+        let fingerprint = self.local.cluster_certificate.current().fingerprint();
         Ok(JoinToken { secret, fingerprint, join_addresses })
     }
 }

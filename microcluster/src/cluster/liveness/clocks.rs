@@ -8,13 +8,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster_client::{MemberLocal, Timestamp};
+use microcluster_client::MemberLocal;
 
 use crate::aligned_timers::due;
 use crate::cluster::ask;
-use crate::cluster::liveness::ALIVE;
+use crate::cluster::liveness::{ALIVE, Liveness};
 use crate::cluster::members::{self, MemberRow};
-use crate::cluster::node::Node;
 use crate::db::{self, ClockOffset, Consistency, NodeId, SilenceTimeout};
 use crate::error::Chain;
 use crate::tasks::Tasks;
@@ -80,23 +79,18 @@ pub fn differences(offsets: &BTreeMap<NodeId, ClockOffset>) -> BTreeMap<NodeId, 
     offsets.iter().filter_map(|(id, offset)| Some((*id, difference(offset)?))).collect()
 }
 
-impl Node {
-    /// The cluster time. Use it in every comparison with a timestamp from another member or from the database.
-    pub fn now(&self) -> Timestamp {
-        self.db.now().into()
-    }
-
+impl Liveness {
     /// Compares the clocks of the voters, and corrects the time of the cluster on this member.
-    async fn agree_on_time(&self) -> Result<(), db::Error> {
-        let voters = self.db.status().voters;
-        let mut rows = self.db.read(Consistency::Local, members::all).await?;
+    async fn sync_time(&self) -> Result<(), db::Error> {
+        let voters = self.system_db.status().voters;
+        let mut rows = self.system_db.read(Consistency::Local, members::all).await?;
         rows.retain(|row| voters.contains(&row.id));
         let offsets = self.clock_offsets(&rows, ALIVE).await;
         if let Some(ahead_ms) = cluster_ahead_ms(&offsets, voters.len()) {
-            let changed_ms = self.db.correct_time(ahead_ms);
+            let changed_ms = self.system_db.correct_time(ahead_ms);
             if changed_ms.saturating_abs() > DIFFERENCE_MAX {
                 tracing::warn!(changed_ms, "this machine's clock was wrong or was adjusted; using the cluster time");
-                self.liveness.time_changed.notify_one();
+                self.time_changed.notify_one();
             }
         }
         Ok(())
@@ -116,7 +110,7 @@ impl Node {
     pub async fn compare_clocks(&self, rows: &[MemberRow], patience: SilenceTimeout) {
         let offsets = self.clock_offsets(rows, patience).await;
         let differing = differences(&offsets);
-        let mut known = self.liveness.wrong_clocks.lock();
+        let mut known = self.wrong_clocks.lock();
         for MemberRow { id, identity: MemberLocal { name, .. }, .. } in
             rows.iter().filter(|row| offsets.contains_key(&row.id))
         {
@@ -133,17 +127,18 @@ impl Node {
     }
 
     async fn clock_offsets(&self, rows: &[MemberRow], patience: SilenceTimeout) -> BTreeMap<NodeId, ClockOffset> {
-        let offset =
-            async |row: &MemberRow| self.db.clock_offset(row.id, &row.identity.address.to_string(), patience).await;
+        let offset = async |row: &MemberRow| {
+            self.system_db.clock_offset(row.id, &row.identity.address.to_string(), patience).await
+        };
         ask::each(rows, offset).await
     }
 }
 
 /// Keeps the time of the cluster right on this member.
-pub(crate) async fn keep_time(node: Arc<Node>, tasks: Tasks) {
-    let mut status = node.db.status_watch();
+pub(crate) async fn keep_time(liveness: Arc<Liveness>, tasks: Tasks) {
+    let mut status = liveness.system_db.status_watch();
     loop {
-        if let Err(e) = node.agree_on_time().await {
+        if let Err(e) = liveness.sync_time().await {
             tracing::debug!(error = %Chain(&e), "cannot compare the clocks now");
         }
         tokio::select! {

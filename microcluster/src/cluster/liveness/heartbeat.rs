@@ -9,12 +9,12 @@ use microcluster_client::{Name, Role};
 use tokio::runtime::Handle;
 
 use crate::cluster::ask;
-use crate::cluster::hook_calls::{HookError, RoleChanges, RoleStatus};
-use crate::cluster::liveness::ALIVE;
+use crate::cluster::hook_calls::{HookCalls, HookError, RoleChanges, RoleStatus};
 use crate::cluster::liveness::hanging::Progress;
+use crate::cluster::liveness::{ALIVE, Liveness};
 use crate::cluster::members::{self, MemberRow};
-use crate::cluster::node::Node;
-use crate::db::{self, Consistency, DiskRoom, NodeId};
+use crate::cluster::schema;
+use crate::db::{self, Consistency, DiskRoom, NodeId, Statement};
 use crate::tasks::Tasks;
 
 /// Why a heartbeat round failed.
@@ -29,20 +29,26 @@ pub(crate) enum HeartbeatError {
 }
 
 /// Runs a round once per interval while this member leads, until the tasks are stopped. The hook runs on `app`.
-pub(crate) async fn keep_heartbeat(node: Arc<Node>, interval: Duration, tasks: Tasks, app: Handle) {
+pub(crate) async fn keep_heartbeat(
+    liveness: Arc<Liveness>,
+    hooks: Arc<HookCalls>,
+    interval: Duration,
+    tasks: Tasks,
+    app: Handle,
+) {
     let is_hook_running = Arc::new(AtomicBool::new(false));
     loop {
         tokio::select! {
             () = tasks.stopping() => return,
             () = tokio::time::sleep(interval) => {}
         }
-        if !node.db.status().is_leader() {
+        if !liveness.system_db.status().is_leader() {
             // These findings are outdated when this member leads again.
-            node.liveness.last_roles.lock().clear();
-            node.liveness.wrong_clocks.lock().clear();
+            liveness.last_roles.lock().clear();
+            liveness.wrong_clocks.lock().clear();
             continue;
         }
-        let roles = match node.heartbeat().await {
+        let roles = match liveness.heartbeat().await {
             Ok(roles) => roles,
             Err(e) => {
                 tracing::warn!(error = %e, "cannot record the heartbeats");
@@ -51,9 +57,9 @@ pub(crate) async fn keep_heartbeat(node: Arc<Node>, interval: Duration, tasks: T
         };
         // Rounds do not wait for a slow hook. While the hook runs, further rounds skip it.
         if !is_hook_running.swap(true, Ordering::AcqRel) {
-            let (node, is_hook_running) = (node.clone(), is_hook_running.clone());
+            let (hooks, is_hook_running) = (hooks.clone(), is_hook_running.clone());
             tasks.spawn_on(&app, "on_heartbeat", async move {
-                if let Err(e) = node.hooks.heartbeat(node.clone(), roles).await {
+                if let Err(e) = hooks.runner.heartbeat(roles).await {
                     tracing::warn!(error = %e, "a hook failed");
                 }
                 is_hook_running.store(false, Ordering::Release);
@@ -62,46 +68,93 @@ pub(crate) async fn keep_heartbeat(node: Arc<Node>, interval: Duration, tasks: T
     }
 }
 
-impl Node {
+impl Liveness {
     /// Runs a round on request, and waits for its hook.
-    pub async fn begin_heartbeat(self: &Arc<Self>) -> Result<(), HeartbeatError> {
-        if !self.db.status().is_leader() {
+    pub async fn run_heartbeat(&self, hooks: &HookCalls) -> Result<(), HeartbeatError> {
+        if !self.system_db.status().is_leader() {
             return Err(HeartbeatError::NotLeader);
         }
         let roles = self.heartbeat().await?;
-        Ok(self.hooks.heartbeat(self.clone(), roles).await?)
+        Ok(hooks.runner.heartbeat(roles).await?)
     }
 
     /// Pings all members at the same time and records the answers in one statement. Returns the roles in the last round
     /// and now.
     async fn heartbeat(&self) -> Result<RoleChanges, db::Error> {
-        let rows = self.db.read(Consistency::Local, members::all).await?;
-        let (stored, last) = (self.db.stored(), self.db.status().last_log_index);
+        let rows = self.system_db.read(Consistency::Local, members::all).await?;
+        let (stored, last) = (self.system_db.stored(), self.system_db.status().last_log_index);
         let applied_index = async |row: &MemberRow| {
-            Some(self.db.is_there(row.id, &row.identity.address.to_string(), ALIVE).await.ok()?.applied_index)
+            Some(self.system_db.is_there(row.id, &row.identity.address.to_string(), ALIVE).await.ok()?.applied_index)
         };
         let applied = ask::each(&rows, applied_index).await;
         let alive: Vec<NodeId> = applied.keys().copied().collect();
-        self.note_heartbeat(&rows.iter().map(|row| row.id).collect::<Vec<_>>(), &alive);
+        self.record_pings(&rows.iter().map(|row| row.id).collect::<Vec<_>>(), &alive);
         let progress =
             |(id, stored): (&NodeId, &u64)| Some((*id, Progress { stored: *stored, applied: *applied.get(id)? }));
-        self.note_progress(last, &stored.iter().flatten().filter_map(progress).collect());
+        self.record_progress(last, &stored.iter().flatten().filter_map(progress).collect());
         let answering: Vec<MemberRow> = rows.iter().filter(|row| alive.contains(&row.id)).cloned().collect();
-        self.note_silent_members(&rows, &alive).await?;
-        self.note_hanging_members(&rows).await?;
+        self.store_unreachable(&rows, &alive).await?;
+        self.store_stalled(&rows).await?;
         self.compare_clocks(&answering, ALIVE).await;
         // Without disk space for the log, the write would stop the daemon.
-        let has_room = *self.db.room().borrow() > DiskRoom::None;
+        let has_room = *self.system_db.room().borrow() > DiskRoom::None;
         if has_room && !alive.is_empty() {
             let ids: Vec<String> = alive.iter().map(ToString::to_string).collect();
             let sql = format!("UPDATE core_cluster_members SET last_heartbeat = ?1 WHERE id IN ({})", ids.join(", "));
-            self.db.execute(&sql, [self.now().to_string()]).await?;
+            self.system_db.execute(&sql, [self.local.now().to_string()]).await?;
         }
-        let voters = self.db.status().voters;
+        let voters = self.system_db.status().voters;
         let now: BTreeMap<Name, Role> =
             rows.into_iter().map(|row| (row.identity.name.clone(), row.role(&voters))).collect();
-        let before = std::mem::replace(&mut *self.liveness.last_roles.lock(), now.clone());
+        let before = std::mem::replace(&mut *self.last_roles.lock(), now.clone());
         Ok(changes(&before, &now))
+    }
+
+    /// Notes which members are silent, as far as that is new. Triggers make events of it.
+    async fn store_unreachable(&self, rows: &[MemberRow], alive: &[NodeId]) -> Result<(), db::Error> {
+        if !self.system_db.has_version(schema::events_version()) {
+            return Ok(());
+        }
+        let sql = "SELECT member FROM core_cluster_silent";
+        let noted = self.system_db.query(Consistency::Local, sql, (), |row| row.get(0)).await?;
+        let noted: BTreeSet<String> = noted.into_iter().collect();
+        let silent = self.unreachable();
+        let changes = rows.iter().filter_map(|row| {
+            let name = row.identity.name.as_str();
+            let sql = match noted.contains(name) {
+                false if silent.contains(&row.id) => "INSERT OR IGNORE INTO core_cluster_silent VALUES (?1)",
+                true if alive.contains(&row.id) => "DELETE FROM core_cluster_silent WHERE member = ?1",
+                _ => return None,
+            };
+            Some(Statement::new(sql).bind(name))
+        });
+        let changes: Vec<Statement> = changes.collect();
+        if changes.is_empty() { Ok(()) } else { self.system_db.batch(changes).await.map(drop) }
+    }
+
+    /// Notes which members answer but store nothing, as far as that is new. A trigger makes events of it.
+    async fn store_stalled(&self, rows: &[MemberRow]) -> Result<(), db::Error> {
+        if !self.system_db.has_version(schema::bounded_version()) {
+            return Ok(());
+        }
+        let (noted, hanging) = (self.stored_stalled().await?, self.stalled());
+        let hanging = rows.iter().filter(|row| hanging.contains(&row.id)).map(|row| row.identity.name.to_string());
+        let hanging: BTreeSet<String> = hanging.collect();
+        let new =
+            hanging.difference(&noted).map(|name| ("INSERT OR IGNORE INTO core_cluster_hanging VALUES (?1)", name));
+        let over = noted.difference(&hanging).map(|name| ("DELETE FROM core_cluster_hanging WHERE member = ?1", name));
+        let changes: Vec<Statement> =
+            new.chain(over).map(|(sql, name)| Statement::new(sql).bind(name.as_str())).collect();
+        if changes.is_empty() { Ok(()) } else { self.system_db.batch(changes).await.map(drop) }
+    }
+
+    /// The names of the members that answer but store nothing, as the leader has noted them.
+    pub(super) async fn stored_stalled(&self) -> Result<BTreeSet<String>, db::Error> {
+        if !self.system_db.has_version(schema::bounded_version()) {
+            return Ok(BTreeSet::new());
+        }
+        let sql = "SELECT member FROM core_cluster_hanging";
+        Ok(self.system_db.query(Consistency::Local, sql, (), |row| row.get(0)).await?.into_iter().collect())
     }
 }
 

@@ -4,15 +4,17 @@
 //! commits at most one test write in five seconds.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster_client::{Name, ProbeResult};
 use tokio::time::Instant;
 
 use crate::cluster::ask;
+use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow};
-use crate::cluster::node::Node;
-use crate::db::{self, Consistency, SilenceTimeout, Statement};
+use crate::cluster::upgrade::Upgrades;
+use crate::db::{self, Consistency, Database, SilenceTimeout, Statement};
 
 /// How long a confirmed write counts as evidence.
 const EVIDENCE_LIFETIME: Duration = Duration::from_secs(5);
@@ -27,22 +29,41 @@ const FULL_MESH_MAX: usize = 9;
 
 /// The latest test write of this member.
 #[derive(Default)]
-pub(super) struct TestWrite {
+struct TestWrite {
     started_at: Option<Instant>,
     finished: Option<(Instant, ProbeResult)>,
 }
 
-impl Node {
+/// Tests on request that this member can write and reach its peers.
+pub(crate) struct HealthProbe {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    app_db: Database,
+    upgrades: Arc<Upgrades>,
+    latest_write: tokio::sync::Mutex<TestWrite>,
+}
+
+impl HealthProbe {
+    pub fn new(local: Arc<LocalMember>, app_db: Database, upgrades: Arc<Upgrades>) -> HealthProbe {
+        HealthProbe {
+            system_db: local.system_db.clone(),
+            local,
+            app_db,
+            upgrades,
+            latest_write: tokio::sync::Mutex::default(),
+        }
+    }
+
     /// Confirms that a client's write through this member succeeds. Concurrent callers share one attempt.
-    pub async fn probe_write(&self) -> ProbeResult {
+    pub async fn test_write(&self) -> ProbeResult {
         let asked_at = Instant::now();
-        if self.is_current().is_err() {
+        if self.upgrades.check_serving().is_err() {
             return ProbeResult::failed("it is waiting for an upgrade");
         }
-        if !self.db.status().has_quorum {
+        if !self.system_db.status().has_quorum {
             return ProbeResult::failed("it has no leader with a quorum");
         }
-        let mut latest = self.liveness.test_write.lock().await;
+        let mut latest = self.latest_write.lock().await;
         if let Some((finished_at, result)) = &latest.finished
             && (*finished_at >= asked_at || result.error.is_none() && finished_at.elapsed() < EVIDENCE_LIFETIME)
         {
@@ -64,27 +85,28 @@ impl Node {
     /// A batch is logged even if it changes nothing, and every version can apply it. It uses the application's handle,
     /// because the cluster's own writes are exempt from some limits.
     async fn write_and_apply(&self) -> Result<(), db::Error> {
-        self.database.batch(vec![Statement::new("SELECT 1")]).await?;
-        let (index, mut applied) = (self.database.seen_index(), self.database.changes());
+        self.app_db.batch(vec![Statement::new("SELECT 1")]).await?;
+        let (index, mut applied) = (self.app_db.seen_index(), self.app_db.changes());
         applied.wait_for(|applied| *applied >= index).await.map(drop).map_err(|_| db::Error::ShuttingDown)
     }
 
     /// Pings the other members concurrently, on the connections that Raft and forwarded writes use.
-    pub async fn probe_links(&self) -> Result<BTreeMap<Name, ProbeResult>, db::Error> {
-        let (rows, voters) = (self.db.read(Consistency::Local, members::all).await?, self.db.status().voters);
-        let pings_all = rows.len() <= FULL_MESH_MAX || voters.contains(&self.id);
+    pub async fn ping_peers(&self) -> Result<BTreeMap<Name, ProbeResult>, db::Error> {
+        let (rows, voters) =
+            (self.system_db.read(Consistency::Local, members::all).await?, self.system_db.status().voters);
+        let pings_all = rows.len() <= FULL_MESH_MAX || voters.contains(&self.local.id);
         let is_peer =
-            |row: &&MemberRow| row.id != self.id && row.role.is_full() && (pings_all || voters.contains(&row.id));
-        let link = async |row: &MemberRow| Some((row.identity.name.clone(), self.probe_link(row).await));
+            |row: &&MemberRow| row.id != self.local.id && row.role.is_full() && (pings_all || voters.contains(&row.id));
+        let link = async |row: &MemberRow| Some((row.identity.name.clone(), self.ping(row).await));
         Ok(ask::each(rows.iter().filter(is_peer), link).await.into_values().collect())
     }
 
     /// Reports the faster of two pings, because the first may include a handshake.
-    async fn probe_link(&self, row: &MemberRow) -> ProbeResult {
+    async fn ping(&self, row: &MemberRow) -> ProbeResult {
         let address = row.identity.address.to_string();
         let ping = async || {
             let sent_at = Instant::now();
-            self.db.is_there(row.id, &address, PING).await.map(|_| sent_at.elapsed())
+            self.system_db.is_there(row.id, &address, PING).await.map(|_| sent_at.elapsed())
         };
         match ping().await {
             Ok(first) => ProbeResult::succeeded(ping().await.map_or(first, |second| second.min(first))),

@@ -7,15 +7,16 @@ use microcluster_client::{MemberReport, MemberStatus, Name};
 
 use crate::cluster::ask;
 use crate::cluster::fleet::Marks;
+use crate::cluster::liveness::Liveness;
+use crate::cluster::local::LINEARIZE_TIMEOUT;
 use crate::cluster::members::{self, MemberRow};
-use crate::cluster::node::{LINEARIZE_TIMEOUT, Node};
 use crate::cluster::upgrade;
 use crate::db::{self, Consistency, NodeId, PingError, SilenceTimeout};
 
 /// Timeouts of a probe for the list of members. A silent member delays the first list by this.
 const PROBE: SilenceTimeout = SilenceTimeout { silence: Duration::from_millis(900), least: Duration::from_millis(500) };
 
-impl Node {
+impl Liveness {
     /// The members with their live status, by name. The rows are linearizable if a majority answers in time. Otherwise
     /// they come from the local replica, because operators need the list most during an outage.
     pub async fn members(&self) -> Result<Vec<MemberReport>, db::Error> {
@@ -23,19 +24,19 @@ impl Node {
     }
 
     async fn members_among(&self, wanted: impl Fn(&MemberRow) -> bool) -> Result<Vec<MemberReport>, db::Error> {
-        let all = self.db.read(Consistency::Local, members::all).await?;
+        let all = self.system_db.read(Consistency::Local, members::all).await?;
         let known: Vec<MemberRow> = all.iter().filter(|row| wanted(row)).cloned().collect();
         // All at the same time, so that the timeouts do not add up. Even the status of one member needs all clocks,
         // because a clock is wrong only in comparison.
         let ((), mut statuses, clocks) =
             tokio::join!(self.catch_up(), self.probe_all(&known), self.clock_differences(&all, PROBE));
-        let mut rows = self.db.read(Consistency::Local, members::all).await?;
+        let mut rows = self.system_db.read(Consistency::Local, members::all).await?;
         let highest = upgrade::highest(&rows);
         rows.retain(wanted);
         let new: Vec<MemberRow> = rows.iter().filter(|row| !statuses.contains_key(&row.id)).cloned().collect();
         statuses.extend(self.probe_all(&new).await);
-        let (raft, cluster) = (self.db.status(), self.db.read(Consistency::Local, db::level).await?);
-        let hanging = self.noted_hanging().await?;
+        let (raft, cluster) = (self.system_db.status(), self.system_db.read(Consistency::Local, db::level).await?);
+        let hanging = self.stored_stalled().await?;
         let members = rows.into_iter().map(|row| {
             let status = match statuses.get(&row.id).copied().unwrap_or(MemberStatus::Unreachable) {
                 MemberStatus::Online => upgrade::shown(&row.level(), &highest, &cluster),
@@ -61,8 +62,8 @@ impl Node {
 
     /// Waits until this replica has all committed entries, if a majority answers in time.
     async fn catch_up(&self) {
-        if self.db.status().has_quorum
-            && let Ok(Err(e)) = tokio::time::timeout(LINEARIZE_TIMEOUT, self.db.linearize()).await
+        if self.system_db.status().has_quorum
+            && let Ok(Err(e)) = tokio::time::timeout(LINEARIZE_TIMEOUT, self.system_db.linearize()).await
         {
             tracing::debug!(error = %e, "listing the members from the local replica");
         }
@@ -73,10 +74,10 @@ impl Node {
     }
 
     async fn probe(&self, row: &MemberRow) -> MemberStatus {
-        if row.id == self.id {
+        if row.id == self.local.id {
             return MemberStatus::Online;
         }
-        match self.db.is_there(row.id, &row.identity.address.to_string(), PROBE).await {
+        match self.system_db.is_there(row.id, &row.identity.address.to_string(), PROBE).await {
             // Another daemon may have the address now.
             Ok(peer) if peer.node_id != row.id => MemberStatus::NotFound,
             Ok(_) => MemberStatus::Online,

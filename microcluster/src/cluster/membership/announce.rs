@@ -12,10 +12,12 @@ use http::Method;
 use microcluster_client::{Backoff, Error, Name};
 
 use super::readdress::{DUPLICATE, Move, Moved};
+use crate::cluster::local::LocalMember;
+use crate::cluster::member_config::CurrentConfig;
 use crate::cluster::members::{self, MemberRow};
-use crate::cluster::node::Node;
+use crate::cluster::membership::MembershipChanges;
 use crate::cluster::schema;
-use crate::db::{self, Consistency};
+use crate::db::{self, Consistency, Database};
 use crate::error::{Chain, Fatal};
 use crate::tasks::Tasks;
 use crate::trust::TrustSet;
@@ -40,22 +42,22 @@ pub(crate) struct NotTold {
 }
 
 /// Keeps this member's address recorded until the tasks are stopped. Fails if another daemon runs as this member.
-pub(crate) async fn keep_address(node: Arc<Node>, tasks: Tasks) -> Result<(), Fatal> {
+pub(crate) async fn keep_address(announcer: Arc<Announcer>, tasks: Tasks) -> Result<(), Fatal> {
     let kept = async {
         loop {
-            if let Err(fatal) = node.announce().await {
+            if let Err(fatal) = announcer.announce().await {
                 break fatal;
             }
-            node.config.address_told();
+            announcer.config.address_told();
             let record_host = async {
-                while !matches!(node.record_host().await, Ok(true)) {
+                while !matches!(announcer.record_host().await, Ok(true)) {
                     tokio::time::sleep(HOST_PAUSE).await;
                 }
                 std::future::pending::<()>().await;
             };
             tokio::select! {
                 () = record_host => {}
-                () = node.loses_address() => {}
+                () = announcer.loses_address() => {}
             }
         }
     };
@@ -65,16 +67,29 @@ pub(crate) async fn keep_address(node: Arc<Node>, tasks: Tasks) -> Result<(), Fa
     }
 }
 
-impl Node {
+/// Has the cluster record this member's address and DNS name.
+pub(crate) struct Announcer {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    config: Arc<CurrentConfig>,
+    membership: Arc<MembershipChanges>,
+}
+
+impl Announcer {
+    pub fn new(local: Arc<LocalMember>, config: Arc<CurrentConfig>, membership: Arc<MembershipChanges>) -> Announcer {
+        Announcer { system_db: local.system_db.clone(), local, config, membership }
+    }
+
     /// Fails with the reason while the local replica has another address or DNS name for this member. Until then, the
     /// restart of another member could leave the two unable to find each other.
-    pub async fn check_address_recorded(&self) -> Result<(), String> {
+    pub async fn check_recorded(&self) -> Result<(), String> {
         let Ok(Some(row)) = self.own_row().await else { return Ok(()) };
-        if !self.is_recorded(&row, self.address) {
+        if !self.is_recorded(&row) {
             let reason = self.config.why_address_not_told().map(|reason| format!(": {reason}")).unwrap_or_default();
-            return Err(format!("the cluster has not recorded this member's address {} yet{reason}", self.address));
+            let address = self.local.address;
+            return Err(format!("the cluster has not recorded this member's address {address} yet{reason}"));
         }
-        if row.host != self.config.current().host && self.db.has_version(schema::hosts_version()) {
+        if row.host != self.config.current().host && self.system_db.has_version(schema::hosts_version()) {
             return Err("the cluster has not recorded this member's DNS name yet".to_owned());
         }
         Ok(())
@@ -82,12 +97,12 @@ impl Node {
 
     /// Returns when the cluster has this member's address.
     async fn announce(&self) -> Result<(), Fatal> {
-        let (mut changes, mut backoff) = (self.db.changes(), Backoff::new(PAUSE.0, PAUSE.1));
+        let (mut changes, mut backoff) = (self.system_db.changes(), Backoff::new(PAUSE.0, PAUSE.1));
         loop {
             changes.mark_unchanged();
             let news = self.news();
             match self.own_row().await {
-                Ok(Some(row)) if self.is_recorded(&row, self.address) && self.is_confirmed().await => return Ok(()),
+                Ok(Some(row)) if self.is_recorded(&row) && self.is_confirmed().await => return Ok(()),
                 // This replica does not have the joiner's row yet.
                 Ok(None) => {
                     let _ = tokio::time::timeout(PAUSE.1, changes.changed()).await;
@@ -98,16 +113,17 @@ impl Node {
             }
             if backoff.limit() == PAUSE.0 {
                 // The others may have moved too, and a connection to a vacated address takes long to fail.
-                self.trust.current().iter().for_each(|member| self.peers.locations.suspect(&member.name, None));
+                let LocalMember { trust, peers, .. } = &*self.local;
+                trust.current().iter().for_each(|member| peers.locations.suspect(&member.name, None));
             }
-            let leads = self.db.status().is_leader();
+            let leads = self.system_db.status().is_leader();
             if leads {
-                self.note_outcome(self.move_leader().await);
+                self.record_outcome(self.move_leader().await);
             }
             let pause = backoff.next_delay();
             let attempt = async {
                 if !leads {
-                    self.note_outcome(self.send_address().await?);
+                    self.record_outcome(self.send_address().await?);
                 }
                 tokio::time::sleep(pause).await;
                 Ok::<(), Fatal>(())
@@ -122,8 +138,8 @@ impl Node {
     /// Completes when a new attempt may go differently than one that starts now.
     fn news(&self) -> impl Future<Output = ()> + use<> {
         let (mut trusted, mut found, mut raft) =
-            (self.trust.watch(), self.peers.locations.watch(), self.db.status_watch());
-        let before = self.db.status();
+            (self.local.trust.watch(), self.local.peers.locations.watch(), self.system_db.status_watch());
+        let before = self.system_db.status();
         async move {
             let has_changed = |now: &db::Status| (now.leader, now.has_quorum) != (before.leader, before.has_quorum);
             tokio::select! {
@@ -134,11 +150,11 @@ impl Node {
         }
     }
 
-    fn note_outcome(&self, outcome: Result<(), NotTold>) {
+    fn record_outcome(&self, outcome: Result<(), NotTold>) {
         if let Err(not_told) = outcome
             && self.config.address_not_told(&not_told)
         {
-            let (address, reason) = (self.address, not_told.reason);
+            let (address, reason) = (self.local.address, not_told.reason);
             tracing::warn!(%address, reason, "the cluster does not have this member's address yet; trying again");
         }
     }
@@ -146,71 +162,81 @@ impl Node {
     /// Completes when this member's row has another address, as after an exchange that it was not asked about.
     async fn loses_address(&self) {
         tokio::time::sleep(PAUSE.0).await;
-        let is_lost =
-            |trusted: &Arc<TrustSet>| trusted.named(&self.name).is_some_and(|own| own.address != self.address);
+        let is_lost = |trusted: &Arc<TrustSet>| {
+            trusted.named(&self.local.name).is_some_and(|own| own.address != self.local.address)
+        };
         // The sender lives as long as this does.
-        drop(self.trust.watch().wait_for(is_lost).await);
+        drop(self.local.trust.watch().wait_for(is_lost).await);
+    }
+
+    fn is_recorded(&self, row: &MemberRow) -> bool {
+        self.membership.is_recorded(row, self.local.address)
     }
 
     /// This member's row in the local replica. `None` until the replica has it as a member.
     async fn own_row(&self) -> Result<Option<MemberRow>, db::Error> {
-        let rows = self.db.read(Consistency::Local, members::all).await?;
-        Ok(rows.into_iter().find(|row| row.id == self.id && !row.role.is_joining()))
+        let rows = self.system_db.read(Consistency::Local, members::all).await?;
+        Ok(rows.into_iter().find(|row| row.id == self.local.id && !row.role.is_joining()))
     }
 
     /// Whether this member has contact with its leader, and its address is still right after all committed entries.
     async fn is_confirmed(&self) -> bool {
-        let mut status = self.db.status_watch();
+        let mut status = self.system_db.status_watch();
         let has_leader = status.wait_for(|status| status.has_quorum);
         if !matches!(tokio::time::timeout(QUIET, has_leader).await, Ok(Ok(_))) {
             return false;
         }
         let current = async {
-            self.db.linearize().await.is_ok()
-                && matches!(self.own_row().await, Ok(Some(row)) if self.is_recorded(&row, self.address))
+            self.system_db.linearize().await.is_ok()
+                && matches!(self.own_row().await, Ok(Some(row)) if self.is_recorded(&row))
         };
         tokio::time::timeout(TELL_TIMEOUT, current).await.unwrap_or(false)
     }
 
     /// Writes this member's DNS name into its row. Returns false while the table has no column for it.
     async fn record_host(&self) -> Result<bool, db::Error> {
-        let (id, host) = (self.id, self.config.current().host);
+        let (id, host) = (self.local.id, self.config.current().host);
         if self.own_row().await?.is_none_or(|row| row.host == host) {
             return Ok(true);
         }
-        if !self.db.has_version(schema::hosts_version()) {
+        if !self.system_db.has_version(schema::hosts_version()) {
             return Ok(false);
         }
-        self.db.transaction(move |tx| members::set_host(tx, id, host.as_ref())).await?;
+        self.system_db.transaction(move |tx| members::set_host(tx, id, host.as_ref())).await?;
         Ok(true)
     }
 
     /// Records the address of this member while it leads.
     async fn move_leader(&self) -> Result<(), NotTold> {
-        let is_contested = self.trust.current().at(self.address).is_some_and(|member| member.name != self.name);
+        let is_contested =
+            self.local.trust.current().at(self.local.address).is_some_and(|member| member.name != self.local.name);
         if is_contested
-            && let Ok(owner) = self.peers.identify(self.address, QUIET).await
-            && owner != self.name
+            && let Ok(owner) = self.local.peers.identify(self.local.address, QUIET).await
+            && owner != self.local.name
         {
-            return Err(NotTold { reason: format!("{owner} is listening at {}", self.address), is_refused: true });
+            return Err(NotTold {
+                reason: format!("{owner} is listening at {}", self.local.address),
+                is_refused: true,
+            });
         }
-        let moved = self.move_member(self.id, self.address).await;
+        let moved = self.membership.move_member(self.local.id, self.local.address).await;
         moved.map_err(|e| NotTold { reason: Chain(&e).to_string(), is_refused: false })
     }
 
     /// Sends this member's address to all other members. The outer error means that this daemon is a duplicate.
     async fn send_address(&self) -> Result<Result<(), NotTold>, Fatal> {
-        let (trusted, path) = (self.trust.current(), format!("/core/internal/cluster/{}/address", self.name));
-        let others = trusted.members().filter(|member| member.name != self.name);
-        let request = Move { member_id: self.id, address: self.address };
+        let (trusted, path) =
+            (self.local.trust.current(), format!("/core/internal/cluster/{}/address", self.local.name));
+        let others = trusted.members().filter(|member| member.name != self.local.name);
+        let request = Move { member_id: self.local.id, address: self.local.address };
         let mut calls: FuturesUnordered<_> = others
             .map(|member| {
-                let client = self.peers.client_of(&member.name, member.address).timeout(TELL_TIMEOUT);
+                let client = self.local.peers.client_of(&member.name, member.address).timeout(TELL_TIMEOUT);
                 let path = path.as_str();
                 async move { (&member.name, client.query::<Moved>(Method::PUT, path, request).await) }
             })
             .collect();
-        let (locations, mut answers) = (&self.peers.locations, Vec::new());
+        let (locations, mut answers) = (&self.local.peers.locations, Vec::new());
         while let Some((name, mut answer)) = calls.next().await {
             match &mut answer {
                 Ok(Moved { members, .. }) => {

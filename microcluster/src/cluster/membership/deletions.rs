@@ -3,26 +3,26 @@
 
 use rusqlite::Connection;
 
-use crate::cluster::node::Node;
+use crate::cluster::membership::MembershipChanges;
 use crate::db::{self, Consistency, Level, NodeId, Transaction};
 
 const NOTE: &str = "INSERT INTO core_cluster_settings (name, value) VALUES (?1, '1') ON CONFLICT (name) DO NOTHING";
 const FORGET: &str = "DELETE FROM core_cluster_settings WHERE name = ?1";
 const IS_NOTED: &str = "SELECT count(*) FROM core_cluster_settings WHERE name = ?1";
 
-impl Node {
+impl MembershipChanges {
     /// Whether the cluster has the table of settings.
-    pub fn can_note_deletions(&self) -> bool {
-        self.db.has_version(Level::STATEMENTS)
+    pub fn can_record_deletions(&self) -> bool {
+        self.system_db.has_version(Level::STATEMENTS)
     }
 
     /// Whether a member that is being removed is to delete its data.
     pub async fn deletes_data(&self, id: NodeId) -> Result<bool, db::Error> {
-        if !self.can_note_deletions() {
+        if !self.can_record_deletions() {
             return Ok(false);
         }
         let is_noted = move |db: &Connection| db.query_row(IS_NOTED, [setting(id)], |row| row.get::<_, bool>(0));
-        self.db.read(Consistency::Local, is_noted).await
+        self.system_db.read(Consistency::Local, is_noted).await
     }
 }
 

@@ -13,7 +13,7 @@ use microcluster_client::{Address, AddressError, Fingerprint, MemberLocal, Name}
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::members::{self, MemberRow};
-use crate::cluster::node::Node;
+use crate::cluster::membership::MembershipChanges;
 use crate::db::{self, Consistency, NodeId, Peer};
 use crate::trust::TrustedMember;
 
@@ -65,10 +65,10 @@ pub(crate) fn already_running(name: &Name, address: Address) -> String {
     )
 }
 
-impl Node {
+impl MembershipChanges {
     /// Uses the new address of a member from now on. If this member leads, it also changes Raft's membership and the
     /// row.
-    pub async fn note_move(
+    pub async fn accept_move(
         &self,
         name: Name,
         certificate: Option<Fingerprint>,
@@ -76,33 +76,34 @@ impl Node {
     ) -> Result<Moved, MoveError> {
         address.cluster()?;
         let database = |source| MoveError::Database { name: name.clone(), source };
-        let rows = self.db.read(Consistency::Local, members::all).await.map_err(database)?;
+        let rows = self.system_db.read(Consistency::Local, members::all).await.map_err(database)?;
         let is_itself = |row: &&MemberRow| {
             row.id == id && row.identity.name == name && certificate.is_some_and(|shown| row.has_certificate(shown))
         };
         let row = rows.iter().find(is_itself).ok_or_else(|| MoveError::NotItself { name: name.clone(), id })?;
         let (recorded, mut is_done) = (row.identity.address, self.is_recorded(row, address));
-        let mut former = BTreeSet::from([recorded, self.peers.locations.address(&name, recorded)]);
+        let mut former = BTreeSet::from([recorded, self.local.peers.locations.address(&name, recorded)]);
         former.remove(&address);
         if !is_done || !former.is_empty() {
             let (left, reached) = tokio::join!(self.check_left(&name, former, address), self.reach_at(&name, address));
             left.and(reached)?;
-            self.peers.locations.found_at(&name, address);
+            self.local.peers.locations.found_at(&name, address);
         }
-        if !is_done && self.db.status().is_leader() {
+        if !is_done && self.system_db.status().is_leader() {
             self.move_member(id, address).await.map_err(database)?;
             is_done = true;
         }
-        let located =
-            |member: &TrustedMember| (member.name.clone(), self.peers.locations.address(&member.name, member.address));
-        let mut members: BTreeMap<Name, Address> = self.trust.current().members().map(located).collect();
-        members.insert(self.name.clone(), self.address);
+        let located = |member: &TrustedMember| {
+            (member.name.clone(), self.local.peers.locations.address(&member.name, member.address))
+        };
+        let mut members: BTreeMap<Name, Address> = self.local.trust.current().members().map(located).collect();
+        members.insert(self.local.name.clone(), self.local.address);
         Ok(Moved { is_done, members })
     }
 
     /// Whether the row of a member has this address, and Raft has no other one.
     pub(super) fn is_recorded(&self, row: &MemberRow, address: Address) -> bool {
-        let in_raft = self.db.status().nodes.get(&row.id).and_then(|peer| peer.address.parse::<Address>().ok());
+        let in_raft = self.system_db.status().nodes.get(&row.id).and_then(|peer| peer.address.parse::<Address>().ok());
         row.identity.address == address && in_raft.is_none_or(|in_raft| in_raft == address)
     }
 
@@ -110,7 +111,7 @@ impl Node {
     /// answers there too, but it reports the announced one.
     async fn check_left(&self, name: &Name, former: BTreeSet<Address>, announced: Address) -> Result<(), MoveError> {
         let ask = |address: Address| async move {
-            self.peers.client_at(Some(name), address).timeout(FORMER_TIMEOUT).status().await.ok()?.address
+            self.local.peers.client_at(Some(name), address).timeout(FORMER_TIMEOUT).status().await.ok()?.address
         };
         let questions: Vec<_> = former.into_iter().map(ask).collect();
         let Some(address) = join_all(questions).await.into_iter().flatten().find(|own| *own != announced) else {
@@ -122,7 +123,7 @@ impl Node {
 
     /// Checks that the member answers at the new address before anything is changed.
     async fn reach_at(&self, name: &Name, address: Address) -> Result<(), MoveError> {
-        let reason = match self.peers.identify(address, REACH_TIMEOUT).await {
+        let reason = match self.local.peers.identify(address, REACH_TIMEOUT).await {
             Ok(found) if found == *name => return Ok(()),
             Ok(found) => format!("{found} is listening there"),
             Err(e) => e.to_string(),
@@ -133,8 +134,8 @@ impl Node {
     /// Changes the address of a member in Raft, then in its row. Idempotent. Raft comes first, because the member then
     /// has contact with its leader, and any leader can do the rest.
     pub(super) async fn move_member(&self, id: NodeId, address: Address) -> Result<(), db::Error> {
-        let _membership = self.changes.turn.lock().await;
-        let rows = self.rows().await?;
+        let _membership = self.turn.lock().await;
+        let rows = self.local.member_rows().await?;
         let Some(row) = rows.iter().find(|row| row.id == id) else { return Ok(()) };
         if self.is_recorded(row, address) {
             return Ok(());
@@ -142,14 +143,14 @@ impl Node {
         let MemberLocal { name, address: before, .. } = &row.identity;
         let displaced = rows.iter().find(|other| other.id != id && other.identity.address == address);
         for (member, to) in [Some((row, address)), displaced.map(|other| (other, *before))].into_iter().flatten() {
-            if self.db.status().nodes.contains_key(&member.id) {
-                self.db.move_node(member.id, Peer { address: to.to_string(), ..member.peer() }).await?;
+            if self.system_db.status().nodes.contains_key(&member.id) {
+                self.system_db.move_node(member.id, Peer { address: to.to_string(), ..member.peer() }).await?;
             }
         }
-        self.reached("moved in Raft");
-        self.db.transaction(move |tx| members::set_address(tx, id, address)).await?;
-        self.refresh_trust().await?;
-        self.nudge();
+        self.local.reached("moved in Raft");
+        self.system_db.transaction(move |tx| members::set_address(tx, id, address)).await?;
+        self.trust_keeper.refresh().await?;
+        self.local.wake_reconciler();
         let displaced = displaced.map(|other| other.identity.name.as_str());
         tracing::info!(member = %name, %before, %address, displaced, "a member's address changed");
         Ok(())

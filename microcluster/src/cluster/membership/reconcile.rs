@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::ask;
 use crate::cluster::join::tokens::{self, TokenRow};
+use crate::cluster::leader;
 use crate::cluster::members::{self, MemberRow, RowRole};
+use crate::cluster::membership::MembershipChanges;
 use crate::cluster::membership::roles::{self, Candidates};
-use crate::cluster::node::Node;
 use crate::cluster::settings::{self, Remarks};
 use crate::config::RoleCounts;
 use crate::db::{self, Consistency, NodeId};
@@ -65,24 +66,25 @@ struct View<'a> {
 }
 
 /// Reconciles the membership while this member leads, until the tasks are stopped.
-pub(crate) async fn keep_reconciled(node: Arc<Node>, tasks: Tasks) {
-    let mut changes = node.db.watch(DECIDING_TABLES);
-    let mut raft = node.db.status_watch();
+pub(crate) async fn keep_reconciled(membership: Arc<MembershipChanges>, tasks: Tasks) {
+    let mut changes = membership.system_db.watch(DECIDING_TABLES);
+    let mut raft = membership.system_db.status_watch();
+    let own_id = membership.local.id;
     let (mut pending_since, mut remarks) = (HashMap::new(), Remarks::default());
     loop {
-        if let Err(e) = node.check_settings(&mut remarks).await {
+        if let Err(e) = membership.settings.check(&mut remarks).await {
             tracing::debug!(error = %e, "cannot check the cluster settings now");
         }
-        if let Err(e) = node.update_preferred_leaders().await {
+        if let Err(e) = leader::update_preferred_leaders(&membership.local).await {
             tracing::debug!(error = %e, "cannot read the preferred failure domain now");
         }
-        if node.db.status().is_leader() {
-            match node.reconcile(&mut pending_since).await {
+        if membership.system_db.status().is_leader() {
+            match membership.reconcile(&mut pending_since).await {
                 // The next leader finishes the removal of this member.
-                Ok(done) if done.iter().any(|done| matches!(done, Action::FinishRemoval(id) if *id != node.id)) => {
+                Ok(done) if done.iter().any(|done| matches!(done, Action::FinishRemoval(id) if *id != own_id)) => {
                     // In a task of its own, so that a slow hook does not delay the reconciler.
-                    let node = node.clone();
-                    tasks.spawn("post_remove", async move { drop(node.tell_post_remove(false).await) });
+                    let hooks = membership.hooks.clone();
+                    tasks.spawn("post_remove", async move { drop(hooks.post_remove(false).await) });
                 }
                 Ok(_) => {}
                 Err(e) => tracing::warn!(error = %e, "cannot reconcile the cluster's membership; trying again"),
@@ -91,7 +93,7 @@ pub(crate) async fn keep_reconciled(node: Arc<Node>, tasks: Tasks) {
         tokio::select! {
             () = tasks.stopping() => return,
             () = tokio::time::sleep(INTERVAL) => {}
-            () = node.changes.due.notified() => {}
+            () = membership.local.reconcile_due.notified() => {}
             changed = changes.changed() => if changed.is_err() { return },
             changed = raft.changed() => if changed.is_err() { return },
         }
@@ -102,34 +104,34 @@ pub(crate) async fn keep_reconciled(node: Arc<Node>, tasks: Tasks) {
     }
 }
 
-impl Node {
+impl MembershipChanges {
     async fn reconcile(&self, pending_since: &mut HashMap<NodeId, Instant>) -> Result<Vec<Action>, db::Error> {
-        let flags = self.changes.role_flags;
+        let flags = self.settings.role_flags;
         let (rows, token_rows, counts) = self
-            .db
+            .system_db
             .read(Consistency::Local, move |db| {
                 let rows = members::all(db)?;
                 let tokens = if rows.is_empty() { Vec::new() } else { tokens::all(db)? };
                 Ok((rows, tokens, settings::role_counts(db, flags)?))
             })
             .await?;
-        if !rows.iter().any(|row| row.id == self.id) {
+        if !rows.iter().any(|row| row.id == self.local.id) {
             // The cluster is being bootstrapped.
             return Ok(Vec::new());
         }
         let now = Instant::now();
         // The timeout of a joiner begins again while it catches up.
-        for id in self.changes.confirming.lock().iter() {
+        for id in self.confirming.lock().iter() {
             pending_since.insert(*id, now);
         }
-        let overdue = overdue(&rows, pending_since, now, self.changes.pending_timeout);
+        let overdue = overdue(&rows, pending_since, now, self.pending_timeout);
         if self.actions(&rows, &token_rows, &overdue, counts).is_empty() {
             return Ok(Vec::new());
         }
         // Decide again with all committed entries, and with the lock.
-        let _membership = self.changes.turn.lock().await;
+        let _membership = self.turn.lock().await;
         let (rows, token_rows, counts) = self
-            .db
+            .system_db
             .read(Consistency::Linearizable, move |db| {
                 Ok((members::all(db)?, tokens::all(db)?, settings::role_counts(db, flags)?))
             })
@@ -137,15 +139,15 @@ impl Node {
         let actions = self.actions(&rows, &token_rows, &overdue, counts);
         for action in &actions {
             if let Action::SetVoters(voters) = action
-                && self.has_silent_new_voter(voters, &rows).await
+                && self.has_unresponsive_new_voter(voters, &rows).await
             {
                 break;
             }
             tracing::info!(?action, "reconciling the membership");
-            self.carry_out(action.clone(), &rows).await?;
+            self.apply(action.clone(), &rows).await?;
         }
         // There may be a next step.
-        self.nudge();
+        self.local.wake_reconciler();
         Ok(actions)
     }
 
@@ -156,35 +158,35 @@ impl Node {
         overdue: &HashSet<NodeId>,
         role_counts: RoleCounts,
     ) -> Vec<Action> {
-        let raft = self.db.status();
+        let raft = self.system_db.status();
         plan(&View {
             rows,
             tokens,
             voters: &raft.voters,
             is_joint: raft.is_joint,
             learners: &raft.learners,
-            confirming: &self.changes.confirming.lock(),
+            confirming: &self.confirming.lock(),
             overdue,
-            unreachable: &self.unfit(),
-            leader: self.id,
+            unreachable: &self.liveness.unfit(),
+            leader: self.local.id,
             role_counts,
         })
     }
 
     /// Whether a new voter does not answer. Such a member is not chosen again until it answers. A new leader has no
     /// heartbeats to judge by, and a recovered cluster would lose its quorum again with a dead voter.
-    async fn has_silent_new_voter(&self, voters: &BTreeSet<NodeId>, rows: &[MemberRow]) -> bool {
-        let present = self.db.status().voters;
+    async fn has_unresponsive_new_voter(&self, voters: &BTreeSet<NodeId>, rows: &[MemberRow]) -> bool {
+        let present = self.system_db.status().voters;
         let new_voters = rows.iter().filter(|row| voters.contains(&row.id) && !present.contains(&row.id));
-        let silent = ask::each(new_voters, async |row| (!self.answers(row).await).then_some(())).await;
-        silent.keys().for_each(|id| self.note_silent(*id));
+        let silent = ask::each(new_voters, async |row| (!self.local.responds(row).await).then_some(())).await;
+        silent.keys().for_each(|id| self.liveness.mark_unreachable(*id));
         !silent.is_empty()
     }
 
-    async fn carry_out(&self, action: Action, rows: &[MemberRow]) -> Result<(), db::Error> {
+    async fn apply(&self, action: Action, rows: &[MemberRow]) -> Result<(), db::Error> {
         let row = |id: NodeId| rows.iter().find(|row| row.id == id);
         match action {
-            Action::FinishRemoval(id) if id == self.id => self.db.transfer_leadership().await,
+            Action::FinishRemoval(id) if id == self.local.id => self.system_db.transfer_leadership().await,
             Action::FinishRemoval(id) => match row(id) {
                 Some(row) => self.finish_removal(row, false, self.deletes_data(id).await?).await,
                 None => Ok(()),
@@ -196,10 +198,10 @@ impl Node {
             Action::DropPending(id) => self.drop_pending(id).await.map(|_| ()),
             Action::DropOrphan(id) => self.leave_raft(id).await,
             Action::RestoreNode(id) => match row(id) {
-                Some(row) => self.db.add_node(id, row.peer()).await,
+                Some(row) => self.system_db.add_node(id, row.peer()).await,
                 None => Ok(()),
             },
-            Action::HandOver => self.db.transfer_leadership().await,
+            Action::HandOver => self.system_db.transfer_leadership().await,
             Action::SetVoters(voters) => self.ensure_voters(voters).await,
             Action::SetRoles(changes) => {
                 let change = move |tx: &db::Transaction<'_>| {
@@ -208,7 +210,7 @@ impl Node {
                     }
                     Ok(())
                 };
-                self.db.transaction(change).await
+                self.system_db.transaction(change).await
             }
         }
     }

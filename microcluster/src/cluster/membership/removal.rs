@@ -2,7 +2,6 @@
 //! any leader can then finish it.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -15,9 +14,8 @@ use crate::cluster::hook_calls::{HookCall, HookError};
 use crate::cluster::join::tokens;
 use crate::cluster::liveness::NEWS;
 use crate::cluster::members::{self, MemberRow, RowRole};
-use crate::cluster::membership::deletions;
 use crate::cluster::membership::roles::{self, Candidate, Candidates, FullRole};
-use crate::cluster::node::Node;
+use crate::cluster::membership::{MembershipChanges, deletions};
 use crate::db::{self, Consistency, NodeId, PingError};
 
 /// Timeout for telling a removed member. A member that was not told finds out by asking (`membership.rs`).
@@ -78,26 +76,26 @@ pub(crate) enum RemoveError {
     Database { name: Name, source: db::Error },
 }
 
-impl Node {
+impl MembershipChanges {
     /// Removes another member, or a joiner, from the cluster and tells it.
-    pub async fn remove(self: &Arc<Self>, removal: &Removal) -> Result<(), RemoveError> {
+    pub async fn remove(&self, removal: &Removal) -> Result<(), RemoveError> {
         self.check_partner(removal).await?;
         let Removal { name, id, address, .. } = removal;
         let force = removal.force;
         let database = |source| RemoveError::Database { name: name.clone(), source };
-        let rows = self.rows().await.map_err(database)?;
-        let row = removable(&rows, name, *id, self.id)?;
+        let rows = self.local.member_rows().await.map_err(database)?;
+        let row = removable(&rows, name, *id, self.local.id)?;
         if let Some(given) = address.filter(|given| *given != row.identity.address) {
             return Err(RemoveError::OtherAddress { name: name.clone(), present: row.identity.address, given });
         }
         // No lock is held while hooks run, because they may use the cluster.
-        let hook_run = self.tell_pre_remove(row, force).await;
+        let hook_run = self.hooks.pre_remove(row, force).await;
         let hook_call = hook_run.map_err(|hook| RemoveError::PreRemove { name: name.clone(), hook })?;
         if hook_call == HookCall::Skipped && !force {
             return Err(RemoveError::Unreachable { name: name.clone() });
         }
         self.remove_row(removal, row.id).await?;
-        let hook_outcome = self.tell_post_remove(force).await;
+        let hook_outcome = self.hooks.post_remove(force).await;
         hook_outcome.map_err(|hook| RemoveError::PostRemove { name: name.clone(), hook })
     }
 
@@ -109,39 +107,39 @@ impl Node {
         if !removal.force {
             return Ok(());
         }
-        let Ok(rows) = self.db.read(Consistency::Local, members::all).await else { return Ok(()) };
-        let Ok(row) = removable(&rows, &removal.name, removal.id, self.id) else { return Ok(()) };
-        let raft = self.db.status();
-        let is_pair = raft.voters == [self.id, row.id].into() && raft.learners.is_empty() && !raft.is_joint;
+        let Ok(rows) = self.system_db.read(Consistency::Local, members::all).await else { return Ok(()) };
+        let Ok(row) = removable(&rows, &removal.name, removal.id, self.local.id) else { return Ok(()) };
+        let raft = self.system_db.status();
+        let is_pair = raft.voters == [self.local.id, row.id].into() && raft.learners.is_empty() && !raft.is_joint;
         let is_given = removal.address.is_none_or(|address| address == row.identity.address);
-        if !is_pair || !is_given || self.answers(row).await {
+        if !is_pair || !is_given || self.local.responds(row).await {
             return Ok(());
         }
         // A member that was only slow is removed in the usual way.
-        let mut status = self.db.status_watch();
+        let mut status = self.system_db.status_watch();
         let is_lost = tokio::time::timeout(LOSS_TIMEOUT, status.wait_for(|status| !status.has_quorum)).await.is_ok();
-        if !is_lost || self.answers(row).await {
+        if !is_lost || self.local.responds(row).await {
             return Ok(());
         }
-        Err(RemoveError::LostPartner { name: removal.name.clone(), id: row.id, left: self.name.clone() })
+        Err(RemoveError::LostPartner { name: removal.name.clone(), id: row.id, left: self.local.name.clone() })
     }
 
     async fn remove_row(&self, removal: &Removal, id: NodeId) -> Result<(), RemoveError> {
         let Removal { name, force, delete_data, .. } = removal;
         let database = |source| RemoveError::Database { name: name.clone(), source };
-        let _membership = self.changes.turn.lock().await;
-        let rows = self.rows().await.map_err(database)?;
-        let row = removable(&rows, name, Some(id), self.id)?;
-        if !*force && !self.is_alive(row).await {
+        let _membership = self.turn.lock().await;
+        let rows = self.local.member_rows().await.map_err(database)?;
+        let row = removable(&rows, name, Some(id), self.local.id)?;
+        if !*force && !self.liveness.is_alive(row).await {
             return Err(RemoveError::Unreachable { name: name.clone() });
         }
         let silent = self.missing_for_majority(row.id, &rows).await;
         if !silent.is_empty() {
             return Err(RemoveError::NoMajority { name: name.clone(), silent });
         }
-        let (id, leader_id, removed) = (row.id, self.id, name.clone());
-        let note_deletion = *delete_data && self.can_note_deletions();
-        let marked = self.db.transaction(move |tx| {
+        let (id, leader_id, removed) = (row.id, self.local.id, name.clone());
+        let note_deletion = *delete_data && self.can_record_deletions();
+        let marked = self.system_db.transaction(move |tx| {
             // Checked again with all committed entries, because a former leader may be removing other members.
             let rows = members::all_in(tx)?;
             let row = removable(&rows, &removed, Some(id), leader_id).map_err(db::Error::other)?;
@@ -154,23 +152,23 @@ impl Node {
             token_id.map_or(Ok(()), |token| tokens::spend(tx, token))
         });
         marked.await.map_err(|e| e.downcast::<RemoveError>().unwrap_or_else(database))?;
-        self.reached("marked");
+        self.local.reached("marked");
         self.finish_removal(row, *force, *delete_data).await.map_err(database)
     }
 
     /// Does the rest of a removal that was decided. The caller holds the membership lock.
     pub async fn finish_removal(&self, row: &MemberRow, force: bool, delete_data: bool) -> Result<(), db::Error> {
         self.leave_raft(row.id).await?;
-        self.reached("out of Raft");
-        self.tell_removed(row, force, delete_data).await;
-        self.reached("told");
-        self.forget(row).await
+        self.local.reached("out of Raft");
+        self.notify_removed(row, force, delete_data).await;
+        self.local.reached("told");
+        self.delete_row(row).await
     }
 
     /// The last step of a removal: deletes the row, so that all members stop trusting the certificate.
-    pub async fn forget(&self, row: &MemberRow) -> Result<(), db::Error> {
-        let (id, marks, has_settings) = (row.id, row.marks.clone(), self.can_note_deletions());
-        let now = self.now();
+    pub async fn delete_row(&self, row: &MemberRow) -> Result<(), db::Error> {
+        let (id, marks, has_settings) = (row.id, row.marks.clone(), self.can_record_deletions());
+        let now = self.local.now();
         let forget = move |tx: &db::Transaction<'_>| {
             if has_settings {
                 deletions::forget(tx, id)?;
@@ -178,50 +176,51 @@ impl Node {
             registrations::remember_removed(tx, &marks, now)?;
             members::delete(tx, id, RowRole::Leaving)
         };
-        self.db.transaction(forget).await?;
-        self.reached("row deleted");
-        self.refresh_trust().await?;
-        self.nudge();
+        self.system_db.transaction(forget).await?;
+        self.local.reached("row deleted");
+        self.trust_keeper.refresh().await?;
+        self.local.wake_reconciler();
         tracing::info!(member = %row.identity.name, id, "a member was removed");
         Ok(())
     }
 
     /// Removes a node from Raft. Its replacement as a voter begins to vote in the same step.
     pub async fn leave_raft(&self, id: NodeId) -> Result<(), db::Error> {
-        let raft = self.db.status();
+        let raft = self.system_db.status();
         if raft.voters.contains(&id) {
-            let rows = self.rows().await?;
+            let rows = self.local.member_rows().await?;
             let mut voters = self.voters_without(id, &rows).await;
-            let silent = self.silent_among(&voters, &rows).await;
+            let silent = self.unresponsive_among(&voters, &rows).await;
             if !is_majority(voters.len() - silent.len(), voters.len()) {
                 // These voters would have no quorum. The silent ones become voters again once they answer.
                 voters.retain(|voter| !silent.contains(voter));
-                silent.iter().for_each(|voter| self.note_silent(*voter));
+                silent.iter().for_each(|voter| self.liveness.mark_unreachable(*voter));
             }
             self.ensure_voters(voters).await?;
         }
-        if self.db.status().nodes.contains_key(&id) {
-            self.db.remove_node(id).await?;
+        if self.system_db.status().nodes.contains_key(&id) {
+            self.system_db.remove_node(id).await?;
         }
         Ok(())
     }
 
     /// The voters after the removal of a member.
     async fn voters_without(&self, id: NodeId, rows: &[MemberRow]) -> BTreeSet<NodeId> {
-        let (raft, unreachable) = (self.db.status(), self.unreachable());
+        let (raft, unreachable) = (self.system_db.status(), self.liveness.unreachable());
         let remaining: Candidates = rows
             .iter()
             .filter(|row| row.role.is_full() && row.id != id && raft.nodes.contains_key(&row.id))
             .map(|row| (row.id, row.candidate(&raft.voters, &unreachable)))
             .collect();
-        roles::voters(&roles::assign(self.role_counts().await, self.id, &remaining))
+        roles::voters(&roles::assign(self.settings.role_counts().await, self.local.id, &remaining))
     }
 
     /// The members among `ids` that do not answer. Stops as soon as a majority has answered.
-    async fn silent_among(&self, ids: &BTreeSet<NodeId>, rows: &[MemberRow]) -> BTreeSet<NodeId> {
-        let others = rows.iter().filter(|row| ids.contains(&row.id) && row.id != self.id);
-        let mut pings: FuturesUnordered<_> = others.map(|row| async { (row.id, self.is_alive(row).await) }).collect();
-        let (mut answering, mut silent) = (ids.contains(&self.id).into(), BTreeSet::new());
+    async fn unresponsive_among(&self, ids: &BTreeSet<NodeId>, rows: &[MemberRow]) -> BTreeSet<NodeId> {
+        let others = rows.iter().filter(|row| ids.contains(&row.id) && row.id != self.local.id);
+        let mut pings: FuturesUnordered<_> =
+            others.map(|row| async { (row.id, self.liveness.is_alive(row).await) }).collect();
+        let (mut answering, mut silent) = (ids.contains(&self.local.id).into(), BTreeSet::new());
         while !is_majority(answering, ids.len())
             && let Some((id, is_alive)) = pings.next().await
         {
@@ -235,11 +234,11 @@ impl Node {
 
     /// The voters that do not answer, if the cluster would have no quorum after the removal of a member.
     async fn missing_for_majority(&self, id: NodeId, rows: &[MemberRow]) -> Vec<Name> {
-        if !self.db.status().voters.contains(&id) {
+        if !self.system_db.status().voters.contains(&id) {
             return Vec::new();
         }
         let voters = self.voters_without(id, rows).await;
-        let silent = self.silent_among(&voters, rows).await;
+        let silent = self.unresponsive_among(&voters, rows).await;
         if is_majority(voters.len() - silent.len(), voters.len()) {
             return Vec::new();
         }
@@ -247,11 +246,13 @@ impl Node {
     }
 
     /// Tells a removed member to forget the cluster. A failure is only logged, because the member may be dead.
-    async fn tell_removed(&self, row: &MemberRow, force: bool, delete_data: bool) {
+    async fn notify_removed(&self, row: &MemberRow, force: bool, delete_data: bool) {
         // If this cluster was recovered by mistake, the removed member may belong to the original
         // cluster, which is still running. A member of an earlier version would obey and reset.
         let MemberLocal { name, address, .. } = &row.identity;
-        if let Err(PingError::OtherRecovery { detail }) = self.db.is_there(row.id, &address.to_string(), NEWS).await {
+        if let Err(PingError::OtherRecovery { detail }) =
+            self.system_db.is_there(row.id, &address.to_string(), NEWS).await
+        {
             tracing::warn!(
                 member = %name,
                 reason = detail,
@@ -259,11 +260,11 @@ impl Node {
             );
             return;
         }
-        let client = self.peers.client(*address).timeout(TELL_TIMEOUT).notification();
+        let client = self.local.peers.client(*address).timeout(TELL_TIMEOUT).notification();
         // With the id, because a member of the same name may have joined before this request arrives.
         let delete_data = if delete_data { "&delete-data=1" } else { "" };
         let path = format!("/core/internal/cluster/{name}?force={}&id={}{delete_data}", u8::from(force), row.id);
-        match self.while_there(row, NEWS, client.query::<Empty>(Method::PUT, &path, ())).await {
+        match self.local.while_responsive(row, NEWS, client.query::<Empty>(Method::PUT, &path, ())).await {
             Some(Ok(Empty {})) => {}
             Some(Err(e)) => {
                 tracing::warn!(member = %name, error = %e, "cannot tell a removed member to reset")

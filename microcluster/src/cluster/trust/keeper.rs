@@ -1,6 +1,5 @@
 //! Keeps the set of trusted members in sync with the member table, and caches it on disk.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,10 +8,10 @@ use futures_util::stream::FuturesUnordered;
 use http::Method;
 use microcluster_client::{Address, Client, Error, Fingerprint, Member, MemberLocal, Role};
 
-use crate::cluster::node::Node;
+use crate::cluster::trust::TrustKeeper;
 use crate::db;
 use crate::error::Chain;
-use crate::tasks::{Tasks, blocking};
+use crate::tasks::blocking;
 use crate::trust::{TrustSet, TrustedAs, TrustedMember};
 
 /// Pause after a change, so that a busy database does not cause a read for every write.
@@ -32,26 +31,19 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// While a member was down, a new member may have joined and become the leader. The log would tell of that leader, but
 /// only the leader sends the log. So when a client shows an unknown certificate, this member asks the members that it
 /// knows for the list.
-pub(crate) async fn keep_trust(node: Arc<Node>, truststore: PathBuf, tasks: Tasks) {
-    tokio::select! {
-        () = tasks.stopping() => {}
-        () = follow(&node, &truststore) => {}
-    }
-}
-
-async fn follow(node: &Node, truststore: &Path) {
-    let (mut changes, mut trusted) = (node.db.watch(["core_cluster_members"]), node.trust.watch());
+pub(crate) async fn keep_trust(keeper: Arc<TrustKeeper>) {
+    let (mut changes, mut trusted) = (keeper.system_db.watch(["core_cluster_members"]), keeper.local.trust.watch());
     // The members that are trusted at the start may not be on disk yet.
     trusted.mark_changed();
     loop {
-        let is_behind = !node.catch_up_with_table().await;
-        if let Err(e) = node.refresh_trust().await {
+        let is_behind = !keeper.catch_up_with_table().await;
+        if let Err(e) = keeper.refresh().await {
             tracing::warn!(error = %e, "cannot read the member table");
         }
         // Requests can change the trusted members too.
         if trusted.has_changed().unwrap_or(false) {
             trusted.mark_unchanged();
-            store(node, truststore).await;
+            store(&keeper).await;
         }
         tokio::time::sleep(PAUSE).await;
         tokio::select! {
@@ -61,40 +53,40 @@ async fn follow(node: &Node, truststore: &Path) {
                 if changed.is_err() {
                     return;
                 }
-                store(node, truststore).await;
+                store(&keeper).await;
             }
-            () = node.trust_keeper.stranger.notified() => {
-                node.ask_for_members().await;
+            () = keeper.stranger.notified() => {
+                keeper.fetch_members().await;
                 tokio::time::sleep(ASK_INTERVAL).await;
             }
         }
     }
 }
 
-impl Node {
+impl TrustKeeper {
     /// Tells the other members of a new one, so that they trust it before it connects. A member that does not answer
     /// finds it in the log, or asks when it sees the unknown certificate.
     pub async fn introduce(&self, member: &MemberLocal) {
-        self.introduce_within(member, self.db.extend_timeout(INTRODUCE_TIMEOUT)).await;
+        self.introduce_within(member, self.system_db.extend_timeout(INTRODUCE_TIMEOUT)).await;
     }
 
     pub async fn introduce_within(&self, member: &MemberLocal, timeout: Duration) {
         let tell =
             |client: Client| async move { client.query(Method::POST, "/core/internal/truststore", member).await };
-        self.tell_others("the certificate of a member", timeout, tell).await;
+        self.local.notify_others("the certificate of a member", timeout, tell).await;
     }
 
     /// Reads the member table again, because a member has told of a joiner, or of its own new certificate.
-    pub async fn be_introduced(&self, member: MemberLocal) -> Result<(), db::Error> {
-        let trusted_as = || self.trust.trusted_as(&Fingerprint::of_pem(&member.certificate).ok()?);
+    pub async fn accept_introduction(&self, member: MemberLocal) -> Result<(), db::Error> {
+        let trusted_as = || self.local.trust.trusted_as(&Fingerprint::of_pem(&member.certificate).ok()?);
         if trusted_as().is_none() {
-            self.db.linearize().await?;
-            self.refresh_trust().await?;
+            self.system_db.linearize().await?;
+            self.refresh().await?;
         }
         match trusted_as() {
-            None => self.stranger_seen(),
+            None => self.unknown_certificate_seen(),
             // After a power failure the replica may lack the row, and the log would have to come from that member.
-            Some(TrustedAs::Member) => store(self, &self.dir.truststore()).await,
+            Some(TrustedAs::Member) => store(self).await,
             Some(TrustedAs::Joiner) => {}
         }
         Ok(())
@@ -102,17 +94,14 @@ impl Node {
 
     /// Clears `learned` as soon as the table has all committed entries; returns whether it is empty.
     async fn catch_up_with_table(&self) -> bool {
-        let learned = self.trust_keeper.learned.lock().clone();
+        let learned = self.learned.lock().clone();
         if learned.is_empty() {
             return true;
         }
-        if !matches!(
-            tokio::time::timeout(self.db.extend_timeout(CATCH_UP_TIMEOUT), self.db.linearize()).await,
-            Ok(Ok(()))
-        ) {
+        if !matches!(self.local.linearize_within(CATCH_UP_TIMEOUT).await, Ok(Ok(()))) {
             return false;
         }
-        let mut current = self.trust_keeper.learned.lock();
+        let mut current = self.learned.lock();
         // Members that were learned meanwhile stay, because they may be newer than the table.
         if Arc::ptr_eq(&current, &learned) {
             *current = Arc::default();
@@ -121,15 +110,15 @@ impl Node {
     }
 
     /// Asks the other members for the list of members, and trusts those too.
-    async fn ask_for_members(&self) {
-        let known = self.trust.current();
-        let others = known.iter().filter(|member| member.name != self.name);
+    async fn fetch_members(&self) {
+        let known = self.local.trust.current();
+        let others = known.iter().filter(|member| member.name != self.local.name);
         let addresses: Vec<Address> = others.map(|member| member.address).collect();
-        let cluster = self.certificates.cluster.current().fingerprint();
-        let by_certificate = |address| Some(self.peers.client(address));
-        let by_cluster = |address| self.peers.pinned_client(address, cluster).ok();
+        let cluster = self.local.cluster_certificate.current().fingerprint();
+        let by_certificate = |address| Some(self.local.peers.client(address));
+        let by_cluster = |address| self.local.peers.pinned_client(address, cluster).ok();
         let Some(members) = first_answer(&addresses, by_certificate, by_cluster, ask).await else { return };
-        let known = self.trust.current();
+        let known = self.local.trust.current();
         let learned = members.into_iter().filter_map(|member| {
             let Member { name, address, certificate, role, .. } = member;
             let mut member = TrustedMember::new(MemberLocal { name, address, certificate }).ok()?;
@@ -139,8 +128,8 @@ impl Node {
             Some(if role == Role::Pending { member.joiner() } else { member })
         });
         let all: TrustSet = known.certificates().cloned().chain(learned).collect();
-        *self.trust_keeper.learned.lock() = Arc::new(all.clone());
-        self.trust.replace(all);
+        *self.learned.lock() = Arc::new(all.clone());
+        self.local.trust.replace(all);
     }
 }
 
@@ -192,11 +181,11 @@ async fn ask(client: Client) -> Result<Vec<Member>, NoAnswer> {
 }
 
 /// Writes the cache. A failure is only logged, because the table is authoritative and the next change retries.
-async fn store(node: &Node, truststore: &Path) {
-    let _storing = node.trust_keeper.storing.lock().await;
-    let members = node.trust.current();
-    node.peers.retain(&members);
-    let path = truststore.to_owned();
+async fn store(keeper: &TrustKeeper) {
+    let _storing = keeper.storing.lock().await;
+    let members = keeper.local.trust.current();
+    keeper.local.peers.retain(&members);
+    let path = keeper.local.dir.truststore();
     let stored = blocking("trust store", move || members.store(&path)).await;
     match stored {
         Ok(Ok(())) => {}

@@ -24,8 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::liveness::NEWS;
 use crate::cluster::members;
-use crate::cluster::node::Node;
-use crate::cluster::trust::Peers;
+use crate::cluster::trust::{Peers, TrustKeeper};
 use crate::db::recovery::RecoveryMark;
 use crate::db::{self, Consistency, PingError};
 use crate::error::Chain;
@@ -77,19 +76,19 @@ struct Answer {
 }
 
 /// Returns true as soon as it is certain that this member was removed, and false when the tasks are stopped.
-pub(crate) async fn removal_found(node: Arc<Node>, tasks: Tasks) -> bool {
-    node.note_recovery().await;
+pub(crate) async fn removal_found(keeper: Arc<TrustKeeper>, tasks: Tasks) -> bool {
+    keeper.store_recovery().await;
     tokio::select! {
         () = tasks.stopping() => false,
-        found = find_removal(&node) => found,
+        found = find_removal(&keeper) => found,
     }
 }
 
-async fn find_removal(node: &Node) -> bool {
-    let (mut status, mut backoff) = (node.db.status_watch(), BACKOFF);
+async fn find_removal(keeper: &TrustKeeper) -> bool {
+    let (mut status, mut backoff) = (keeper.system_db.status_watch(), BACKOFF);
     loop {
         if status.borrow().has_quorum {
-            node.note_not_reached_by(Vec::new());
+            keeper.liveness.set_not_reached_by(Vec::new());
         }
         if status.wait_for(|status| !status.has_quorum).await.is_err() {
             return false;
@@ -101,16 +100,16 @@ async fn find_removal(node: &Node) -> bool {
             backoff.reset();
             continue;
         }
-        let (known, cluster) = (node.trust.current(), node.certificates.cluster.current().fingerprint());
-        let others = known.iter().filter(|member| member.name != node.name);
-        let calls =
-            others.map(|member| async { (member.name.clone(), ask(&node.peers, cluster, member.address).await) });
+        let (known, cluster) = (keeper.local.trust.current(), keeper.local.cluster_certificate.current().fingerprint());
+        let others = known.iter().filter(|member| member.name != keeper.local.name);
+        let calls = others
+            .map(|member| async { (member.name.clone(), ask(&keeper.local.peers, cluster, member.address).await) });
         let answers = join_all(calls).await;
         if is_removed(&answers.iter().map(|(_, answer)| answer.finding).collect::<Vec<_>>()) {
             return true;
         }
         let without_way = answers.into_iter().filter(|(_, answer)| answer.reaches == Some(false));
-        node.note_not_reached_by(without_way.map(|(name, _)| name).collect());
+        keeper.liveness.set_not_reached_by(without_way.map(|(name, _)| name).collect());
         backoff.wait().await;
     }
 }
@@ -171,25 +170,25 @@ fn is_removed(findings: &[Finding]) -> bool {
     is_removed
 }
 
-impl Node {
+impl TrustKeeper {
     /// Whether the owner of a certificate has a row in the member table.
     pub async fn membership(&self, certificate: Fingerprint) -> Result<Membership, db::Error> {
-        let rows = self.db.read(Consistency::Linearizable, members::all).await?;
+        let rows = self.system_db.read(Consistency::Linearizable, members::all).await?;
         let row = rows.iter().find(|row| row.has_certificate(certificate));
         let reaches = match row {
             Some(row) => {
-                self.note_heard(row.id);
-                Some(self.answers(row).await)
+                self.liveness.record_contact(row.id);
+                Some(self.local.responds(row).await)
             }
             None => None,
         };
-        Ok(Membership { is_member: row.is_some(), recovery: self.peers.recovery(), reaches })
+        Ok(Membership { is_member: row.is_some(), recovery: self.local.peers.recovery(), reaches })
     }
 
     /// Writes the recovery that the database stems from into a file, so that requests of this member still name it when
     /// the database is lost.
-    async fn note_recovery(&self) {
-        let (path, recovery) = (self.dir.last_recovery(), self.peers.recovery());
+    async fn store_recovery(&self) {
+        let (path, recovery) = (self.local.dir.last_recovery(), self.local.peers.recovery());
         let note = move || -> Result<(), FileError> {
             let Some(text) = recovery.and_then(|recovery| serde_json::to_string(&recovery).ok()) else { return Ok(()) };
             match read_file(&path)? {
@@ -205,10 +204,10 @@ impl Node {
     /// Asks the member with this certificate, over a connection for Raft, which recovery its database stems from.
     /// Returns what to do if that is not this member's recovery.
     pub async fn differs_in_recovery(&self, certificate: &Fingerprint) -> Option<String> {
-        let member = self.trust.current().get(certificate).cloned()?;
-        let nodes = self.db.status().nodes;
+        let member = self.local.trust.current().get(certificate).cloned()?;
+        let nodes = self.system_db.status().nodes;
         let (id, peer) = nodes.iter().find(|(_, peer)| peer.name == member.name.as_str())?;
-        match self.db.is_there(*id, &peer.address, NEWS).await {
+        match self.system_db.is_there(*id, &peer.address, NEWS).await {
             Err(PingError::OtherRecovery { detail }) => Some(detail),
             _ => None,
         }
@@ -216,8 +215,8 @@ impl Node {
 
     /// Whether a server with this cluster's certificate answers at an address.
     pub async fn is_of_this_cluster(&self, address: Address) -> bool {
-        let cluster = self.certificates.cluster.current().fingerprint();
-        match self.peers.pinned_client(address, cluster) {
+        let cluster = self.local.cluster_certificate.current().fingerprint();
+        match self.local.peers.pinned_client(address, cluster) {
             Ok(client) => client.timeout(ASK_TIMEOUT).status().await.is_ok(),
             Err(_) => false,
         }

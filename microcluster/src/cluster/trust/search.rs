@@ -13,8 +13,8 @@ use microcluster_client::{Address, Name};
 
 use super::Peers;
 use crate::cluster::host;
-use crate::cluster::node::Node;
-use crate::tasks::Tasks;
+use crate::cluster::local::LocalMember;
+use crate::cluster::trust::TrustKeeper;
 
 /// Pause between two rounds, which limits the DNS queries for a member that is down.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -26,35 +26,28 @@ const CURRENT_TIMEOUT: Duration = Duration::from_secs(1);
 const SEARCHES_MAX: usize = 16;
 
 /// Runs the requested searches until the tasks are stopped.
-pub(crate) async fn keep_searching(node: Arc<Node>, tasks: Tasks) {
-    let searching = async {
-        // The cached members lack their ids, and have outdated addresses after a recovery. The trust keeper retries.
-        node.refresh_trust().await.ok();
-        loop {
-            let suspects = node.peers.locations.next_suspects().await;
-            let node = &*node;
-            stream::iter(suspects).for_each_concurrent(SEARCHES_MAX, |(name, hints)| node.search(name, hints)).await;
-            tokio::time::sleep(PAUSE).await;
-        }
-    };
-    tokio::select! {
-        () = tasks.stopping() => {}
-        () = searching => {}
+pub(crate) async fn keep_searching(keeper: Arc<TrustKeeper>) {
+    // The cached members lack their ids, and have outdated addresses after a recovery. The trust keeper retries.
+    keeper.refresh().await.ok();
+    loop {
+        let suspects = keeper.local.peers.locations.next_suspects().await;
+        stream::iter(suspects)
+            .for_each_concurrent(SEARCHES_MAX, |(name, hints)| search(&keeper.local, name, hints))
+            .await;
+        tokio::time::sleep(PAUSE).await;
     }
 }
 
-impl Node {
-    async fn search(&self, name: Name, mut hints: BTreeSet<Address>) {
-        if name == self.name {
-            return;
-        }
-        // Two members may have swapped their addresses.
-        hints.extend(self.trust.current().named(&self.name).map(|own| own.address).filter(|own| *own != self.address));
-        let nodes = self.db.status().nodes;
-        let in_raft = nodes.values().filter(|peer| peer.name == name.as_str());
-        hints.extend(in_raft.filter_map(|peer| peer.address.parse::<Address>().ok()));
-        self.peers.search(&name, hints).await;
+async fn search(local: &LocalMember, name: Name, mut hints: BTreeSet<Address>) {
+    if name == local.name {
+        return;
     }
+    // Two members may have swapped their addresses.
+    hints.extend(local.trust.current().named(&local.name).map(|own| own.address).filter(|own| *own != local.address));
+    let nodes = local.system_db.status().nodes;
+    let in_raft = nodes.values().filter(|peer| peer.name == name.as_str());
+    hints.extend(in_raft.filter_map(|peer| peer.address.parse::<Address>().ok()));
+    local.peers.search(&name, hints).await;
 }
 
 impl Peers {

@@ -10,7 +10,7 @@ use rusqlite::Connection;
 
 use super::{View, highest};
 use crate::cluster::members::MemberRow;
-use crate::cluster::node::Node;
+use crate::cluster::upgrade::Upgrades;
 use crate::cluster::{schema, settings};
 use crate::db::{self, Level, NodeId, Statement};
 
@@ -89,11 +89,11 @@ fn note(id: NodeId) -> String {
     format!("upgrade_without_{id}")
 }
 
-impl Node {
+impl Upgrades {
     /// Lets the current upgrade skip these members for as long as they are unresponsive.
-    pub async fn upgrade_without(&self, names: &[Name]) -> Result<(), LeaveOutError> {
-        self.db.linearize().await?;
-        if !self.db.has_version(Level::STATEMENTS) {
+    pub async fn skip_members(&self, names: &[Name]) -> Result<(), LeaveOutError> {
+        self.system_db.linearize().await?;
+        if !self.system_db.has_version(Level::STATEMENTS) {
             return Err(LeaveOutError::Upgrading);
         }
         let View { rows, cluster, .. } = self.view().await?;
@@ -106,13 +106,13 @@ impl Node {
             if !row.level().delays(&target, &cluster) {
                 return Err(LeaveOutError::NotBehind { name });
             }
-            if row.id == self.id || self.answers(row).await {
+            if row.id == self.local.id || self.local.responds(row).await {
                 return Err(LeaveOutError::Answers { name });
             }
             notes.push(Statement::new(settings::PUT).bind(note(row.id)).bind(target.to_string()));
         }
         if !notes.is_empty() {
-            self.db.batch(notes).await?;
+            self.system_db.batch(notes).await?;
             tracing::warn!(members = ?names, "the upgrade proceeds without some members, as an operator requested");
         }
         Ok(())
@@ -123,8 +123,8 @@ impl Node {
     pub(super) async fn count_returned(&self, view: &View) -> Result<bool, db::Error> {
         let mut is_any_back = false;
         for row in view.absent_by(Absence::Named) {
-            if self.answers(row).await {
-                self.db.execute(settings::DELETE, [note(row.id)]).await?;
+            if self.local.responds(row).await {
+                self.system_db.execute(settings::DELETE, [note(row.id)]).await?;
                 is_any_back = true;
             }
         }
@@ -135,7 +135,7 @@ impl Node {
     pub(super) async fn are_still_absent(&self, view: &View) -> Result<bool, db::Error> {
         for row in view.absent_by(Absence::Silent) {
             // After a stop of the whole cluster all heartbeats are old, so this leader must have missed it too.
-            if !self.unreachable().contains(&row.id) || self.answers(row).await {
+            if !self.liveness.unreachable().contains(&row.id) || self.local.responds(row).await {
                 return Ok(false);
             }
         }
@@ -147,8 +147,8 @@ impl Node {
     /// before the leader sends more entries.
     pub async fn distrust_entries_of_old_version(&self) -> Result<(), db::Error> {
         let view = self.view().await?;
-        if view.row(self.id).is_some_and(|row| row.versions.schema_internal < view.cluster.internal) {
-            self.db.condemn_own(APPLIED_BY_OLD_RULES.to_owned()).await;
+        if view.row(self.local.id).is_some_and(|row| row.versions.schema_internal < view.cluster.internal) {
+            self.system_db.condemn_own(APPLIED_BY_OLD_RULES.to_owned()).await;
         }
         Ok(())
     }

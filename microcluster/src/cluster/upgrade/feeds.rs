@@ -5,36 +5,32 @@ use std::sync::Arc;
 
 use super::{Standing, WaitsForUpgrade};
 use crate::changes::removal_of_triggers;
-use crate::cluster::node::Node;
+use crate::cluster::upgrade::Upgrades;
 use crate::db::{self, Consistency, Level, Upgrade, level};
-use crate::tasks::Tasks;
 
 /// Reads the feeds for this member's subscribers. On the leader, also trims the feeds and recreates
 /// their triggers after each schema change.
-pub(crate) async fn keep_feeds(node: Arc<Node>, tasks: Tasks) {
-    if node.feeds.is_empty() {
+pub(crate) async fn keep_feeds(upgrades: Arc<Upgrades>) {
+    if upgrades.feeds.is_empty() {
         return;
     }
     let kept = async {
-        node.is_serving().await;
+        upgrades.wait_until_serving().await;
         tokio::select! {
-            ended = node.feeds.run(&node.database) => ended,
-            ended = node.follow_schema() => ended,
+            ended = upgrades.feeds.run(&upgrades.app_db) => ended,
+            ended = upgrades.follow_schema() => ended,
         }
     };
-    tokio::select! {
-        () = tasks.stopping() => {}
-        ended = kept => if let Err(error) = ended {
-            tracing::debug!(%error, "the feeds are closed");
-        },
+    if let Err(error) = kept.await {
+        tracing::debug!(%error, "the feeds are closed");
     }
 }
 
-impl Node {
+impl Upgrades {
     /// Whether the cluster has all schema migrations of this application and its modules. Until then
     /// the feeds keep the previous release's triggers, because this release's tables may be missing.
     fn has_product_schema(&self, cluster: &Level) -> bool {
-        let Level { external, modules, .. } = self.versions.level();
+        let Level { external, modules, .. } = self.local.versions.level();
         cluster.is_same(&Level { external, modules, ..cluster.clone() })
     }
 
@@ -43,7 +39,7 @@ impl Node {
         if !self.has_product_schema(cluster) {
             return Ok(None);
         }
-        let error = match self.feeds.are_made(&self.database, cluster.updates()).await {
+        let error = match self.feeds.are_made(&self.app_db, cluster.updates()).await {
             Ok(true) => return Ok(None),
             Ok(false) => None,
             Err(db::Error::Other { message, .. }) => Some(message),
@@ -51,7 +47,7 @@ impl Node {
         };
         let waits = WaitsForUpgrade { members: Vec::new(), error };
         if let Some(error) = &waits.error
-            && *self.upgrades.standing.borrow() != Standing::Waits(waits.clone())
+            && *self.standing.borrow() != Standing::Waits(waits.clone())
         {
             tracing::error!(
                 error,
@@ -63,12 +59,12 @@ impl Node {
 
     /// Makes the triggers that are missing, if this member can serve with the product's tables as they are. Returns
     /// whether it can.
-    pub(super) async fn make_feeds(&self) -> Result<bool, db::Error> {
-        let cluster = self.db.read(Consistency::Local, level).await?;
-        if !self.has_product_schema(&cluster) || cluster.is_behind(&self.upgrades.serves_since) {
+    pub(super) async fn create_feeds(&self) -> Result<bool, db::Error> {
+        let cluster = self.system_db.read(Consistency::Local, level).await?;
+        if !self.has_product_schema(&cluster) || cluster.is_behind(&self.serves_since) {
             return Ok(false);
         }
-        self.feeds.make(&self.database, cluster.updates()).await.map(|()| true)
+        self.feeds.make(&self.app_db, cluster.updates()).await.map(|()| true)
     }
 
     /// Applies an upgrade while the product may write. Its log entry also removes the triggers of feeds that are in the
@@ -81,14 +77,15 @@ impl Node {
             let mut finally = upgrade.finally.to_owned();
             if plans_triggers {
                 let texts = Upgrade { first: &first, ..upgrade.clone() }.product_texts();
-                let triggers = self.feeds.triggers_after(&self.database, texts, reached.updates()).await?;
+                let triggers = self.feeds.triggers_after(&self.app_db, texts, reached.updates()).await?;
                 finally.extend(triggers.map(|triggers| format!(";\n{triggers}")));
             }
-            let error = match self.db.upgrade(Upgrade { first: &first, finally: &finally, ..upgrade.clone() }).await {
-                Ok(is_applied) => return Ok(is_applied),
-                Err(error) => error,
-            };
-            match removal_of_triggers(&self.database, &error).await? {
+            let error =
+                match self.system_db.upgrade(Upgrade { first: &first, finally: &finally, ..upgrade.clone() }).await {
+                    Ok(is_applied) => return Ok(is_applied),
+                    Err(error) => error,
+                };
+            match removal_of_triggers(&self.app_db, &error).await? {
                 Some(removal) if !first.contains(&removal) => first.push_str(&removal),
                 // An update that is a function may have changed the tables. Then the members make the triggers later.
                 _ if finally != upgrade.finally && matches!(error, db::Error::Constraint { .. }) => {
@@ -102,11 +99,11 @@ impl Node {
     /// Recreates the triggers when SQL outside the schema migrations has altered a table.
     async fn follow_schema(&self) -> Result<(), db::Error> {
         // Without a table, it wakes up for changes of the schema alone.
-        let mut watch = self.db.watch([""; 0]);
+        let mut watch = self.system_db.watch([""; 0]);
         loop {
             watch.changed().await?;
-            if self.db.status().is_leader()
-                && let Err(error) = self.make_feeds().await
+            if self.system_db.status().is_leader()
+                && let Err(error) = self.create_feeds().await
             {
                 tracing::warn!(%error, "cannot recreate the triggers of a feed");
             }

@@ -11,7 +11,7 @@ use super::sqlite::LEFT_OUT;
 use super::{Standing, TooOld, Versions, View};
 use crate::cluster::ask;
 use crate::cluster::members::{self, MemberRow};
-use crate::cluster::node::Node;
+use crate::cluster::upgrade::Upgrades;
 use crate::db::{self, Consistency, Level, NodeId, Upgrade, Watch, level, level_in};
 use crate::tasks::Tasks;
 
@@ -35,7 +35,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const ROLL_BACK: &str = "; roll back to the previous version, or install one with a corrected migration";
 
 struct Keeper {
-    node: Arc<Node>,
+    upgrades: Arc<Upgrades>,
     /// Whether this member's row has its versions.
     is_recorded: bool,
     postponed: Option<Postponed>,
@@ -53,10 +53,10 @@ struct Postponed {
 }
 
 /// Runs until the member stops. Once the member has the versions of its cluster, they change only with a restore.
-pub(crate) async fn keep_upgraded(node: Arc<Node>, tasks: Tasks) -> Result<(), TooOld> {
-    let (mut changes, mut restores) = (node.db.changes(), node.db.watch([TABLE]));
-    let (mut deciding, mut raft) = (node.db.watch(DECIDING_TABLES), node.db.status_watch());
-    let mut keeper = Keeper { node: node.clone(), is_recorded: false, postponed: None, handed_over: None };
+pub(crate) async fn keep_upgraded(upgrades: Arc<Upgrades>, tasks: Tasks) -> Result<(), TooOld> {
+    let (mut changes, mut restores) = (upgrades.system_db.changes(), upgrades.system_db.watch([TABLE]));
+    let (mut deciding, mut raft) = (upgrades.system_db.watch(DECIDING_TABLES), upgrades.system_db.status_watch());
+    let mut keeper = Keeper { upgrades: upgrades.clone(), is_recorded: false, postponed: None, handed_over: None };
     loop {
         changes.mark_unchanged();
         let pause = match keeper.step().await {
@@ -64,7 +64,7 @@ pub(crate) async fn keep_upgraded(node: Arc<Node>, tasks: Tasks) -> Result<(), T
             Ok(Standing::Current) if keeper.is_recorded => {
                 tokio::select! {
                     () = tasks.stopping() => return Ok(()),
-                    changed = node.other_versions(&mut restores) => if changed.is_err() { return Ok(()) },
+                    changed = upgrades.other_versions(&mut restores) => if changed.is_err() { return Ok(()) },
                 }
                 continue;
             }
@@ -75,11 +75,11 @@ pub(crate) async fn keep_upgraded(node: Arc<Node>, tasks: Tasks) -> Result<(), T
             }
         };
         // A member may serve like this for days, so the writes of its product do not wake the task.
-        let is_calm = keeper.is_recorded && node.is_current().is_ok();
+        let is_calm = keeper.is_recorded && upgrades.check_serving().is_ok();
         tokio::select! {
             () = tasks.stopping() => return Ok(()),
             () = tokio::time::sleep(pause) => {}
-            () = node.upgrades.upgraded.notified() => {}
+            () = upgrades.upgraded.notified() => {}
             changed = changes.changed(), if !is_calm => if changed.is_err() { return Ok(()) },
             changed = deciding.changed() => if changed.is_err() { return Ok(()) },
             changed = raft.changed() => if changed.is_err() { return Ok(()) },
@@ -93,34 +93,34 @@ pub(crate) async fn keep_upgraded(node: Arc<Node>, tasks: Tasks) -> Result<(), T
 
 impl Keeper {
     async fn step(&mut self) -> Result<Standing, db::Error> {
-        let node = self.node.clone();
-        let mut standing = node.look_at_versions().await?;
-        if matches!(standing, Standing::Waits(_)) && node.make_feeds().await? {
-            standing = node.look_at_versions().await?;
+        let upgrades = self.upgrades.clone();
+        let mut standing = upgrades.refresh().await?;
+        if matches!(standing, Standing::Waits(_)) && upgrades.create_feeds().await? {
+            standing = upgrades.refresh().await?;
         }
         let serving = match standing {
             Standing::TooOld(_) => return Ok(standing),
             Standing::Current | Standing::Ahead(_) => BTreeSet::new(),
-            Standing::Waits(_) => node.serving_voters().await?,
+            Standing::Waits(_) => upgrades.serving_voters().await?,
         };
-        node.db.stand_back(!serving.is_empty());
+        upgrades.system_db.stand_back(!serving.is_empty());
         if !self.is_recorded {
-            self.is_recorded = node.record_versions().await?;
+            self.is_recorded = upgrades.record_versions().await?;
         }
-        if !node.db.status().is_leader() {
+        if !upgrades.system_db.status().is_leader() {
             self.postponed = None;
         } else if !self.hand_over(&serving).await? {
             self.apply_due_updates().await?;
         }
-        let mut standing = node.look_at_versions().await?;
+        let mut standing = upgrades.refresh().await?;
         if standing.serves() {
-            node.db.stand_back(false);
+            upgrades.system_db.stand_back(false);
         }
-        if matches!(standing, Standing::Waits(_)) && node.is_left_out().await? {
-            node.db.condemn_own(LEFT_OUT.to_owned()).await;
-        } else if standing.due().is_some() && !node.db.status().is_leader() {
-            node.count_returned(&node.view().await?).await?;
-            node.note_upgrade_error(node.error_of_leader().await);
+        if matches!(standing, Standing::Waits(_)) && upgrades.is_left_out().await? {
+            upgrades.system_db.condemn_own(LEFT_OUT.to_owned()).await;
+        } else if standing.due().is_some() && !upgrades.system_db.status().is_leader() {
+            upgrades.count_returned(&upgrades.view().await?).await?;
+            upgrades.set_error(upgrades.error_of_leader().await);
         }
         Ok(standing)
     }
@@ -140,17 +140,17 @@ impl Keeper {
         if serving.is_empty() || self.handed_over.is_some_and(|at| at.elapsed() < INTERVAL) {
             return Ok(false);
         }
-        let node = &self.node;
-        let rows = node.view().await?.rows;
+        let upgrades = &self.upgrades;
+        let rows = upgrades.view().await?.rows;
         let serving = rows.iter().filter(|row| serving.contains(&row.id));
-        let answers = ask::each(serving, async |row| node.is_alive(row).await.then_some(())).await;
+        let answers = ask::each(serving, async |row| upgrades.liveness.is_alive(row).await.then_some(())).await;
         let answering: BTreeSet<NodeId> = answers.into_keys().collect();
         if answering.is_empty() {
             return Ok(false);
         }
         self.handed_over = Some(Instant::now());
         tracing::info!(to = ?answering, "transferring leadership while this member waits for an upgrade");
-        if let Err(e) = node.db.transfer_leadership_to(&answering).await {
+        if let Err(e) = upgrades.system_db.transfer_leadership_to(&answering).await {
             tracing::warn!(error = %e, "cannot transfer leadership");
             return Ok(false);
         }
@@ -159,26 +159,26 @@ impl Keeper {
 
     /// Applies the updates that all members have, in one log entry, which checks the rows again.
     async fn apply_due_updates(&mut self) -> Result<(), db::Error> {
-        let node = &self.node;
-        let mut view = node.view().await?;
-        if node.drop_silent_joiners(&view).await? {
-            view = node.view().await?;
+        let upgrades = &self.upgrades;
+        let mut view = upgrades.view().await?;
+        if upgrades.drop_unresponsive_joiners(&view).await? {
+            view = upgrades.view().await?;
         }
         let from = view.cluster.clone();
-        let Some(to) = view.due(&node.versions.level()) else {
+        let Some(to) = view.due(&upgrades.local.versions.level()) else {
             self.postponed = None;
             return Ok(());
         };
         if self.postponed.as_ref().is_some_and(|update| update.to == to && Instant::now() < update.next) {
             return Ok(());
         }
-        if !node.are_still_absent(&view).await? {
+        if !upgrades.are_still_absent(&view).await? {
             return Ok(());
         }
         let finally = if from.sqlite == to.sqlite {
             String::new()
         } else {
-            let Some(finally) = node.settle_rows(&view).await? else {
+            let Some(finally) = upgrades.settle_rows(&view).await? else {
                 // The pause is necessary, because the comparison writes a log entry, which wakes this task.
                 self.postponed = Some(Postponed { to, next: Instant::now() + SETTLE_PAUSE, backoff: BACKOFF });
                 return Ok(());
@@ -186,11 +186,11 @@ impl Keeper {
             finally
         };
         let unless = members::any_behind(&to, view.absent.keys().copied());
-        let upgrade = Upgrade { unless: &unless, finally: &finally, ..node.updates(from.clone(), to.clone()) };
-        match node.upgrade_with_feeds(upgrade).await {
+        let upgrade = Upgrade { unless: &unless, finally: &finally, ..upgrades.updates(from.clone(), to.clone()) };
+        match upgrades.upgrade_with_feeds(upgrade).await {
             Ok(is_applied) => {
                 self.postponed = None;
-                node.note_upgrade_error(None);
+                upgrades.set_error(None);
                 // Otherwise another leader has applied it, or a row has changed.
                 if is_applied {
                     tracing::info!(%from, %to, "the cluster was upgraded");
@@ -208,7 +208,7 @@ impl Keeper {
                 let again_in = failed.next - now;
                 tracing::error!(%from, %to, error = %e, ?again_in, "an upgrade cannot be applied");
                 self.postponed = Some(failed);
-                node.note_upgrade_error(Some(format!("{e}{ROLL_BACK}")));
+                upgrades.set_error(Some(format!("{e}{ROLL_BACK}")));
                 Ok(())
             }
         }
@@ -223,17 +223,17 @@ impl Postponed {
     }
 }
 
-impl Node {
+impl Upgrades {
     /// Hands over to another voter before this member stops, preferably to one that serves.
-    pub async fn hand_over(&self) -> Result<(), db::Error> {
-        self.db.transfer_leadership_to(&self.serving_voters().await?).await
+    pub async fn transfer_leadership(&self) -> Result<(), db::Error> {
+        self.system_db.transfer_leadership_to(&self.serving_voters().await?).await
     }
 
     /// The other voters of which this member knows that they serve.
     async fn serving_voters(&self) -> Result<BTreeSet<NodeId>, db::Error> {
         let view = self.view().await?;
-        let level = if self.is_current().is_ok() { self.versions.level() } else { view.cluster.clone() };
-        Ok(view.voters_at(&level, self.id))
+        let level = if self.check_serving().is_ok() { self.local.versions.level() } else { view.cluster.clone() };
+        Ok(view.voters_at(&level, self.local.id))
     }
 
     /// Waits until the cluster has other versions than this member: a restore can bring back tables without the newest
@@ -241,7 +241,7 @@ impl Node {
     async fn other_versions(&self, restores: &mut Watch) -> Result<(), db::Error> {
         loop {
             restores.changed().await?;
-            if !self.db.read(Consistency::Local, level).await?.is_same(&self.versions.level()) {
+            if !self.system_db.read(Consistency::Local, level).await?.is_same(&self.local.versions.level()) {
                 return Ok(());
             }
         }
@@ -250,8 +250,8 @@ impl Node {
     /// Records the versions of this member in its row; returns whether they are there now. The cluster cannot get newer
     /// versions than those from then on.
     async fn record_versions(&self) -> Result<bool, db::Error> {
-        self.db.linearize().await?;
-        let (local, id) = (self.versions.clone(), self.id);
+        self.system_db.linearize().await?;
+        let (local, id) = (self.local.versions.clone(), self.local.id);
         let view = self.view().await?;
         let Some(row) = view.row(id) else { return Ok(false) };
         let (before, new) = (row.versions.clone(), self.recordable(row, &view.cluster));
@@ -259,8 +259,8 @@ impl Node {
         if new == before {
             return Ok(is_complete);
         }
-        let since = self.upgrades.applied_at_start;
-        let recorded = self.db.transaction(move |tx| {
+        let since = self.applied_at_start;
+        let recorded = self.system_db.transaction(move |tx| {
             // The cluster may have been upgraded meanwhile.
             if local.level().is_behind(&level_in(tx)?) {
                 return Ok(false);
@@ -278,7 +278,7 @@ impl Node {
 
     /// The versions of this member, as far as its row has columns for them.
     pub(super) fn recordable(&self, row: &MemberRow, cluster: &Level) -> Versions {
-        let mut versions = self.versions.clone();
+        let mut versions = self.local.versions.clone();
         if cluster.internal < Level::STATEMENTS {
             versions.sqlite = row.versions.sqlite;
         }
@@ -290,14 +290,14 @@ impl Node {
 
     /// Drops joiners that do not answer, if only joiners delay the upgrade; returns whether it dropped any. They have
     /// no vote yet, and can use their tokens again.
-    async fn drop_silent_joiners(&self, view: &View) -> Result<bool, db::Error> {
+    async fn drop_unresponsive_joiners(&self, view: &View) -> Result<bool, db::Error> {
         let mut is_any_dropped = false;
-        for row in view.delaying_joiners(&self.versions.level()) {
-            if !self.answers(row).await {
+        for row in view.delaying_joiners(&self.local.versions.level()) {
+            if !self.local.responds(row).await {
                 let member = &row.identity.name;
                 tracing::warn!(%member, "dropping an unresponsive joiner that delays an upgrade");
-                let _membership = self.changes.turn.lock().await;
-                is_any_dropped |= self.drop_pending(row.id).await?;
+                let _membership = self.membership.turn.lock().await;
+                is_any_dropped |= self.membership.drop_pending(row.id).await?;
             }
         }
         Ok(is_any_dropped)
@@ -305,14 +305,14 @@ impl Node {
 
     /// Asks the leader why it cannot apply the updates.
     async fn error_of_leader(&self) -> Option<String> {
-        let client = self.leader_client(&self.db.status())?;
+        let client = self.local.leader_client(&self.system_db.status())?;
         let report = client.timeout(ASK_TIMEOUT).daemon_report().await.ok()?;
         report.upgrade.or(report.coming_upgrade)?.error
     }
 
     /// Stores why the updates cannot be applied, if this member only waits for that.
-    pub(super) fn note_upgrade_error(&self, error: Option<String>) {
-        self.upgrades.standing.send_if_modified(|standing| match standing.due() {
+    pub(super) fn set_error(&self, error: Option<String>) {
+        self.standing.send_if_modified(|standing| match standing.due() {
             Some(waits) if waits.error != error => {
                 waits.error = error;
                 true

@@ -8,33 +8,37 @@ use microcluster_client::{MemberStatus, ServerStatus, UpgradeMember, UpgradeRepo
 use super::absent::Absence;
 use super::{Standing, View, highest};
 use crate::cluster::ask;
+use crate::cluster::local::LocalMember;
 use crate::cluster::members::{MemberRow, RowRole};
-use crate::cluster::node::Node;
+use crate::cluster::upgrade::Upgrades;
 use crate::db::{self, Level};
 
 /// Timeout of the question to a member whether it serves.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Node {
+impl Upgrades {
     /// The state of the upgrade after all committed entries. It asks all members.
-    pub async fn upgrade_report(&self) -> Result<UpgradeReport, db::Error> {
-        self.db.linearize().await?;
-        let mut standing = self.look_at_versions().await?;
-        let (mut view, level) = (self.view().await?, self.versions.level());
-        let is_recorded = view.row(self.id).is_some_and(|row| row.versions == self.recordable(row, &view.cluster));
+    pub async fn report(&self) -> Result<UpgradeReport, db::Error> {
+        self.system_db.linearize().await?;
+        let mut standing = self.refresh().await?;
+        let (mut view, level) = (self.view().await?, self.local.versions.level());
+        let is_recorded =
+            view.row(self.local.id).is_some_and(|row| row.versions == self.recordable(row, &view.cluster));
         let is_settled = is_recorded && view.due(&level).is_none() && standing.due().is_none();
         // This member knows its versions before its row has them.
-        view.rows.iter_mut().filter(|row| row.id == self.id).for_each(|row| row.versions = self.versions.clone());
+        let LocalMember { id, versions, .. } = &*self.local;
+        view.rows.iter_mut().filter(|row| row.id == *id).for_each(|row| row.versions = versions.clone());
         view.rows.retain(|row| row.role != RowRole::Leaving);
-        let probed = self.probe_all(&view.rows).await;
+        let probed = self.liveness.probe_all(&view.rows).await;
         let answering = view.rows.iter().filter(|row| probed.get(&row.id) == Some(&MemberStatus::Online));
-        let status = async |row: &MemberRow| self.client(row.identity.address).timeout(ASK_TIMEOUT).status().await.ok();
+        let status =
+            async |row: &MemberRow| self.local.client(row.identity.address).timeout(ASK_TIMEOUT).status().await.ok();
         let statuses = ask::each(answering, status).await;
-        let (target, leader) = (highest(&view.rows), self.db.status().leader);
+        let (target, leader) = (highest(&view.rows), self.system_db.status().leader);
         let member = |row| member(&view, row, &target, statuses.get(&row.id), leader == Some(row.id));
         let mut report = report(&view.cluster, &target, view.rows.iter().map(member).collect());
-        let has_started = statuses.get(&self.id).is_some_and(|status| status.ready);
-        let is_settled = is_settled && self.check_address_recorded().await.is_ok();
+        let has_started = statuses.get(&self.local.id).is_some_and(|status| status.ready);
+        let is_settled = is_settled && self.announcer.check_recorded().await.is_ok();
         report.is_settled = is_settled && (has_started || matches!(standing, Standing::Waits(_)));
         report.error = standing.due().and_then(|waits| waits.error.take());
         Ok(report)

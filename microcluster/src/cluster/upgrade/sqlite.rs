@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use super::View;
 use crate::cluster::members::MemberRow;
-use crate::cluster::node::Node;
+use crate::cluster::upgrade::Upgrades;
 use crate::db::{self, Level, NodeId, Verdict};
 
 /// Applied with the change of the version, because the order and the expressions of an index depend on SQLite too.
@@ -20,7 +20,7 @@ const REINDEX: &str = "REINDEX";
 pub(super) const LEFT_OUT: &str =
     "the cluster changed its version of SQLite while this member was down: its rows may differ";
 
-impl Node {
+impl Upgrades {
     /// Whether the SQLite of any member differs from the cluster's.
     pub(in crate::cluster) async fn applies_differently(&self) -> Result<bool, db::Error> {
         let view = self.view().await?;
@@ -32,22 +32,22 @@ impl Node {
     /// Returns the SQL to run with that change, or `None` while some members have other rows.
     pub(super) async fn settle_rows(&self, view: &View) -> Result<Option<String>, db::Error> {
         let Some(last) = upgraded_last(&view.rows) else { return Ok(Some(REINDEX.to_owned())) };
-        let verification = self.db.verify_against(last.id).await?;
+        let verification = self.system_db.verify_against(last.id).await?;
         if verification.verdict(last.id) != Some(&Verdict::Same) {
-            self.note_upgrade_error(Some(format!(
+            self.set_error(Some(format!(
                 "the cluster needs the rows of {0}, which was upgraded last and does not respond; start {0}, or \
                  run `microctl cluster remove {0} --force` if it is permanently lost",
                 last.identity.name
             )));
             return Ok(None);
         }
-        if verification.verdict(self.id) != Some(&Verdict::Same) {
+        if verification.verdict(self.local.id) != Some(&Verdict::Same) {
             // Members are rebuilt from the leader's rows.
             tracing::info!(to = %last.identity.name, "transferring leadership to the member whose rows will be kept");
-            self.db.transfer_leadership_to(&BTreeSet::from([last.id])).await?;
+            self.system_db.transfer_leadership_to(&BTreeSet::from([last.id])).await?;
             return Ok(None);
         }
-        self.db.condemn(&verification).await;
+        self.system_db.condemn(&verification).await;
         if verification.wrong().next().is_some() {
             return Ok(None);
         }
@@ -63,7 +63,7 @@ impl Node {
     /// version.
     pub(super) async fn is_left_out(&self) -> Result<bool, db::Error> {
         let View { rows, cluster, .. } = self.view().await?;
-        Ok(self.versions.sqlite == cluster.sqlite && is_left_out(&rows, self.id))
+        Ok(self.local.versions.sqlite == cluster.sqlite && is_left_out(&rows, self.local.id))
     }
 }
 

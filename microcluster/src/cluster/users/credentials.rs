@@ -59,7 +59,7 @@ pub(crate) struct Credential {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Users {
+pub(crate) struct CredentialCache {
     credentials: RwLock<HashMap<Fingerprint, Arc<Credential>>>,
     /// `None` until the table has been read.
     pub(super) sql_grants: RwLock<Option<Arc<Grants>>>,
@@ -162,7 +162,7 @@ fn substitute(full_name: &str) -> Name {
     name.parse().expect("a valid name")
 }
 
-impl Users {
+impl CredentialCache {
     /// Whether there are no users, in which case no lookup is needed.
     pub fn is_empty(&self) -> bool {
         self.credentials.read().is_empty()
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn a_credential_ends_when_it_is_revoked_or_expires_or_its_user_changes() {
-        let (now, users) = (Timestamp::now(), Users::default());
+        let (now, users) = (Timestamp::now(), CredentialCache::default());
         let later = |seconds| now.checked_add(Duration::from_secs(seconds)).unwrap();
         let name = |text: &str| text.parse::<Name>().unwrap();
         let row = |text: &str, seconds| {

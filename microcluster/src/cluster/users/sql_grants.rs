@@ -8,8 +8,8 @@ use rusqlite::Connection;
 use rusqlite::types::Type;
 
 use super::{ADMINS, User};
-use crate::cluster::node::Node;
 use crate::cluster::schema;
+use crate::cluster::users::Users;
 use crate::db::{self, Consistency, ModuleSchemas, Permissions, Transaction, created_tables, is_reserved};
 
 const GRANTS_MAX: i64 = 1_000;
@@ -77,17 +77,17 @@ impl User {
     }
 }
 
-impl Node {
+impl Users {
     /// The union of the grants to the groups of `user`, according to the local replica.
     pub async fn sql_permissions(&self, user: &User) -> Result<SqlPermissions, db::Error> {
         let mut all = SqlPermissions::default();
         if !self.has_sql_permissions() {
             return Ok(all);
         }
-        if self.users.sql_grants.read().is_none() {
-            self.refresh_users().await?;
+        if self.cache.sql_grants.read().is_none() {
+            self.refresh().await?;
         }
-        let grants = self.users.sql_grants.read().clone().unwrap_or_default();
+        let grants = self.cache.sql_grants.read().clone().unwrap_or_default();
         for SqlPermissions { read, write, schema, .. } in user.all_groups().filter_map(|group| grants.get(group)) {
             all = all.read(read.iter().cloned()).write(write.iter().cloned()).schema(schema.iter().cloned());
         }
@@ -96,7 +96,7 @@ impl Node {
 
     /// All grants, by group.
     pub async fn sql_grants(&self) -> Result<Vec<SqlGrant>, GrantError> {
-        let grants = self.db.read(Consistency::Linearizable, all).await?;
+        let grants = self.system_db.read(Consistency::Linearizable, all).await?;
         Ok(grants.into_iter().map(|(group, permissions)| SqlGrant::new(group, permissions)).collect())
     }
 
@@ -104,32 +104,34 @@ impl Node {
     pub async fn grant_sql(&self, grant: SqlGrant, modules: &ModuleTables) -> Result<(), GrantError> {
         check(&grant, modules)?;
         let (group, json) = (grant.group.clone(), serde_json::to_string(&grant.permissions).map_err(db::Error::other)?);
-        self.db.transaction(move |tx| put(tx, &group, &json)).await?;
+        self.system_db.transaction(move |tx| put(tx, &group, &json)).await?;
         tracing::info!(group = grant.group, "a group was granted SQL permissions");
-        self.tell_of_users().await;
+        self.notify_members().await;
         Ok(())
     }
 
     /// Removes the SQL permissions of a group.
     pub async fn revoke_sql(&self, group: String) -> Result<(), GrantError> {
         check_group(&group)?;
-        if self.db.execute("DELETE FROM core_cluster_sql_grants WHERE group_name = ?1", [group.as_str()]).await? == 0 {
+        if self.system_db.execute("DELETE FROM core_cluster_sql_grants WHERE group_name = ?1", [group.as_str()]).await?
+            == 0
+        {
             return Err(GrantError::NotFound { group });
         }
         tracing::info!(group, "the SQL permissions of a group were revoked");
-        self.tell_of_users().await;
+        self.notify_members().await;
         Ok(())
     }
 
     /// Whether all members enforce SQL permissions and keep idempotency keys by user.
     pub fn has_sql_permissions(&self) -> bool {
-        self.db.has_version(schema::sql_permissions_version())
+        self.system_db.has_version(schema::sql_permissions_version())
     }
 
     pub(super) async fn refresh_sql_grants(&self) -> Result<(), db::Error> {
         if self.has_sql_permissions() {
-            let grants = self.db.read(Consistency::Local, all).await?;
-            *self.users.sql_grants.write() = Some(Arc::new(grants));
+            let grants = self.system_db.read(Consistency::Local, all).await?;
+            *self.cache.sql_grants.write() = Some(Arc::new(grants));
         }
         Ok(())
     }

@@ -59,7 +59,7 @@ async fn ask_all(record: &JoinRecord, claim: &Claim, node: &Node, timeout: Durat
                 }
                 // A joiner that may vote deletes its log after this answer. So it counts only from a member of this
                 // cluster, or from all members.
-                Err(e) if e.code() == Some(404) && node.is_of_this_cluster(member.address).await => {
+                Err(e) if e.code() == Some(404) && node.trust_keeper.is_of_this_cluster(member.address).await => {
                     return Err(InitError::Gone);
                 }
                 Err(e) if e.code() == Some(404) => {

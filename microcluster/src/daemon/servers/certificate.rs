@@ -127,7 +127,7 @@ impl ServerCertificate {
     fn current(&self) -> KeyPair {
         let current = self.dedicated_pair.read().clone();
         current.unwrap_or_else(|| match self.state.joined_node() {
-            Ok(node) => node.certificates.cluster.current(),
+            Ok(node) => node.cluster_certificate.current(),
             Err(_) => self.state.server_certificate().current(),
         })
     }

@@ -46,11 +46,11 @@ impl IdempotencyKey {
         form: WriteForm,
     ) -> Result<Vec<QueryResult>, Error> {
         let IdempotencyKey { owner, name, number } = self;
-        if !node.has_sql_permissions() {
+        if !node.users.has_sql_permissions() {
             // An earlier attempt may have gone to a member that has already applied the upgrade.
             database.linearize().await?;
         }
-        let is_shared = !node.has_sql_permissions();
+        let is_shared = !node.users.has_sql_permissions();
         if is_shared && (number.is_none() || !database.has_version(Level::BOUNDED)) {
             return Err(Error::unavailable(UPGRADING).retry_after(10));
         }
