@@ -214,8 +214,6 @@ fn the_api_server_has_no_import_cycle() {
             parents.entry(parent).or_default().entry(path[depth].into()).or_default().extend(used);
         }
     }
-    // The tables of checks refer to each other by name, so their compiler and their cache are mutually recursive.
-    parents.remove("kind::checks");
     // These parents use all their modules, so a module that uses an item of the parent closes a cycle.
     for parent in ["kind::schema", "verb::write", "verb::write::admit"] {
         let modules = &parents[parent];

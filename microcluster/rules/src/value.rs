@@ -17,7 +17,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value as Json;
 
-pub(crate) use compare::{contains, equal, order};
+pub(crate) use compare::{contains, contains_all, equal, order};
 pub(crate) use list::List;
 pub(crate) use map::{Key, Map};
 pub(crate) use text::Text;

@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::FieldError;
 use crate::kind::conversion::{ConversionWebhook, Conversions};
 use crate::wire::failure::Subject;
-use crate::wire::object::{is_deleting, text};
+use crate::wire::object::{is_deleting, items, text};
 use crate::wire::types::Type;
 use row::Row;
 
@@ -110,17 +110,15 @@ impl Kind {
         read_version: fn(&Value) -> Result<KindVersion, Vec<FieldError>>,
     ) -> Result<Kind, Vec<FieldError>> {
         let spec = &definition["spec"];
-        let versions = spec["versions"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let stored = versions.iter().find(|version| version["storage"] == true);
-        let parsed = versions.iter().enumerate().map(|(index, version)| {
-            let place = format!("spec.versions[{index}]");
-            read_version(version).map_err(|errors| errors.into_iter().map(move |error| error.within(&place)))
-        });
+        let stored = items(&spec["versions"]).iter().find(|version| version["storage"] == true);
         let (mut versions, mut errors) = (Vec::new(), Vec::new());
-        for version in parsed {
-            match version {
+        for (index, version) in items(&spec["versions"]).iter().enumerate() {
+            match read_version(version) {
                 Ok(version) => versions.push(version),
-                Err(faults) => errors.extend(faults),
+                Err(faults) => {
+                    let place = format!("spec.versions[{index}]");
+                    errors.extend(faults.into_iter().map(|error| error.within(&place)));
+                }
             }
         }
         if !errors.is_empty() {
@@ -202,10 +200,7 @@ impl Kind {
 impl Names {
     pub fn parse(names: &Value) -> Names {
         let field = |name: &str| names[name].as_str().unwrap_or_default().to_owned();
-        let list = |name: &str| {
-            let list = names[name].as_array().into_iter().flatten();
-            list.filter_map(|name| name.as_str().map(Into::into)).collect()
-        };
+        let list = |name: &str| items(&names[name]).iter().filter_map(Value::as_str).map(str::to_owned).collect();
         Names {
             plural: field("plural"),
             singular: field("singular"),

@@ -58,9 +58,8 @@ pub(crate) fn normalize(object: &mut Value) -> Result<Vec<String>> {
             return Err(Failure::bad_request(format!("metadata.{field} has the wrong type: {value}")));
         }
     }
-    let is_known = |field: &String| is_field(field);
-    let unknown: Vec<String> = fields.keys().filter(|field| !is_known(field)).cloned().collect();
-    fields.retain(|field, _| is_known(field));
+    let unknown: Vec<String> = fields.keys().filter(|field| !is_field(field)).cloned().collect();
+    fields.retain(|field, _| is_field(field));
     fields.remove("selfLink");
     Ok(unknown.into_iter().map(|field| format!("metadata.{field}")).collect())
 }

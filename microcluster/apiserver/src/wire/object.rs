@@ -92,8 +92,7 @@ pub(crate) fn is_deleting(object: &Value) -> bool {
 }
 
 pub(crate) fn finalizers(object: &Value) -> Vec<&str> {
-    let list = at(object, "/metadata/finalizers").and_then(Value::as_array);
-    list.into_iter().flatten().filter_map(Value::as_str).collect()
+    items(&object["metadata"]["finalizers"]).iter().filter_map(Value::as_str).collect()
 }
 
 /// Copies the field of one object to another, where it may be missing.

@@ -83,8 +83,7 @@ fn unreadable_argument(a: &Arguments<'_, '_>, wanted: &str) -> EvaluationError {
 }
 
 fn unreadable(text: &str, wanted: &str) -> EvaluationError {
-    let start: String = text.chars().take(40).collect();
-    EvaluationError::invalid(format!("'{start}' is not a valid {wanted}"))
+    EvaluationError::invalid(format!("'{text:.40}' is not a valid {wanted}"))
 }
 
 /// The shortest text that reads as this number. Very large and small numbers have an exponent.

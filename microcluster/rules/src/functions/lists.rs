@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::{Arguments, Row};
 use crate::cost::Cost::*;
-use crate::value::{List, Value, contains, equal, order};
+use crate::value::{List, Value, contains, contains_all, equal, order};
 use crate::{Budget, EvaluationError};
 
 pub(super) const LISTS: &[Row] = &[
@@ -173,10 +173,5 @@ fn at<'a>(list: &List<'a>, index: usize) -> Result<Value<'a>, EvaluationError> {
 
 /// Are all elements of one argument in the other one?
 fn includes(a: &mut Arguments<'_, '_>, outer: usize, inner: usize) -> Result<bool, EvaluationError> {
-    for value in a.list(inner)?.iter() {
-        if !contains(a.list(outer)?, &value?, a.budget)? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+    contains_all(a.list(outer)?, a.list(inner)?, a.budget)
 }

@@ -63,7 +63,8 @@ fn equal_lists(a: &List<'_>, b: &List<'_>, budget: &mut Budget) -> Result<bool, 
         return Ok(false);
     }
     if *a.order() != Order::Listed || *b.order() != Order::Listed {
-        return equal_in_any_order(a, b, budget);
+        // Sets and lists by keys have no two equal elements, so it is enough to find each in the other list.
+        return contains_all(b, a, budget);
     }
     for (a, b) in a.iter().zip(b.iter()) {
         if !equal(&a?, &b?, budget)? {
@@ -73,10 +74,10 @@ fn equal_lists(a: &List<'_>, b: &List<'_>, budget: &mut Budget) -> Result<bool, 
     Ok(true)
 }
 
-/// Sets and lists by keys have no two equal elements, so that it is enough to find each element in the other list.
-fn equal_in_any_order(a: &List<'_>, b: &List<'_>, budget: &mut Budget) -> Result<bool, EvaluationError> {
-    for a in a.iter() {
-        if !contains(b, &a?, budget)? {
+/// Whether each of the values is in the list.
+pub(crate) fn contains_all(list: &List<'_>, values: &List<'_>, budget: &mut Budget) -> Result<bool, EvaluationError> {
+    for value in values.iter() {
+        if !contains(list, &value?, budget)? {
             return Ok(false);
         }
     }

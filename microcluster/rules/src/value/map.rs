@@ -37,10 +37,7 @@ impl<'a> Map<'a> {
 
     pub(crate) fn get(&self, key: &Key<'_>) -> Option<Result<Value<'a>, EvaluationError>> {
         match (self, key) {
-            (Self::Json { entries, value }, Key::Text(key)) => {
-                entries.get(&**key).map(|entry| Value::from_json(entry, value))
-            }
-            (Self::Object { .. }, Key::Text(name)) => self.field(name),
+            (Self::Json { .. } | Self::Object { .. }, Key::Text(name)) => self.field(name),
             (Self::Values(values), key) => values.get(key).cloned().map(Ok),
             _ => None,
         }

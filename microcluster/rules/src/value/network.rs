@@ -1,7 +1,7 @@
 //! IP addresses and networks.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 
 /// Reads an address. IPv4 addresses in the form of IPv6 are refused: they have two families at once.
 pub(crate) fn parse_ip(text: &str) -> Option<IpAddr> {
@@ -69,17 +69,13 @@ pub(crate) fn is_link_local_multicast(ip: IpAddr) -> bool {
 pub(crate) fn is_link_local_unicast(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
-        IpAddr::V6(ip) => is_v6_link_local(ip),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
     }
 }
 
 pub(crate) fn is_global_unicast(ip: IpAddr) -> bool {
     let broadcast = matches!(ip, IpAddr::V4(ip) if ip.is_broadcast());
     !(broadcast || ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || is_link_local_unicast(ip))
-}
-
-fn is_v6_link_local(ip: Ipv6Addr) -> bool {
-    ip.segments()[0] & 0xffc0 == 0xfe80
 }
 
 impl fmt::Display for Cidr {

@@ -52,6 +52,18 @@ enum Place {
     Scalar(ValueType),
 }
 
+/// The checks of a type, or those of its updates, compiled on first use.
+pub(super) fn entry(of: &'static Type, is_update: bool) -> Option<&'static Entry> {
+    let block = table::of_type(of, is_update)?;
+    Some(block.entry.get_or_init(|| {
+        // A test compiles all entries.
+        compile(of, block.source(), is_update).unwrap_or_else(|error| {
+            tracing::error!(of.name, error, "the checks of a built-in type are invalid");
+            Entry::default()
+        })
+    }))
+}
+
 pub(super) fn compile(of: &'static Type, source: &Value, is_update: bool) -> Result<Entry> {
     let mut paths = source.as_object().ok_or("expected a map of paths")?.clone();
     let opaque: Vec<String> =

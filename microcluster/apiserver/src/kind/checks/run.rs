@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use microcluster_rules::{Budget, Rule};
 use serde_json::Value;
 
-use super::{Check, Condition, Test, table};
+use super::{Check, Condition, Test, compile};
 use crate::FieldError;
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::field_path::Path;
@@ -76,7 +76,7 @@ impl<'a> Run<'a> {
     /// The errors of the kind's update entry.
     pub fn changes(mut self, of: &'static Type, old: &Value) -> Vec<FieldError> {
         self.mode = Mode::Changes;
-        let (value, checks) = (self.object, table::entry(of, true).map_or(&[][..], |entry| &entry.checks));
+        let (value, checks) = (self.object, compile::entry(of, true).map_or(&[][..], |entry| &entry.checks));
         self.checks(checks, At { value, old, key: &Value::Null, owner: (value, old), path: &Path::Root });
         self.errors
     }
@@ -86,7 +86,7 @@ impl<'a> Run<'a> {
         if !value.is_object() || value == other || self.errors.len() >= ERRORS_MAX {
             return;
         }
-        let entry = table::entry(of, false);
+        let entry = compile::entry(of, false);
         if let Some(entry) = entry {
             let none = &Value::Null;
             self.checks(&entry.checks, At { value, old: none, key: none, owner: (value, none), path });

@@ -6,7 +6,6 @@ use std::sync::{LazyLock, OnceLock};
 use serde_json::Value;
 
 use super::Entry;
-use super::compile::compile;
 use crate::wire::request::parse_yaml;
 use crate::wire::types::Type;
 
@@ -35,7 +34,8 @@ pub(super) struct Key<'a> {
 pub(super) struct Block {
     pub text: &'static str,
     source: OnceLock<Value>,
-    entry: OnceLock<Entry>,
+    /// Set by the compiler.
+    pub entry: OnceLock<Entry>,
 }
 
 impl Block {
@@ -48,16 +48,9 @@ impl Block {
     }
 }
 
-/// The checks of a type, or those of its updates.
-pub(super) fn entry(of: &'static Type, is_update: bool) -> Option<&'static Entry> {
-    let block = BLOCKS.get(&Key { api_version: of.api_version, name: of.name, is_update })?;
-    Some(block.entry.get_or_init(|| {
-        // A test compiles all entries.
-        compile(of, block.source(), is_update).unwrap_or_else(|error| {
-            tracing::error!(of.name, error, "the checks of a built-in type are invalid");
-            Entry::default()
-        })
-    }))
+/// The block with the checks of a type, or with those of its updates.
+pub(super) fn of_type(of: &'static Type, is_update: bool) -> Option<&'static Block> {
+    BLOCKS.get(&Key { api_version: of.api_version, name: of.name, is_update })
 }
 
 /// The source of a named check.

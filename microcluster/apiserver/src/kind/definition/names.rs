@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::Names;
 use crate::kind::conversion::ConversionWebhook;
-use crate::wire::object::{now, text};
+use crate::wire::object::{items, now, text};
 
 /// Sets the status of a definition: its accepted names, its conditions, and the versions that stored objects can have.
 /// `taken` are the accepted names of the other definitions in the group.
@@ -34,15 +34,15 @@ pub(crate) fn accept<'a>(definition: &mut Value, taken: impl IntoIterator<Item =
         }
         _ => ("True", "InitialNamesAccepted", "the names were accepted"),
     };
-    let before = definition["status"]["conditions"].as_array().cloned().unwrap_or_default();
+    let before = items(&definition["status"]["conditions"]).to_vec();
     let mut conditions = vec![
         condition("NamesAccepted", names, reason, &message, &before),
         condition("Established", established, why, explanation, &before),
     ];
     let is_other = |condition: &&Value| !["NamesAccepted", "Established"].contains(&text(condition, "/type"));
     conditions.extend(before.iter().filter(is_other).cloned());
-    let mut versions = definition["status"]["storedVersions"].as_array().cloned().unwrap_or_default();
-    let all = definition["spec"]["versions"].as_array().into_iter().flatten();
+    let mut versions = items(&definition["status"]["storedVersions"]).to_vec();
+    let all = items(&definition["spec"]["versions"]).iter();
     let stored: Vec<Value> = all.filter(|version| version["storage"] == true).map(|v| v["name"].clone()).collect();
     versions.extend(stored.into_iter().filter(|name| !versions.contains(name)).collect::<Vec<_>>());
     definition["status"] = json!({"acceptedNames": accepted, "conditions": conditions, "storedVersions": versions});
@@ -73,7 +73,7 @@ pub(super) fn has_usable_bundle(definition: &Value) -> bool {
 }
 
 fn is_true(definition: &Value, kind: &str) -> bool {
-    let mut conditions = definition["status"]["conditions"].as_array().into_iter().flatten();
+    let mut conditions = items(&definition["status"]["conditions"]).iter();
     conditions.any(|condition| condition["type"] == kind && condition["status"] == "True")
 }
 

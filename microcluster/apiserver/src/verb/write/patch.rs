@@ -82,17 +82,17 @@ impl Patch {
     const POSSIBLE: &str = "application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml";
 
     pub fn parse(kind: &Kind, media_type: &str, body: &[u8]) -> Result<Patch> {
+        let merge_patch = || -> Result<Document> {
+            match parse_json(body)? {
+                document if document.value.is_object() => Ok(document),
+                _ => Err(Failure::bad_request("a merge patch must be an object")),
+            }
+        };
         match media_type {
-            "application/strategic-merge-patch+json" if kind.is_builtin() => match parse_json(body)? {
-                document if document.value.is_object() => {
-                    Ok(Patch::Edit(Edit::Strategic(document, kind.object_type())))
-                }
-                _ => Err(Failure::bad_request("a merge patch must be an object")),
-            },
-            "application/merge-patch+json" => match parse_json(body)? {
-                document if document.value.is_object() => Ok(Patch::Edit(Edit::Merge(document))),
-                _ => Err(Failure::bad_request("a merge patch must be an object")),
-            },
+            "application/strategic-merge-patch+json" if kind.is_builtin() => {
+                Ok(Patch::Edit(Edit::Strategic(merge_patch()?, kind.object_type())))
+            }
+            "application/merge-patch+json" => Ok(Patch::Edit(Edit::Merge(merge_patch()?))),
             "application/json-patch+json" => match parse_json(body)?.value {
                 Value::Array(operations) if operations.len() <= OPERATIONS_MAX => {
                     Ok(Patch::Edit(Edit::Json(operations)))

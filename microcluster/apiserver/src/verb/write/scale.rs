@@ -1,6 +1,6 @@
 //! The `scale` subresource, through which tools change a replica count without knowing the kind.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::apply;
 use super::part::Part;
@@ -13,7 +13,7 @@ use crate::kind::table;
 use crate::store::objects::{Freshness, Stored};
 use crate::wire::answer::Answer;
 use crate::wire::failure::{Failure, Result};
-use crate::wire::object::{as_map, name, provide, text};
+use crate::wire::object::{as_map, copy, name, provide, text};
 use crate::wire::request::{IncludeObject, WriteParameters};
 use crate::{Cause, FieldError};
 
@@ -127,8 +127,7 @@ fn check(target: &Target, stored: &Stored, wanted: &Value) -> Result<i64> {
     match wanted["spec"]["replicas"].as_i64() {
         None if !wanted["spec"]["replicas"].is_null() => Err(Failure::bad_request("spec.replicas must be an integer")),
         Some(replicas) if replicas < 0 => {
-            let message = "must not be negative".into();
-            let error = FieldError { field: "spec.replicas".into(), cause: Cause::Invalid, message };
+            let error = FieldError::new("spec.replicas", Cause::Invalid, "must not be negative");
             Err(Failure::invalid(target.served.kind.content(&stored.name), vec![error]))
         }
         replicas => Ok(replicas.unwrap_or_default()),
@@ -143,11 +142,9 @@ fn scale_of(target: &Target) -> Result<&Scale> {
 fn show(scale: &Scale, object: &Value) -> Value {
     let find = |path: &[String]| path.iter().try_fold(object, |value, field| value.get(field));
     let replicas = |path: &[String]| find(path).and_then(Value::as_i64).unwrap_or_default();
-    let mut metadata = Map::new();
+    let mut metadata = json!({});
     for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
-        if let Some(value) = object["metadata"].get(field) {
-            metadata.insert(field.into(), value.clone());
-        }
+        copy(field, &object["metadata"], &mut metadata);
     }
     let mut status = json!({"replicas": replicas(&scale.status_replicas)});
     match scale.selector.as_deref().and_then(find) {

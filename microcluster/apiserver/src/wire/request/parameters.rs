@@ -122,7 +122,7 @@ impl Parameters {
     /// The options of a write. `kind` names them in errors: `CreateOptions`.
     pub fn for_write(&self, kind: &str) -> Result<WriteParameters> {
         let mut causes = Vec::new();
-        let dry_run = dry_run(self.all("dryRun"), &mut causes);
+        let dry_run = dry_run_of(self.all("dryRun").filter(|value| !value.is_empty()), &mut causes);
         let field_validation = match self.get("fieldValidation") {
             None | Some("Warn") => FieldValidation::Warn,
             Some("Ignore") => FieldValidation::Ignore,
@@ -295,8 +295,7 @@ pub(crate) fn delete_options(options: &Value) -> Result<DeleteOptions> {
     let given = options["propagationPolicy"].as_str();
     let policy = match options["orphanDependents"].as_bool() {
         Some(_) if given.is_some() => {
-            let message = "cannot be used with orphanDependents".into();
-            causes.push(FieldError { field: "propagationPolicy".into(), cause: Cause::Invalid, message });
+            causes.push(FieldError::new("propagationPolicy", Cause::Invalid, "cannot be used with orphanDependents"));
             given
         }
         Some(orphans) => Some(if orphans { "Orphan" } else { "Background" }),
@@ -327,10 +326,6 @@ pub(crate) fn delete_options(options: &Value) -> Result<DeleteOptions> {
         grace_seconds: grace.as_i64(),
         is_eviction: false,
     })
-}
-
-fn dry_run<'a>(values: impl Iterator<Item = &'a str>, causes: &mut Vec<FieldError>) -> bool {
-    dry_run_of(values.filter(|value| !value.is_empty()), causes)
 }
 
 fn dry_run_of<'a>(values: impl Iterator<Item = &'a str>, causes: &mut Vec<FieldError>) -> bool {

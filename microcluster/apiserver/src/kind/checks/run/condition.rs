@@ -6,8 +6,9 @@ use microcluster_rules::formats::quantity_nanos;
 use serde_json::Value;
 
 use crate::kind::checks::{Condition, Relation, Test};
-use crate::wire::field_path::{Path, shorten};
+use crate::wire::field_path::Path;
 use crate::wire::object::items;
+use crate::wire::validation::{reject, supported_values};
 use crate::{Cause, FieldError};
 
 const NANOS: i128 = 1_000_000_000;
@@ -77,20 +78,8 @@ fn is_same_except(new: &Value, old: &Value, paths: &[&[String]]) -> bool {
 
 pub(super) fn error(test: &Test, value: &Value, path: &Path<'_>) -> FieldError {
     let (cause, detail) = standard_error(&test.condition, value);
-    let cause = test.cause.unwrap_or(cause);
-    let (heading, shows_value) = match cause {
-        Cause::Required => ("Required value", false),
-        Cause::Forbidden => ("Forbidden", false),
-        Cause::TooLong => ("Too long", false),
-        Cause::TooMany => ("Too many", false),
-        Cause::Duplicate => ("Duplicate value", true),
-        Cause::NotSupported => ("Unsupported value", true),
-        _ => ("Invalid value", true),
-    };
     let is_scalar = value.is_string() || value.is_number() || value.is_boolean();
-    let shown = if shows_value && is_scalar { shorten(&value.to_string()) } else { String::new() };
-    let parts = [heading, &shown, test.message.as_ref().unwrap_or(&detail)];
-    path.error(cause, parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": "))
+    reject(path, test.cause.unwrap_or(cause), is_scalar.then_some(value), test.message.as_ref().unwrap_or(&detail))
 }
 
 fn standard_error(condition: &Condition, value: &Value) -> (Cause, String) {
@@ -100,10 +89,7 @@ fn standard_error(condition: &Condition, value: &Value) -> (Cause, String) {
         Condition::Unique(_) => (Cause::Duplicate, String::new()),
         Condition::Pattern(_) | Condition::Format(_) | Condition::Rule(_) => (Cause::Invalid, String::new()),
         Condition::Immutable(_) => (Cause::Invalid, "field is immutable".into()),
-        Condition::Enum(choices) => {
-            let choices: Vec<String> = choices.iter().map(Value::to_string).collect();
-            (Cause::NotSupported, format!("supported values: {}", choices.join(", ")))
-        }
+        Condition::Enum(choices) => (Cause::NotSupported, supported_values(choices.iter().cloned())),
         Condition::Bound { relation, limit, .. } => {
             let relation = match relation {
                 Relation::AtLeast => "greater than or equal to",
