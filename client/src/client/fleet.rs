@@ -4,8 +4,8 @@ use http::Method;
 
 use super::Client;
 use crate::{
-    Approval, Empty, Error, Fingerprint, MemberReport, MemberUpdate, Name, RegistrationRecord, RoleWish, Secret,
-    TicketRecord, TicketRequest,
+    Approval, Error, Fingerprint, MemberReport, MemberUpdate, Name, RegistrationRecord, RoleWish, Secret, TicketRecord,
+    TicketRequest,
 };
 
 impl Client {
@@ -41,7 +41,7 @@ impl Client {
     /// See [`Error`]; 409 when no other member may vote.
     #[doc(alias = "set_voter_eligibility")]
     pub async fn wish_role(&self, name: &Name, wish: RoleWish) -> Result<(), Error> {
-        self.query::<Empty>(Method::PUT, &format!("/core/1.0/cluster/{name}/role"), wish).await.map(drop)
+        self.empty(Method::PUT, &format!("/core/1.0/cluster/{name}/role"), wish).await
     }
 
     /// Lists the tickets by name.
@@ -66,7 +66,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]; 404 when there is no such ticket.
     pub async fn revoke_ticket(&self, name: &Name) -> Result<(), Error> {
-        self.query::<Empty>(Method::DELETE, &format!("/core/1.0/tickets/{name}"), ()).await.map(drop)
+        self.empty(Method::DELETE, &format!("/core/1.0/tickets/{name}"), ()).await
     }
 
     /// Lists the machines that have registered but not yet joined, oldest first.
@@ -100,7 +100,7 @@ impl Client {
     /// See [`Error`]; 404 when no such machine has registered.
     #[doc(alias = "reject")]
     pub async fn refuse(&self, machine: &Fingerprint) -> Result<(), Error> {
-        self.query::<Empty>(Method::DELETE, &format!("/core/1.0/registrations/{machine}"), ()).await.map(drop)
+        self.empty(Method::DELETE, &format!("/core/1.0/registrations/{machine}"), ()).await
     }
 }
 

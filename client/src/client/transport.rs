@@ -1,5 +1,6 @@
 //! Opens connections: a unix socket, or TCP with TLS.
 
+use std::fmt::Debug;
 use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -45,9 +46,7 @@ impl Connector {
     pub(super) fn tls(address: Address, name: ServerName<'static>, config: ClientConfig, timeout: Duration) -> Self {
         Connector { endpoint: Arc::new(Endpoint::Tls(address, name, Arc::new(config))), timeout }
     }
-}
 
-impl Connector {
     async fn connect(&self) -> Result<Stream, ConnectError> {
         let connecting = async {
             match &*self.endpoint {
@@ -89,7 +88,7 @@ impl tower::Service<Uri> for Connector {
 }
 
 async fn connect_unix(path: &Path) -> Result<Stream, ConnectError> {
-    Ok(Stream::Unix(UnixStream::connect(path).await?))
+    Ok(Box::new(UnixStream::connect(path).await?))
 }
 
 async fn connect_tls(
@@ -100,7 +99,7 @@ async fn connect_tls(
     let tcp = TcpStream::connect(address.socket_addr()).await?;
     tcp.set_nodelay(true)?;
     match TlsConnector::from(Arc::clone(config)).connect(name, tcp).await {
-        Ok(stream) => Ok(Stream::Tls(Box::new(stream))),
+        Ok(stream) => Ok(Box::new(stream)),
         Err(e) => Err(match e.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>()) {
             Some(tls) => ConnectError::Tls(tls.clone()),
             None => ConnectError::Io(e),
@@ -134,69 +133,26 @@ impl ConnectError {
 }
 
 /// An open connection.
-#[derive(Debug)]
-pub(super) enum Stream {
-    Unix(UnixStream),
-    Tls(Box<TlsStream<TcpStream>>),
+pub(super) type Stream = Box<dyn Socket>;
+
+/// A Unix socket or a TLS connection.
+pub(super) trait Socket: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {
+    /// Whether both sides have agreed on HTTP/2.
+    fn is_http2(&self) -> bool {
+        false
+    }
+}
+
+impl Socket for UnixStream {}
+
+impl Socket for TlsStream<TcpStream> {
+    fn is_http2(&self) -> bool {
+        self.get_ref().1.alpn_protocol() == Some(b"h2")
+    }
 }
 
 impl Connection for Stream {
     fn connected(&self) -> Connected {
-        match self {
-            Stream::Tls(stream) if stream.get_ref().1.alpn_protocol() == Some(b"h2") => {
-                Connected::new().negotiated_h2()
-            }
-            _ => Connected::new(),
-        }
-    }
-}
-
-impl AsyncRead for Stream {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Stream::Unix(stream) => Pin::new(stream).poll_read(cx, buffer),
-            Stream::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
-        }
-    }
-}
-
-impl AsyncWrite for Stream {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Stream::Unix(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Stream::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
-        }
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Stream::Unix(stream) => Pin::new(stream).poll_write_vectored(cx, bytes),
-            Stream::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, bytes),
-        }
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        match self {
-            Stream::Unix(stream) => stream.is_write_vectored(),
-            Stream::Tls(stream) => stream.is_write_vectored(),
-        }
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Stream::Unix(stream) => Pin::new(stream).poll_flush(cx),
-            Stream::Tls(stream) => Pin::new(stream).poll_flush(cx),
-        }
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Stream::Unix(stream) => Pin::new(stream).poll_shutdown(cx),
-            Stream::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
-        }
+        if self.is_http2() { Connected::new().negotiated_h2() } else { Connected::new() }
     }
 }

@@ -15,7 +15,7 @@ use microcluster::{BackupBucket, NewFile, check_backup, describe_backup, validat
 use microcluster_client::{BackupDescription, BucketStatus, Client};
 
 use super::failure::Usage;
-use super::output::{Field, Listing, Output, note, print, print_bytes, tell, whole_seconds};
+use super::output::{Listing, Output, note, print, print_bytes, tell, whole_seconds};
 use super::progress::Progress;
 use super::restore::{confirm, is_asking, show_warnings};
 use meter::Meter;
@@ -314,7 +314,6 @@ async fn take(client: &Client, local: bool, write: &mut dyn FnMut(&[u8]) -> anyh
 }
 
 fn listing(backup: &BackupDescription) -> Listing {
-    let mut listing = Listing::new(["BACKUP", ""]).wrapping(&[1]);
     let members: Vec<String> = backup.members.iter().map(|(name, address)| format!("{name} ({address})")).collect();
     let schema: Vec<String> = backup.schema.iter().map(|(kind, version)| format!("{kind} {version}")).collect();
     let rows = [
@@ -327,8 +326,5 @@ fn listing(backup: &BackupDescription) -> Listing {
         ("schema", schema.join(", ")),
         ("database", format!("{} bytes", backup.database_bytes)),
     ];
-    for (name, value) in rows {
-        listing.row([Field::new(name), Field::new(value)]);
-    }
-    listing
+    Listing::new(["BACKUP", ""]).wrapping(&[1]).with_rows(rows.map(|(name, value)| [name.to_owned(), value]))
 }

@@ -16,7 +16,7 @@ use super::Context;
 pub(super) use labels::{pair as label_pair, text as labels_text};
 
 use super::failure::about_member;
-use super::output::{Field, Listing, Output, note, print, tell};
+use super::output::{Field, Listing, Output, note, print, tell, time_or_never};
 use super::status;
 
 #[derive(Debug, Subcommand)]
@@ -189,16 +189,8 @@ async fn list_local(context: &Context, output: Output) -> anyhow::Result<()> {
 }
 
 fn local_listing(members: &[RaftMember]) -> Listing {
-    let mut listing = Listing::new(["ID", "NAME", "ADDRESS", "ROLE"]);
-    for member in members {
-        listing.row([
-            Field::new(member.id.to_string()),
-            Field::new(member.name.as_str()),
-            Field::new(member.address.to_string()),
-            Field::new(member.role.as_str()),
-        ]);
-    }
-    listing
+    let row = |m: &RaftMember| [m.id.to_string(), m.name.to_string(), m.address.to_string(), m.role.as_str().into()];
+    Listing::new(["ID", "NAME", "ADDRESS", "ROLE"]).with_rows(members.iter().map(row))
 }
 
 /// The columns for DNS names, labels and votes are there only if they say something, so that scripts find the others.
@@ -250,11 +242,7 @@ fn details(report: &MemberReport) -> Listing {
     }
     row("status", status(member.status));
     row("fingerprint", Field::new(fingerprint(member)));
-    let heartbeat = match member.last_heartbeat {
-        time if time.is_zero() => "never".to_owned(),
-        time => time.to_string(),
-    };
-    row("last heartbeat", Field::new(heartbeat));
+    row("last heartbeat", Field::new(time_or_never(member.last_heartbeat)));
     if let Some(ahead_ms) = report.clock_ahead_ms {
         row("clock", Field::bad(clock(ahead_ms)));
     }

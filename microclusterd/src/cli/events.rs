@@ -4,7 +4,7 @@ use clap::Args;
 use microcluster_client::{Client, ClusterEvent};
 
 use super::failure::Usage;
-use super::output::{Field, Format, Listing, Output, print, tell, whole_seconds};
+use super::output::{Format, Listing, Output, print, tell, whole_seconds};
 
 /// The events of the cluster: members, leaders, certificates, upgrades.
 #[derive(Debug, Args)]
@@ -45,15 +45,8 @@ impl Arguments {
 }
 
 fn listing(events: &[ClusterEvent]) -> Listing {
-    let mut listing = Listing::new(["NUMBER", "TIME", "EVENT"]).wrapping(&[2]);
-    for event in events {
-        listing.row([
-            Field::new(event.number.to_string()),
-            Field::new(whole_seconds(event.at)),
-            Field::new(event.to_string()),
-        ]);
-    }
-    listing
+    let row = |event: &ClusterEvent| [event.number.to_string(), whole_seconds(event.at), event.to_string()];
+    Listing::new(["NUMBER", "TIME", "EVENT"]).wrapping(&[2]).with_rows(events.iter().map(row))
 }
 
 /// One event on a line of its own, for a stream.

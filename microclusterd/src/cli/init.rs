@@ -116,35 +116,15 @@ struct How {
 
 impl Arguments {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let Arguments {
-            name,
-            address,
-            how,
-            cluster_name,
-            cert_names,
-            owner,
-            restore,
-            moment,
-            schema_version,
-            keep,
-            beside,
-            failure_domain,
-            config,
-        } = self;
+        let Arguments { name, address, how, moment, schema_version, keep, beside, .. } = self;
         let from_file = how.token_file.map(|path| secret_file::read(&path, "join token")).transpose()?;
-        let restored = match restore {
+        let restored = match self.restore {
             Some(source) => {
                 let version = schema_version.map(|version| format!(" --schema-version {version}")).unwrap_or_default();
-                let (file, arguments) =
-                    (moment.local_file(&source).await?, format!("{}{}{version}", source.display(), moment.flags()));
-                Some(Restored {
-                    file,
-                    arguments,
-                    schema_version: schema_version.map(u64::from),
-                    keep,
-                    beside,
-                    first: name.clone(),
-                })
+                let file = moment.local_file(&source).await?;
+                let arguments = format!("{}{}{version}", source.display(), moment.flags());
+                let schema_version = schema_version.map(u64::from);
+                Some(Restored { file, arguments, schema_version, keep, beside, first: name.clone() })
             }
             None if moment.flags().is_empty() => None,
             None => return Err(Usage::new("--at and --backup-key need --restore s3://BUCKET/PREFIX").into()),
@@ -152,8 +132,8 @@ impl Arguments {
         if let Some(restored) = &restored {
             restored.check().await?;
         }
-        let owner = owner.as_deref().map(read).transpose()?.unwrap_or_default();
-        let config = config.into_iter().flat_map(|settings| settings.0).collect::<InitConfig>();
+        let owner = self.owner.as_deref().map(read).transpose()?.unwrap_or_default();
+        let config = self.config.into_iter().flat_map(|settings| settings.0).collect::<InitConfig>();
         let member = (name.clone(), address.clone());
         let (doing, done, request) = match how.token.or(from_file) {
             None => (
@@ -169,8 +149,8 @@ impl Arguments {
         };
         tell(&format!("{doing} …"));
         let request = ControlRequest { name: Some(name), address: address.address(), config, ..request };
-        let mut options = BootstrapOptions::default().certificate_names(cert_names).owner(owner);
-        options.failure_domain = failure_domain;
+        let mut options = BootstrapOptions::default().certificate_names(self.cert_names).owner(owner);
+        options.failure_domain = self.failure_domain;
         options.host = request.address.is_none().then_some(address);
         let call = client.bootstrap(&request, &options);
         tokio::pin!(call);
@@ -185,7 +165,7 @@ impl Arguments {
                 }
             }
         }
-        if let Some(name) = cluster_name {
+        if let Some(name) = self.cluster_name {
             let again = || {
                 format!("the new cluster is running but has no name yet; run `microctl cluster settings --name {name}`")
             };

@@ -23,6 +23,11 @@ pub(super) fn whole_seconds(time: Timestamp) -> String {
     text.split_once('.').map_or(text.clone(), |(seconds, _)| format!("{seconds}Z"))
 }
 
+/// Formats a time, or returns `never` for the zero time.
+pub(super) fn time_or_never(time: Timestamp) -> String {
+    if time.is_zero() { "never".to_owned() } else { time.to_string() }
+}
+
 /// Declares `Format` and its option. Applications get their own pair, without the formats added after its release.
 macro_rules! formats {
     ($help:literal, { $($added:tt)* }) => {

@@ -17,7 +17,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::{ArgGroup, Args, Subcommand};
 use microcluster::NewFile;
 use microcluster_client::{
@@ -29,7 +29,8 @@ use tokio::sync::watch;
 
 use super::certificates::read;
 use super::failure::Usage;
-use super::output::{Field, Listing, Output, tell};
+use super::output::{Listing, Output, tell};
+use super::restore::is_answered_yes;
 use super::secret_file;
 use endpoints::Endpoints;
 use sign_in::Way;
@@ -446,13 +447,11 @@ struct Listed {
 }
 
 fn listing(remotes: &[Listed]) -> Listing {
-    let mut listing = Listing::new(["NAME", "USER", "ADDRESSES", "EXPIRES AT"]).wrapping(&[2]);
-    for remote in remotes {
+    let rows = remotes.iter().map(|remote| {
         let addresses: Vec<_> = remote.addresses.iter().map(ToString::to_string).collect();
-        let fields = [remote.name.to_string(), remote.user.clone(), addresses.join(" "), remote.expires_at.to_string()];
-        listing.row(fields.map(Field::new));
-    }
-    listing
+        [remote.name.to_string(), remote.user.clone(), addresses.join(" "), remote.expires_at.to_string()]
+    });
+    Listing::new(["NAME", "USER", "ADDRESSES", "EXPIRES AT"]).wrapping(&[2]).with_rows(rows)
 }
 
 /// Accepts an invitation, and returns when the access ends.
@@ -491,12 +490,8 @@ fn confirm(address: &HostAddress, shown: Fingerprint) -> anyhow::Result<()> {
         return Err(Usage::new(question).into());
     }
     eprint!("The cluster at {address} presented the certificate\n  {shown}\nIs that your cluster? [y/N] ");
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).context("cannot read the answer")?;
-    match answer.trim().to_ascii_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => bail!("nothing was sent to the server at {address}"),
-    }
+    ensure!(is_answered_yes()?, "nothing was sent to the server at {address}");
+    Ok(())
 }
 
 /// All remote clusters, by name.

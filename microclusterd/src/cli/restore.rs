@@ -5,7 +5,7 @@ mod source;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, ensure};
 use clap::Args;
 use microcluster_client::{Address, BackupDescription, Client, Name, RestoreReport};
 
@@ -170,17 +170,16 @@ pub(super) fn is_asking(yes: bool) -> bool {
 
 /// Fails unless the user agrees. Signals are handled meanwhile.
 pub(super) async fn confirm(what: String) -> anyhow::Result<()> {
-    tokio::task::spawn_blocking(move || ask(&what)).await?
+    prompt(&format!("{what} Continue? [y/N] "));
+    ensure!(tokio::task::spawn_blocking(is_answered_yes).await??, "nothing was changed");
+    Ok(())
 }
 
-fn ask(what: &str) -> anyhow::Result<()> {
-    prompt(&format!("{what} Continue? [y/N] "));
+/// Reads the answer to a question from standard input.
+pub(super) fn is_answered_yes() -> anyhow::Result<bool> {
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).context("cannot read the answer")?;
-    match answer.trim().to_ascii_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => bail!("nothing was changed"),
-    }
+    Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use microcluster_client::{Address, Client, Name, ServerConfig};
 
-use super::output::{Field, Listing, Output, tell};
+use super::output::{Listing, Output, tell};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -46,11 +46,8 @@ impl Command {
 }
 
 fn listing(servers: &BTreeMap<Name, ServerConfig>) -> Listing {
-    let mut listing = Listing::new(["NAME", "ADDRESS"]);
-    for (name, server) in servers {
-        listing.row([Field::new(name.as_str()), Field::new(server.address.to_string())]);
-    }
-    listing
+    let rows = servers.iter().map(|(name, server)| [name.to_string(), server.address.to_string()]);
+    Listing::new(["NAME", "ADDRESS"]).with_rows(rows)
 }
 
 fn setting(text: &str) -> Result<(Name, Option<Address>), String> {

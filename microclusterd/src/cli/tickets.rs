@@ -8,7 +8,7 @@ use microcluster_client::{Client, HostAddress, LabelText, Name, TicketRecord, Ti
 
 use super::cluster::{label_pair, labels_text};
 use super::duration::parse_duration;
-use super::output::{Field, Listing, Output, print};
+use super::output::{Listing, Output, print, time_or_never};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -92,25 +92,17 @@ impl Add {
 }
 
 fn listing(tickets: &[TicketRecord]) -> Listing {
-    let mut listing = Listing::new(["NAME", "EXPIRES AT", "USES", "WAITING", "APPROVAL", "LABELS"]);
-    for ticket in tickets {
-        listing.row(fields(ticket).map(Field::new));
-    }
-    listing
+    Listing::new(["NAME", "EXPIRES AT", "USES", "WAITING", "APPROVAL", "LABELS"]).with_rows(tickets.iter().map(fields))
 }
 
 fn details(ticket: &TicketRecord) -> Listing {
-    let mut listing = Listing::new(["FIELD", "VALUE"]);
     let names = ["name", "expires at", "uses", "waiting", "approval", "labels"];
-    for (name, value) in names.into_iter().zip(fields(ticket)) {
-        listing.row([name.to_owned(), value].map(Field::new));
-    }
-    listing.row([Field::new("created at"), Field::new(ticket.created_at.to_string())]);
-    listing
+    let rows = names.into_iter().zip(fields(ticket)).chain([("created at", ticket.created_at.to_string())]);
+    Listing::new(["FIELD", "VALUE"]).with_rows(rows.map(|(name, value)| [name.to_owned(), value]))
 }
 
 fn fields(ticket: &TicketRecord) -> [String; 6] {
-    let expires_at = if ticket.expires_at.is_zero() { "never".to_owned() } else { ticket.expires_at.to_string() };
+    let expires_at = time_or_never(ticket.expires_at);
     let uses = match ticket.uses_max {
         0 => ticket.uses.to_string(),
         max => format!("{} of {max}", ticket.uses),

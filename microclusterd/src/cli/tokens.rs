@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use microcluster_client::{Client, Name, TokenRecord, TokenRequest};
 
 use super::duration::parse_duration;
-use super::output::{Field, Listing, Output, print};
+use super::output::{Listing, Output, print, time_or_never};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -51,15 +51,7 @@ impl Command {
 }
 
 fn listing(tokens: &[TokenRecord]) -> Listing {
+    let row = |t: &TokenRecord| [t.name.to_string(), t.token.expose().to_owned(), time_or_never(t.expires_at)];
     // People copy a token, so it stays on one line.
-    let mut listing = Listing::new(["NAME", "TOKEN", "EXPIRES AT"]).wrapping(&[]);
-    for token in tokens {
-        let expires_at = match token.expires_at {
-            time if time.is_zero() => "never".to_owned(),
-            time => time.to_string(),
-        };
-        let name = Field::new(token.name.as_str());
-        listing.row([name, Field::new(token.token.expose()), Field::new(expires_at)]);
-    }
-    listing
+    Listing::new(["NAME", "TOKEN", "EXPIRES AT"]).wrapping(&[]).with_rows(tokens.iter().map(row))
 }

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::cli::duration::parse_duration;
 use crate::cli::failure::Usage;
 use crate::cli::interruption::Interruption;
-use crate::cli::output::{Field, Listing, note, whole_seconds};
+use crate::cli::output::{Listing, note, whole_seconds};
 use crate::cli::progress::Progress;
 
 /// The exit code of a shell's command after Ctrl-C.
@@ -92,12 +92,8 @@ pub(super) fn open(place: &Path, key: Option<&Path>) -> anyhow::Result<Option<Ba
 }
 
 pub(super) fn listing(times: &[Restorable]) -> Listing {
-    let mut listing = Listing::new(["FROM", "UNTIL", "FULL BACKUPS"]);
-    for time in times {
-        listing
-            .row([whole_seconds(time.from), whole_seconds(time.until), time.full_backups.to_string()].map(Field::new));
-    }
-    listing
+    let row = |time: &Restorable| [whole_seconds(time.from), whole_seconds(time.until), time.full_backups.to_string()];
+    Listing::new(["FROM", "UNTIL", "FULL BACKUPS"]).with_rows(times.iter().map(row))
 }
 
 /// A folder that only this user can read. A signal removes it too, because a backup has the keys of the cluster.

@@ -1,7 +1,7 @@
 //! Measures the disk's raw sync rate: 4 KiB appends, each followed by fdatasync, like a write-ahead log.
 
 use std::fs::{self, File};
-use std::io::{self, Seek, SeekFrom, Write};
+use std::io::{Seek, SeekFrom, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -40,7 +40,8 @@ fn run(mut file: File) -> anyhow::Result<Disk> {
     let started = Instant::now();
     for _ in 0..BLOCKS {
         let one = Instant::now();
-        append(&mut file, &block)?;
+        file.write_all(&block)?;
+        file.sync_data()?;
         latencies.record(u64::try_from(one.elapsed().as_micros())?.max(1))?;
         if started.elapsed() > LIMIT {
             break;
@@ -51,9 +52,4 @@ fn run(mut file: File) -> anyhow::Result<Disk> {
         p50_us: latencies.value_at_quantile(0.5),
         p99_us: latencies.value_at_quantile(0.99),
     })
-}
-
-fn append(file: &mut File, block: &[u8]) -> io::Result<()> {
-    file.write_all(block)?;
-    file.sync_data()
 }

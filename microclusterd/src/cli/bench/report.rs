@@ -66,27 +66,16 @@ impl Report {
                 None => figures.errors.to_string(),
                 Some(first) => format!("{} ({first})", figures.errors),
             };
-            listing.row([
-                Field::new(figures.workload),
-                Field::new(format!("{:.0}", figures.operations_per_second)),
-                Field::new(millis(figures.p50_us)),
-                Field::new(millis(figures.p90_us)),
-                Field::new(millis(figures.p99_us)),
-                Field::new(millis(figures.max_us)),
-                Field::new(errors),
-            ]);
+            let rate = format!("{:.0}", figures.operations_per_second);
+            let [p50, p90, p99, max] = [figures.p50_us, figures.p90_us, figures.p99_us, figures.max_us].map(millis);
+            listing.row([figures.workload.to_owned(), rate, p50, p90, p99, max, errors].map(Field::new));
         }
         if let Some(disk) = &self.disk {
-            let empty = || Field::new("");
-            listing.row([
-                Field::new("disk: 4 KiB + fdatasync"),
-                Field::new(format!("{:.0}", disk.syncs_per_second)),
-                Field::new(millis(disk.p50_us)),
-                empty(),
-                Field::new(millis(disk.p99_us)),
-                empty(),
-                empty(),
-            ]);
+            let rate = format!("{:.0}", disk.syncs_per_second);
+            let [p50, p99] = [disk.p50_us, disk.p99_us].map(millis);
+            listing.row(
+                ["disk: 4 KiB + fdatasync", rate.as_str(), p50.as_str(), "", p99.as_str(), "", ""].map(Field::new),
+            );
         }
         listing
     }

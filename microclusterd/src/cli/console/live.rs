@@ -121,9 +121,8 @@ struct Figures {
 }
 
 /// What the page has already.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(default)]
-#[derive(Default)]
 pub(super) struct Known {
     moment: u64,
     event: i64,

@@ -104,6 +104,12 @@ impl Listing {
         self.rows.push(fields.into_iter().collect());
     }
 
+    /// Adds rows of plain text.
+    pub fn with_rows<const N: usize>(mut self, rows: impl IntoIterator<Item = [String; N]>) -> Self {
+        self.rows.extend(rows.into_iter().map(|row| Vec::from(row.map(Field::new))));
+        self
+    }
+
     /// The same listing, but only these columns wrap on a narrow terminal.
     pub fn wrapping(mut self, columns: &'static [usize]) -> Self {
         self.wrapped = Some(columns);

@@ -77,13 +77,8 @@ fn member(report: &DaemonReport, now: Timestamp) -> Listing {
     row("version", Field::new(&status.version));
     row("ready", yes_no(status.ready));
     row("role", Field::new(status.role.as_str()));
-    row(
-        "leader",
-        match &status.leader {
-            Some(leader) => Field::new(format!("{} {}", leader.name, leader.address)),
-            None => Field::bad("unknown"),
-        },
-    );
+    let leader = status.leader.as_ref().map(|leader| format!("{} {}", leader.name, leader.address));
+    row("leader", leader.map_or_else(|| Field::bad("unknown"), Field::new));
     row("quorum", yes_no(status.quorum));
     row("members", Field::new(status.members.to_string()));
     if let Some(waits) = &report.upgrade {
@@ -118,18 +113,11 @@ fn member(report: &DaemonReport, now: Timestamp) -> Listing {
     }
     if let Some(backups) = &report.backups {
         let newest = backups.newest.map_or_else(|| "none yet".to_owned(), |made_at| format!("newest {made_at}"));
-        row(
-            "backups",
-            match &backups.error {
-                Some(error) => Field::bad(format!("{newest}; {error}")),
-                None => Field::new(newest),
-            },
-        );
+        row("backups", with_error(newest, backups.error.as_ref()));
     }
     if let Some(bucket) = &report.bucket {
         let until = bucket.restorable_until.map_or_else(|| "nothing yet".to_owned(), |until| format!("until {until}"));
-        let text = format!("{}, {until}", bucket.address);
-        row("bucket", bucket.error.as_ref().map_or(Field::new(&text), |error| Field::bad(format!("{text}; {error}"))));
+        row("bucket", with_error(format!("{}, {until}", bucket.address), bucket.error.as_ref()));
         if let Some(settings) = &bucket.settings {
             let encryption = settings.key_id.as_ref().map_or_else(|| "off".to_owned(), |id| format!("on, key ID {id}"));
             row("bucket encryption", Field::new(encryption));
@@ -185,4 +173,8 @@ pub(super) fn without_cluster(status: &ServerStatus, error: &Error) -> Listing {
 
 fn yes_no(value: bool) -> Field {
     if value { Field::good("yes") } else { Field::bad("no") }
+}
+
+fn with_error(text: String, error: Option<&String>) -> Field {
+    error.map_or(Field::new(&text), |error| Field::bad(format!("{text}; {error}")))
 }

@@ -3,7 +3,7 @@
 use clap::{ArgGroup, Args, Subcommand};
 use microcluster_client::{Client, SqlGrant, SqlPermissions, TablePattern};
 
-use crate::cli::output::{Field, Listing, Output, tell};
+use crate::cli::output::{Listing, Output, tell};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -62,11 +62,9 @@ impl Command {
 }
 
 fn listing(grants: &[SqlGrant]) -> Listing {
-    let mut listing = Listing::new(["GROUP", "READ", "WRITE", "SCHEMA"]).wrapping(&[1, 2, 3]);
     let joined = |tables: &[TablePattern]| tables.iter().map(TablePattern::as_str).collect::<Vec<_>>().join(",");
-    for SqlGrant { group, permissions, .. } in grants {
-        let SqlPermissions { read, write, schema, .. } = permissions;
-        listing.row([group.clone(), joined(read), joined(write), joined(schema)].map(Field::new));
-    }
-    listing
+    let rows = grants.iter().map(|SqlGrant { group, permissions, .. }| {
+        [group.clone(), joined(&permissions.read), joined(&permissions.write), joined(&permissions.schema)]
+    });
+    Listing::new(["GROUP", "READ", "WRITE", "SCHEMA"]).wrapping(&[1, 2, 3]).with_rows(rows)
 }
