@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::{Address, Fingerprint, HostAddress, Name, Secret};
@@ -75,18 +76,27 @@ impl FromStr for Invitation {
     type Err = InvitationError;
 
     fn from_str(text: &str) -> Result<Self, InvitationError> {
-        let text = text.trim();
-        if text.is_empty() || text.len() > LENGTH_MAX {
-            return Err(InvitationError::Damaged);
-        }
-        let json = STANDARD.decode(text).or_else(|_| STANDARD_NO_PAD.decode(text));
-        let json = json.map_err(|_| InvitationError::Damaged)?;
-        // Without the text of the JSON parser, which may quote the secret.
-        match serde_json::from_slice::<Invitation>(&json) {
-            Ok(invitation) if !invitation.addresses.is_empty() => Ok(invitation),
-            _ if json.windows(JOIN_TOKEN.len()).any(|part| part == JOIN_TOKEN) => Err(InvitationError::JoinToken),
-            _ => Err(InvitationError::Damaged),
-        }
+        let is_complete = |invitation: &Invitation| !invitation.addresses.is_empty();
+        decode(text.trim(), is_complete, InvitationError::Damaged, InvitationError::JoinToken)
+    }
+}
+
+/// Decodes an invitation or a ticket from JSON in Base64, or fails with the error `damaged` or `join_token`.
+pub(crate) fn decode<T: DeserializeOwned, E>(
+    text: &str,
+    is_complete: fn(&T) -> bool,
+    damaged: E,
+    join_token: E,
+) -> Result<T, E> {
+    if text.len() > LENGTH_MAX {
+        return Err(damaged);
+    }
+    let json = STANDARD.decode(text).or_else(|_| STANDARD_NO_PAD.decode(text)).unwrap_or_default();
+    // Without the text of the JSON parser, which may quote the secret.
+    match serde_json::from_slice::<T>(&json) {
+        Ok(decoded) if is_complete(&decoded) => Ok(decoded),
+        _ if json.windows(JOIN_TOKEN.len()).any(|part| part == JOIN_TOKEN) => Err(join_token),
+        _ => Err(damaged),
     }
 }
 

@@ -3,13 +3,11 @@
 use std::str::FromStr;
 
 use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
+use crate::invitation::decode;
 use crate::{Fingerprint, HostAddress, Name, Secret};
-
-/// Longest text that is parsed. Hundreds of addresses fit.
-const LENGTH_MAX: usize = 64 << 10;
 
 /// A ticket, as printed by `microctl tickets add`. Many machines can register with the same ticket.
 /// Registering queues a machine for approval and grants no access.
@@ -60,22 +58,9 @@ impl FromStr for Ticket {
     fn from_str(text: &str) -> Result<Self, TicketError> {
         // An editor may have wrapped the text.
         let text: String = text.split_whitespace().collect();
-        if text.is_empty() || text.len() > LENGTH_MAX {
-            return Err(TicketError::Damaged);
-        }
-        let json = STANDARD.decode(&text).or_else(|_| STANDARD_NO_PAD.decode(&text));
-        let json = json.map_err(|_| TicketError::Damaged)?;
-        // Without the text of the JSON parser, which may quote the secret.
-        match serde_json::from_slice::<Ticket>(&json) {
-            Ok(ticket) if !ticket.addresses.is_empty() => Ok(ticket),
-            _ if json.windows(JOIN_TOKEN.len()).any(|part| part == JOIN_TOKEN) => Err(TicketError::JoinToken),
-            _ => Err(TicketError::Damaged),
-        }
+        decode(&text, |ticket: &Ticket| !ticket.addresses.is_empty(), TicketError::Damaged, TicketError::JoinToken)
     }
 }
-
-/// A field that only join tokens have.
-const JOIN_TOKEN: &[u8] = br#""join_addresses""#;
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

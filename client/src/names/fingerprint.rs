@@ -69,9 +69,8 @@ impl FromStr for Fingerprint {
         if let Some(character) = text.chars().find(|c| !c.is_ascii_hexdigit()) {
             return Err(FingerprintError::Character { character });
         }
-        let wrong_length = FingerprintError::Length { length: text.len() };
         if text.len() != 64 {
-            return Err(wrong_length);
+            return Err(FingerprintError::Length { length: text.len() });
         }
         let mut bytes = [0; 32];
         for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {

@@ -65,7 +65,7 @@ pub struct SqlBatch {
     /// Marks the statements as one chunk of a longer script. A `BEGIN` or `PRAGMA foreign_keys=OFF` may
     /// then be closed in a later chunk, and the daemon skips the foreign key check if foreign keys are
     /// off at the end of the chunk.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub piece: bool,
 }
 
@@ -100,11 +100,6 @@ impl SqlStatement {
         self.parameters = parameters;
         self
     }
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref)] // Serde passes a reference.
-fn is_false(flag: &bool) -> bool {
-    !*flag
 }
 
 /// The consistency level of a read.

@@ -86,11 +86,8 @@ impl Renew {
                  set {name}`"
             ),
         }
-        let renewal = CertificateRenewal::default();
-        let renewal = match cert_names {
-            Some(names) => renewal.names(names),
-            None => renewal,
-        };
+        let mut renewal = CertificateRenewal::default();
+        renewal.names = cert_names;
         let renewed = client.renew_cluster_certificate(&renewal).await?;
         // Ignores an error, because the certificate is already replaced.
         let tokens = client.tokens().await.unwrap_or_default();

@@ -5,7 +5,7 @@ use clap::Args;
 use microcluster_client::{Approval, Client, Name, RegistrationRecord, RegistrationState};
 
 use super::labels;
-use crate::cli::output::{Field, Listing, Output, note, tell};
+use crate::cli::output::{Listing, Output, note, tell};
 
 #[derive(Debug, Args)]
 pub struct Waiting {
@@ -111,14 +111,13 @@ fn short(machine: &RegistrationRecord) -> String {
 
 fn listing(machines: &[RegistrationRecord]) -> Listing {
     let header = ["NAME", "ADDRESS", "FINGERPRINT", "TICKET", "VERSION", "SINCE", "LABELS", "STATE"];
-    let mut listing = Listing::new(header);
-    for machine in machines {
+    let rows = machines.iter().map(|machine| {
         let state = match (machine.state, &machine.joins_as) {
             (RegistrationState::Approved, Some(name)) => format!("joins as {name}"),
             (RegistrationState::Waiting, _) if machine.was_removed => "waiting, was removed".to_owned(),
             (state, _) => state.as_str().to_owned(),
         };
-        let fields = [
+        [
             machine.name.to_string(),
             machine.address.to_string(),
             short(machine),
@@ -127,10 +126,9 @@ fn listing(machines: &[RegistrationRecord]) -> Listing {
             machine.since.to_string(),
             labels::text(&machine.labels),
             state,
-        ];
-        listing.row(fields.map(Field::new));
-    }
-    listing
+        ]
+    });
+    Listing::new(header).with_rows(rows)
 }
 
 #[cfg(test)]
