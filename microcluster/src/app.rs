@@ -183,7 +183,7 @@ impl App {
         let place = kept_database(&self.state_dir);
         client.reset(&request).await?;
         client.wait_ready(RESET_TIMEOUT).await?;
-        Ok(Forgotten::new(name, Some(place).filter(|place| place.exists())))
+        Ok(Forgotten { name, kept: Some(place).filter(|place| place.exists()) })
     }
 
     /// Changes the member's cluster address. A stopped daemon notifies the cluster at its next start.
@@ -207,7 +207,7 @@ impl App {
         let client = self.local_client();
         let DaemonConfig { name, address: before, .. } = client.daemon_config().await?;
         client.set_host(address).await?;
-        Ok(Readdressed::running(name, before))
+        Ok(Readdressed { name, before, is_running: true })
     }
 
     /// Whether the daemon answers on its control socket.

@@ -17,8 +17,8 @@ use crate::config::MemberConfig;
 use crate::error::Chain;
 
 pub(crate) use files::{
-    FileError, MODE_PUBLIC, MODE_SECRET, failed, read_file, remove_directory, remove_file, sync_directory, sync_name,
-    write_file,
+    FileError, MODE_PUBLIC, MODE_SECRET, failed, ignore_missing, read_file, remove_directory, remove_file,
+    sync_directory, sync_name, write_file,
 };
 use files::{create_directory, remove_temporary_files, stems};
 pub(crate) use reset::kept_database;

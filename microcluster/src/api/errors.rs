@@ -1,5 +1,7 @@
 //! Maps internal errors to an HTTP status and a public message.
 
+use std::time::Duration;
+
 use http::StatusCode;
 use microcluster_client as client;
 
@@ -395,20 +397,11 @@ impl From<InitError> for Error {
             | InitError::CertificateDates { .. } => Error::bad_request(message),
             InitError::OtherCluster { .. } => Error::forbidden(message),
             InitError::Unreachable { .. } => Error::unavailable(message),
-            InitError::Refused { code, retry_after, .. } => {
-                let status = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-                let error = Error::new(status, message);
-                match retry_after {
-                    Some(after) => error.retry_after(u32::try_from(after.as_secs()).unwrap_or(u32::MAX)),
-                    None => error,
-                }
-            }
+            InitError::Refused { code, retry_after, .. } => relayed(code, message, retry_after),
             InitError::StillJoining => Error::timeout(message),
             InitError::Database(source) => source.into(),
             InitError::Hook(hook) => hook.into(),
-            InitError::NotTakenIn { code, .. } => {
-                Error::new(StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), message)
-            }
+            InitError::NotTakenIn { code, .. } => relayed(code, message, None),
             InitError::Open(_)
             | InitError::Config(_)
             | InitError::KeyPair(_)
@@ -417,6 +410,15 @@ impl From<InitError> for Error {
             | InitError::BadAnswer { .. }
             | InitError::Lost(_) => Error::internal(message).caused_by(error),
         }
+    }
+}
+
+/// The error with which another member has responded.
+fn relayed(code: u16, message: String, retry_after: Option<Duration>) -> Error {
+    let error = Error::new(StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), message);
+    match retry_after {
+        Some(after) => error.retry_after(u32::try_from(after.as_secs()).unwrap_or(u32::MAX)),
+        None => error,
     }
 }
 
@@ -461,12 +463,7 @@ impl From<client::Error> for Error {
     fn from(error: client::Error) -> Error {
         let message = error.to_string();
         if let client::Error::Status { code, retry_after, .. } = &error {
-            let status = StatusCode::from_u16(*code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-            let answer = Error::new(status, message);
-            return match retry_after {
-                Some(after) => answer.retry_after(u32::try_from(after.as_secs()).unwrap_or(u32::MAX)),
-                None => answer,
-            };
+            return relayed(*code, message, *retry_after);
         }
         if error.outcome_unknown() {
             Error::timeout(message).caused_by(error)

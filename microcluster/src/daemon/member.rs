@@ -159,7 +159,8 @@ impl CoreShared {
         tasks.spawn("time", keep_time(node.liveness.clone(), tasks.clone()));
         tasks.spawn_until_stop("users", keep_users(node.users.clone(), node.liveness.clone()));
         if let Some(issuers) = self.state.shared::<Issuers>() {
-            tasks.spawn("issuers", keep_issuers(issuers, self.state.clone(), tasks.clone()));
+            let state = self.state.clone();
+            tasks.spawn_until_stop("issuers", async move { issuers.keep_keys(state.state_dir()).await });
         }
         tasks.spawn("tickets and machines", keep_fleet(node.fleet.clone(), tasks.clone()));
         tasks.spawn_until_stop("certificates", keep_certificates(node.certificates.clone()));
@@ -228,14 +229,6 @@ impl CoreShared {
         if let Some(running) = running {
             running.stop(drain, async {}).await;
         }
-    }
-}
-
-/// Keeps the keys of the issuers current, until the member stops.
-async fn keep_issuers(issuers: Arc<Issuers>, state: State, tasks: Tasks) {
-    tokio::select! {
-        () = tasks.stopping() => {}
-        () = issuers.keep_keys(state.state_dir()) => {}
     }
 }
 

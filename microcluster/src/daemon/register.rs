@@ -22,7 +22,7 @@ use crate::error::Chain;
 use crate::error::printable_path;
 use crate::state::{InitError, InitRequest, Lifecycle, State};
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
-use crate::tasks::{TaskLost, Tasks, blocking};
+use crate::tasks::{TaskLost, blocking};
 use crate::test_breakpoints;
 use crate::tls::KeyPairError;
 use crate::token::{JoinToken, TokenError};
@@ -69,15 +69,11 @@ pub(super) async fn check(state: &State) -> Result<(), StartError> {
     }
 }
 
-/// Makes this daemon a member whenever it belongs to no cluster, until it stops.
-pub(super) async fn keep_member(state: State, tasks: Tasks) {
+/// Makes this daemon a member whenever it belongs to no cluster.
+pub(super) async fn keep_member(state: State) {
     let Unattended { register, bootstrap, .. } = &state.settings().unattended;
-    if register.is_none() && bootstrap.is_none() {
-        return;
-    }
-    tokio::select! {
-        () = tasks.stopping() => {}
-        () = join_again_and_again(&state) => {}
+    if register.is_some() || bootstrap.is_some() {
+        join_again_and_again(&state).await;
     }
 }
 

@@ -5,7 +5,7 @@ use std::error::Error;
 use tokio::sync::oneshot;
 use tracing::{Instrument, Span};
 
-use super::{Core, CoreShared, Internal};
+use super::{Core, CoreShared};
 use crate::cluster::HookError;
 use crate::error::{Chain, Fatal};
 use crate::hooks::Event;
@@ -28,7 +28,7 @@ impl Core {
         span.in_scope(|| tracing::warn!("this member was removed from its cluster and is resetting"));
         let reset = async move {
             if let Err(fatal) = shared.reset(force).await {
-                shared.control.send(Internal::Fatal(fatal)).await.ok();
+                shared.give_up(fatal).await;
             }
         };
         self.shared.changes.spawn("reset", reset.instrument(span.clone()));
@@ -53,7 +53,7 @@ impl Core {
                 Err(fatal) => Err(fatal),
             };
             if let Err(fatal) = left {
-                shared.control.send(Internal::Fatal(fatal)).await.ok();
+                shared.give_up(fatal).await;
             }
         });
     }

@@ -305,15 +305,9 @@ impl CoreShared {
 
     /// Starts the tasks that run until the daemon stops.
     fn begin_background_tasks(&self) {
-        self.changes.spawn("unattended join", register::keep_member(self.state.clone(), self.changes.clone()));
+        self.changes.spawn_until_stop("unattended join", register::keep_member(self.state.clone()));
         self.changes.spawn("server certificates", keep_certificates(self.servers.clone()));
-        let changes = self.changes.clone();
-        self.changes.spawn("memory", async move {
-            tokio::select! {
-                () = changes.stopping() => {}
-                () = give_back_after_work() => {}
-            }
-        });
+        self.changes.spawn_until_stop("memory", give_back_after_work());
     }
 }
 

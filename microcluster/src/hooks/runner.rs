@@ -73,7 +73,7 @@ impl Shared {
         let hook = event.hook();
         let deadline = tokio::time::Instant::now() + timeout;
         let Ok(_turn) = tokio::time::timeout_at(deadline, self.turn.lock()).await else {
-            let running = self.running().unwrap_or("another hook");
+            let running = self.running.lock().unwrap_or("another hook");
             return Err(HookError::NoTurn { hook, running, waited: timeout });
         };
         if state.stopping().is_cancelled() && !matches!(event, Event::OnStop) {
@@ -99,10 +99,7 @@ impl Shared {
             Ok(ended) => ended,
             Err(cut_off) => {
                 cancelled.cancel();
-                match tokio::time::timeout(GRACE, call).await {
-                    Ok(ended) => ended,
-                    Err(_) => return Err(cut_off),
-                }
+                tokio::time::timeout(GRACE, call).await.map_err(|_| cut_off)?
             }
         };
         match ended {
@@ -113,10 +110,6 @@ impl Shared {
                 Err(HookError::Panicked { hook })
             }
         }
-    }
-
-    fn running(&self) -> Option<&'static str> {
-        *self.running.lock()
     }
 }
 

@@ -30,16 +30,10 @@ pub(crate) struct Running {
 }
 
 /// The jobs that run on this member.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Progress {
     jobs: Mutex<BTreeMap<String, JobStatus>>,
     generation: watch::Sender<Option<u64>>,
-}
-
-impl Default for Progress {
-    fn default() -> Self {
-        Progress { jobs: Mutex::default(), generation: watch::Sender::new(None) }
-    }
 }
 
 impl Progress {

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use tokio::net::UnixListener;
 
+use crate::state_dir::ignore_missing;
+
 /// Only the owner and the group may connect.
 const MODE: u32 = 0o660;
 /// Longest path of a socket on Linux, without the terminating zero.
@@ -40,10 +42,7 @@ pub(super) fn bind(path: &Path, group: Option<u32>) -> io::Result<UnixListener> 
         );
         return Err(io::Error::new(io::ErrorKind::InvalidInput, long));
     }
-    match fs::remove_file(&temporary) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-        _ => {}
-    }
+    ignore_missing(fs::remove_file(&temporary))?;
     let listener = UnixListener::bind(&temporary)?;
     if let Some(group) = group {
         std::os::unix::fs::chown(&temporary, None, Some(group))?;

@@ -37,19 +37,6 @@ pub struct Readdressed {
     pub is_running: bool,
 }
 
-impl Forgotten {
-    pub(crate) fn new(name: Option<Name>, kept: Option<PathBuf>) -> Self {
-        Forgotten { name, kept }
-    }
-}
-
-impl Readdressed {
-    /// The result for a member whose daemon runs.
-    pub(crate) fn running(name: Name, before: Address) -> Self {
-        Readdressed { name, before, is_running: true }
-    }
-}
-
 /// Makes a state directory ready to join or to begin a cluster.
 pub(crate) fn reset(path: &Path, request: ResetRequest) -> Result<Forgotten, RecoverError> {
     let dir = hold(path)?;

@@ -93,43 +93,43 @@ pub(crate) struct NewIdentity {
 impl State {
     /// Bootstraps or joins.
     pub(crate) async fn initialise(&self, request: InitRequest) -> Result<(), InitError> {
-        let (answer, wait) = oneshot::channel();
-        self.send(Command::Initialise { request, span: Span::current(), answer }).await?;
-        // The daemon drops the answer only when it stops.
-        wait.await.unwrap_or(Err(InitError::NotNow(NotNow::ShuttingDown)))
+        self.send_and_wait(|answer| Command::Initialise { request, span: Span::current(), answer }).await
     }
 
     /// Begins to leave the cluster.
     pub(crate) async fn reset(&self, force: bool) -> Result<(), NotNow> {
-        let (answer, wait) = oneshot::channel();
-        self.send(Command::Reset { force, span: Span::current(), answer }).await?;
-        wait.await.unwrap_or(Err(NotNow::ShuttingDown))
+        self.send_and_wait(|answer| Command::Reset { force, span: Span::current(), answer }).await
     }
 
     /// Changes the address of this member.
     pub(crate) async fn set_address(&self, to: Advertised, on_refusal: OnRefusal) -> Result<(), InitError> {
-        let (answer, wait) = oneshot::channel();
-        self.send(Command::SetAddress { to, on_refusal, span: Span::current(), answer }).await?;
-        wait.await.unwrap_or(Err(InitError::NotNow(NotNow::ShuttingDown)))
+        self.send_and_wait(|answer| Command::SetAddress { to, on_refusal, span: Span::current(), answer }).await
     }
 
     /// Recovers the cluster without the other one of its two voters. Afterwards this member is the only voter.
     pub(crate) async fn go_on_alone(&self, lost: NodeId) -> Result<(), InitError> {
-        let (answer, wait) = oneshot::channel();
-        self.send(Command::GoOnAlone { lost, span: Span::current(), answer }).await?;
-        wait.await.unwrap_or(Err(InitError::NotNow(NotNow::ShuttingDown)))
+        self.send_and_wait(|answer| Command::GoOnAlone { lost, span: Span::current(), answer }).await
     }
 
     /// Replaces the daemon's own certificate.
     pub(crate) async fn set_server_certificate(&self, new: SharedPair) -> Result<(), SetServerError> {
-        let (answer, wait) = oneshot::channel();
-        self.send(Command::SetServerCertificate { new, answer }).await?;
-        wait.await.unwrap_or(Err(NotNow::ShuttingDown.into()))
+        self.send_and_wait(|answer| Command::SetServerCertificate { new, answer }).await
     }
 
     /// Begins to stop.
     pub(crate) async fn shut_down(&self) -> Result<(), NotNow> {
         self.send(Command::Shutdown).await
+    }
+
+    /// Sends a command, and waits for its result.
+    async fn send_and_wait<E: From<NotNow>>(
+        &self,
+        command: impl FnOnce(oneshot::Sender<Result<(), E>>) -> Command,
+    ) -> Result<(), E> {
+        let (answer, wait) = oneshot::channel();
+        self.send(command(answer)).await?;
+        // The daemon drops the answer only when it stops.
+        wait.await.unwrap_or(Err(NotNow::ShuttingDown.into()))
     }
 
     async fn send(&self, command: Command) -> Result<(), NotNow> {

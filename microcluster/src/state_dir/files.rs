@@ -36,6 +36,11 @@ pub(crate) fn failed(action: &'static str, path: &Path) -> impl Fn(io::Error) ->
     move |source| FileError { action, path: path.into(), source }
 }
 
+/// Treats a missing file as success.
+pub(crate) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
 /// Replaces a file atomically: after a crash it has either the old or the new content. A link stays, and the file that
 /// it leads to is replaced.
 pub(crate) fn write_file(path: &Path, content: &[u8], mode: u32) -> Result<(), FileError> {
@@ -48,10 +53,7 @@ pub(crate) fn write_file(path: &Path, content: &[u8], mode: u32) -> Result<(), F
     let temporary = path.with_file_name(temporary_name);
     let write = || {
         // A crash may have left this file, with another mode.
-        match fs::remove_file(&temporary) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-            _ => {}
-        }
+        ignore_missing(fs::remove_file(&temporary))?;
         let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
         file.write_all(content)?;
         file.sync_all()?;
@@ -72,18 +74,12 @@ pub(crate) fn read_file(path: &Path) -> Result<Option<String>, FileError> {
 
 /// Removes a file that may be absent.
 pub(crate) fn remove_file(path: &Path) -> Result<(), FileError> {
-    match fs::remove_file(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(failed("remove", path)(e)),
-        _ => Ok(()),
-    }
+    ignore_missing(fs::remove_file(path)).map_err(failed("remove", path))
 }
 
 /// Removes a directory that may be absent.
 pub(crate) fn remove_directory(path: &Path) -> Result<(), FileError> {
-    match fs::remove_dir_all(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(failed("remove", path)(e)),
-        _ => Ok(()),
-    }
+    ignore_missing(fs::remove_dir_all(path)).map_err(failed("remove", path))
 }
 
 /// Makes creations, renames and removals in a directory durable.

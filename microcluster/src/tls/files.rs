@@ -120,10 +120,7 @@ impl Replacement {
             write_file(&paths.authority, self.authority.as_bytes(), MODE_PUBLIC)?;
         }
         remove_file(&paths.pending)?;
-        match paths.pending.parent() {
-            Some(directory) => sync_directory(directory),
-            None => Ok(()),
-        }
+        paths.pending.parent().map_or(Ok(()), sync_directory)
     }
 }
 

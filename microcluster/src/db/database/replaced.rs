@@ -11,6 +11,7 @@ use rusqlite::backup::Backup;
 
 use super::Database;
 use crate::db::state::{SnapshotError, check_room, read_position, state_file};
+use crate::state_dir::ignore_missing;
 
 const NAME: &str = "replaced.db";
 /// Exists once it is certain that a restore has replaced this state.
@@ -27,10 +28,7 @@ impl Database {
         let state = state_file::existing(&dir)?.ok_or(io::ErrorKind::NotFound)?;
         fs::hard_link(&state, &held)?;
         // The newest transactions are in SQLite's write-ahead log.
-        match fs::hard_link(state.with_extension(LOG), held.with_extension(LOG)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
+        ignore_missing(fs::hard_link(state.with_extension(LOG), held.with_extension(LOG)))
     }
 
     /// Whether the held state is the one that the log entry `restored` has replaced. Otherwise it is given up.

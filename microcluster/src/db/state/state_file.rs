@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 #[cfg(test)]
 use crate::db::tests::power_loss::files as disk;
+use crate::state_dir::ignore_missing;
 #[cfg(not(test))]
 use files as disk;
 
@@ -72,10 +73,7 @@ pub(crate) fn remove_others(dir: &Path) -> io::Result<()> {
 /// so this function syncs the write-ahead log. It must not open the state file itself, because closing it would drop
 /// SQLite's locks on the file.
 pub(crate) fn sync(path: &Path) -> io::Result<()> {
-    match disk::sync(&with_suffix(path, "-wal")) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    ignore_missing(disk::sync(&with_suffix(path, "-wal")))?;
     // SQLite does not sync the name of a write-ahead log that an earlier process has created.
     path.parent().map_or(Ok(()), sync_dir)
 }
@@ -122,10 +120,7 @@ fn is_state(name: &str) -> bool {
 /// Removes a state file, and SQLite's files beside it.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     for path in [path.to_owned(), with_suffix(path, "-wal"), with_suffix(path, "-shm")] {
-        match disk::remove(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        ignore_missing(disk::remove(&path))?;
     }
     Ok(())
 }
