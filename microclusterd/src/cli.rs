@@ -158,13 +158,9 @@ pub enum OperatorCommand {
     Console(console::Arguments),
 }
 
-/// A running command. A public `async fn` awaits one of these, because each application would otherwise compile the
-/// command again.
-type Running<'a> = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send + 'a>>;
-
 /// Reports an unresponsive daemon, and updates a remote's list of members, while the command runs.
-fn supervised<'a>(context: &'a Context, command: Running<'a>) -> Running<'a> {
-    Box::pin(remote::following(context.state_dir.as_deref(), silence::noted(context, command)))
+async fn supervised(context: &Context, command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    remote::following(context.state_dir.as_deref(), Box::pin(silence::noted(context, command))).await
 }
 
 impl OperatorCommand {
@@ -173,11 +169,12 @@ impl OperatorCommand {
     /// # Errors
     /// Returns a human-readable error if the command fails. [`block_on`] prints it.
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
-        supervised(context, self.run_quietly(context)).await
+        self.boxed(context).await
     }
 
-    fn run_quietly(self, context: &Context) -> Running<'_> {
-        Box::pin(async move {
+    /// Boxed, because each application would otherwise compile the commands again.
+    fn boxed(self, context: &Context) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + '_>> {
+        Box::pin(supervised(context, async move {
             match self {
                 OperatorCommand::Backup(command) => command.run(|| context.client(), context.local_dir()).await,
                 OperatorCommand::Restore(command) => command.run(|| context.client()).await,
@@ -189,7 +186,7 @@ impl OperatorCommand {
                 OperatorCommand::Log(arguments) => arguments.run(&context.client()?).await,
                 OperatorCommand::Console(arguments) => arguments.run(context).await,
             }
-        })
+        }))
     }
 }
 
@@ -199,11 +196,12 @@ impl Command {
     /// # Errors
     /// Returns a human-readable error if the command fails. [`block_on`] prints it.
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
-        supervised(context, self.run_quietly(context)).await
+        self.boxed(context).await
     }
 
-    fn run_quietly(self, context: &Context) -> Running<'_> {
-        Box::pin(async move {
+    /// Boxed, because each application would otherwise compile the commands again.
+    fn boxed(self, context: &Context) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send + '_>> {
+        Box::pin(supervised(context, async move {
             let client = context.client()?;
             match self {
                 Command::Init(arguments) => arguments.run(&context.app()?.local_client()).await,
@@ -217,7 +215,7 @@ impl Command {
                 Command::Sql(arguments) => arguments.run(&client).await,
                 Command::Bench(arguments) => arguments.run(&client, context.local_dir()).await,
             }
-        })
+        }))
     }
 }
 
