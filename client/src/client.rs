@@ -5,14 +5,14 @@ mod certificates;
 mod core_api;
 mod diagnostics;
 mod events;
+mod failover;
 mod fleet;
-mod follow;
 mod list;
 mod log;
 mod metrics;
 mod repair;
-mod servers;
 mod sql;
+mod subscribe;
 mod transport;
 mod upgrade;
 mod users;
@@ -39,9 +39,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub use self::backup::BackupStream;
-pub use self::follow::Follow;
-use self::servers::Servers;
+use self::failover::Servers;
 pub use self::sql::SqlDumpStream;
+pub use self::subscribe::Follow;
 use self::transport::{CONNECT_TIMEOUT, ConnectError, Connector};
 #[cfg(feature = "websocket")]
 pub use self::websocket::{Message, WebSocket};

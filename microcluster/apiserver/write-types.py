@@ -4,7 +4,7 @@
     write-types.py API APIMACHINERY APIEXTENSIONS AGGREGATOR
 
 The arguments are the directories of the Go modules k8s.io/api, k8s.io/apimachinery, k8s.io/apiextensions-apiserver and
-k8s.io/kube-aggregator. The table has the kinds that src/kind/definition/builtin/ lists, the types in OTHERS, and all
+k8s.io/kube-aggregator. The table has the kinds that src/kind/crd/builtin/ lists, the types in OTHERS, and all
 types within these.
 """
 
@@ -121,7 +121,7 @@ def add(owner, name):
     lines.extend(filter(None, (field(owner, *match) for match in FIELD.findall(body))))
 
 
-rows = "".join(file.read_text() for file in (HERE / "src/kind/definition/builtin").glob("*.yaml"))
+rows = "".join(file.read_text() for file in (HERE / "src/kind/crd/builtin").glob("*.yaml"))
 roots = re.findall(r"^- type: (\S+)\.(\w+)$", rows, re.M)
 for section, name in roots + [(section, name) for section, names in OTHERS.items() for name in names.split()]:
     add(package(section), name)

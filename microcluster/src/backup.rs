@@ -5,39 +5,39 @@
 //! receives the log, which allows point-in-time recovery.
 
 mod archive;
+mod atomic_file;
 #[cfg(feature = "s3")]
 mod bucket;
-mod check;
-mod file_version;
+mod create;
+mod disk_space;
 mod identity;
 mod import;
-mod kept_files;
-mod new_file;
-mod product_schema;
 mod restore;
-mod room;
+mod restore_source;
+mod retention;
 mod schedule;
+mod schedule_lock;
+mod schema_inference;
+mod schema_version;
 #[cfg(feature = "s3")]
 mod shipping;
 #[cfg(not(feature = "s3"))]
 mod shipping_disabled;
-mod source;
-mod take;
-mod turns;
+mod validation;
 
+pub use atomic_file::NewFile;
 #[cfg(feature = "s3")]
 pub use bucket::{BackupBucket, Restorable};
-pub use check::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};
-pub use file_version::FileVersion;
-pub(crate) use file_version::RestoredFileVersion;
+pub(crate) use create::take;
 pub(crate) use import::Import;
 pub use import::copy_sqlite_file;
-pub use new_file::NewFile;
 pub(crate) use restore::{Credentials, Restores, restore, restore_replaced};
 pub(crate) use schedule::{Backups, keep_backups};
+pub(crate) use schedule_lock::Phase as BackupPhase;
+pub use schema_version::FileVersion;
+pub(crate) use schema_version::RestoredFileVersion;
 #[cfg(feature = "s3")]
 pub(crate) use shipping::Shipping;
 #[cfg(not(feature = "s3"))]
 pub(crate) use shipping_disabled::Shipping;
-pub(crate) use take::take;
-pub(crate) use turns::Phase as BackupPhase;
+pub use validation::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};

@@ -1,9 +1,9 @@
 //! The builder with which an application configures and starts its daemon.
 
-mod authenticate;
+mod authentication;
 mod embedding;
 mod jobs;
-mod observe;
+mod observability;
 mod unattended;
 mod upgrades;
 

@@ -31,11 +31,11 @@
 //! [`History`] is the underlying mechanism. Use it directly for a change log table that you write yourself.
 
 mod feed;
-mod follower;
 mod histories;
 mod history;
-mod ring;
-mod shorten;
+mod retention;
+mod ring_buffer;
+mod subscriber;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests;
@@ -43,6 +43,6 @@ mod topics;
 
 pub use feed::{Feed, FeedChange, feed_table};
 pub(crate) use feed::{Feeds, removal_of_triggers, schema_alone};
-pub use follower::{FollowError, Follower};
 pub(crate) use histories::Histories;
 pub use history::{Columns, History, Kept};
+pub use subscriber::{FollowError, Follower};

@@ -1,28 +1,28 @@
 //! A member's view of its cluster and the operations on it: member rows, Raft membership and trust.
 
-pub(crate) mod ask;
 pub(crate) mod certificates;
 mod counters;
+pub(crate) mod dns;
 mod events;
+pub(crate) mod fan_out;
 pub(crate) mod fleet;
 mod hook_calls;
-pub(crate) mod host;
 pub(crate) mod join;
-mod leader;
+mod leader_preference;
 mod liveness;
 mod local;
-mod measure;
 pub(crate) mod member_config;
 pub(crate) mod members;
 mod membership;
+mod metrics;
 mod node;
 pub(crate) mod recovery;
 pub(crate) mod schema;
 pub(crate) mod settings;
 mod trust;
-mod unused_space;
 mod upgrade;
 mod users;
+mod vacuum;
 
 pub(crate) use certificates::{InstallError, RenewalError, keep_certificates, keep_own_certificate};
 pub(crate) use counters::{jump_ahead, keep_counters};
@@ -31,20 +31,20 @@ pub(crate) use fleet::{MarkError, RegisterError, TicketError, keep_fleet};
 pub use hook_calls::RoleStatus;
 pub(crate) use hook_calls::{Confirmation, HookError, HookRefusal, NodeHooks, RoleChanges};
 pub(crate) use join::{AdmitError, ConfirmError, JoinerState};
-pub(crate) use leader::{LeaderError, make_leader};
+pub(crate) use leader_preference::{LeaderError, make_leader};
 pub(crate) use liveness::{HeartbeatError, keep_heartbeat, keep_room, keep_time};
 pub(crate) use local::LocalMember;
-pub(crate) use measure::{measure, measure_certificate};
 pub(crate) use member_config::{ConfigError, keep_own_row};
 pub(crate) use membership::{
     DUPLICATE, Move, MoveError, Moved, Removal, RemoveError, already_running, keep_address, keep_reconciled,
 };
+pub(crate) use metrics::{measure, measure_certificate};
 pub(crate) use node::{Node, NodeParts};
 pub use recovery::{MembersError, RaftMember};
 pub(crate) use trust::{Membership, Peers, keep_searching, keep_trust, removal_found, was_removed};
-pub(crate) use unused_space::keep_small;
 pub(crate) use upgrade::{LeaveOutError, Standing, TooOld, Versions, WaitsForUpgrade, keep_feeds, keep_upgraded};
 pub use users::User;
 pub(crate) use users::{
     Credential, GrantError, ModuleTables, Owner, SESSION_TIME, TOKEN_PREFIX, UserError, keep_users,
 };
+pub(crate) use vacuum::keep_small;

@@ -1,29 +1,29 @@
 //! The daemon's handle, main loop and shutdown.
 
+mod address_change;
+mod application;
+mod application_parts;
 mod auto_init;
+mod bootstrap;
+mod bootstrap_guard;
 mod certificates;
+mod dns_refresh;
 mod error;
-mod former_cluster;
 mod hedged_calls;
-mod initialise;
+mod identity_check;
 mod join;
-mod left_behind;
 mod member;
 mod modules;
-mod notify;
-mod own_host;
-mod own_identity;
+mod outdated_member;
 mod pre_init;
-mod product;
-mod product_parts;
-mod readdress;
 mod rebuild;
-mod register;
+mod registration;
 mod reset;
 mod servers;
 mod signals;
 mod start;
-mod survivor;
+mod systemd;
+mod two_member_recovery;
 mod upgrade_needed;
 
 use std::sync::Arc;
@@ -34,9 +34,9 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tracing::{Instrument, Span};
 
-use self::former_cluster::FormerCluster;
+use self::application_parts::ProductParts;
+use self::bootstrap_guard::FormerCluster;
 use self::member::Running;
-use self::product_parts::ProductParts;
 use self::servers::Servers;
 use self::signals::{SecondSignal, Signal, Signals};
 use crate::backup::Shipping;
@@ -49,8 +49,8 @@ use crate::runtimes::ReservedThreads;
 use crate::state::{Command, InitError, InitRequest, Lifecycle, State};
 use crate::tasks::{Tasks, blocking};
 
+pub(crate) use application::Product;
 pub use error::{RunError, StartError};
-pub(crate) use product::Product;
 
 /// How long a leader tries to hand over before it stops.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -130,7 +130,7 @@ async fn run_until_ended(product: Product) -> Result<(), RunError> {
             return Ok(());
         }
     };
-    notify::ready();
+    systemd::ready();
     loop {
         tokio::select! {
             ended = handle.finished() => return Ok(ended?),
@@ -231,7 +231,7 @@ impl Core {
         if let Err(fatal) = &ended {
             tracing::error!(error = %Chain(fatal), "stopping the daemon because of a fatal error");
         }
-        notify::stopping();
+        systemd::stopping();
         self.stop().await;
         tracing::info!("stopped");
         done.send(ended).ok();

@@ -5,15 +5,15 @@
 //! local replica. A linearizable read first asks the leader which log index the replica must have applied.
 //!
 //! The submodules are layered, and each uses only those before it: `sql`, `entry`, `log`, `state`, `raft`, `write`,
-//! `peer_calls`, and then `database`, `recovery` and `replay`.
+//! `rpc_server`, and then `database`, `recovery` and `replay`.
 
 mod database;
 mod entry;
 mod log;
-mod peer_calls;
 mod raft;
 pub(crate) mod recovery;
 mod replay;
+mod rpc_server;
 mod sql;
 mod state;
 mod write;
@@ -52,7 +52,7 @@ pub(crate) use sql::{created_tables, identifier, tokens};
 pub use state::Watch;
 pub(crate) use state::activity;
 pub(crate) use state::authorizer::is_reserved;
-pub(crate) use state::damage::DIVERGENCE_NOTE;
+pub(crate) use state::corruption::DIVERGENCE_NOTE;
 pub(crate) use state::operation::without_depth_limit;
 pub(crate) use state::restore::{PreparedFile, ProductFileError, SqlFileError, keep_product_tables, load_sql};
 pub(crate) use state::{Contents, DiskRoom, Level, ModuleVersions, SnapshotError, check_room, level};

@@ -2,7 +2,6 @@
 
 mod access;
 mod action;
-mod check;
 mod extract;
 mod feed;
 mod layers;
@@ -13,6 +12,7 @@ mod resources;
 mod response;
 mod server;
 mod upgrades;
+mod validation;
 mod websocket;
 
 pub use access::{Access, RequestHead};
@@ -29,4 +29,4 @@ pub use websocket::{WebSocket, WebSocketUpgrade};
 
 pub use crate::api::{Describe, IntoOperation};
 
-pub(crate) use check::{Additional, Described, check};
+pub(crate) use validation::{Additional, Described, check};

@@ -1,16 +1,16 @@
 //! Jobs: application work that runs on one cluster member at a time.
 //!
 //! A replicated row records which member is the job runner. The leader takes that role if it is serving requests;
-//! otherwise another serving member does (`part`). Each takeover is a log entry with a new generation. A job's writes
-//! carry its generation as a fencing token, and every member rejects writes from an older generation when it applies
-//! them (`db::Fence`). A former runner that has not yet learned of its successor therefore cannot write.
+//! otherwise another serving member does (`runner_election`). Each takeover is a log entry with a new generation. A
+//! job's writes carry its generation as a fencing token, and every member rejects writes from an older generation when
+//! it applies them (`db::Fence`). A former runner that has not yet learned of its successor therefore cannot write.
 
 mod description;
-mod keeper;
-mod part;
 mod progress;
-mod run;
+mod runner_election;
+mod scheduler;
+mod supervisor;
 
 pub(crate) use description::{Job, Kind, check};
-pub(crate) use keeper::keep_jobs;
 pub(crate) use progress::{Progress, Running, report};
+pub(crate) use supervisor::keep_jobs;

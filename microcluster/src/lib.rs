@@ -102,7 +102,7 @@ mod error;
 mod fair_share;
 #[cfg(test)]
 mod fuzz;
-mod memory;
+mod memory_release;
 mod metrics;
 mod runtimes;
 mod tar_gz;
@@ -112,15 +112,15 @@ mod test_breakpoints;
 pub mod yaml;
 
 // L1
+#[cfg(feature = "web")]
+mod http_client;
+mod join_token;
 mod oidc;
 #[cfg(feature = "s3")]
 mod s3;
 mod state_dir;
 mod tls;
-mod token;
-mod trust;
-#[cfg(feature = "web")]
-mod web;
+mod trust_store;
 
 // L2
 pub mod db;
@@ -181,11 +181,11 @@ pub use self::{
 #[doc(hidden)]
 pub use backup::{NewFile, copy_sqlite_file};
 #[doc(hidden)]
+#[cfg(feature = "web")]
+pub use http_client::{Web, WebError, WebTls};
+#[doc(hidden)]
 #[cfg(feature = "oidc")]
 pub use oidc::{Discovery, DiscoveryError};
-#[doc(hidden)]
-#[cfg(feature = "web")]
-pub use web::{Web, WebError, WebTls};
 
 /// The identity of a request's caller, and single sign-on.
 pub mod authentication {

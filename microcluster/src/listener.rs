@@ -3,19 +3,19 @@
 mod accept;
 mod busy_poll;
 mod connection_slots;
+mod control_socket;
 mod eviction;
+mod in_flight;
 mod limits;
-mod movable;
+mod movable_socket;
 #[cfg(feature = "test-util")]
 pub(crate) mod partition;
 mod proxy_protocol;
-mod running;
+mod reserved_descriptors;
 mod serve;
-mod spare_files;
 mod stall_timeout;
 #[cfg(test)]
 mod tests;
-mod unix;
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,10 +27,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::{TcpListener, UnixListener};
 use tokio_rustls::TlsAcceptor;
 
+pub(crate) use self::control_socket::group_id;
 use self::limits::Limits;
 pub(crate) use self::proxy_protocol::Proxies;
 use self::serve::Server;
-pub(crate) use self::unix::group_id;
 use crate::api::{Api, ListenerKind};
 use crate::tasks::Tasks;
 
@@ -79,7 +79,7 @@ impl Listener {
     }
 
     fn unix_within(limits: Limits, path: PathBuf, group: Option<u32>, api: Api) -> io::Result<Listener> {
-        let listener = unix::bind(&path, group)?;
+        let listener = control_socket::bind(&path, group)?;
         let listener = Listener::start("control connections", limits, api, async |server| {
             accept::unix_loop(UnixListener::from_std(listener.into_std()?)?, server).await;
             Ok(())

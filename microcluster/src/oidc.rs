@@ -5,13 +5,13 @@
 
 #[cfg(feature = "oidc")]
 mod discovery;
+mod jwks;
+mod jwt;
 #[cfg(feature = "oidc")]
-mod keeper;
+mod key_refresh;
 #[cfg(not(feature = "oidc"))]
-mod keeper_disabled;
-mod keys;
+mod key_refresh_disabled;
 mod settings;
-mod token;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,20 +19,20 @@ use std::path::Path;
 use futures_util::future::join_all;
 use microcluster_client::{Name, Timestamp};
 
+#[cfg(feature = "oidc")]
+use crate::http_client::Web;
 use crate::metrics::{Metrics, number};
+use jwt::Token;
 #[cfg(feature = "oidc")]
-use crate::web::Web;
-#[cfg(feature = "oidc")]
-use keeper::KeyKeeper;
+use key_refresh::KeyKeeper;
 #[cfg(not(feature = "oidc"))]
-use keeper_disabled::KeyKeeper;
+use key_refresh_disabled::KeyKeeper;
 use settings::IssuerSettings;
-use token::Token;
 
 #[cfg(feature = "oidc")]
 pub use discovery::{Discovery, DiscoveryError};
+pub(crate) use jwt::{TokenError, Verified, is_jwt};
 pub use settings::IssuersError;
-pub(crate) use token::{TokenError, Verified, is_jwt};
 
 /// The OpenID Connect (OIDC) issuers whose users may authenticate. The handbook's `doc/sign-in.md`
 /// describes the file format.

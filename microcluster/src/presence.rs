@@ -2,10 +2,10 @@
 //!
 //! A heartbeat is kept in memory on the member that receives it. Only a name's arrival and departure are written to the
 //! log, so every member knows the present names, even after a leader change. The job runner queries all members for
-//! recent heartbeats before it declares a name absent (`watcher`).
+//! recent heartbeats before it declares a name absent (`absence_detection`).
 
-mod memory;
-mod watcher;
+mod absence_detection;
+mod heartbeats;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,8 +15,8 @@ use crate::error::{Error, Result};
 use crate::jobs::Job;
 use crate::state::State;
 
-pub(crate) use memory::{Memory, Question, Testimony};
-use watcher::{Handler, watch};
+use absence_detection::{Handler, watch};
+pub(crate) use heartbeats::{Memory, Question, Testimony};
 
 /// The most names in a group.
 const NAMES_MAX: usize = 10_000;

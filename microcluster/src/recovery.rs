@@ -3,15 +3,15 @@
 //!
 //! A crash at any point leaves either the old state or the new one. A recovery builds the new database
 //! in the directory `recovering`, next to the old one. Renaming that directory to `recovered` commits
-//! the recovery. `folder::finish` then moves the files into place, immediately or at the next start.
+//! the recovery. `staging::finish` then moves the files into place, immediately or at the next start.
 
 mod archive;
 mod error;
-mod folder;
-mod offline;
-mod restore;
-mod survivor;
-mod take;
+mod import;
+mod missing_files;
+mod offline_repair;
+mod staging;
+mod two_members;
 
 use std::path::{Path, PathBuf};
 
@@ -26,15 +26,15 @@ use crate::state_dir::{FileError, StateDir, read_file};
 use crate::tasks::blocking;
 
 use archive::Meta;
-use folder::Staging;
+use staging::Staging;
 
 pub use error::RecoverError;
-pub(crate) use folder::finish;
-pub use offline::{Forgotten, Readdressed};
-pub(crate) use offline::{readdress, reset};
-pub(crate) use restore::{RestoreError, restore};
-pub(crate) use survivor::without;
-pub(crate) use take::{TakeError, take};
+pub(crate) use import::{TakeError, take};
+pub(crate) use missing_files::{RestoreError, restore};
+pub use offline_repair::{Forgotten, Readdressed};
+pub(crate) use offline_repair::{readdress, reset};
+pub(crate) use staging::finish;
+pub(crate) use two_members::without;
 
 /// A position in the Raft log. Positions are ordered by term, then by index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
@@ -111,7 +111,7 @@ impl PreparedRecovery {
     /// Locks the state directory, copies its database, and applies the whole log to the copy. Blocks.
     pub(crate) fn new(path: &Path) -> Result<PreparedRecovery, RecoverError> {
         member_config(path)?;
-        offline::check_owner(path)?;
+        offline_repair::check_owner(path)?;
         Self::of(StateDir::open(path)?)
     }
 

@@ -3,11 +3,11 @@
 mod commands;
 mod connect;
 mod cpu_profiler;
-mod issued;
 mod lazy_database;
 mod lifecycle;
 mod log_levels;
-mod measure;
+mod metrics_collectors;
+mod oidc_users;
 mod shared_values;
 mod user_removal;
 mod versions;
@@ -32,7 +32,7 @@ use crate::metrics::Metrics;
 use crate::runtimes::Runtimes;
 use crate::state_dir::StateDir;
 use crate::tls::CertificateCell;
-use crate::trust::TrustedMember;
+use crate::trust_store::TrustedMember;
 
 pub(crate) use commands::{Command, InitError, InitRequest, NewIdentity, OnRefusal, SetServerError};
 pub use connect::{Connect, MemberClient};
@@ -41,7 +41,7 @@ pub(crate) use lazy_database::DaemonSlot;
 pub use lazy_database::LazyDatabase;
 pub(crate) use lifecycle::{Lifecycle, NotNow};
 pub(crate) use log_levels::LogLevels;
-pub(crate) use measure::{Measurement, Measurements};
+pub(crate) use metrics_collectors::{Measurement, Measurements};
 pub(crate) use shared_values::{PartError, SharedValues};
 pub(crate) use user_removal::UserCleanup;
 

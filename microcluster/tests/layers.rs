@@ -15,7 +15,7 @@ const LAYERS: &[&[&str]] = &[
         "error",
         "fair_share",
         "fuzz",
-        "memory",
+        "memory_release",
         "metrics",
         "runtimes",
         "tar_gz",
@@ -23,7 +23,7 @@ const LAYERS: &[&[&str]] = &[
         "test_breakpoints",
         "yaml",
     ],
-    &["oidc", "s3", "state_dir", "tls", "token", "trust", "web"],
+    &["oidc", "s3", "state_dir", "tls", "join_token", "trust_store", "http_client"],
     &["db"],
     &["changes", "cluster", "events", "health", "hooks", "jobs", "presence", "state"],
     &["api", "backup", "extension", "module", "recovery"],
@@ -31,32 +31,32 @@ const LAYERS: &[&[&str]] = &[
     &["testing"],
 ];
 
-/// The rooms of the database, lowest first. Each uses only rooms before it.
-const DATABASE_ROOMS: &[&[&str]] = &[
+/// The modules of the database, lowest first. Each uses only modules before it.
+const DATABASE_MODULES: &[&[&str]] = &[
     &["sql"],
     &["entry"],
     &["log"],
     &["state"],
     &["raft"],
     &["write"],
-    &["peer_calls"],
+    &["rpc_server"],
     &["database", "recovery", "replay"],
     &["bench", "tests"],
 ];
 
-/// The rooms of the API server, lowest first. Each uses only rooms before it.
-const API_SERVER_ROOMS: &[&[&str]] = &[&["wire"], &["kind"], &["who"], &["store"], &["verb"], &["front"]];
+/// The modules of the API server, lowest first. Each uses only modules before it.
+const API_SERVER_MODULES: &[&[&str]] = &[&["wire"], &["kind"], &["auth"], &["store"], &["verb"], &["server"]];
 
 /// Modules of one layer that use each other, as (user, used). The other direction would be a loop.
 const SIBLINGS: &[(&str, &str)] = &[
     ("config", "yaml"),
-    ("memory", "aligned_timers"),
-    ("memory", "tasks"),
+    ("memory_release", "aligned_timers"),
+    ("memory_release", "tasks"),
     ("oidc", "state_dir"),
-    ("oidc", "web"),
-    ("s3", "web"),
-    ("trust", "state_dir"),
-    ("trust", "tls"),
+    ("oidc", "http_client"),
+    ("s3", "http_client"),
+    ("trust_store", "state_dir"),
+    ("trust_store", "tls"),
     ("cluster", "changes"),
     ("cluster", "events"),
     ("events", "changes"),
@@ -116,11 +116,11 @@ fn no_component_of_a_member_uses_the_whole_node() {
         code.flat_map(|line| line.split(|c: char| !c.is_alphanumeric())).any(|word| word == "Node")
     });
     files.sort();
-    assert_eq!(files, ["measure.rs", "node.rs"].map(|name| folder.join(name)));
+    assert_eq!(files, ["metrics.rs", "node.rs"].map(|name| folder.join(name)));
 }
 
 #[test]
-fn no_room_of_the_database_uses_one_above_it() {
+fn no_module_of_the_database_uses_one_above_it() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/db");
     let mut files = Vec::new();
     collect(&folder, &mut files);
@@ -131,45 +131,45 @@ fn no_room_of_the_database_uses_one_above_it() {
             continue;
         }
         let first = relative.components().next().expect("it has a name").as_os_str();
-        let room = Path::new(first).file_stem().and_then(|stem| stem.to_str()).expect("a name in UTF-8");
-        let level =
-            level(DATABASE_ROOMS, room).unwrap_or_else(|| panic!("{room} is no room: give it a place in this test"));
+        let module = Path::new(first).file_stem().and_then(|stem| stem.to_str()).expect("a name in UTF-8");
+        let level = level(DATABASE_MODULES, module)
+            .unwrap_or_else(|| panic!("{module} has no layer: give it one in this test"));
         let text = fs::read_to_string(&file).expect("a source file");
         let mut used = names_after("crate::db::", &text);
         if relative.components().count() == 1 {
             used.extend(names_after("super::", &text));
         }
         for used in used {
-            // Names that are no room are items that the whole crate may use. Only the database itself is above all
-            // rooms.
-            let above = match self::level(DATABASE_ROOMS, &used) {
-                Some(other) => other > level || (other == level && used != room),
-                None => used == "Database" && level < self::level(DATABASE_ROOMS, "database").expect("a room"),
+            // Names that are no module are items that the whole crate may use. Only the database itself is above all
+            // modules.
+            let above = match self::level(DATABASE_MODULES, &used) {
+                Some(other) => other > level || (other == level && used != module),
+                None => used == "Database" && level < self::level(DATABASE_MODULES, "database").expect("a module"),
             };
             if above {
-                wrong.push(format!("{}: {room} uses {used}", relative.display()));
+                wrong.push(format!("{}: {module} uses {used}", relative.display()));
             }
         }
     }
-    assert!(wrong.is_empty(), "doors in the wrong direction:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "imports in the wrong direction:\n{}", wrong.join("\n"));
 }
 
-/// Besides `raft`, only the rooms that implement openraft's storage, or read its entries, know its types.
+/// Besides `raft`, only the modules that implement openraft's storage, or read its entries, know its types.
 #[test]
-fn openraft_stays_in_its_rooms() {
+fn openraft_stays_in_its_modules() {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut files = Vec::new();
     collect(&source, &mut files);
     files.retain(|file| !names_after("openraft::", &fs::read_to_string(file).expect("a source file")).is_empty());
     assert!(!files.is_empty(), "the source was found");
-    let rooms =
-        ["raft", "entry", "log", "state", "recovery", "bench", "tests"].map(|room| source.join("db").join(room));
-    files.retain(|file| !rooms.iter().any(|room| file.with_extension("").starts_with(room)));
+    let modules =
+        ["raft", "entry", "log", "state", "recovery", "bench", "tests"].map(|module| source.join("db").join(module));
+    files.retain(|file| !modules.iter().any(|module| file.with_extension("").starts_with(module)));
     assert!(files.is_empty(), "use `Consensus` instead of openraft in {files:?}");
 }
 
 #[test]
-fn no_room_of_the_api_server_uses_one_above_it() {
+fn no_module_of_the_api_server_uses_one_above_it() {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("apiserver/src");
     let mut files = Vec::new();
     collect(&source, &mut files);
@@ -177,19 +177,19 @@ fn no_room_of_the_api_server_uses_one_above_it() {
     for file in files {
         let relative = file.strip_prefix(&source).expect("it is below the source");
         let first = relative.components().next().expect("it has a name").as_os_str();
-        let room = Path::new(first).file_stem().and_then(|stem| stem.to_str()).expect("a name in UTF-8");
-        if room == "lib" {
+        let module = Path::new(first).file_stem().and_then(|stem| stem.to_str()).expect("a name in UTF-8");
+        if module == "lib" {
             continue;
         }
-        let height =
-            level(API_SERVER_ROOMS, room).unwrap_or_else(|| panic!("{room} is no room: give it a place in this test"));
+        let height = level(API_SERVER_MODULES, module)
+            .unwrap_or_else(|| panic!("{module} has no layer: give it one in this test"));
         for used in used_modules(&fs::read_to_string(&file).expect("a source file")) {
-            if level(API_SERVER_ROOMS, &used).is_some_and(|other| other > height) {
-                wrong.push(format!("{}: {room} uses {used}", relative.display()));
+            if level(API_SERVER_MODULES, &used).is_some_and(|other| other > height) {
+                wrong.push(format!("{}: {module} uses {used}", relative.display()));
             }
         }
     }
-    assert!(wrong.is_empty(), "rooms that use one above them:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "modules that use one above them:\n{}", wrong.join("\n"));
 }
 
 /// In every directory, the modules can be ordered so that each uses only earlier ones.
@@ -215,7 +215,7 @@ fn the_api_server_has_no_import_cycle() {
         }
     }
     // These parents use all their modules, so a module that uses an item of the parent closes a cycle.
-    for parent in ["kind::schema", "verb::write", "verb::write::admit"] {
+    for parent in ["kind::schema", "verb::write", "verb::write::admission"] {
         let modules = &parents[parent];
         let items: Vec<_> = modules.values().flatten().filter(|used| !modules.contains_key(*used)).collect();
         assert!(items.is_empty(), "modules of {parent} use its items {items:?}");
@@ -232,8 +232,9 @@ fn the_api_server_has_no_import_cycle() {
 
 #[test]
 fn uses_are_found() {
-    let text = "use crate::db::{self, Error};\nfn f() { crate::state::State::x(); }\npub use crate::{tls, token::JoinToken};\n";
-    assert_eq!(used_modules(text), ["db", "state", "tls", "token"]);
+    let text = "use crate::db::{self, Error};\nfn f() { crate::state::State::x(); }\n\
+        pub use crate::{tls, join_token::JoinToken};\n";
+    assert_eq!(used_modules(text), ["db", "state", "tls", "join_token"]);
 }
 
 fn layer(module: &str) -> Option<usize> {

@@ -1,46 +1,46 @@
 //! The commands and options of `microctl`, for reuse in an application's own CLI.
 
+mod api_server_endpoint;
 mod apiservice;
 mod application_output;
 mod backup;
 mod bench;
 mod certificates;
 mod cluster;
+mod completions;
 mod console;
 mod context;
 mod debug;
 mod demo;
 mod duration;
-mod endpoint;
 #[cfg(feature = "apiserver")]
 mod envtest;
 mod events;
-mod failure;
+mod exit_code;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod handbook;
 mod init;
-mod interruption;
 mod kubeconfig;
 mod leading_format;
 mod lifecycle;
 mod log;
+mod metrics_sample;
 mod output;
-mod program;
+mod program_name;
 mod progress;
 mod remote;
 mod restore;
-mod sample;
 mod secret_file;
 mod servers;
-mod shell;
-mod silence;
+mod signals;
 mod sql;
 mod status;
+mod suggestions;
 mod tickets;
-mod tips;
 mod tokens;
 mod top;
+mod unresponsive;
 mod users;
 
 use std::pin::Pin;
@@ -52,14 +52,14 @@ use crate::daemon::DemoDaemon;
 
 pub use apiservice::Arguments as ApiService;
 pub use application_output::{Format, Output, print, print_escaped};
+pub use completions::{Completions, ShellCommand};
 pub use context::Context;
 pub use debug::Arguments as DebugArchive;
 pub use duration::{DurationError, parse_duration};
-pub use failure::{AlreadyMember, Usage, block_on};
+pub use exit_code::{AlreadyMember, Usage, block_on};
 pub use kubeconfig::Arguments as Kubeconfig;
 pub use output::ClosedPipe;
-pub use shell::{Completions, ShellCommand};
-pub use tips::parse;
+pub use suggestions::parse;
 
 /// The command line of `microctl`.
 #[derive(Debug, Parser)]
@@ -160,7 +160,7 @@ pub enum OperatorCommand {
 
 /// Reports an unresponsive daemon, and updates a remote's list of members, while the command runs.
 async fn supervised(context: &Context, command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
-    remote::following(context.state_dir.as_deref(), Box::pin(silence::noted(context, command))).await
+    remote::following(context.state_dir.as_deref(), Box::pin(unresponsive::noted(context, command))).await
 }
 
 impl OperatorCommand {
@@ -221,7 +221,7 @@ impl Command {
 
 /// Runs `microctl` with the arguments of the process.
 pub fn main() -> ExitCode {
-    let Microctl { context, command } = tips::parse_from(leading_format::moved(std::env::args_os().collect()));
+    let Microctl { context, command } = suggestions::parse_from(leading_format::moved(std::env::args_os().collect()));
     match command {
         MicroctlCommand::DemoDaemon(daemon) => daemon.main(),
         MicroctlCommand::Daemon(command) => block_on(async { command.run(&context).await }),

@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::missing_panics_doc)]
 
 mod binaries;
+mod breakpoints;
 mod cluster;
 mod daemon;
 mod distance;
@@ -16,17 +17,17 @@ mod identity;
 mod ledger;
 mod microctl;
 mod network;
+mod no_retry_clients;
 pub mod notes;
-mod raw;
+mod raw_http;
 mod rolling;
 mod seed;
 mod status_invariant;
-mod steps;
-mod unretried;
 mod wait;
 mod writers;
 
 pub use binaries::binary;
+pub use breakpoints::until_held;
 pub use cluster::TestCluster;
 pub use daemon::Daemon;
 pub use distance::Distance;
@@ -35,10 +36,9 @@ pub use ledger::Ledger;
 pub use microcluster::testing::{address_free, eventually};
 pub use microctl::{Finished, finished, microctl, microctl_command, microctl_with, status_says};
 pub use network::Network;
-pub use raw::{Answer, Caller, Payload, Protocol, Target};
+pub use no_retry_clients::{Requests, Tally, Unretried};
+pub use raw_http::{Answer, Caller, Payload, Protocol, Target};
 pub use rolling::RollingUpgrade;
 pub use seed::Seed;
-pub use steps::until_held;
-pub use unretried::{Requests, Tally, Unretried};
 pub use wait::{DEADLINE, until};
 pub use writers::Writers;

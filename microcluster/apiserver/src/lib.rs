@@ -7,13 +7,13 @@
 //! feature adds `TestServer`, an API server for operator tests.
 
 // Each module uses only the modules below it in this list: `microcluster/tests/layers.rs` checks that.
-mod front;
+mod server;
 
 mod verb;
 
 mod store;
 
-mod who;
+mod auth;
 
 mod kind;
 
@@ -25,25 +25,25 @@ mod wire;
 #[path = "../../src/fuzz.rs"]
 mod fuzz;
 
-pub use front::api_server::ApiServer;
-pub use front::beside::by_roles;
-#[cfg(feature = "kube")]
-pub use front::kube_client::Kube;
-pub use front::permissions::Permissions;
-pub use front::product_kinds::Kinds;
-pub use front::settings::ServerVersion;
-#[cfg(feature = "test-server")]
-pub use front::test_server::{TestServer, TestServerBuilder, TestServerError};
-pub use kind::definition::Write;
+pub use auth::admission_rules::{Admit, Change};
+pub use auth::audit::{AuditPolicy, AuditPolicyError};
+pub use auth::authenticator::{Question, SignIn, Verdict};
+pub use auth::host_cluster::{HostCluster, HostClusterError};
+pub use auth::object_action::Invocation;
+pub use auth::requester::Requester;
+pub use kind::crd::Write;
 pub use kind::label_selector::LabelSelector;
 pub use kind::schema::Schema;
+pub use server::application_kinds::Kinds;
+pub use server::application_routes::by_roles;
+pub use server::builder::ApiServer;
+#[cfg(feature = "kube")]
+pub use server::kube_client::Kube;
+pub use server::permissions::Permissions;
+pub use server::settings::ServerVersion;
+#[cfg(feature = "test-server")]
+pub use server::test_server::{TestServer, TestServerBuilder, TestServerError};
 pub use store::source::Source;
-pub use who::admission::{Admit, Change};
-pub use who::audit::{AuditPolicy, AuditPolicyError};
-pub use who::caller::Requester;
-pub use who::host::{HostCluster, HostClusterError};
-pub use who::invocation::Invocation;
-pub use who::sign_in::{Question, SignIn, Verdict};
+pub use wire::admission_error::Refused;
 pub use wire::field_error::{Cause, FieldError};
 pub use wire::limits::Limits;
-pub use wire::refused::Refused;

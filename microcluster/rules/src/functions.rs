@@ -12,10 +12,10 @@ mod network;
 mod operators;
 mod optionals;
 mod quantities;
-mod texts;
+mod semantic_versions;
+mod strings;
 mod times;
 mod urls;
-mod versions;
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -53,11 +53,11 @@ const TABLES: [&[Row]; 17] = [
     operators::COMPARISONS,
     optionals::OPTIONALS,
     quantities::QUANTITIES,
-    texts::TEXTS,
-    texts::PATTERNS,
+    strings::TEXTS,
+    strings::PATTERNS,
     times::TIMES,
     urls::URLS,
-    versions::VERSIONS,
+    semantic_versions::VERSIONS,
 ];
 
 static FUNCTIONS: LazyLock<HashMap<&'static str, Vec<Function>>> = LazyLock::new(|| {

@@ -32,6 +32,7 @@ mod error;
 mod evaluate;
 pub mod formats;
 mod functions;
+mod lexer;
 mod literal;
 mod names;
 mod parser;
@@ -39,7 +40,6 @@ mod pattern;
 mod rule;
 mod signature;
 mod syntax;
-mod token;
 mod types;
 mod value;
 

@@ -3,9 +3,9 @@
 //! The parser recurses into brackets, arguments and `? :`, to a depth of at most [`HEIGHT_MAX`].
 
 use crate::CompileError;
+use crate::lexer::{Token, tokens};
 use crate::names::{RESERVED, unescape};
 use crate::syntax::{Expression, ExpressionKind, HEIGHT_MAX};
-use crate::token::{Token, tokens};
 
 /// The longest text of a rule, in bytes.
 const TEXT_MAX: usize = 100_000;

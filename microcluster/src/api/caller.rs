@@ -13,11 +13,11 @@ use microcluster_client::{Fingerprint, NOTIFICATION_USER_AGENT, Name};
 
 use super::context::RequestContext;
 use super::openapi::Describe;
-use super::routes::{Connection, ListenerKind, Peer};
+use super::route::{Connection, ListenerKind, Peer};
 use crate::cluster::User;
 use crate::error::Error;
 use crate::state::State;
-use crate::trust::{TrustedAs, TrustedMember};
+use crate::trust_store::{TrustedAs, TrustedMember};
 
 /// The client that sent a request. Handlers use it as an extractor, and custom access checks receive it as an argument.
 ///

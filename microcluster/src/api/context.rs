@@ -9,7 +9,7 @@ use http::{Extensions, HeaderValue, Method, Uri};
 
 use super::caller::Caller;
 use super::revocation::Revocation;
-use super::routes::{Connection, Peer};
+use super::route::{Connection, Peer};
 use crate::cluster::Credential;
 use crate::error::Error;
 use crate::state::State;

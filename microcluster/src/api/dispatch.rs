@@ -22,22 +22,22 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower::Service;
 use tracing::{Instrument, Span, field};
 
-use super::admission::{self, Admitted};
-use super::audited::Audited;
-use super::authenticator::Authenticator;
-use super::body::{self, bound, drain_refused};
-use super::checks::{check, find_caller, is_on_socket, repeat_check};
+use super::access_checks::{check, find_caller, is_on_socket, repeat_check};
+use super::admission_control::{self, Admitted};
+use super::audit::Audited;
+use super::authentication::{self, SignIn};
+use super::body_limits::{self, bound, drain_refused};
 use super::context::{RequestContext, RequestId, SqlClient};
 use super::cors::{self, AllowedOrigin};
-use super::endless::{end_when, is_endless};
+use super::custom_authenticator::Authenticator;
 use super::envelope::log_error;
-use super::forward::{self, Outcome};
-use super::meter::Meter;
-use super::proxy;
+use super::leader_forwarding::{self, Outcome};
+use super::request_metrics::Meter;
 use super::revocation::{Revocation, cut_off_request, while_valid};
-use super::routes::{Access, AccessCheck, BODY_MAX, Connection, Head, ListenerKind, Route, WhileStopping};
-use super::sign_in::{self, SignIn};
-use super::table::{health_routes, table};
+use super::route::{Access, AccessCheck, BODY_MAX, Connection, Head, ListenerKind, Route, WhileStopping};
+use super::route_table::{health_routes, table};
+use super::streaming::{end_when, is_endless};
+use super::target_proxy;
 use crate::cluster::Credential;
 use crate::db::with_client;
 use crate::error::Error;
@@ -250,11 +250,11 @@ impl PathRoutes {
 
     async fn check_and_run(&self, route: &Route, context: &mut RequestContext, request: &mut Request) -> Response {
         let mut unsure = None;
-        let mut signed_in = sign_in::user_of(context, request);
+        let mut signed_in = authentication::user_of(context, request);
         if let SignIn::Issued(token) = signed_in {
-            signed_in = match Box::pin(sign_in::verify(context, token)).await {
+            signed_in = match Box::pin(authentication::verify(context, token)).await {
                 Ok(Some(credential)) => SignIn::User(credential),
-                Ok(None) => sign_in::user_of_cluster(context, request),
+                Ok(None) => authentication::user_of_cluster(context, request),
                 Err(e) => {
                     unsure = Some(e);
                     SignIn::NoUser
@@ -263,9 +263,9 @@ impl PathRoutes {
         }
         match signed_in {
             SignIn::User(credential) => context.user = Some(credential),
-            SignIn::Unknown(shown) if let Some(shown) = sign_in::to_look_up(route, shown) => {
+            SignIn::Unknown(shown) if let Some(shown) = authentication::to_look_up(route, shown) => {
                 // Boxed, because few requests need it, and it would make the future of every request larger.
-                match Box::pin(sign_in::look_up(context, shown)).await {
+                match Box::pin(authentication::look_up(context, shown)).await {
                     Ok(user) => context.user = user,
                     Err(e) => unsure = Some(e),
                 }
@@ -285,7 +285,7 @@ impl PathRoutes {
         let warning = context.user.as_ref().and_then(|credential| credential.warning);
         let mut response = self.check_and_answer(route, context, request, unsure, user_check).await;
         if let Some(warning) = warning {
-            sign_in::add_warning(response.headers_mut(), warning);
+            authentication::add_warning(response.headers_mut(), warning);
         }
         if let Some(audited) = audited {
             audited.end(&response);
@@ -305,7 +305,7 @@ impl PathRoutes {
     ) -> Response {
         let _permit = match is_reserved(route, &context.state, &context.connection) {
             true => None,
-            false => match admission::on_connection(context).await {
+            false => match admission_control::on_connection(context).await {
                 Ok(permit) => permit,
                 Err(e) => {
                     drain_refused(request, false).await;
@@ -316,7 +316,7 @@ impl PathRoutes {
         let is_unsure = unsure.is_some();
         let is_stopped = route.stop == WhileStopping::Refused && context.state.stopping().is_cancelled();
         // A stopping leader still serves forwarded requests, because there is no other leader yet.
-        let checked = if is_stopped && !(route.leader && forward::is_forwarded(request)) {
+        let checked = if is_stopped && !(route.leader && leader_forwarding::is_forwarded(request)) {
             Err(NotNow::ShuttingDown.into())
         } else {
             let checked = check(route, context, Head::of(request)).await;
@@ -334,7 +334,7 @@ impl PathRoutes {
             tracing::info!("received a control socket request to change the daemon or its cluster");
         }
         context.body_max = route.body_max;
-        context.forward_timeout = forward::timeout(route, context.state.settings().hook_timeout);
+        context.forward_timeout = leader_forwarding::timeout(route, context.state.settings().hook_timeout);
         let unread = bound(request, route.body_max);
         let revocation = Revocation::of(context, request.headers(), route.detached);
         // The calls between members are not stopped halfway: a removal consists of such calls.
@@ -351,7 +351,9 @@ impl PathRoutes {
         // Boxed, here and below, because few requests need it, and it would make the future of every request larger.
         let admitted = match route.access {
             Access::Token => Box::pin(self.take_token_slot(context, request)).await.map(Admitted::Token),
-            _ if route.bounded => admission::request_slot(context, admission::client_key(context)).map(Admitted::Share),
+            _ if route.bounded => {
+                admission_control::request_slot(context, admission_control::client_key(context)).map(Admitted::Share)
+            }
             _ => Ok(Admitted::Unlimited),
         };
         let response = match admitted {
@@ -383,7 +385,7 @@ impl PathRoutes {
         request: &mut Request,
     ) -> Result<OwnedSemaphorePermit, Error> {
         let body = std::mem::take(request.body_mut());
-        *request.body_mut() = body::read(context, body).await?.into();
+        *request.body_mut() = body_limits::read(context, body).await?.into();
         self.token_slots
             .clone()
             .try_acquire_owned()
@@ -473,7 +475,11 @@ async fn forward_or_handle(route: &Route, state: State, key: Option<ClientKey>, 
 }
 
 async fn forward(route: &Route, state: &State, request: Request) -> Result<Outcome, Error> {
-    if route.leader { forward::to_leader(state, request).await } else { proxy::to_target(state, request).await }
+    if route.leader {
+        leader_forwarding::to_leader(state, request).await
+    } else {
+        target_proxy::to_target(state, request).await
+    }
 }
 
 /// Users cannot keep the control runtime busy with routes that need authentication.
@@ -525,7 +531,7 @@ mod tests {
 
     use super::*;
     use crate::api::Peer;
-    use crate::api::routes::Phase;
+    use crate::api::route::Phase;
     use crate::state::Lifecycle;
     use crate::tls::{Generate, KeyPair};
 

@@ -7,7 +7,7 @@ use http::request::Parts;
 use microcluster_client::{Address, Name};
 use serde::de::DeserializeOwned;
 
-use super::body::read_body;
+use super::body_limits::read_body;
 use super::context::RequestContext;
 use crate::error::Error;
 use crate::state::State;

@@ -14,7 +14,7 @@ pub(super) mod diagnostics;
 pub(super) mod events;
 pub(super) mod health;
 pub(super) mod internal;
-pub(super) mod log;
+pub(super) mod log_levels;
 pub(super) mod metrics;
 pub(super) mod registrations;
 pub(super) mod repair;

@@ -1,6 +1,6 @@
 //! Stops a request, its stream and its transactions when the access that admitted it is revoked.
 
-mod cut_off;
+mod abort;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -14,17 +14,17 @@ use microcluster_client::{CredentialKind, Fingerprint, SqlPermissions};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use super::authentication::invalid;
 use super::caller::{Caller, PASSED_ON};
-use super::closing::End;
 use super::context::RequestContext;
-use super::sign_in::invalid;
+use super::websocket_close::End;
 use crate::cluster::Credential;
 use crate::db::RevocableWrites;
 use crate::error::Error;
 use crate::state::State;
 use crate::tasks::Tasks;
 
-pub(super) use cut_off::{cut_off_request, while_valid};
+pub(super) use abort::{cut_off_request, while_valid};
 
 /// Names the credential behind a forwarded request: its fingerprint, and its expiry in Unix seconds.
 const FORWARDED_CREDENTIAL: HeaderName = HeaderName::from_static("microcluster-credential");

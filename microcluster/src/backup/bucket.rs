@@ -1,11 +1,11 @@
 //! The backups of a cluster in S3: full backups, and the log between them.
 
 mod encryption;
-mod fetch;
-mod moments;
-mod names;
+mod manual_upload;
+mod object_names;
 mod owner;
-mod store;
+mod point_in_time_restore;
+mod restore_points;
 mod transfer;
 
 use std::fmt;
@@ -16,18 +16,18 @@ use std::sync::Arc;
 use microcluster_client::Timestamp;
 
 use super::archive::ArchiveError;
-use super::check::BackupError;
-use super::source::SourceError;
+use super::restore_source::SourceError;
+use super::validation::BackupError;
 use crate::db::ReplayError;
 use crate::s3::{AddressError, S3, S3Address, S3Error, SettingsError};
 use crate::tasks::TaskLost;
 use encryption::{DecryptError, Key, KeyError};
 
 pub(super) use encryption::{Encryption, Format};
-pub(super) use moments::Coverage;
-pub use moments::Restorable;
-pub(super) use names::{Full, Part, Run, timestamp};
+pub(super) use object_names::{Full, Part, Run, timestamp};
 pub(super) use owner::Owner;
+pub(super) use restore_points::Coverage;
+pub use restore_points::Restorable;
 
 /// A location for backups in S3 or an S3-compatible server: `s3://BUCKET/PREFIX`.
 ///
@@ -112,7 +112,7 @@ impl BackupBucket {
     /// If the address is malformed, or the environment configures no server or no credentials.
     pub fn open(address: &str) -> Result<BackupBucket, BackupError> {
         let mut address = address.parse::<S3Address>().map_err(BucketError::from)?;
-        let file = address.split_off_file(names::ARCHIVE);
+        let file = address.split_off_file(object_names::ARCHIVE);
         let s3 = S3::from_environment(address).map_err(BucketError::from)?;
         Ok(BackupBucket { s3: Arc::new(s3), file, key: None, is_forced: false })
     }

@@ -15,9 +15,9 @@ use rusqlite::{Connection, OpenFlags};
 use tokio::sync::Mutex;
 
 use super::archive::ArchiveError;
-use super::file_version::{FileVersion, RestoredFileVersion};
-use super::product_schema::{Found, Objects, SchemaError, Versions};
-use super::source::{SourceError, unpack};
+use super::restore_source::{SourceError, unpack};
+use super::schema_inference::{Found, Objects, SchemaError, Versions};
+use super::schema_version::{FileVersion, RestoredFileVersion};
 use crate::cluster::{Node, schema};
 use crate::db::{
     self, Consistency, Counter, Level, ModuleVersions, PreparedFile, ProductFileError, Restoration, SnapshotError,

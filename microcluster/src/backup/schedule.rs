@@ -10,12 +10,12 @@ use microcluster_client::{BackupStatus, EventKind, Timestamp};
 use parking_lot::Mutex;
 
 use super::Shipping;
+use super::atomic_file::NewFile;
+use super::create::{TakeError, take};
+use super::disk_space::Bounded;
 use super::identity::{Identity, first_term};
-use super::kept_files::{FolderError, KeptFiles, Lineage};
-use super::new_file::NewFile;
-use super::room::Bounded;
-use super::take::{TakeError, take};
-use super::turns::{Phase, Turn};
+use super::retention::{FolderError, KeptFiles, Lineage};
+use super::schedule_lock::{Phase, Turn};
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
 use crate::db::{self, DiskRoom, SnapshotError, check_room};
@@ -288,7 +288,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::backup::kept_files::tests::{own, write};
+    use crate::backup::retention::tests::{own, write};
 
     #[test]
     fn old_backups_and_missing_ones_are_late() {

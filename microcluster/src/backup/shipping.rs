@@ -3,12 +3,12 @@
 //! The leader does the work in the background, and writes never wait for it. The next leader resumes from what the
 //! bucket contains. The other members mirror the leader's status.
 
-mod audit;
 mod flush;
-mod full;
+mod full_backup;
 mod ledger;
 mod log;
-mod members;
+mod ownership_check;
+mod settings_check;
 mod status;
 mod takeover;
 
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::bucket::{BackupBucket, BucketError, Format, Run};
-use super::take::TakeError;
+use super::create::TakeError;
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
 use crate::db::{self, Level};

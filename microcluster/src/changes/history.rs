@@ -9,9 +9,9 @@ use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Row};
 use tokio::sync::{Notify, Semaphore};
 
-use super::follower::{FollowError, Follower};
-use super::ring::{CHANGES_MAX, Ring};
-use super::shorten::shorten;
+use super::retention::shorten;
+use super::ring_buffer::{CHANGES_MAX, Ring};
+use super::subscriber::{FollowError, Follower};
 use crate::db::{Consistency, Counter, Database, Error, Statement, identifier};
 
 /// The maximum number of changes in one read, and its approximate size in bytes.

@@ -10,7 +10,7 @@ use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 
 use super::{Columns, FollowError, Follower, History, Kept};
-use crate::db::tests::kit::{Cluster, until};
+use crate::db::tests::harness::{Cluster, until};
 use crate::db::{Database, Error};
 
 const TABLE: &str = "CREATE TABLE events (number INTEGER PRIMARY KEY, at INTEGER, text TEXT)";

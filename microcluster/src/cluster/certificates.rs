@@ -1,7 +1,7 @@
 //! Cluster-wide certificates: the cluster certificate and those of additional servers. The replicated
 //! table is authoritative; each member installs its rows as files.
 
-mod keeper;
+mod install;
 mod renewal;
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use microcluster_client::{self as client, Address, CertificateExpiry, Certificat
 use rusqlite::{Connection, Row};
 use tokio::sync::Notify;
 
-pub(crate) use self::keeper::keep_certificates;
+pub(crate) use self::install::keep_certificates;
 pub(crate) use self::renewal::{RenewalError, SERVER, keep_own_certificate};
 use crate::cluster::local::LocalMember;
 use crate::cluster::members;

@@ -1,6 +1,6 @@
 //! Subscriptions to cluster events, and the events that no trigger writes: leader changes and backups.
 
-mod divergence;
+mod lost_writes;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,13 +2,13 @@
 //! operators set.
 
 pub mod filter;
-mod marks;
+mod labels;
 pub mod registrations;
 mod tickets;
 
 use std::sync::Arc;
 
-pub(crate) use self::marks::{MarkError, Marks};
+pub(crate) use self::labels::{MarkError, Marks};
 use self::registrations::Heard;
 pub(crate) use self::registrations::{RegisterError, keep_fleet};
 pub(crate) use self::tickets::TicketError;

@@ -29,11 +29,11 @@
 //! because the joiner spends it last.
 
 pub(super) mod admission;
+mod reachability;
 pub mod rebuild;
 pub(crate) mod repair;
 pub mod tokens;
 mod versions;
-mod way_back;
 
 use microcluster_client::{Address, Fingerprint, InitConfig, JoinRequest, MemberLocal, Name, Secret, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -309,8 +309,8 @@ pub(crate) fn admit(situation: &Situation<'_>, joiner: &Joiner) -> Result<Admiss
 mod tests {
     use super::*;
     use crate::cluster::members::tests::{row, versions};
+    use crate::join_token::new_secret;
     use crate::tls::{Generate, KeyPair};
-    use crate::token::new_secret;
 
     struct Fixture {
         tokens: Vec<TokenRow>,

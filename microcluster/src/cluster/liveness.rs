@@ -1,13 +1,13 @@
 //! Failure detection: which members are unresponsive, have a stalled disk, cannot reach each other, or
 //! have clock skew.
 
-mod clocks;
+mod clock_skew;
+mod failure_detector;
 mod full_disk;
-mod hanging;
 mod heartbeat;
+mod member_status;
 mod probe;
-mod silence;
-mod status;
+mod stalled_disk;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -17,12 +17,12 @@ use microcluster_client::{Name, Role};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-pub(crate) use self::clocks::{ClockDifference, keep_time};
+pub(crate) use self::clock_skew::{ClockDifference, keep_time};
+use self::failure_detector::SilentMembers;
 pub(crate) use self::full_disk::keep_room;
-use self::hanging::{Hanging, Progress};
 pub(crate) use self::heartbeat::{HeartbeatError, keep_heartbeat};
 pub(crate) use self::probe::HealthProbe;
-use self::silence::SilentMembers;
+use self::stalled_disk::{Hanging, Progress};
 use super::members::MemberRow;
 use crate::cluster::local::LocalMember;
 use crate::db::{Database, NodeId, SilenceTimeout};

@@ -14,7 +14,7 @@ use crate::db::{self, Consistency, Database, NodeId, Status};
 use crate::state_dir::StateDir;
 use crate::test_breakpoints;
 use crate::tls::CertificateCell;
-use crate::trust::Trust;
+use crate::trust_store::Trust;
 
 /// How long the list of members waits for the leader before it shows the local replica.
 pub(super) const LINEARIZE_TIMEOUT: Duration = Duration::from_millis(900);

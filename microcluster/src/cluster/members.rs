@@ -11,7 +11,7 @@ use rusqlite::{Connection, Row};
 use crate::cluster::fleet::Marks;
 use crate::cluster::upgrade::Versions;
 use crate::db::{Error, Level, ModuleVersions, NodeId, Peer, Status, Transaction};
-use crate::trust::{TrustSet, TrustedMember};
+use crate::trust_store::{TrustSet, TrustedMember};
 
 /// The role that a member is to have. Raft may not have it yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -374,7 +374,7 @@ pub(crate) mod tests {
     #[test]
     fn a_joiner_is_trusted_as_a_member_once_it_votes_or_has_a_role() {
         use crate::tls::{Generate, KeyPair};
-        use crate::trust::TrustedAs;
+        use crate::trust_store::TrustedAs;
 
         let trusted_as = |role, voters: &[NodeId]| {
             let certificate = KeyPair::generate(&Generate { name: "c2", addresses: &[] }).unwrap().certificate.pem;

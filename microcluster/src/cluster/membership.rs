@@ -1,9 +1,9 @@
 //! Membership changes: which members exist, their addresses and their roles. Only the leader makes
 //! these changes.
 
+mod address_change;
 mod announce;
-mod deletions;
-mod readdress;
+mod data_deletion;
 mod reconcile;
 mod removal;
 pub mod roles;
@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+pub(crate) use self::address_change::{DUPLICATE, Move, MoveError, Moved, already_running};
 pub(crate) use self::announce::{Announcer, NotTold, keep_address};
-pub(crate) use self::readdress::{DUPLICATE, Move, MoveError, Moved, already_running};
 pub(crate) use self::reconcile::keep_reconciled;
 pub(crate) use self::removal::{Removal, RemoveError};
 use crate::cluster::hook_calls::HookCalls;

@@ -1,10 +1,10 @@
 //! Decides which certificates this member trusts, and queries the other members about unknown ones.
 
-mod keeper;
-mod locations;
-mod own_removal;
+mod peer_addresses;
+mod peer_discovery;
 mod peers;
-mod search;
+mod refresh;
+mod removal_detection;
 
 use std::sync::Arc;
 
@@ -12,15 +12,15 @@ use microcluster_client::Fingerprint;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-pub(crate) use self::keeper::keep_trust;
-pub(crate) use self::own_removal::{Membership, removal_found, was_removed};
+pub(crate) use self::peer_discovery::keep_searching;
 pub(crate) use self::peers::Peers;
-pub(crate) use self::search::keep_searching;
+pub(crate) use self::refresh::keep_trust;
+pub(crate) use self::removal_detection::{Membership, removal_found, was_removed};
 use super::local::{LINEARIZE_TIMEOUT, LocalMember};
 use super::members;
 use crate::cluster::liveness::Liveness;
 use crate::db::{self, Consistency, Database};
-use crate::trust::{TrustSet, TrustedAs};
+use crate::trust_store::{TrustSet, TrustedAs};
 
 /// Keeps the set of trusted members current.
 pub(crate) struct TrustKeeper {

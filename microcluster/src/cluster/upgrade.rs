@@ -6,13 +6,13 @@
 //! and the leader can change meanwhile. A waiting leader transfers leadership to a serving member if it
 //! can.
 
-mod absent;
+mod absent_members;
+mod coordinator;
+mod decisions;
 mod feeds;
-mod keeper;
 mod report;
 mod sqlite;
 mod versions;
-mod view;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use microcluster_client::{Name, UpgradeStatus};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use self::view::View;
+use self::decisions::View;
 use crate::changes::Feeds;
 use crate::cluster::NodeParts;
 use crate::cluster::liveness::Liveness;
@@ -30,11 +30,11 @@ use crate::cluster::membership::{Announcer, MembershipChanges};
 use crate::cluster::schema::INTERNAL;
 use crate::db::{self, Consistency, Database, Level, ModuleSchemas, SchemaUpdate, Upgrade};
 
-pub(crate) use absent::LeaveOutError;
+pub(crate) use absent_members::LeaveOutError;
+pub(crate) use coordinator::keep_upgraded;
+pub(super) use decisions::{highest, shown};
 pub(crate) use feeds::keep_feeds;
-pub(crate) use keeper::keep_upgraded;
 pub(crate) use versions::Versions;
-pub(super) use view::{highest, shown};
 
 /// Pause before a starting member asks its leader again how far the cluster is.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(50);
@@ -276,7 +276,7 @@ impl Upgrades {
             let mut now = standing.borrow_and_update().clone();
             match now.due().map(|waits| waits.error.take()) {
                 None => return Ok(Ok(())),
-                Some(Some(error)) => return Ok(Err(error.trim_end_matches(keeper::ROLL_BACK).to_owned())),
+                Some(Some(error)) => return Ok(Err(error.trim_end_matches(coordinator::ROLL_BACK).to_owned())),
                 // The sender lives as long as this does.
                 Some(None) => standing.changed().await.map_err(|_| db::Error::ShuttingDown)?,
             }

@@ -20,8 +20,8 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::schema;
 use crate::db::{self, Consistency, Database, Transaction};
 use crate::error::Chain;
+use crate::join_token;
 use crate::tls::{Certificate, CertificateError, DateError};
-use crate::token;
 
 pub(crate) use credentials::Credential;
 use credentials::CredentialCache;
@@ -176,7 +176,7 @@ impl Users {
         let usual = if is_token { TOKEN_TIME } else { CERTIFICATE_TIME };
         let now = self.local.now();
         let access_until = until(now, expire_after.unwrap_or(usual))?;
-        let secret = token::new_secret();
+        let secret = join_token::new_secret();
         let credential = if is_token {
             CredentialRow::new(CredentialKind::Token, hash(&secret), now, access_until)
         } else {
@@ -243,7 +243,7 @@ impl Users {
 
     /// Gives a browser access for an hour, with the rights of a bearer token. Returns the secret of its cookie.
     pub async fn create_session(&self, token: &Credential) -> Result<(Secret, SignedIn), UserError> {
-        let secret = token::new_secret();
+        let secret = join_token::new_secret();
         let now = self.local.now();
         let expires_at = until(now, SESSION_TIME)?.min(token.expires_at);
         let session = CredentialRow {

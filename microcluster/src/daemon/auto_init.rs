@@ -2,12 +2,12 @@
 
 use microcluster_client::{HostAddress, InitConfig, Name};
 
-use super::{CoreShared, StartError, register};
-use crate::cluster::host::Advertised;
+use super::{CoreShared, StartError, registration};
+use crate::cluster::dns::Advertised;
 use crate::config::Unattended;
 use crate::error::Chain;
+use crate::join_token::JoinToken;
 use crate::state::{InitError, InitRequest, Lifecycle, machine_name};
-use crate::token::JoinToken;
 
 /// Returns the cluster address if the daemon initialises itself. Rejects contradictory settings.
 pub(super) fn cluster_address(unattended: &Unattended) -> Result<Option<HostAddress>, StartError> {
@@ -31,7 +31,7 @@ impl CoreShared {
     pub(super) async fn auto_init(&self) -> Result<bool, StartError> {
         let unattended = &self.state.settings().unattended;
         let Some(address) = cluster_address(unattended)? else { return Ok(false) };
-        if unattended.join_token.is_none() && register::was_member(&self.state).await? {
+        if unattended.join_token.is_none() && registration::was_member(&self.state).await? {
             tracing::warn!(
                 "this daemon was a member before, so it does not bootstrap another cluster; start it with a join \
                  token, or run `microctl init`"
@@ -48,7 +48,7 @@ impl CoreShared {
             // The daemon keeps running, so that the operator can join it again.
             Err(error @ InitError::FormerCluster { .. }) => {
                 tracing::error!(%error, "not bootstrapping a second cluster");
-                register::note_member(&self.state).await?;
+                registration::note_member(&self.state).await?;
                 Ok(false)
             }
             Err(error) => Err(StartError::Init { reason: format!("{name} cannot {action}: {}", Chain(&error)) }),
@@ -86,6 +86,6 @@ impl CoreShared {
                 "this member keeps its cluster address; to change it, run `microctl cluster readdress {configured}`"
             );
         }
-        register::note_member(&self.state).await
+        registration::note_member(&self.state).await
     }
 }

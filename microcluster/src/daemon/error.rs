@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use super::readdress;
+use super::address_change;
 use crate::db;
 use crate::error::{Fatal, chain};
 use crate::state_dir::{self, FileError};
@@ -122,7 +122,7 @@ pub enum StartError {
         reason: String,
     },
     /// The machine no longer has the member's address.
-    #[error("{}", readdress::address_gone(address, own.as_ref(), state_dir))]
+    #[error("{}", address_change::address_gone(address, own.as_ref(), state_dir))]
     AddressGone {
         /// The address.
         address: SocketAddr,

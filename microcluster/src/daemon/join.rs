@@ -1,6 +1,6 @@
 //! Joins a cluster by executing the steps that `cluster::join` decides on.
 
-mod answering;
+mod reachability;
 mod request_admission;
 mod request_confirmation;
 
@@ -11,12 +11,12 @@ use http::Method;
 use microcluster_client::{Empty, JoinRequest, MemberLocal};
 use tokio::net::TcpListener;
 
-use self::answering::answering;
+use self::reachability::answering;
 use self::request_admission::{Presented, request_admission};
 use self::request_confirmation::request_confirmation;
 use super::CoreShared;
+use super::bootstrap::is_passing;
 use super::hedged_calls::HedgedCalls;
-use super::initialise::is_passing;
 use super::member::{Identity, versions};
 use crate::cluster::certificates::CLUSTER;
 use crate::cluster::join::{Claim, JoinRecord, JoinerVersions, Outcome, Step};
@@ -31,7 +31,7 @@ use crate::state::{InitError, InitRequest, Lifecycle, NotNow};
 use crate::state_dir::{FileError, MODE_SECRET, read_file, remove_file, sync_directory, write_file};
 use crate::tasks::blocking;
 use crate::tls::{KeyPair, SharedPair, install};
-use crate::trust::{Trust, TrustSet, TrustedMember};
+use crate::trust_store::{Trust, TrustSet, TrustedMember};
 
 /// Pause before a retry.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -83,7 +83,7 @@ impl CoreShared {
     /// Asks the cluster to admit this joiner.
     async fn be_admitted(&self, request: &InitRequest, server: &KeyPair) -> Result<JoinRecord, InitError> {
         let Some(token) = &request.token else {
-            return Err(InitError::Token(crate::token::TokenError::Empty));
+            return Err(InitError::Token(crate::join_token::TokenError::Empty));
         };
         let Versions { schema_internal, schema_external, extensions, sqlite, modules } = versions(&self.state);
         let joiner = JoinRequest {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
 
-use super::former_cluster::WatchingResolver;
-use super::own_host::follow_host;
+use super::bootstrap_guard::WatchingResolver;
+use super::dns_refresh::follow_host;
 use super::servers::keep_servers;
 use super::upgrade_needed::watch_versions;
 use super::{CoreShared, Internal};
@@ -30,7 +30,7 @@ use crate::runtimes::Runtimes;
 use crate::state::{InitError, State};
 use crate::tasks::Tasks;
 use crate::tls::{self, CertificateCell, ClusterResolver, KeyPair};
-use crate::trust::Trust;
+use crate::trust_store::Trust;
 
 /// How long Raft's connections may take to end once the database is closed.
 const TRANSPORTS_STOP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -9,13 +9,15 @@ use microcluster_client::Address;
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
+use super::application_parts::ProductParts;
+use super::bootstrap_guard::FormerCluster;
 use super::certificates::load_or_make_server;
-use super::former_cluster::FormerCluster;
 use super::member::Identity;
-use super::product_parts::ProductParts;
 use super::rebuild::Damaged;
 use super::servers::{Servers, check_plain_http, keep_certificates};
-use super::{COMMANDS_MAX, Core, CoreShared, Handle, Product, StartError, auto_init, own_host, own_identity, register};
+use super::{
+    COMMANDS_MAX, Core, CoreShared, Handle, Product, StartError, auto_init, dns_refresh, identity_check, registration,
+};
 use crate::api::{Api, Description, ListenerKind};
 use crate::audit::AuditLog;
 use crate::backup::{Backups, Restores};
@@ -30,7 +32,7 @@ use crate::health::Health;
 use crate::hooks::Runner;
 use crate::jobs::{self, Job, Progress};
 use crate::listener::{self, Listener, Proxies, group_id, raise_files_max};
-use crate::memory::give_back_after_work;
+use crate::memory_release::give_back_after_work;
 use crate::presence::Memory;
 use crate::recovery::{self, RestoreError, TakeError};
 use crate::runtimes::Runtimes;
@@ -38,7 +40,7 @@ use crate::state::{InitError, Lifecycle, Measurements, State, machine_name};
 use crate::state_dir::{FileError, StateDir, read_file};
 use crate::tasks::{Tasks, blocking};
 use crate::tls::{self, CertificateCell, KeyPair};
-use crate::trust::{Trust, TrustSet};
+use crate::trust_store::{Trust, TrustSet};
 use crate::yaml;
 
 /// What this daemon is, by its state directory.
@@ -218,7 +220,7 @@ impl CoreShared {
     async fn begin(self: &Arc<Self>, stored: Stored) -> Result<(), StartError> {
         match stored {
             Stored::Nothing => {
-                register::check(&self.state).await?;
+                registration::check(&self.state).await?;
                 self.open_pre_init().await?;
                 self.servers.open_each_pre_init().await;
                 // Boxed, because a bootstrap or a join would make the future of the start much larger.
@@ -234,8 +236,8 @@ impl CoreShared {
                 self.changes.spawn("join", async move { shared.resume_join(*record).await });
             }
             Stored::Member(mut stored) => {
-                own_identity::check_not_running(&self.state, &stored).await?;
-                own_host::resolve_at_start(&self.state, &mut stored.config).await?;
+                identity_check::check_not_running(&self.state, &stored).await?;
+                dns_refresh::resolve_at_start(&self.state, &mut stored.config).await?;
                 self.be_member(*stored, None).await?;
             }
         }
@@ -305,7 +307,7 @@ impl CoreShared {
 
     /// Starts the tasks that run until the daemon stops.
     fn begin_background_tasks(&self) {
-        self.changes.spawn_until_stop("unattended join", register::keep_member(self.state.clone()));
+        self.changes.spawn_until_stop("unattended join", registration::keep_member(self.state.clone()));
         self.changes.spawn("server certificates", keep_certificates(self.servers.clone()));
         self.changes.spawn_until_stop("memory", give_back_after_work());
     }
@@ -332,7 +334,7 @@ fn load(path: &Path) -> Result<(StateDir, KeyPair, Stored), StartError> {
     let machine = machine_name();
     let stored = find(&dir)?;
     let server = match &stored {
-        Stored::Member(member) => own_identity::load_certificate(&dir, member)?,
+        Stored::Member(member) => identity_check::load_certificate(&dir, member)?,
         // Not generated again, because the other members know this one by its certificate.
         Stored::Joiner(_) => {
             let path = dir.key_pair("server").certificate;

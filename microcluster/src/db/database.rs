@@ -1,25 +1,25 @@
 //! [`Database`], the handle through which applications read and write the replicated database.
 
 mod activity;
-mod clock;
-mod copy;
+mod clock_offset;
 mod debug_state;
 mod declared_types;
-mod figures;
-mod log_piece;
+mod deserialize;
+mod log_chunk;
 mod membership;
+mod migrations;
+mod online_backup;
 mod open;
-mod replaced;
+mod permissions;
 mod restore;
-mod restricted;
-mod rows;
-mod schema;
+mod restore_undo;
 mod schema_check;
+mod scripts;
 mod session;
-mod shrink;
+mod stats;
 mod submit;
-mod text;
 mod transactions;
+mod vacuum;
 mod verify;
 
 use std::panic::resume_unwind;
@@ -34,11 +34,11 @@ use tokio_util::task::TaskTracker;
 
 use super::entry::{Error, NodeId, Parameters, QueryResult, RecoveryMark, Scope, Statement};
 use super::log::LogStore;
-use super::peer_calls::{self, Service};
 use super::raft::{
     AtAddress, Call, CallError, Consensus, PeerStream, Pong, RecoveryGeneration, Reply, SilenceTimeout, Status,
     Timings, WriteTimeouts,
 };
+use super::rpc_server::{self, Service};
 use super::sql::prepare_one;
 use super::state::activity::Kind;
 use super::state::operation::Operation;
@@ -46,22 +46,22 @@ use super::state::{Digest, DiskRoom, Level, ReadScheduler, Reader, Readers, Shar
 use super::write::{Caller, Fence, Forwarder, Transactions, client};
 use crate::tasks;
 
-pub(crate) use clock::ClockOffset;
-pub(crate) use copy::{CopyError, DatabaseCopy};
+pub(crate) use clock_offset::ClockOffset;
 pub(crate) use declared_types::DeclaredTypes;
-pub(crate) use log_piece::LogPiece;
+pub use deserialize::from_row;
+pub(crate) use log_chunk::LogPiece;
+pub use migrations::SchemaUpdate;
+pub(crate) use migrations::{ModuleSchemas, Upgrade, level_in};
+pub(crate) use online_backup::{CopyError, DatabaseCopy};
 pub use open::OpenError;
 #[cfg(test)]
 pub(crate) use restore::RestoreFile;
 pub(crate) use restore::{RestoreError, Restored};
-pub use rows::from_row;
-pub use schema::SchemaUpdate;
-pub(crate) use schema::{ModuleSchemas, Upgrade, level_in};
 pub(crate) use schema_check::SchemaCheck;
+pub(crate) use scripts::written_rows;
 pub use session::{Session, SessionError};
-pub(crate) use shrink::StateSize;
 pub(crate) use submit::{SentKey, WriteForm, WriteOptions};
-pub(crate) use text::written_rows;
+pub(crate) use vacuum::StateSize;
 pub use verify::{Verdict, Verification};
 
 /// The consistency level of a read: how stale its result may be.
@@ -381,7 +381,7 @@ impl Database {
     pub(crate) async fn serve_peer(&self, stream: PeerStream) {
         let served = tokio::select! {
             () = self.inner.cancelled.cancelled() => return,
-            served = peer_calls::serve(&self.inner.service, stream) => served,
+            served = rpc_server::serve(&self.inner.service, stream) => served,
         };
         if let Err(error) = served {
             tracing::debug!(%error, "a peer connection closed");

@@ -55,11 +55,11 @@ mod format;
 mod index;
 mod raft;
 mod read;
-mod recovery;
+mod read_only;
+mod startup_scan;
 mod state;
 #[cfg(test)]
 pub(crate) mod tests;
-mod view;
 mod writer;
 
 use std::ops::Range;
@@ -76,9 +76,9 @@ pub(crate) use error::LogError;
 #[cfg(test)]
 pub(crate) use files::LogFile;
 pub(crate) use files::Storage;
+pub(crate) use read_only::LogView;
 #[cfg(test)]
 pub(crate) use tests::{Disk, open as open_on_disk};
-pub(crate) use view::LogView;
 
 use super::entry::{Entry, LogId, Vote};
 use crate::metrics::RawHistogram;
@@ -178,7 +178,7 @@ impl LogStore {
         // Offsets in a segment have 32 bits, and the last group may exceed the limit.
         let segment_bytes = options.segment_bytes.min(1 << 30);
         let options = LogOptions { segment_bytes, ..options };
-        let recovered = recovery::recover(&*storage)?;
+        let recovered = startup_scan::recover(&*storage)?;
         let shared = Arc::new(Shared::new(storage, recovered.index, options.cache_bytes));
         let reader = LogReader { shared: Arc::clone(&shared), read_bytes_max: options.read_bytes };
         let newest = {

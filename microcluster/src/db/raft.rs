@@ -1,7 +1,7 @@
 //! Raft consensus, built on openraft. Only this module holds the openraft handle; higher layers use [`Consensus`].
 //!
-//! `elections`, `check_quorum`, `hand_over`, `leading_log` and `network::direct_replication` add what openraft 0.9
-//! lacks: PreVote, CheckQuorum, leadership transfer, and replication in parallel with the leader's fsync.
+//! `elections`, `check_quorum`, `leadership_transfer`, `leader_log` and `network::direct_replication` add what openraft
+//! 0.9 lacks: PreVote, CheckQuorum, leadership transfer, and replication in parallel with the leader's fsync.
 
 mod check_quorum;
 mod connectivity;
@@ -9,15 +9,15 @@ mod consensus;
 mod elections;
 mod group_apply;
 mod group_commit;
-mod hand_over;
 mod leader_call;
-pub(crate) mod leadership;
-mod leading_log;
-pub(crate) mod log_retention;
+mod leader_log;
+mod leader_placement;
+pub(crate) mod leader_tracking;
+mod leadership_transfer;
+pub(crate) mod log_compaction;
 mod membership;
 pub(crate) mod network;
 mod options;
-mod placement;
 mod read_index;
 mod status;
 mod timeouts;
@@ -26,9 +26,9 @@ mod timeouts;
 pub(crate) use consensus::APPEND_ENTRIES_MAX;
 pub(crate) use consensus::{Consensus, Start};
 pub(crate) use group_commit::GroupCommit;
-pub(crate) use hand_over::{Successor, Unfit};
 pub(crate) use leader_call::{Attempt, LeaderCall, NoAnswer, call_leader};
-pub(crate) use log_retention::LogHold;
+pub(crate) use leadership_transfer::{Successor, Unfit};
+pub(crate) use log_compaction::LogHold;
 #[cfg(test)]
 pub(crate) use network::BACKLOG_ENTRIES_MAX;
 #[cfg(feature = "bench")]

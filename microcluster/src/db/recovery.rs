@@ -19,12 +19,12 @@ use super::entry::{
 };
 use super::log::{LogError, LogOptions, LogStore, LogView};
 use super::state::{
-    Applier, ApplyError, PinnedSnapshot, Position, Readers, SnapshotError, damage, open_read_only, put_position,
-    read_position, recoveries, restore, state_file,
+    Applier, ApplyError, PinnedSnapshot, Position, Readers, SnapshotError, corruption, open_read_only, put_position,
+    read_position, recovery_history, restore, state_file,
 };
 
 pub(crate) use super::entry::RecoveryMark;
-pub(crate) use super::state::recoveries::recoveries;
+pub(crate) use super::state::recovery_history::recoveries;
 
 /// About how many bytes of entries are applied at once.
 const APPLY_BYTES: u64 = 1 << 20;
@@ -61,8 +61,8 @@ impl OfflineError {
             {
                 true
             }
-            OfflineError::State { source, .. } => damage::is_damage(source),
-            OfflineError::Copy { source, .. } => damage::is_damage(source),
+            OfflineError::State { source, .. } => corruption::is_damage(source),
+            OfflineError::Copy { source, .. } => corruption::is_damage(source),
             OfflineError::Log { .. } => false,
         }
     }
@@ -149,7 +149,7 @@ impl Draft {
     pub fn copy(from: &Path, node_id: NodeId, dir: &Path) -> Result<(Draft, Outline), OfflineError> {
         let log = open_log(from)?;
         let damaged = |reason| OfflineError::Damaged { dir: from.to_owned(), reason };
-        let condemned = damage::condemned(from, node_id).map_err(file_error("check for corruption in", from))?;
+        let condemned = corruption::condemned(from, node_id).map_err(file_error("check for corruption in", from))?;
         if let Some(reason) = condemned {
             return Err(damaged(reason));
         }
@@ -165,7 +165,7 @@ impl Draft {
         let snapshot = state_file::snapshot_index(&from.join("state")).map_err(file_error("read", from))?;
         let (purged, last) = log.ends();
         let applied = position.last_applied;
-        damage::Standing { vote: log.vote(), purged, last, applied, snapshot }.check().map_err(damaged)?;
+        corruption::Standing { vote: log.vote(), purged, last, applied, snapshot }.check().map_err(damaged)?;
         let outline = outline(from, &log, &position)?;
         let mut next = applied.map_or(0, |applied| applied.index + 1);
         while last.is_some_and(|last| next <= last.index) {
@@ -242,7 +242,7 @@ impl Draft {
             let connection = Connection::open(self.path())?;
             // Without a write-ahead log, the file has all of the state.
             connection.execute_batch("PRAGMA journal_mode = DELETE; PRAGMA foreign_keys = ON; BEGIN IMMEDIATE")?;
-            connection.execute_batch(recoveries::TABLE)?;
+            connection.execute_batch(recovery_history::TABLE)?;
             rows(&connection)?;
             connection.execute(
                 "INSERT INTO microcluster_recovery(log_index, term, node, nonce) VALUES (?1, ?2, ?3, ?4)",

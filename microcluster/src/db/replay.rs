@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use rusqlite::Connection;
 
-use super::entry::{CodecError, is_restore, piece};
+use super::entry::{CodecError, chunk, is_restore};
 use super::state::{Applier, ApplyError, Level, level};
 
 /// The write-ahead log is checkpointed after this many bytes of entries.
@@ -47,14 +47,14 @@ impl Replay {
     /// Returns whether there is such an entry.
     pub fn apply(&mut self, piece: Bytes, until_ms: Option<i64>) -> Result<bool, ReplayError> {
         self.bytes_since_checkpoint += piece.len();
-        let mut entries = piece::decode(piece)?;
+        let mut entries = chunk::decode(piece)?;
         let next = self.position().1 + 1;
         entries.retain(|entry| entry.log_id.index >= next);
         let wrong = (next..).zip(&entries).find(|(index, entry)| entry.log_id.index != *index || is_restore(entry));
         if let Some((index, _)) = wrong {
             return Err(ReplayError::Lacks { index });
         }
-        let later = until_ms.and_then(|until| entries.iter().position(|entry| piece::time_ms(entry) > Some(until)));
+        let later = until_ms.and_then(|until| entries.iter().position(|entry| chunk::time_ms(entry) > Some(until)));
         entries.truncate(later.unwrap_or(entries.len()));
         if !entries.is_empty() {
             self.check_level()?;
@@ -109,7 +109,7 @@ mod tests {
         );
         Connection::open(&replay.path).unwrap().execute_batch(&level).unwrap();
         let entry = Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), 1), payload: EntryPayload::Blank };
-        replay.apply(piece::encode(&[entry]).into(), None)
+        replay.apply(chunk::encode(&[entry]).into(), None)
     }
 
     #[test]

@@ -3,29 +3,29 @@
 pub(crate) mod activity;
 mod apply;
 pub(crate) mod authorizer;
-mod checkpoint;
-pub(crate) mod damage;
+pub(crate) mod corruption;
+mod deduplication;
 pub(crate) mod determinism;
 mod digest;
 pub(crate) mod dump;
 mod executor;
+pub(crate) mod feature_level;
 mod file_lock;
 mod idempotency;
-pub(crate) mod level;
 mod module_versions;
 pub(crate) mod operation;
 pub(crate) mod query;
 mod read_scheduler;
 mod readers;
-pub(crate) mod recoveries;
+pub(crate) mod recovery_history;
 pub(crate) mod restore;
 mod schema_copy;
-mod sessions;
-pub(crate) mod shrink;
 pub(crate) mod state_file;
 mod state_machine;
 pub(crate) mod step_limits;
+pub(crate) mod vacuum;
 mod waiters;
+mod wal_checkpoint;
 mod watch;
 mod writer;
 mod written_tables;
@@ -34,19 +34,19 @@ pub(crate) use apply::{
     Applier, ApplyError, Candidate, Position, put_position, read_applied_index, read_position, rules,
 };
 pub(crate) use authorizer::SEQUENCES;
-pub(crate) use damage::{Standing, is_damage};
+pub(crate) use corruption::{Standing, is_damage};
+pub(crate) use deduplication::NumberedWrite;
 pub(crate) use determinism::can_read_schema;
 pub(crate) use digest::Digest;
 pub(crate) use dump::Contents;
 pub(crate) use executor::{Analysis, ConnectionState, Executor, Queried, query as run_query};
+pub(crate) use feature_level::{Level, level};
 pub(crate) use file_lock::Preemptible;
-pub(crate) use level::{Level, level};
 pub(crate) use module_versions::ModuleVersions;
 pub(crate) use query::Read;
 pub(crate) use read_scheduler::ReadScheduler;
 pub(crate) use readers::{ReadTransaction, Reader, Readers, open_read_only};
 pub(crate) use schema_copy::SchemaCopy;
-pub(crate) use sessions::NumberedWrite;
 pub(crate) use state_machine::{
     DiskRoom, OwnState, PinnedSnapshot, SnapshotError, StateMachine, check_room, free_bytes, watch_room,
 };

@@ -1,37 +1,37 @@
 //! The database as a product uses it: SQL and closures. Tests of several members are in `members`.
 
-mod as_sqlite;
-mod bounds;
 mod closures;
+mod crash_safety;
 mod deadlines;
 mod deep_sql;
+mod determinism;
 mod distance;
 mod frameworks;
-pub(crate) mod kit;
-mod links;
+pub(crate) mod harness;
+mod limits;
 mod liveness;
 mod members;
 mod openraft_behaviour;
+mod openraft_suite;
+mod optimistic;
 pub(crate) mod power_loss;
 mod random_sql;
 mod reads;
 mod recovery;
-mod replicas;
 mod restore;
 mod schemas;
 mod seeds;
 mod session;
-mod shrink;
+mod simulated_network;
+mod sqlite_compatibility;
 mod statistics;
-mod suite;
 mod transaction_api;
-mod trouble;
-mod unlocked;
+mod vacuum;
 mod write_lock;
 
 use std::time::Duration;
 
-use kit::Cluster;
+use harness::Cluster;
 
 use rusqlite::named_params;
 

@@ -1,18 +1,18 @@
 //! Takes a write to the leader and into a log entry, and returns its outcome. `doc/write-path.md` has the design.
 
 mod caller;
-mod fence;
+mod disk_reserve;
+mod fencing;
 mod forward;
-mod reserve;
-mod revocable;
+mod optimistic;
+mod revocation;
 mod sequencer;
 mod transaction;
-mod unlocked;
 
 pub(crate) use caller::{Caller, client, with_client};
-pub(crate) use fence::Fence;
+pub(crate) use fencing::Fence;
 pub(crate) use forward::{Forwarder, IN_FLIGHT_MAX};
-pub(crate) use revocable::RevocableWrites;
+pub(crate) use revocation::RevocableWrites;
 pub(crate) use sequencer::Sequencer;
 pub use transaction::{
     AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, Transaction,

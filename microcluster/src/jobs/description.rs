@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
-use super::part::ABSENCE_PREFIX;
+use super::runner_election::ABSENCE_PREFIX;
 use crate::error::Result;
 use crate::state::State;
 

@@ -83,7 +83,7 @@ pub(crate) async fn report(node: &Node, progress: &Progress) -> Result<BTreeMap<
         // The tables may be missing until the upgrade.
         return Ok(BTreeMap::new());
     }
-    let part = super::part::Part::read(&node.system_db).await?;
+    let part = super::runner_election::Part::read(&node.system_db).await?;
     if part.generation == 0 {
         return Ok(BTreeMap::new());
     }

@@ -10,8 +10,8 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::eviction::{EvictingPool, Lease};
+use super::in_flight::Running;
 use super::limits::Limits;
-use super::running::Running;
 use crate::api::{Admission, ConnectionSlot};
 use crate::fair_share::{ClientKey, FairShare, Share};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::running::Running;
+use super::in_flight::Running;
 
 /// Clones share the pool.
 #[derive(Clone, Debug)]

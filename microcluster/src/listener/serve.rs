@@ -19,8 +19,8 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use super::connection_slots::Slot;
+use super::in_flight::QUIET_TIME;
 use super::limits::Limits;
-use super::running::QUIET_TIME;
 use super::stall_timeout::StallTimeout;
 use crate::api::{Api, ByteStream, Connection, OwnedStream};
 use crate::tasks::Tasks;

@@ -5,7 +5,7 @@ use http::{Request, StatusCode};
 use serde::Deserialize;
 
 use super::settings::is_safe_url;
-use crate::web::{Web, WebError};
+use crate::http_client::{Web, WebError};
 
 /// The largest document of an issuer.
 const DOCUMENT_BYTES_MAX: usize = 256 << 10;

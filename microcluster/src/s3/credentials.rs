@@ -21,7 +21,7 @@ use super::error::{Rejection, S3Error, element};
 use super::settings::{SettingsError, Variable, amazon_domain, endpoint, is_set_to};
 use super::transport::http_error;
 use crate::error::{Chain, printable_path};
-use crate::web::Web;
+use crate::http_client::Web;
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 

@@ -10,7 +10,7 @@ use url::Url;
 
 use super::address::S3Address;
 use super::credentials;
-use crate::web::{Web, WebError};
+use crate::http_client::{Web, WebError};
 
 /// The region for servers that have no regions.
 const REGION_DEFAULT: &str = "us-east-1";

@@ -9,13 +9,13 @@ use tokio::sync::oneshot;
 use tracing::Span;
 
 use super::{NotNow, State};
-use crate::cluster::host::{Advertised, HostError};
+use crate::cluster::dns::{Advertised, HostError};
 use crate::cluster::{ConfigError, HookError, Owner};
 use crate::db::{self, NodeId};
+use crate::join_token::{JoinToken, TokenError};
 use crate::state_dir::FileError;
 use crate::tasks::TaskLost;
 use crate::tls::{DateError, KeyPairError, SharedPair};
-use crate::token::{JoinToken, TokenError};
 
 /// Commands to the main task of the daemon, which runs one at a time.
 pub(crate) enum Command {

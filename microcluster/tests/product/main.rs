@@ -3,8 +3,8 @@
 
 #[path = "../../src/testing/address.rs"]
 mod address;
+mod hook_rollback;
 mod hooks;
-mod hooks_undone;
 mod member;
 mod recorder;
 mod upgrades;

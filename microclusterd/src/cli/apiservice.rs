@@ -11,8 +11,8 @@ use microcluster_client::Address;
 use serde_json::{Map, Value, json};
 
 use super::Context;
+use super::api_server_endpoint::Endpoint;
 use super::certificates::read;
-use super::endpoint::Endpoint;
 use super::output::{note, print};
 
 const RBAC: &str = "rbac.authorization.k8s.io";

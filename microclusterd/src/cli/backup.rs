@@ -1,7 +1,7 @@
 //! `microctl backup` and its subcommands.
 
 mod bucket;
-mod meter;
+mod progress;
 
 use std::fmt::Display;
 use std::fs;
@@ -14,11 +14,11 @@ use clap::{Args, Subcommand};
 use microcluster::{BackupBucket, NewFile, check_backup, describe_backup, validate_backup};
 use microcluster_client::{BackupDescription, BucketStatus, Client};
 
-use super::failure::Usage;
+use super::exit_code::Usage;
 use super::output::{Listing, Output, note, print, print_bytes, tell, whole_seconds};
 use super::progress::Progress;
 use super::restore::{confirm, is_asking, show_warnings};
-use meter::Meter;
+use progress::Meter;
 
 pub(super) use bucket::{LocalFile, Moment};
 

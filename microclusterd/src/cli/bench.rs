@@ -16,9 +16,9 @@ use hdrhistogram::Histogram;
 use microcluster_client::{Client, Consistency, Server, SqlRequest};
 use serde_json::{Value, json};
 
-use super::failure::Usage;
-use super::interruption::Interruption;
+use super::exit_code::Usage;
 use super::output::{Format, tell};
+use super::signals::Interruption;
 use connection::Connection;
 use report::{Figures, Report};
 

@@ -1,9 +1,9 @@
 //! `microctl cluster`: membership commands.
 
-mod edit;
 mod labels;
 mod leader;
-mod machines;
+mod recovery;
+mod registrations;
 mod settings;
 mod upgrade;
 mod verify;
@@ -15,7 +15,7 @@ use microcluster_client::{Fingerprint, HostAddress, Member, MemberReport, Member
 use super::Context;
 pub(super) use labels::{pair as label_pair, text as labels_text};
 
-use super::failure::about_member;
+use super::exit_code::about_member;
 use super::output::{Field, Listing, Output, note, print, tell, time_or_never};
 use super::status;
 
@@ -40,18 +40,18 @@ pub enum Command {
     /// Set whether a member can become a voter
     Role(labels::Role),
     /// List the machines that registered with a ticket and are awaiting approval
-    Waiting(machines::Waiting),
+    Waiting(registrations::Waiting),
     /// Approve registered machines so that they join the cluster
-    Approve(machines::Approve),
+    Approve(registrations::Approve),
     /// Reject a registered machine
-    Refuse(machines::Refuse),
+    Refuse(registrations::Refuse),
     /// Remove a member from the cluster; its daemon becomes uninitialised
     Remove(Remove),
     /// Change this member's cluster address; also works while the daemon is stopped
     #[command(long_about = READDRESS_ABOUT)]
     Readdress(Readdress),
     /// Recover from permanent quorum loss by editing the member list
-    #[command(long_about = edit::ABOUT)]
+    #[command(long_about = recovery::ABOUT)]
     Edit,
 }
 
@@ -116,7 +116,7 @@ impl Command {
                 let moved = context.app()?.readdress_to_host(address.clone()).await?;
                 print(&readdressed(&moved, &address))
             }
-            Command::Edit => edit::run(&context.app()?).await,
+            Command::Edit => recovery::run(&context.app()?).await,
             Command::List(List { local: true, output, .. }) => list_local(context, output).await,
             Command::List(List { local: false, selector, filter, show_labels, output }) => {
                 let mut members = match &filter {

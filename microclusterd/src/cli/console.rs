@@ -1,14 +1,14 @@
 //! `microctl console`: serves the web console on a loopback address.
 
-mod answer;
+mod access_control;
 mod cluster;
-mod contact;
 mod credential;
-mod door;
+mod failover;
 mod files;
 mod live;
 mod objects;
-mod peer;
+mod peer_user;
+mod response;
 mod session;
 mod sql;
 mod users;
@@ -25,13 +25,13 @@ use microcluster::axum::{Router, middleware, serve};
 use microcluster_client::Client;
 use tokio::net::TcpListener;
 
-use self::contact::Contact;
+use self::access_control::Door;
 use self::credential::Credential;
-use self::door::Door;
+use self::failover::Contact;
 use self::live::Live;
 use super::context::Context;
-use super::interruption::Interruption;
 use super::output::{note, print, tell};
+use super::signals::Interruption;
 
 /// Most bytes of a request of the page: its largest part is the text of a query.
 const BODY_MAX: usize = 1 << 20;
@@ -158,11 +158,11 @@ fn app(console: Arc<Console>, door: Arc<Door>) -> Router {
         .layer(DefaultBodyLimit::max(BODY_MAX))
         .with_state(console);
     let inside = files::routes(door.folder()).nest(&format!("{}/data", door.folder()), data);
-    let inside = inside.layer(middleware::from_fn_with_state(Arc::clone(&door), door::check));
+    let inside = inside.layer(middleware::from_fn_with_state(Arc::clone(&door), access_control::check));
     Router::new()
-        .route("/open/{key}", get(door::open))
-        .fallback(door::closed)
+        .route("/open/{key}", get(access_control::open))
+        .fallback(access_control::closed)
         .with_state(door)
         .merge(inside)
-        .layer(middleware::from_fn(door::check_host))
+        .layer(middleware::from_fn(access_control::check_host))
 }

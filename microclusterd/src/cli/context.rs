@@ -7,7 +7,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use microcluster::App;
 use microcluster_client::{Client, Name};
 
-use super::failure::Usage;
+use super::exit_code::Usage;
 use super::remote::Remote;
 
 /// The local daemon or remote cluster that a command targets.

@@ -16,12 +16,12 @@ use tokio::task::JoinSet;
 
 use super::context::Context;
 use super::duration::parse_duration;
-use super::failure::one_line;
-use super::interruption::Interruption;
+use super::exit_code::one_line;
 use super::output::{note, print, tell};
-use super::silence;
-use super::status::survey::Survey;
+use super::signals::Interruption;
+use super::status::evidence::Survey;
 use super::status::{problems, verdict};
+use super::unresponsive;
 
 /// How long a member may take for one file.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,7 +70,7 @@ impl Arguments {
         let cannot_write = || format!("cannot write {}", path.display());
         let mut interruption = Interruption::listen()?;
         let mut file = NamedTempFile::new_in(path.parent().unwrap_or(Path::new("."))).with_context(cannot_write)?;
-        let collected = interruption.unless(silence::noted(context, collect(&client, self.cpu_profile))).await;
+        let collected = interruption.unless(unresponsive::noted(context, collect(&client, self.cpu_profile))).await;
         let findings = collected.context("interrupted; no archive was written")??;
         findings.pack(&mut file, now).with_context(cannot_write)?;
         file.persist_noclobber(&path).map_err(|error| error.error).with_context(cannot_write)?;

@@ -14,8 +14,8 @@ use clap::builder::RangedU64ValueParser;
 
 use super::console::Server;
 use super::context::Context;
-use super::interruption::Interruption;
 use super::output::{ClosedPipe, print};
+use super::signals::Interruption;
 use cluster::Cluster;
 
 /// How often the demo looks for killed members.

@@ -3,7 +3,7 @@
 use clap::Args;
 use microcluster_client::{Client, ClusterEvent};
 
-use super::failure::Usage;
+use super::exit_code::Usage;
 use super::output::{Format, Listing, Output, print, tell, whole_seconds};
 
 /// The events of the cluster: members, leaders, certificates, upgrades.

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use super::backup::{LocalFile, Moment, checked};
 use super::certificates::read;
-use super::failure::{AlreadyMember, Usage};
+use super::exit_code::{AlreadyMember, Usage};
 use super::output::{advise, note, tell, whole_seconds};
 use super::restore::{described, send, tell_rest};
 use super::secret_file;

@@ -14,7 +14,7 @@ use microcluster_client::{
 use serde_json::{Value, json};
 
 use super::Context;
-use super::endpoint::Endpoint;
+use super::api_server_endpoint::Endpoint;
 use super::output::{note, print};
 use super::remote::chosen_issuer;
 

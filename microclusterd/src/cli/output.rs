@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use microcluster_client::Timestamp;
 use serde::Serialize;
 
-use super::program::named;
+use super::program_name::named;
 use crate::escape;
 
 pub(super) use self::csv::needs_quotes;

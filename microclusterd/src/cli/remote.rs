@@ -4,9 +4,9 @@
 //! never leaves the machine, or OpenID Connect tokens.
 
 mod endpoints;
-mod issued;
+mod login;
 mod oauth;
-mod sign_in;
+mod oidc;
 mod tokens;
 
 use std::fs::{self, DirBuilder};
@@ -28,15 +28,15 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::certificates::read;
-use super::failure::Usage;
+use super::exit_code::Usage;
 use super::output::{Listing, Output, tell};
 use super::restore::is_answered_yes;
 use super::secret_file;
 use endpoints::Endpoints;
-use sign_in::Way;
+use login::Way;
 use tokens::{Account, Tokens};
 
-pub(super) use issued::chosen_issuer;
+pub(super) use oidc::chosen_issuer;
 
 const FILE: &str = "remote.json";
 /// The user that a bootstrap makes for the certificate in `init --owner`, and its group.
@@ -153,7 +153,7 @@ impl Command {
     pub async fn run(self) -> anyhow::Result<()> {
         match self {
             Command::Add(add) => add.run().await,
-            Command::Login(Login { name, way }) => issued::login(Remote::read(&Remote::dir(&name)?)?, &way).await,
+            Command::Login(Login { name, way }) => oidc::login(Remote::read(&Remote::dir(&name)?)?, &way).await,
             Command::List(output) => {
                 let remotes = all()?;
                 let public: Vec<_> = remotes.iter().map(|(name, remote)| remote.public(name)).collect();
@@ -187,7 +187,7 @@ impl Add {
         }
         if let Some(issuer) = &self.issuer {
             let cluster = self.confirmed_cluster().await?;
-            return issued::add(&dir, cluster, issuer.as_ref(), self.issuer_ca, &self.way).await;
+            return oidc::add(&dir, cluster, issuer.as_ref(), self.issuer_ca, &self.way).await;
         }
         let invitation = match (&self.owner, &self.key) {
             (Some(owner), Some(key)) => self.invitation_of_owner(&Identity::new(read(owner)?, read(key)?)).await?,

@@ -10,7 +10,7 @@ use clap::Args;
 use microcluster_client::{Address, BackupDescription, Client, Name, RestoreReport};
 
 use super::backup::{Moment, validated};
-use super::failure::Usage;
+use super::exit_code::Usage;
 use super::output::{note, prompt, whole_seconds};
 use crate::escape;
 

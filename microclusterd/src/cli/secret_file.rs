@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use microcluster_client::{Secret, text};
 
-use super::failure::Usage;
+use super::exit_code::Usage;
 use super::output::prompt;
 
 /// Join tokens and invitations are no longer than this.

@@ -1,16 +1,16 @@
 //! `microctl sql`: runs SQL statements and imports CSV files.
 
+mod activity;
+mod chunks;
+mod classify;
 mod export;
 mod go_daemon;
 mod hints;
 mod import;
 mod load;
 mod number;
-mod pieces;
 mod prompt;
-mod running;
 mod settings;
-mod text;
 
 use std::io::{self, IsTerminal};
 use std::num::NonZeroUsize;
@@ -22,7 +22,7 @@ use microcluster_client::text::Reader;
 use microcluster_client::{Client, SqlRequest, SqlResult, SqlResultType, SqlResults};
 use serde_json::Value;
 
-use super::failure::Usage;
+use super::exit_code::Usage;
 use super::output::{Format, Listing, Look, Output, Rendered, note, print, print_bytes};
 use crate::escape;
 
@@ -93,10 +93,10 @@ impl Arguments {
         let form = Form { format: self.output.format, has_header: self.header };
         let query = self.query.as_deref();
         if self.running {
-            return running::list(client, form.format).await;
+            return activity::list(client, form.format).await;
         }
         if let Some(id) = &self.cancel {
-            return running::cancel(client, id).await;
+            return activity::cancel(client, id).await;
         }
         let is_load = query == Some("-") || self.import.is_some();
         let write_timeout = self.timeout.or(is_load.then_some(LOAD_TIMEOUT));

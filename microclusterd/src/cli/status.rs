@@ -1,8 +1,8 @@
 //! `microctl status`: reports cluster health and how to fix any problems.
 
 mod details;
+pub(super) mod evidence;
 pub(super) mod problems;
-pub(super) mod survey;
 
 use std::process::exit;
 
@@ -10,11 +10,11 @@ use clap::Args;
 use microcluster_client::{Client, Error, MemberReport, Role, ServerStatus, Timestamp};
 
 use self::details::Details;
+use self::evidence::Survey;
 use self::problems::Problem;
-use self::survey::Survey;
-use super::failure::advice;
+use super::exit_code::advice;
 use super::output::{Format, Look, Rendered};
-use super::program::named;
+use super::program_name::named;
 
 pub(super) use details::upgrade;
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 use clap::Args;
 use microcluster_client::{Client, MemberReport, Name, Timestamp};
 
-use super::failure::one_line;
+use super::exit_code::one_line;
+use super::metrics_sample::{Sample, bytes, samples};
 use super::output::{Field, Listing, Look, print_unescaped};
 use super::parse_duration;
-use super::sample::{Sample, bytes, samples};
 use crate::escape;
 
 /// Time between the first two looks, because rates need two.

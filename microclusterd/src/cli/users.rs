@@ -1,6 +1,6 @@
 //! `microctl users`: manages the people and services that access the cluster without being members.
 
-mod granted;
+mod granted_access;
 mod groups;
 mod sql;
 
@@ -89,10 +89,10 @@ impl Command {
             }
             Command::List(output) => {
                 let users = client.users().await?;
-                granted::note_signed_certificates(client).await;
+                granted_access::note_signed_certificates(client).await;
                 output.format.print(&users, |users| listing(users))
             }
-            Command::Remove(Remove { name, keep_access }) => granted::remove(client, &name, keep_access).await,
+            Command::Remove(Remove { name, keep_access }) => granted_access::remove(client, &name, keep_access).await,
             Command::Revoke(Revoke { name, fingerprint }) => {
                 let users = client.users().await?;
                 let credential = find(&users, &name, &fingerprint)?;

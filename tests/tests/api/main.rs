@@ -8,7 +8,7 @@ mod certificates;
 mod config;
 mod contract;
 mod control;
-mod go_programs;
+mod go_clients;
 mod hardening;
 mod http;
 mod idempotency;

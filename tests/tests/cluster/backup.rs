@@ -153,7 +153,7 @@ async fn check_and_restore_agree_on_warnings_and_errors() {
 
     // A backup with valid checksums, of a state that was edited by hand.
     assert!(daemon.stop().await.success());
-    let state = Connection::open(crate::damage::file(&daemon.dir().join("database/state"), ".db")).unwrap();
+    let state = Connection::open(crate::corruption::file(&daemon.dir().join("database/state"), ".db")).unwrap();
     state.execute_batch("CREATE VIRTUAL TABLE boxes USING rtree(id, low, high)").unwrap();
     drop(state);
     daemon.start_again().await;

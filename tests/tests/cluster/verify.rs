@@ -5,7 +5,7 @@ use std::path::Path;
 use cluster_tests::{TestCluster, eventually, microctl, microctl_with};
 use microcluster::db::rusqlite::Connection;
 
-use crate::damage::file;
+use crate::corruption::file;
 
 const VERIFY: [&str; 2] = ["cluster", "verify"];
 

@@ -5,7 +5,7 @@ mod presence;
 use std::collections::HashSet;
 
 use crate::assert_none;
-use crate::bed::{Bed, assert_whole};
+use crate::test_bed::{Bed, assert_whole};
 
 /// A write of the job: the random number of its run, and its step in that run.
 type Step = (u64, u64);

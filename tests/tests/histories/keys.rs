@@ -2,17 +2,17 @@
 
 mod history;
 mod kv;
+mod linearizability;
 mod objects;
-mod order;
 mod store;
 mod workload;
 
 use cluster_tests::binary;
 
 use self::history::{Action, Call, History};
-use self::order::{Violation, violations};
-use crate::bed::{Bed, assert_whole};
+use self::linearizability::{Violation, violations};
 use crate::clients::{Outcome, Span};
+use crate::test_bed::{Bed, assert_whole};
 use crate::{assert_none, kubernetes, porcupine};
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use http_body_util::BodyExt;
 use microcluster_client::{Client, Error};
 use serde_json::Value;
 
-use crate::bed::Bed;
+use crate::test_bed::Bed;
 
 /// Starts a cluster with the API server, and returns a client for that of each member.
 pub async fn start() -> (Bed, Vec<Client>) {

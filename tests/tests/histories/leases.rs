@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::clients::Session;
 use crate::kubernetes::{self, version_of};
-use crate::{assert_none, bed};
+use crate::{assert_none, test_bed};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 const CANDIDATES: usize = 6;
@@ -36,7 +36,7 @@ async fn a_lease_has_one_holder_at_a_time() {
     let changes = tenures.windows(2).filter(|pair| pair[0].candidate != pair[1].candidate).count();
     println!("leases: {} checked tenures, {changes} changes of the holder", tenures.len());
     assert_none(&overlaps(&tenures));
-    bed::assert_whole(&bed.cluster).await;
+    test_bed::assert_whole(&bed.cluster).await;
 
     let first = *tenures.first().expect("a candidate has led");
     let planted = Tenure { candidate: CANDIDATES, ..first };

@@ -9,7 +9,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 // The test bed.
-mod bed;
 mod clients;
 mod faults;
 mod kubernetes;
@@ -17,12 +16,13 @@ mod machine;
 mod porcupine;
 #[path = "../cluster/preload.rs"]
 mod preload;
+mod test_bed;
 
 // The workloads.
 mod jobs;
 mod keys;
 mod leases;
-mod power;
+mod power_loss;
 mod sql;
 
 /// The number in an environment variable, if the variable is set.

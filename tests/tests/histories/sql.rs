@@ -2,18 +2,18 @@
 
 mod backups;
 mod history;
-mod notes;
-mod order;
+mod observations;
 mod sdk;
+mod serializability;
 mod workload;
 
 use cluster_tests::{Network, TestCluster, binary, eventually};
 
 use self::history::{Step, Transaction};
-pub use self::notes::{Notes, Tables, Violation};
+pub use self::observations::{Notes, Tables, Violation};
 pub use self::workload::{Forms, Workload};
-use crate::bed::{Bed, Load, assert_whole};
 use crate::clients::{Outcome, Span};
+use crate::test_bed::{Bed, Load, assert_whole};
 use crate::{assert_none, porcupine};
 
 #[tokio::test]
@@ -42,13 +42,16 @@ fn finds_what_is_planted(mut notes: Notes, tables: &Tables) {
 
     let mut without_write = tables.clone();
     without_write.lists.get_mut(&list).unwrap().retain(|kept| *kept != element);
-    let violations = order::violations(&notes.history, &without_write.lists);
-    assert!(violations.iter().any(|violation| matches!(violation, order::Violation::Lost(_))), "a lost write");
+    let violations = serializability::violations(&notes.history, &without_write.lists);
+    assert!(
+        violations.iter().any(|violation| matches!(violation, serializability::Violation::Lost(_))),
+        "a lost write"
+    );
 
     let earlier = tables.lists[&list].iter().copied().take_while(|earlier| *earlier != element).collect();
     notes.history.push(done(acknowledged_at + 1, Step::Read { list, found: earlier }));
-    let violations = order::violations(&notes.history, &tables.lists);
-    assert!(matches!(violations[..], [order::Violation::Circle(_)]), "a stale read: {violations:?}");
+    let violations = serializability::violations(&notes.history, &tables.lists);
+    assert!(matches!(violations[..], [serializability::Violation::Circle(_)]), "a stale read: {violations:?}");
     porcupine::agrees("lists", &notes.history, false);
 
     let name = notes.claims.iter().find(|(.., outcome)| outcome.is_certain()).expect("a name").0;
@@ -79,9 +82,9 @@ async fn an_old_answer_that_is_taken_for_a_new_one_is_found() {
     let mut history =
         [done(0, Step::Append { list: "list".into(), element: 1 }), done(2, Step::Read { list: "list".into(), found })];
     let last = [("list".to_owned(), vec![1])].into();
-    assert_eq!(order::violations(&history, &last), [order::Violation::Circle(vec![0, 1])]);
+    assert_eq!(serializability::violations(&history, &last), [serializability::Violation::Circle(vec![0, 1])]);
     history[1].may_be_old = true;
-    assert_eq!(order::violations(&history, &last), []);
+    assert_eq!(serializability::violations(&history, &last), []);
 }
 
 fn done(begun: u64, step: Step) -> Transaction {

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 /// test that hold each.
 const FEATURES: &[(&str, &str)] = &[
     ("api/access.rs", "each_route_answers_each_caller_as_listed"),
-    ("sdk/refused.rs", "conflicting_routes_are_refused_with_both_names"),
+    ("sdk/invalid_configuration.rs", "conflicting_routes_are_refused_with_both_names"),
     ("api/access.rs", "the_pre_init_address_closes_after_the_bootstrap"),
     ("sdk/servers.rs", "a_server_presents_its_own_certificate_or_that_of_the_cluster"),
     ("sdk/resources.rs", "endpoints_answer_on_every_member_in_the_envelope"),
@@ -31,7 +31,7 @@ const FEATURES: &[(&str, &str)] = &[
     ("sdk/from_go.rs", "a_server_without_an_address_is_closed_until_an_operator_opens_it"),
     ("sdk/servers.rs", "a_server_presents_its_own_certificate_or_that_of_the_cluster"),
     ("sdk/servers.rs", "a_new_certificate_is_presented_without_a_restart"),
-    ("sdk/refused.rs", "servers_lack_the_methods_of_the_other_kind"),
+    ("sdk/invalid_configuration.rs", "servers_lack_the_methods_of_the_other_kind"),
     ("sdk/servers.rs", "a_server_has_its_own_drain_timeout"),
     ("api/config.rs", "the_configuration_is_changed_and_survives_a_restart"),
     ("api/config.rs", "the_configuration_is_changed_and_survives_a_restart"),

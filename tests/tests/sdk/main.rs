@@ -1,9 +1,7 @@
 //! SDK tests on in-process clusters: an application's servers, resources, handlers and hooks.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod answers;
 mod app;
-mod compared;
 mod compiler_messages;
 mod connect;
 mod embedding;
@@ -11,22 +9,24 @@ mod feeds;
 mod from_go;
 mod go_hooks;
 mod hooks_killed;
+mod invalid_configuration;
 mod jobs;
 mod layers;
 mod modules;
-mod observe;
+mod observability;
 mod overload;
 mod plain_http;
 mod presence;
-mod refused;
+mod replica_comparison;
 mod resources;
+mod responses;
 mod restore;
 mod servers;
-mod silent;
+mod shutdown;
 mod sql_permissions;
-mod stop;
+mod stale_reads;
 mod testing;
 mod two_members;
-mod uncertain;
+mod unresponsive;
 mod users;
 mod websockets;

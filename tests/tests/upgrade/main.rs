@@ -1,7 +1,7 @@
 //! Zero-downtime upgrades of real daemons, and renewal of member certificates.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod absent;
+mod absent_members;
 mod own_certificate;
 mod rolling;
 mod serving;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::wire::difference::without_nulls;
-use crate::wire::failure::{Failure, Result};
+use crate::wire::api_error::{Failure, Result};
+use crate::wire::json_diff::without_nulls;
 use crate::wire::object::{copy, map};
 
 pub(crate) use webhook::ConversionWebhook;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use crate::wire::failure::{Failure, Result};
+use crate::wire::api_error::{Failure, Result};
 use crate::wire::object::{finalizers, items, map, metadata, text};
 use crate::wire::validation::{dns_name_fault, label_value_fault, path_segment_fault, qualified_name_fault, reject};
 use crate::{Cause, FieldError};

@@ -22,34 +22,34 @@
 //! # Ok::<(), Vec<microcluster_apiserver::FieldError>>(())
 //! ```
 
-mod alternatives;
-mod declare;
+mod cel_rules;
+mod cel_types;
+mod combinators;
+mod constraints;
 mod defaults;
-mod former;
-mod limits;
+mod keywords;
+mod list_types;
+mod merge_topology;
 mod node;
+mod old_values;
 mod parse;
-mod parts;
 mod prune;
-mod rules;
-mod shape;
-mod source;
-mod structure;
+mod structural;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
-mod values;
+mod validation;
 
 use serde_json::Value;
 
 use crate::wire::field_path::Path;
 use crate::{Cause, FieldError};
-use declare::Costs;
+use cel_types::Costs;
 use node::Node;
 
-pub(crate) use declare::object_type;
+pub(crate) use cel_types::object_type;
 pub(crate) use defaults::Nulls;
-pub(crate) use parts::{Parts, Shape};
+pub(crate) use merge_topology::{Parts, Shape};
 
 /// The schema of one version of a kind.
 #[derive(Debug)]
@@ -77,7 +77,7 @@ impl Schema {
         if !errors.is_empty() {
             return Err(errors);
         }
-        declare::compile_rules(&mut root, costs)?;
+        cel_types::compile_rules(&mut root, costs)?;
         defaults::check(&root)?;
         Ok(Self { root, problem: None })
     }
@@ -87,7 +87,7 @@ impl Schema {
     pub(crate) fn of_kubernetes(schema: &Value) -> Result<Self, Vec<FieldError>> {
         let (mut root, _) = parse::parse(schema);
         root.has_structure = false;
-        declare::compile_rules(&mut root, Costs::Accepted)?;
+        cel_types::compile_rules(&mut root, Costs::Accepted)?;
         Ok(Self { root, problem: None })
     }
 
@@ -143,10 +143,10 @@ impl Schema {
     /// CEL rules run only if types, enums, required fields and maximum sizes are valid, so rules can rely on those.
     pub fn validate(&self, new: &Value, old: Option<&Value>) -> Vec<FieldError> {
         let mut errors: Vec<FieldError> = self.problem.iter().cloned().collect();
-        values::check(&self.root, new, old, &Path::Root, &mut errors);
-        errors.extend(structure::new_errors(&self.root, new, old));
+        validation::check(&self.root, new, old, &Path::Root, &mut errors);
+        errors.extend(list_types::new_errors(&self.root, new, old));
         if !errors.iter().any(|error| blocks_rules(error.cause)) {
-            rules::run(&self.root, new, old, &mut errors);
+            cel_rules::run(&self.root, new, old, &mut errors);
         }
         errors
     }

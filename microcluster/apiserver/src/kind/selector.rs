@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::kind::definition::Selectable;
-use crate::wire::failure::{Failure, Result};
+use crate::kind::crd::Selectable;
+use crate::wire::api_error::{Failure, Result};
 use crate::wire::validation::{is_label_value, is_qualified_name};
 
 /// The conditions of one request on the objects of a kind. An object has to meet all of them.

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::kind::definition::{Column, ColumnValue};
+use crate::kind::crd::{Column, ColumnValue};
 use crate::wire::object::name;
 use crate::wire::request::IncludeObject;
 

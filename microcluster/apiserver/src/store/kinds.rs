@@ -1,29 +1,29 @@
 //! Behaviour of built-in kinds that the kind table cannot express.
 
-pub(crate) mod certificates;
-mod data;
+pub(crate) mod compute_resources;
+mod config_maps_and_secrets;
 mod defaults;
 pub(crate) mod namespaces;
 pub(crate) mod pods;
-pub(crate) mod prepare;
-pub(crate) mod priorities;
+pub(crate) mod priority_classes;
 pub(crate) mod quotas;
-pub(crate) mod resources;
+pub(crate) mod server_fields;
 pub(crate) mod services;
-mod strategic;
+pub(crate) mod signing_requests;
+mod strategic_merge_patch;
 
 use serde_json::{Value, json};
 
 use crate::FieldError;
-use crate::kind::checks;
-use crate::kind::definition::{Kind, Trait};
+use crate::auth::rbac::check_selectors;
+use crate::kind::crd::{Kind, Trait};
+use crate::kind::validation;
 use crate::store::objects::NAMESPACES;
-use crate::who::rights::check_selectors;
-use crate::wire::failure::Result;
+use crate::wire::api_error::Result;
 use crate::wire::object::provide;
 use crate::wire::types::{Type, canonicalize};
 
-pub(crate) use strategic::merge;
+pub(crate) use strategic_merge_patch::merge;
 
 /// Gives an object the one form in which it is stored. A definition stays as it was sent, because members compare
 /// definitions by a digest of their fields.
@@ -42,7 +42,7 @@ pub(crate) fn normalize(kind: &Kind, object: &mut Value) {
 /// Checks the types of fields that are never stored, and that the schema therefore does not see.
 pub(crate) fn check_input(kind: &Kind, object: &Value) -> Result<()> {
     match kind.object_type() {
-        Some(of) if of.name == "Secret" => data::check_string_data(object),
+        Some(of) if of.name == "Secret" => config_maps_and_secrets::check_string_data(object),
         _ => Ok(()),
     }
 }
@@ -50,7 +50,7 @@ pub(crate) fn check_input(kind: &Kind, object: &Value) -> Result<()> {
 /// Sets the defaults that depend on other fields, and converts input fields such as `stringData`.
 pub(crate) fn apply_defaults(kind: &Kind, object: &mut Value) {
     match kind.object_type() {
-        _ if kind.is_definition() => crate::kind::definition::complete(object),
+        _ if kind.is_definition() => crate::kind::crd::complete(object),
         Some(of) => of.visit(object, &defaults::apply),
         None => {}
     }
@@ -59,15 +59,15 @@ pub(crate) fn apply_defaults(kind: &Kind, object: &mut Value) {
 /// Checks what the schema of a kind cannot say. `old` is the object before a change.
 pub(crate) fn check(kind: &Kind, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
     let Some(of) = checked_type(kind, object) else { return Vec::new() };
-    let mut errors = checks::check_values(of, object, old);
+    let mut errors = validation::check_values(of, object, old);
     errors.extend(match of.name {
         "ClusterRole" if old.is_none_or(|old| old["aggregationRule"] != object["aggregationRule"]) => {
             check_selectors(object)
         }
-        "ConfigMap" => data::check_config_map(object, old),
+        "ConfigMap" => config_maps_and_secrets::check_config_map(object, old),
         "Namespace" => namespaces::check(object, old),
         "ResourceQuota" if old.is_none_or(|old| old["spec"] != object["spec"]) => quotas::check(object, old),
-        "Secret" => data::check_secret(object, old),
+        "Secret" => config_maps_and_secrets::check_secret(object, old),
         _ => Vec::new(),
     });
     errors
@@ -76,7 +76,7 @@ pub(crate) fn check(kind: &Kind, object: &Value, old: Option<&Value>) -> Vec<Fie
 /// Checks that a request leaves alone what it cannot change through its subresource, which is empty for the object.
 pub(crate) fn check_change(kind: &Kind, subresource: &str, new: &Value, old: &Value) -> Vec<FieldError> {
     let Some(of) = checked_type(kind, new) else { return Vec::new() };
-    let mut errors = checks::check_update(of, subresource, new, old);
+    let mut errors = validation::check_update(of, subresource, new, old);
     if !errors.is_empty() {
         // An earlier release may have stored the same value in another form, or without a default.
         let (mut new, mut old) = (new.clone(), old.clone());
@@ -84,12 +84,12 @@ pub(crate) fn check_change(kind: &Kind, subresource: &str, new: &Value, old: &Va
         kind.versions.iter().for_each(|version| version.schema.apply_defaults(&mut old));
         apply_defaults(kind, &mut old);
         // Nor is the same quantity in another unit a change.
-        of.visit(&mut new, &resources::use_decimal_units);
-        of.visit(&mut old, &resources::use_decimal_units);
-        errors = checks::check_update(of, subresource, &new, &old);
+        of.visit(&mut new, &compute_resources::use_decimal_units);
+        of.visit(&mut old, &compute_resources::use_decimal_units);
+        errors = validation::check_update(of, subresource, &new, &old);
     }
-    if kind.resource == certificates::REQUESTS && subresource == "status" {
-        errors.extend(certificates::check_status(new, old));
+    if kind.resource == signing_requests::REQUESTS && subresource == "status" {
+        errors.extend(signing_requests::check_status(new, old));
     }
     errors
 }

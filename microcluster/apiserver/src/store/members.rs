@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use x509_parser::pem::parse_x509_pem;
 
-use crate::kind::definition::MEMBERS;
+use crate::kind::crd::MEMBERS;
 use crate::store::source::{AnySource, Source};
 use crate::wire::object::timestamp;
 

@@ -1,19 +1,19 @@
 //! Stores objects in the replicated database. Each write is one conditional statement or a short batch, so that it does
 //! not contend with writes to other kinds as a closure transaction would.
 
-mod accounts;
 mod admission;
 mod aggregation;
 mod certificates;
 mod changes;
 mod computed;
-mod definitions;
-mod followed;
+mod crds;
 mod list;
-mod owners;
+mod owner_references;
 mod quotas;
+mod service_accounts;
 mod services;
-mod versions;
+mod storage_versions;
+mod watch_source;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,21 +24,21 @@ use time::OffsetDateTime;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::kind::definition::DEFINITIONS;
-use crate::who::admission::Admission;
-use crate::who::rights::built_in_roles;
-use crate::wire::depth::readable;
-use crate::wire::failure::{Failure, Result};
-use crate::wire::worker;
+use crate::auth::admission_rules::Admission;
+use crate::auth::rbac::built_in_roles;
+use crate::kind::crd::DEFINITIONS;
+use crate::wire::api_error::{Failure, Result};
+use crate::wire::nesting_limit::readable;
+use crate::wire::offload;
 
-pub(crate) use accounts::{ACCOUNTS, AccountState};
 pub(crate) use certificates::SignedCertificate;
 pub(crate) use changes::{Change, TextKey, follow_topics, history, topic};
 pub(crate) use computed::{Computed, Writer};
-pub(crate) use followed::Changes;
 pub(crate) use list::{Key, Page, Query};
-pub(crate) use owners::{Collectable, Dependent, Found, Left};
+pub(crate) use owner_references::{Collectable, Dependent, Found, Left};
 pub(crate) use quotas::{Charge, QUOTAS, Snapshot};
+pub(crate) use service_accounts::{ACCOUNTS, AccountState};
+pub(crate) use watch_source::Changes;
 
 /// The schema updates of the tables, oldest first. Append only.
 pub(crate) fn schema() -> [String; 7] {
@@ -203,7 +203,7 @@ impl Store {
                    WHERE resource = ?1 AND namespace = ?2 AND name = ?3";
         let key = [place.resource, place.namespace, place.name];
         let stored = self.database.query_row(consistency, sql, key, stored).await?;
-        worker::announce(stored.as_ref().map_or(0, |stored| stored.body.len())).await;
+        offload::announce(stored.as_ref().map_or(0, |stored| stored.body.len())).await;
         Ok(stored)
     }
 

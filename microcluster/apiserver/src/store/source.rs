@@ -10,9 +10,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::kind::definition::Write;
-use crate::who::admission::Change;
-use crate::wire::refused::Refused;
+use crate::auth::admission_rules::Change;
+use crate::kind::crd::Write;
+use crate::wire::admission_error::Refused;
 
 type Result<T, E = Error> = std::result::Result<T, E>;
 

@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 
 use microcluster::axum::body::Bytes;
 
-use crate::kind::definition::{Kind, KindVersion, priority};
-use crate::who::rights::{REVIEWS, ReviewKind};
+use crate::auth::rbac::{REVIEWS, ReviewKind};
+use crate::kind::crd::{Kind, KindVersion, priority};
 
 /// The kinds, in the order of their groups and plural names.
 #[derive(Debug)]
@@ -74,6 +74,6 @@ impl Deref for Catalog {
 impl Catalog {
     /// The kinds of a server without definitions.
     pub fn common() -> Catalog {
-        Catalog::new(crate::kind::definition::Builtin::Common.kinds().to_vec())
+        Catalog::new(crate::kind::crd::Builtin::Common.kinds().to_vec())
     }
 }

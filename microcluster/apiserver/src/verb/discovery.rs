@@ -5,12 +5,12 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::kind::definition::{CLUSTER_GROUP, Kind, KindVersion, Write};
-use crate::store::kinds::certificates;
+use crate::auth::rbac::ReviewKind;
+use crate::kind::crd::{CLUSTER_GROUP, Kind, KindVersion, Write};
 use crate::store::kinds::pods::PODS;
+use crate::store::kinds::signing_requests;
 use crate::store::objects::{ACCOUNTS, NAMESPACES};
 use crate::verb::catalog::Catalog;
-use crate::who::rights::ReviewKind;
 use crate::wire::object::api_version;
 
 const VERBS: [&str; 8] = ["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"];
@@ -118,7 +118,7 @@ fn parts<'a>(kind: &'a Kind, version: &KindVersion) -> impl Iterator<Item = Part
     let token = PartOf { name: "token", kind: "TokenRequest", group: Some("authentication.k8s.io"), verbs: CREATE };
     let binding = PartOf { name: "binding", kind: "Binding", group: None, verbs: CREATE };
     let eviction = PartOf { name: "eviction", kind: "Eviction", group: Some("policy"), verbs: CREATE };
-    let is_request = kind.resource == certificates::REQUESTS && kind.is_builtin();
+    let is_request = kind.resource == signing_requests::REQUESTS && kind.is_builtin();
     let all = [
         is_request.then_some(PartOf { name: "approval", ..status }),
         (kind.resource == PODS).then_some(binding),

@@ -7,15 +7,15 @@ use microcluster::axum::http::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::kind::definition::Column;
+use crate::kind::crd::Column;
 use crate::kind::selector::Selector;
 use crate::kind::table;
 use crate::store::objects::{Freshness, Key, Page, Query, Store, Stored};
-use crate::verb::served::Served;
-use crate::wire::answer::{Answer, Content, Pieces, takes_gzip};
-use crate::wire::failure::{Failure, Result};
+use crate::verb::served_version::Served;
+use crate::wire::api_error::{Failure, Result};
+use crate::wire::offload;
 use crate::wire::request::{Accept, Encoding, Form, IncludeObject, ListParameters, Match, Parameters};
-use crate::wire::worker;
+use crate::wire::response::{Answer, Content, Pieces, takes_gzip};
 
 /// A token that continues a list. Clients do not look into it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -90,9 +90,9 @@ pub(crate) async fn list(
     listing.pieces = Pieces::new(is_compressed);
     let pieces = futures_util::stream::try_unfold((listing, Some(page)), |(mut listing, page)| {
         // The stream goes on after the request has its answer.
-        worker::spare(async move {
+        offload::spare(async move {
             let Some(page) = page else { return Ok::<_, Failure>(None) };
-            worker::announce(page.bytes()).await;
+            offload::announce(page.bytes()).await;
             let text = listing.write(&page)?;
             let is_last = listing.is_last(&page);
             let piece: Bytes =

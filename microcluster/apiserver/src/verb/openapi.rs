@@ -1,17 +1,17 @@
 //! OpenAPI documents, used by `kubectl explain` and by clients that detect server features.
 
-mod version_2;
+mod v2;
 
 use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::kind::definition::{Kind, KindVersion, Write};
+use crate::kind::crd::{Kind, KindVersion, Write};
 use crate::verb::catalog::Catalog;
 use crate::wire::object::as_map;
 
-pub(crate) use version_2::{Format, version_2};
+pub(crate) use v2::{Format, version_2};
 
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 /// Refusals that tell a client what is wrong with its request. `default` stands for all others.
@@ -247,7 +247,7 @@ fn schema_name(kind: &Kind, version: &str) -> String {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::kind::definition::Builtin;
+    use crate::kind::crd::Builtin;
 
     #[test]
     fn a_document_has_the_schemas_that_it_refers_to() {

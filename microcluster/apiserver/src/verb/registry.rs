@@ -7,10 +7,10 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::kind::conversion::Conversions;
-use crate::kind::definition::{Builtin, DEFINITIONS, Kind};
+use crate::kind::crd::{Builtin, DEFINITIONS, Kind};
 use crate::store::objects::{Computed, Freshness, Moment, Place, Store, Stored};
 use crate::verb::catalog::Catalog;
-use crate::wire::failure::Result;
+use crate::wire::api_error::Result;
 
 /// The kinds by the names of their definitions.
 #[derive(Debug, Default)]

@@ -15,11 +15,11 @@ use crate::kind::selector::Selector;
 use crate::kind::table;
 use crate::store::objects::{Change, Changes, Freshness, Key, Query, Store, Stored};
 use crate::verb::list::columns;
-use crate::verb::served::Served;
-use crate::wire::answer::{Answer, Content};
-use crate::wire::failure::{Failure, Result};
+use crate::verb::served_version::Served;
+use crate::wire::api_error::{Failure, Result};
+use crate::wire::offload;
 use crate::wire::request::{Accept, Encoding, Form, IncludeObject, Parameters};
-use crate::wire::worker;
+use crate::wire::response::{Answer, Content};
 
 /// The longest time that a client can ask for.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -100,7 +100,7 @@ pub(crate) async fn watch(
         bookmark_at: Instant::now() + BOOKMARK_INTERVAL,
     };
     let lines = futures_util::stream::unfold(watching, |mut watching| async move {
-        let text = worker::spare(watching.next()).await?;
+        let text = offload::spare(watching.next()).await?;
         Some((Ok::<_, std::io::Error>(text), watching))
     });
     let response = Response::endless("application/json", lines).into_response();
@@ -187,7 +187,7 @@ impl Watching {
         let mut text = match timeout_at(until, changes.next()).await {
             Ok(Some(change)) => {
                 let change = change?;
-                worker::announce(change.bytes() as usize).await;
+                offload::announce(change.bytes() as usize).await;
                 self.change(&change).await?
             }
             Ok(None) => return Ok(Bytes::new()),

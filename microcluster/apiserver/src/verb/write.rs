@@ -1,30 +1,30 @@
-//! Writes. Each verb decodes its request and hands the new object to `steps`, which has the order of a write.
+//! Writes. Each verb decodes its request and hands the new object to `pipeline`, which has the order of a write.
 
-pub(crate) mod admit;
+pub(crate) mod admission;
+mod admission_plugins;
 mod apply;
-mod budgets;
+mod binding_and_eviction;
+mod crds;
 mod create;
 mod decode;
-mod definitions;
 mod delete;
-mod part;
+mod disruption_budgets;
 mod patch;
-mod plugins;
-mod pods;
-mod protection;
+mod pipeline;
 mod scale;
-mod steps;
+mod storage_protection;
+mod subresource;
 mod target;
 mod update;
 
+pub(crate) use binding_and_eviction::{bind, evict};
 pub(crate) use create::create;
 pub(crate) use delete::{
     delete, delete_all, delete_collection, delete_free, finalize, is_free, release, with_default_policy,
 };
-pub(crate) use part::Part;
 pub(crate) use patch::{Patch, patch};
-pub(crate) use pods::{bind, evict};
-pub(crate) use protection::release_unused;
 pub(crate) use scale::{patch_scale, read_scale, replace_scale, scale_row};
+pub(crate) use storage_protection::release_unused;
+pub(crate) use subresource::Part;
 pub(crate) use target::{Features, Target};
 pub(crate) use update::replace;

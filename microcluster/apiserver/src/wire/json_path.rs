@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 
 use serde_json::Value;
 
-use crate::wire::depth::DEPTH_MAX;
+use crate::wire::nesting_limit::DEPTH_MAX;
 
 /// The steps from an object to some of its values.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use microcluster::changes::Kept;
 use microcluster::{FairShare, Share};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::wire::failure::{Failure, Result};
+use crate::wire::api_error::{Failure, Result};
 
 /// Concurrency, size and time limits. See [`ApiServer::limits`](crate::ApiServer::limits).
 ///

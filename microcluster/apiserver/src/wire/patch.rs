@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use crate::wire::depth::{DEPTH_MAX, TOO_DEEP, is_within};
+use crate::wire::nesting_limit::{DEPTH_MAX, TOO_DEEP, is_within};
 use crate::wire::object::as_map;
 
 /// The largest number of operations in a patch.

@@ -11,7 +11,7 @@ mod wire;
 
 use serde_json::Value;
 
-use crate::wire::depth::TOO_DEEP;
+use crate::wire::nesting_limit::TOO_DEEP;
 use crate::wire::object::text;
 use crate::wire::types::{META, Type};
 use message::{last, read, write};

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use crate::wire::limits::without_place;
 use crate::wire::object::text;
-use crate::wire::worker;
+use crate::wire::offload;
 use crate::{Cause, FieldError};
 
 /// The most calls of one webhook at the same time. Requests that wait for a webhook have no other limit.
@@ -105,7 +105,7 @@ impl Endpoint {
             }
             repetitions += 1;
         };
-        worker::announce(body.len()).await;
+        offload::announce(body.len()).await;
         serde_json::from_slice(&body).map_err(|error| format!("the response is not valid JSON: {error}"))
     }
 }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::authority::{Authority, subject};
+use crate::ca::{Authority, subject};
 use crate::members::{DEFINITIONS, definition};
 use crate::send::Api;
 use crate::workloads::patch;

@@ -14,7 +14,7 @@ use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::authority::{Authority, subject};
+use crate::ca::{Authority, subject};
 use crate::members::{DEFINITIONS, definition};
 use crate::send::Api;
 

@@ -1,6 +1,6 @@
 //! Every kind of stream stops when anything that admitted it is revoked, for every kind of credential.
 
-mod product;
+mod application;
 mod rows;
 mod transactions;
 
@@ -16,7 +16,7 @@ use microcluster::client::Client;
 use microcluster::testing::eventually;
 use tokio::task::JoinHandle;
 
-use product::Product;
+use application::Product;
 use rows::{Clients, Credential, Revoke, Site};
 
 /// Long, because the test must not depend on the machine's speed. A stream that is not stopped stays open for minutes.

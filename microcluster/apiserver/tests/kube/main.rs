@@ -5,10 +5,10 @@
 mod admission;
 mod apply;
 mod client;
+mod computed_kinds;
 mod controller;
 mod host;
-mod rights;
+mod rbac;
 mod roles;
-mod serve;
 mod test_server;
 mod versions;

@@ -14,7 +14,7 @@ use microcluster_apiserver::{ApiServer, Kube as _};
 use serde_json::{Value, json};
 
 use crate::host::Host;
-use crate::rights::{ROLES, Users, binding, role};
+use crate::rbac::{ROLES, Users, binding, role};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const LEVELS: [&str; 3] = ["view", "edit", "admin"];

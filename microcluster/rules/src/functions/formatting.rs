@@ -1,6 +1,6 @@
 //! String formatting: `'%s has %d'.format([name, count])`.
 
-use super::texts::quote;
+use super::strings::quote;
 use super::{Arguments, Row, conversion};
 use crate::EvaluationError;
 use crate::cost::Cost::*;

@@ -12,7 +12,7 @@ use microcluster_client::{
 use crate::api::context::RequestContext;
 use crate::api::envelope::{Answer, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
-use crate::api::{ListenerKind, forward, other_program};
+use crate::api::{ListenerKind, go_joiner, leader_forwarding};
 use crate::cluster::fleet::filter::members_where;
 use crate::cluster::join::rebuild::{Readmission, RebuildRequest};
 use crate::cluster::join::{Claim, JoinerVersions};
@@ -87,7 +87,7 @@ pub(in crate::api) async fn member_remove(
             node.reached("handing over");
             node.system_db.transfer_leadership().await?;
             node.reached("handed over");
-            forward::to_new_leader(&node, request).await
+            leader_forwarding::to_new_leader(&node, request).await
         }
         Err(e) => Err(e.into()),
     }
@@ -143,7 +143,7 @@ pub(in crate::api) async fn joiner_admit(
     flags: Flags,
     BothBodies(request, further): BothBodies<JoinRequest, JoinerVersions>,
 ) -> Result<Answer<JoinResponse>, Error> {
-    other_program::refuse(&state, &headers, &request.secret).await?;
+    go_joiner::refuse(&state, &headers, &request.secret).await?;
     let joiner = JoinerState {
         answering: flags.has("answering"),
         clock_ms: flags.number("clock")?,

@@ -5,10 +5,10 @@ use microcluster_client::{BootstrapOptions, ControlRequest, Empty};
 use crate::api::envelope::{Answer, EMPTY};
 use crate::api::extract::BothBodies;
 use crate::cluster::Owner;
-use crate::cluster::host::Advertised;
+use crate::cluster::dns::Advertised;
 use crate::error::Error;
+use crate::join_token::JoinToken;
 use crate::state::{InitError, InitRequest, Lifecycle, State};
-use crate::token::JoinToken;
 
 /// POST `/core/control`: bootstrap or join.
 pub(in crate::api) async fn daemon_initialise(
@@ -112,7 +112,7 @@ mod tests {
         let json = r#"{"bootstrap":true,"name":"c1","address":"127.0.0.1:9001"}"#;
         assert!(parsed(json).unwrap().token.is_none());
         let token = JoinToken {
-            secret: crate::token::new_secret(),
+            secret: crate::join_token::new_secret(),
             fingerprint: microcluster_client::Fingerprint::of_der(b"x"),
             join_addresses: vec!["127.0.0.1:9001".parse().unwrap()],
         };

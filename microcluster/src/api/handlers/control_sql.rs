@@ -1,7 +1,7 @@
 //! SQL over the control socket, for recent clients of the Go daemon. A column's declared type determines how its values
 //! are serialized.
 
-mod declared;
+mod declared_types;
 
 use microcluster_client::{SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults};
 
@@ -11,7 +11,7 @@ use crate::api::extract::{Body, Flags};
 use crate::db::{DeclaredTypes, QueryResult, Value};
 use crate::error::Error;
 use crate::state::State;
-use declared::Declared;
+use declared_types::Declared;
 
 /// POST `/core/control/sql`: all statements of a request are one transaction.
 pub(in crate::api) async fn control_sql_run(

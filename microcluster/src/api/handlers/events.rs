@@ -6,7 +6,7 @@ use http::HeaderMap;
 
 use crate::api::envelope::Answer;
 use crate::api::extract::Flags;
-use crate::api::server_sent::{ServerSent, answer_events, begins_after};
+use crate::api::server_sent_events::{ServerSent, answer_events, begins_after};
 use crate::error::Error;
 use crate::events::StoredEvent;
 use crate::state::State;

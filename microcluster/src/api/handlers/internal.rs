@@ -9,7 +9,7 @@ use microcluster_client::{Empty, HeartbeatInfo, Hook, MemberLocal, NOTIFICATION_
 
 use crate::api::envelope::{Answer, EMPTY};
 use crate::api::extract::{Body, PathName};
-use crate::api::forward::{self, Outcome};
+use crate::api::leader_forwarding::{self, Outcome};
 use crate::backup::{BackupPhase, Backups};
 use crate::cluster::HookError;
 use crate::error::Error;
@@ -28,7 +28,9 @@ pub(in crate::api) async fn heartbeat_run(state: State, request: Request) -> Res
     let node = state.node()?;
     if info.begin_round && !is_notification {
         let body = serde_json::to_vec(&info).map_err(|error| Error::internal(error.to_string()))?;
-        if let Outcome::Answered(answer) = forward::to_leader(&state, Request::from_parts(head, body.into())).await? {
+        if let Outcome::Answered(answer) =
+            leader_forwarding::to_leader(&state, Request::from_parts(head, body.into())).await?
+        {
             node.wake_reconciler();
             return Ok(answer);
         }

@@ -6,7 +6,7 @@ use microcluster_client::{Empty, HostRequest, ResetRequest};
 use crate::api::context::RequestContext;
 use crate::api::envelope::{Answer, EMPTY};
 use crate::api::extract::{Body, PathName};
-use crate::cluster::host::Advertised;
+use crate::cluster::dns::Advertised;
 use crate::cluster::{DUPLICATE, Move, MoveError, Moved, Node};
 use crate::error::Error;
 use crate::state::{InitError, Lifecycle, OnRefusal, State};

@@ -1,7 +1,7 @@
 //! Handlers that run SQL statements and dump the database.
 
+mod idempotency_key;
 mod json;
-mod key;
 
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ use crate::backup::Restores;
 use crate::db::{self, Contents, Database, Statement, Value, WriteForm, written_rows};
 use crate::error::Error;
 use crate::state::State;
+pub(in crate::api) use idempotency_key::IdempotencyKey;
 use json::{results, value};
-pub(in crate::api) use key::IdempotencyKey;
 
 /// The longest `timeout_ms` for a user who is not an admin, because all other writes wait meanwhile.
 const RESTRICTED_TIMEOUT_MS_MAX: u64 = 60_000;

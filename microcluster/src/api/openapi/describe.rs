@@ -8,8 +8,8 @@ use serde_json::{Map, Value, json};
 
 use super::operation::{Operation, Success, Type};
 use super::schemas::Schemas;
-use crate::api::groups::Users;
-use crate::api::routes::{Access, ListenerKind, Phase, Route};
+use crate::api::rbac::Users;
+use crate::api::route::{Access, ListenerKind, Phase, Route};
 
 /// An operation as the document has it.
 pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: &mut Schemas) -> Value {

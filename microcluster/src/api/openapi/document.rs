@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::describe::{describe, method_name};
 use super::operation::Operation;
 use super::schemas::{Schemas, unused};
-use crate::api::routes::Route;
-use crate::api::table::{CHAPTERS, table};
+use crate::api::route::Route;
+use crate::api::route_table::{CHAPTERS, table};
 
 /// The version of the Core API, which is in its paths.
 const API_VERSION: &str = "1.0";

@@ -12,7 +12,7 @@ use crate::api::caller::{Caller, Notification};
 use crate::api::context::RequestContext;
 use crate::api::envelope::Answer;
 use crate::api::extract::{Body, BothBodies, Flags, MapBody, PathName};
-use crate::api::routes::{Handler, erase};
+use crate::api::route::{Handler, erase};
 use crate::state::State;
 
 /// What the route does not say about an operation.

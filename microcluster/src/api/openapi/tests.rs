@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::describe::method_name;
 use super::document::document;
 use super::markdown;
-use crate::api::table::table;
+use crate::api::route_table::table;
 
 /// If this variable is set, the tests write the reference instead of comparing it.
 const UPDATE: &str = "MICROCLUSTER_WRITE_DOC";

@@ -154,7 +154,7 @@ impl Encryption {
 /// The authenticated part of a name. It omits the prefix, so that backups can be copied to another one, and the
 /// directory of a full backup, which an address can include.
 fn authenticated(name: &str) -> &str {
-    if name.ends_with(super::names::ARCHIVE) { name.rsplit('/').next().unwrap_or(name) } else { name }
+    if name.ends_with(super::object_names::ARCHIVE) { name.rsplit('/').next().unwrap_or(name) } else { name }
 }
 
 impl fmt::Debug for Key {

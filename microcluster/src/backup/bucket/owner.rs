@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::encryption::{Encryption, ID_END};
-use super::names::Full;
+use super::object_names::Full;
 use super::{BackupBucket, BucketError};
 use crate::backup::identity::Identity;
 use crate::s3::{Object, Rejection, S3Error};

@@ -140,7 +140,7 @@ pub(super) fn replace_rows(file: &Path, current: &[Rows]) -> rusqlite::Result<Re
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::db::tests::kit::Cluster;
+    use crate::db::tests::harness::Cluster;
     use crate::db::{Consistency, Restoration};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use super::audit::Books;
 use super::ledger::Ledger;
+use super::ownership_check::Books;
 use super::{ShipError, Shipper, Shipping};
 use crate::backup::bucket::{Encryption, Full, Owner, Part, Run, timestamp};
 use crate::backup::identity::{Identity, first_term, random_id};

@@ -5,7 +5,7 @@
 //! then joins like any other. The token and the registration are consumed in one transaction, so an
 //! interrupted join finds both or neither.
 
-mod heard;
+mod polls;
 mod table;
 
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use crate::cluster::join::tokens::{self, AddError};
 use crate::cluster::members::{self, MemberRow};
 use crate::db::{self, Consistency, Transaction};
 use crate::error::Chain;
+use crate::join_token;
 use crate::tasks::Tasks;
-use crate::token;
 
-pub(crate) use heard::Heard;
-use heard::Twins;
+pub(crate) use polls::Heard;
+use polls::Twins;
 pub(in crate::cluster) use table::{all, forget_ticket, mark_member, remember_removed, spent, waiting};
 
 /// Most machines that wait or are refused.
@@ -329,7 +329,7 @@ fn approve(
         Some(given) => given,
         None => table::free_name(tx, &row.record, now)?,
     };
-    let secret = token::new_secret();
+    let secret = join_token::new_secret();
     let expires_at = now.checked_add(TOKEN_TIME).unwrap_or(now);
     tokens::add(tx, &name, &secret, expires_at, now).map_err(|e| match e.downcast::<AddError>() {
         Ok(refused) => db::Error::other(RegisterError::Name(refused)),

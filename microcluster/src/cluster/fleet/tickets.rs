@@ -9,12 +9,12 @@ use microcluster_client::{
 };
 use rusqlite::{Connection, Row};
 
-use crate::cluster::fleet::marks::{LABELS_MAX, labels_json};
+use crate::cluster::fleet::labels::{LABELS_MAX, labels_json};
 use crate::cluster::fleet::{Fleet, registrations};
 use crate::cluster::members::{bad_text, parsed};
 use crate::db::{self, Consistency, Transaction};
+use crate::join_token;
 use crate::tls::{Generate, KeyPair, KeyPairError, TICKET_SERVER_NAME};
-use crate::token;
 
 /// Most tickets at the same time.
 const TICKETS_MAX: usize = 256;
@@ -100,7 +100,7 @@ impl Fleet {
             None => Timestamp::ZERO,
             Some(after) => now.checked_add(after).ok_or(TicketError::ExpiresTooLate)?,
         };
-        let secret = token::new_secret();
+        let secret = join_token::new_secret();
         let hash = Fingerprint::of_der(secret.expose().as_bytes());
         let fresh = KeyPair::generate(&Generate { name: TICKET_SERVER_NAME, addresses: &[] })?;
         let wanted = request.clone();

@@ -7,8 +7,8 @@ use microcluster_client::{Address, JoinRequest, JoinResponse, MemberLocal, Name,
 use crate::cluster::certificates::Certificates;
 use crate::cluster::fleet::registrations;
 use crate::cluster::hook_calls::{HookCalls, HookError};
+use crate::cluster::join::reachability::{NoWayBack, try_way_back};
 use crate::cluster::join::tokens;
-use crate::cluster::join::way_back::{NoWayBack, try_way_back};
 use crate::cluster::join::{self, Admission, Earlier, Joiner, JoinerVersions, Refusal, Situation};
 use crate::cluster::liveness::ClockDifference;
 use crate::cluster::local::LocalMember;

@@ -19,8 +19,8 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow, NewMember, RowRole};
 use crate::cluster::upgrade::Upgrades;
 use crate::db::{self, Level, NodeId, Verdict, Verification};
+use crate::join_token;
 use crate::tasks::Tasks;
-use crate::token;
 
 /// The longest time from a start to the first comparison, so that a daemon that restarts every day compares too.
 const VERIFY_FIRST: Duration = Duration::from_secs(600);
@@ -100,7 +100,7 @@ impl Joins {
         self.system_db.linearize().await.map_err(&database)?;
         let (leader_id, joiner) = (self.local.id, name.clone());
         let in_raft: BTreeSet<NodeId> = self.system_db.status().nodes.into_keys().collect();
-        let new_secret = token::new_secret();
+        let new_secret = join_token::new_secret();
         let replaced = self.system_db.transaction(move |tx| {
             let rows = members::all_in(tx)?;
             let claimed = request.member_id;
@@ -220,7 +220,7 @@ mod tests {
         let tokens = [8, 9].map(|id| TokenRow {
             id,
             name: "c3".parse().unwrap(),
-            secret: token::new_secret(),
+            secret: join_token::new_secret(),
             expires_at: Timestamp::ZERO,
         });
         let again = |role, token_id, claimed| {

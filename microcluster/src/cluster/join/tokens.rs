@@ -11,7 +11,7 @@ use crate::cluster::fleet::registrations;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, RowRole, parsed};
 use crate::db::{self, Consistency, Database, Transaction};
-use crate::token::{self, JoinToken};
+use crate::join_token::{self, JoinToken};
 
 /// One row of the token table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -146,7 +146,7 @@ impl JoinTokens {
             None => Timestamp::ZERO,
             Some(after) => now.checked_add(after).ok_or(AddError::ExpiresTooLate)?,
         };
-        let secret = token::new_secret();
+        let secret = join_token::new_secret();
         let (token_name, key) = (name.clone(), secret.clone());
         let added = self.system_db.transaction(move |tx| add(tx, &token_name, &key, expires_at, now)).await;
         match added {
@@ -229,10 +229,10 @@ mod tests {
         let roles =
             [RowRole::Pending, RowRole::Rebuilding, RowRole::Voter, RowRole::StandBy, RowRole::Spare, RowRole::Leaving];
         let added = db.transaction(move |tx| {
-            replace(tx, &"unused".parse().unwrap(), &token::new_secret())?;
+            replace(tx, &"unused".parse().unwrap(), &join_token::new_secret())?;
             for (number, role) in (2..).zip(roles) {
                 let new = new_member(number, role);
-                let token_id = Some(replace(tx, &new.identity.name, &token::new_secret())?);
+                let token_id = Some(replace(tx, &new.identity.name, &join_token::new_secret())?);
                 members::insert(tx, &NewMember { token_id, ..new })?;
             }
             Ok(())

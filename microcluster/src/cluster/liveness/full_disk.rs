@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::ask;
+use crate::cluster::fan_out;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::MemberRow;
 use crate::db::{DiskRoom, NodeId};
@@ -44,5 +44,5 @@ async fn voters_with_room(local: &LocalMember) -> BTreeSet<NodeId> {
     let has_room = async |row: &MemberRow| {
         local.system_db.has_room(row.id, &row.identity.address.to_string(), ASK_TIMEOUT).await.then_some(())
     };
-    ask::each(others, has_room).await.into_keys().collect()
+    fan_out::each(others, has_room).await.into_keys().collect()
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use microcluster_client::{Name, Role};
 use tokio::runtime::Handle;
 
-use crate::cluster::ask;
+use crate::cluster::fan_out;
 use crate::cluster::hook_calls::{HookCalls, HookError, RoleChanges, RoleStatus};
-use crate::cluster::liveness::hanging::Progress;
+use crate::cluster::liveness::stalled_disk::Progress;
 use crate::cluster::liveness::{ALIVE, Liveness};
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::schema;
@@ -86,7 +86,7 @@ impl Liveness {
         let applied_index = async |row: &MemberRow| {
             Some(self.system_db.is_there(row.id, &row.identity.address.to_string(), ALIVE).await.ok()?.applied_index)
         };
-        let applied = ask::each(&rows, applied_index).await;
+        let applied = fan_out::each(&rows, applied_index).await;
         let alive: Vec<NodeId> = applied.keys().copied().collect();
         self.record_pings(&rows.iter().map(|row| row.id).collect::<Vec<_>>(), &alive);
         let progress =

@@ -10,7 +10,7 @@ use std::time::Duration;
 use microcluster_client::{Name, ProbeResult};
 use tokio::time::Instant;
 
-use crate::cluster::ask;
+use crate::cluster::fan_out;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::upgrade::Upgrades;
@@ -98,7 +98,7 @@ impl HealthProbe {
         let is_peer =
             |row: &&MemberRow| row.id != self.local.id && row.role.is_full() && (pings_all || voters.contains(&row.id));
         let link = async |row: &MemberRow| Some((row.identity.name.clone(), self.ping(row).await));
-        Ok(ask::each(rows.iter().filter(is_peer), link).await.into_values().collect())
+        Ok(fan_out::each(rows.iter().filter(is_peer), link).await.into_values().collect())
     }
 
     /// Reports the faster of two pings, because the first may include a handshake.

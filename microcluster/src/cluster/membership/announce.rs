@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use http::Method;
 use microcluster_client::{Backoff, Error, Name};
 
-use super::readdress::{DUPLICATE, Move, Moved};
+use super::address_change::{DUPLICATE, Move, Moved};
 use crate::cluster::local::LocalMember;
 use crate::cluster::member_config::CurrentConfig;
 use crate::cluster::members::{self, MemberRow};
@@ -20,7 +20,7 @@ use crate::cluster::schema;
 use crate::db::{self, Consistency, Database};
 use crate::error::{Chain, Fatal};
 use crate::tasks::Tasks;
-use crate::trust::TrustSet;
+use crate::trust_store::TrustSet;
 
 /// How long a member waits for contact with a leader before it sends its address. An election takes less.
 const QUIET: Duration = Duration::from_secs(2);

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::cluster::ask;
+use crate::cluster::fan_out;
 use crate::cluster::join::tokens::{self, TokenRow};
-use crate::cluster::leader;
+use crate::cluster::leader_preference;
 use crate::cluster::members::{self, MemberRow, RowRole};
 use crate::cluster::membership::MembershipChanges;
 use crate::cluster::membership::roles::{self, Candidates};
@@ -75,7 +75,7 @@ pub(crate) async fn keep_reconciled(membership: Arc<MembershipChanges>, tasks: T
         if let Err(e) = membership.settings.check(&mut remarks).await {
             tracing::debug!(error = %e, "cannot check the cluster settings now");
         }
-        if let Err(e) = leader::update_preferred_leaders(&membership.local).await {
+        if let Err(e) = leader_preference::update_preferred_leaders(&membership.local).await {
             tracing::debug!(error = %e, "cannot read the preferred failure domain now");
         }
         if membership.system_db.status().is_leader() {
@@ -178,7 +178,7 @@ impl MembershipChanges {
     async fn has_unresponsive_new_voter(&self, voters: &BTreeSet<NodeId>, rows: &[MemberRow]) -> bool {
         let present = self.system_db.status().voters;
         let new_voters = rows.iter().filter(|row| voters.contains(&row.id) && !present.contains(&row.id));
-        let silent = ask::each(new_voters, async |row| (!self.local.responds(row).await).then_some(())).await;
+        let silent = fan_out::each(new_voters, async |row| (!self.local.responds(row).await).then_some(())).await;
         silent.keys().for_each(|id| self.liveness.mark_unreachable(*id));
         !silent.is_empty()
     }
@@ -306,7 +306,7 @@ mod tests {
 
     use super::RowRole::{Leaving, Pending, StandBy, Voter};
     use super::*;
-    use crate::token::new_secret;
+    use crate::join_token::new_secret;
 
     /// A row whose member, if it joins, has the first token.
     fn row(id: NodeId, role: RowRole) -> MemberRow {

@@ -15,7 +15,7 @@ use crate::cluster::join::tokens;
 use crate::cluster::liveness::NEWS;
 use crate::cluster::members::{self, MemberRow, RowRole};
 use crate::cluster::membership::roles::{self, Candidate, Candidates, FullRole};
-use crate::cluster::membership::{MembershipChanges, deletions};
+use crate::cluster::membership::{MembershipChanges, data_deletion};
 use crate::db::{self, Consistency, NodeId, PingError};
 
 /// Timeout for telling a removed member. A member that was not told finds out by asking (`membership.rs`).
@@ -145,7 +145,7 @@ impl MembershipChanges {
             let row = removable(&rows, &removed, Some(id), leader_id).map_err(db::Error::other)?;
             members::mark_leaving(tx, id)?;
             if note_deletion {
-                deletions::note(tx, id)?;
+                data_deletion::note(tx, id)?;
             }
             // A pending joiner keeps its token for another try.
             let token_id = row.token_id.filter(|_| row.role != RowRole::Pending);
@@ -171,7 +171,7 @@ impl MembershipChanges {
         let now = self.local.now();
         let forget = move |tx: &db::Transaction<'_>| {
             if has_settings {
-                deletions::forget(tx, id)?;
+                data_deletion::forget(tx, id)?;
             }
             registrations::remember_removed(tx, &marks, now)?;
             members::delete(tx, id, RowRole::Leaving)

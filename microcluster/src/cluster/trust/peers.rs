@@ -25,11 +25,11 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::locations::Locations;
+use super::peer_addresses::Locations;
 use crate::db::recovery::RecoveryMark;
 use crate::db::{NodeId, NotTrusted, PROTOCOL, Peer, PeerConnector, PeerStream, RecoveryGeneration};
 use crate::tls::MEMBER_SERVER_NAME;
-use crate::trust::{Trust, TrustSet, TrustedMember};
+use crate::trust_store::{Trust, TrustSet, TrustedMember};
 
 /// The path that upgrades a connection for Raft.
 const RAFT_PATH: &str = "/core/internal/database";

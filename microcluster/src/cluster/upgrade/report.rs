@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use microcluster_client::{MemberStatus, ServerStatus, UpgradeMember, UpgradeReport};
 
-use super::absent::Absence;
+use super::absent_members::Absence;
 use super::{Standing, View, highest};
-use crate::cluster::ask;
+use crate::cluster::fan_out;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{MemberRow, RowRole};
 use crate::cluster::upgrade::Upgrades;
@@ -33,7 +33,7 @@ impl Upgrades {
         let answering = view.rows.iter().filter(|row| probed.get(&row.id) == Some(&MemberStatus::Online));
         let status =
             async |row: &MemberRow| self.local.client(row.identity.address).timeout(ASK_TIMEOUT).status().await.ok();
-        let statuses = ask::each(answering, status).await;
+        let statuses = fan_out::each(answering, status).await;
         let (target, leader) = (highest(&view.rows), self.system_db.status().leader);
         let member = |row| member(&view, row, &target, statuses.get(&row.id), leader == Some(row.id));
         let mut report = report(&view.cluster, &target, view.rows.iter().map(member).collect());
@@ -98,7 +98,7 @@ fn pauses(changes_sqlite: bool, next: Option<&UpgradeMember>, members: &[Upgrade
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use super::super::view::tests::level_of;
+    use super::super::decisions::tests::level_of;
     use super::*;
 
     /// Members by letters: **u**pgraded, **a**nswers, **s**erves, **v**otes, **l**eads, left **o**ut.

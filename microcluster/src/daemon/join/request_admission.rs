@@ -13,8 +13,8 @@ use serde::Serialize;
 use crate::cluster::join::JoinerVersions;
 use crate::daemon::hedged_calls::NEXT_CALL_AFTER;
 use crate::error::Chain;
+use crate::join_token::JoinToken;
 use crate::state::InitError;
-use crate::token::JoinToken;
 
 /// How long one member may take to answer. It may have to wait for a leader.
 const TIMEOUT: Duration = Duration::from_secs(10);

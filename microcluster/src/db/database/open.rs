@@ -8,14 +8,14 @@ use std::sync::{Arc, OnceLock};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::schema::{ModuleSchemas, Upgrade};
+use super::migrations::{ModuleSchemas, Upgrade};
 use super::{Database, Inner};
 use crate::db::entry::{Error, NodeId, Peer, Scope};
 use crate::db::log::{LogError, LogOptions, LogStore};
-use crate::db::peer_calls::Service;
 use crate::db::raft::{Consensus, Options, Start};
+use crate::db::rpc_server::Service;
 use crate::db::state::activity::SHUTDOWN_GRACE;
-use crate::db::state::{Level, ReadScheduler, Standing, StateMachine, damage, is_damage, state_file, watch_room};
+use crate::db::state::{Level, ReadScheduler, Standing, StateMachine, corruption, is_damage, state_file, watch_room};
 use crate::db::write::{Caller, Forwarder, Sequencer, Transactions};
 use crate::error::chain;
 use crate::runtimes::run_on;
@@ -189,7 +189,7 @@ fn open_files(dir: PathBuf, node_id: NodeId, is_member: bool) -> Result<(LogStor
         Standing { vote, purged, last, applied, snapshot }.check().map_err(damaged)?;
     }
     // The damage is in the state alone. The vote in the log may be needed until the other members remove this one.
-    if let Some(reason) = damage::condemned(&dir, node_id).map_err(folder)? {
+    if let Some(reason) = corruption::condemned(&dir, node_id).map_err(folder)? {
         state_machine.shared().damage.send_replace(Some(reason));
     }
     Ok((log, state_machine))

@@ -9,7 +9,7 @@ mod transaction;
 use std::fmt;
 use std::num::NonZeroUsize;
 
-use super::text::without_end;
+use super::scripts::without_end;
 use super::{Consistency, Database};
 use crate::db::entry::{Description, Error, Parameters, Statement, StatementResult, Value};
 use crate::db::raft::WriteTimeouts;

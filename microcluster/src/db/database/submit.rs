@@ -5,7 +5,7 @@ use microcluster_client::sql::statements;
 use sha2::{Digest, Sha256};
 
 use super::Database;
-use super::text::{parts, without_end};
+use super::scripts::{parts, without_end};
 use crate::db::entry::{Body, ClientWrite, Error, IdempotencyKey, QueryResult, Statement};
 use crate::db::sql::{contains, unused_setting, unused_temporary};
 use crate::db::state::{Level, NumberedWrite};

@@ -13,7 +13,7 @@ use super::error::Error;
 use super::execution::{EXECUTED_VERSION, Execution};
 use super::parameters::Parameters;
 use super::raft_types::{Command, Entry};
-use super::restoration::Restoration;
+use super::restore::Restoration;
 use super::value::Value;
 
 /// The version of the encoding of [`Batch`].

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::accessed_tables::Touched;
 use super::raft_types::{NodeId, Peer};
 use super::request::{Failure, NO_ROOM, Outcome, Request, RequestId};
-use super::touched::Touched;
 
 /// A request to the leader's sequencer.
 #[derive(Debug, Clone, Serialize, Deserialize)]

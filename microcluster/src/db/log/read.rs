@@ -9,7 +9,7 @@ use super::error::LogError;
 use super::files::{LogFile, Storage};
 use super::format::{self, FormatError, Position};
 use super::index::Segment;
-use super::recovery::segment_name;
+use super::startup_scan::segment_name;
 use crate::db::entry::Entry;
 
 /// The size limit of one read from a segment. A single entry may be larger.

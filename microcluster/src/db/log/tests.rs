@@ -1,7 +1,7 @@
 //! Tests of the Raft log, on real files and on an in-memory disk that can fail and lose data.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod damage;
+mod corruption;
 mod disk;
 mod faults;
 mod power_loss;

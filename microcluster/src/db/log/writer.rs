@@ -12,7 +12,7 @@ use super::LogOptions;
 use super::error::LogError;
 use super::format::{GroupEncoder, Mark, Record};
 use super::index::Discontinuity;
-use super::recovery::{FIRST, Tail, remove_segments, segment_name};
+use super::startup_scan::{FIRST, Tail, remove_segments, segment_name};
 use super::state::Shared;
 use crate::db::entry::{Entry, TypeConfig};
 

@@ -15,9 +15,9 @@ use tokio_util::task::TaskTracker;
 use super::connectivity::Connectivity;
 use super::elections::Elections;
 use super::group_apply::GroupApply;
-use super::leadership::Leadership;
-use super::leading_log::LeadingLog;
-use super::network::restores::fetch_state;
+use super::leader_log::LeadingLog;
+use super::leader_tracking::Leadership;
+use super::network::restore::fetch_state;
 use super::network::{
     Backlog, DirectReplication, NetworkFactory, OpenCall, PeerConnector, Peers, RecoveryGeneration, Reply,
     SnapshotTransfers,
@@ -26,7 +26,7 @@ use super::options::Timings;
 use super::read_index::{Quorum, ReadIndex, is_majority};
 use super::status::{self, Status};
 use super::timeouts::Timeouts;
-use super::{AppendRequest, Raft, log_retention};
+use super::{AppendRequest, Raft, log_compaction};
 use crate::db::entry::{Command, Error, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, Vote};
 use crate::db::log::LogStore;
 use crate::db::state::{Shared, StateMachine};
@@ -42,7 +42,7 @@ pub(crate) struct Consensus {
     pub peers: Arc<Peers>,
     pub generation: Arc<RecoveryGeneration>,
     pub transfers: SnapshotTransfers,
-    pub held: log_retention::HeldEntries,
+    pub held: log_compaction::HeldEntries,
     pub leadership: Arc<Leadership>,
     pub read_index: ReadIndex,
     pub group_apply: GroupApply,
@@ -119,8 +119,8 @@ impl Consensus {
         tasks.spawn(status::watch_metrics(quorum.clone(), status_sender, Arc::clone(&leadership), stop()));
         let (read_index, confirm_reads) = ReadIndex::new(quorum.clone(), Arc::clone(&leadership), stop());
         tasks.spawn(confirm_reads);
-        let held = log_retention::HeldEntries::new(shared.room.subscribe());
-        tasks.spawn(log_retention::run(
+        let held = log_compaction::HeldEntries::new(shared.room.subscribe());
+        tasks.spawn(log_compaction::run(
             raft.clone(),
             log.clone(),
             transfers.clone(),
@@ -261,7 +261,7 @@ impl Consensus {
             tracing::warn!(%error, "cannot purge the start of the log");
             Error::Busy { detail: "the start of the log cannot be purged yet" }
         };
-        log_retention::purge(&self.raft, 1).await.map_err(|error| failed(&error))?;
+        log_compaction::purge(&self.raft, 1).await.map_err(|error| failed(&error))?;
         let wait = self.raft.wait(Some(self.timings.request));
         let purged = wait.metrics(|metrics| metrics.purged.is_some(), "the start of the log is purged").await;
         purged.map(drop).map_err(|error| failed(&error))
@@ -361,7 +361,7 @@ fn raft_config(timings: &Timings) -> Result<Config, String> {
         // `Elections` starts the elections.
         enable_elect: false,
         max_payload_entries: APPEND_ENTRIES_MAX,
-        // `log_retention` shortens the log by its bytes, not by its entries.
+        // `log_compaction` shortens the log by its bytes, not by its entries.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         ..Config::default()

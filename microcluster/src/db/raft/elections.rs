@@ -31,7 +31,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, sleep_until, timeout};
 
-use super::leadership::Leadership;
+use super::leader_tracking::Leadership;
 use super::network::{Call, Peers, Reply};
 use super::options::Timings;
 use super::read_index::{Quorum, is_majority};

@@ -1,17 +1,17 @@
 //! The Raft transport. One long-lived connection per pair of members and direction multiplexes concurrent calls, in a
 //! compact, versioned binary format. Large calls use a second connection.
 
-mod backlog;
+mod backpressure;
 mod client;
 pub(crate) mod connection;
 mod direct_replication;
 mod link;
 pub(crate) mod message;
-mod peer_silence;
+mod peer_timeout;
 mod raft_network;
 pub(crate) mod receive_file;
 mod recovery_generation;
-pub(crate) mod restores;
+pub(crate) mod restore;
 pub(crate) mod snapshot;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -22,16 +22,16 @@ use std::pin::Pin;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub(super) use backlog::Backlog;
+pub(super) use backpressure::Backlog;
 #[cfg(test)]
-pub(crate) use backlog::ENTRIES_MAX as BACKLOG_ENTRIES_MAX;
+pub(crate) use backpressure::ENTRIES_MAX as BACKLOG_ENTRIES_MAX;
 pub(crate) use client::{AtAddress, CallError, CallSlot, Peers, Route};
 pub(super) use direct_replication::{DirectReplication, OpenCall, SYNC_MAX};
 pub use message::Pong;
 #[cfg(feature = "bench")]
 pub(crate) use message::put_call;
 pub(crate) use message::{Call, Follower, LinkReport, Reply};
-pub(crate) use peer_silence::SilenceTimeout;
+pub(crate) use peer_timeout::SilenceTimeout;
 pub(super) use raft_network::NetworkFactory;
 pub(crate) use recovery_generation::RecoveryGeneration;
 pub(crate) use snapshot::SnapshotTransfers;

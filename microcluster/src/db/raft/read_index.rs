@@ -20,7 +20,7 @@ use openraft::{RaftMetrics, ServerState};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::leadership::Leadership;
+use super::leader_tracking::Leadership;
 use super::network::{Call, Follower, Peers, Reply};
 use super::timeouts::Timeouts;
 use crate::db::entry::{NodeId, Peer, SubmitError, Vote};

@@ -8,7 +8,7 @@ use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::leadership::{LeaderContact, Leadership};
+use super::leader_tracking::{LeaderContact, Leadership};
 use super::network::Peers;
 use super::read_index::Quorum;
 use crate::db::entry::{NodeId, Peer};

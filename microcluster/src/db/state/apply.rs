@@ -1,9 +1,9 @@
 //! Applies committed log entries to the state file. All pending entries share one SQLite transaction, which also
-//! records the last applied log id. Each request runs in a savepoint, or in its own transaction (`alone`). The leader
-//! has usually executed the requests already, and only commits them (`execute_first`).
+//! records the last applied log id. Each request runs in a savepoint, or in its own transaction (`isolated`). The
+//! leader has usually executed the requests already, and only commits them (`execute_first`).
 
-mod alone;
 mod execute_first;
+mod isolated;
 mod position;
 #[cfg(test)]
 mod tests;
@@ -14,24 +14,24 @@ use openraft::EntryPayload;
 use rusqlite::Connection;
 
 use super::authorizer::Rules;
+use super::deduplication::{self, Sessions};
 use super::determinism::mend_checks;
 use super::executor::Executor;
+use super::feature_level::{Level, level};
 use super::idempotency;
-use super::level::{Level, level};
 use super::operation::{self, without_depth_limit};
-use super::sessions::{self, Sessions};
 use super::written_tables::Written;
 use crate::db::entry::{
     Answered, Batch, DecodeError, Entry, Execution, Failure, LogId, Outcome, QueryResult, Request, RequestId,
     StoredMembership,
 };
 use crate::error::chain;
-use alone::catch_panic;
 use execute_first::Pending;
+use isolated::catch_panic;
 use position::{FORMAT, TABLE as POSITION_TABLE, write_position};
 
-pub(crate) use alone::is_sound;
 pub(crate) use execute_first::Candidate;
+pub(crate) use isolated::is_sound;
 pub(crate) use position::{Position, put_position, read_applied_index, read_position};
 
 /// Replacing a row of this table sets the results of `last_insert_rowid()` and `changes()` to known values.
@@ -99,7 +99,7 @@ impl Applier {
         let connection = executor.engine();
         connection.execute_batch(&format!(
             "BEGIN IMMEDIATE; {POSITION_TABLE}; {RESET_TABLE}; {RESET}; {}; COMMIT",
-            sessions::TABLE
+            deduplication::TABLE
         ))?;
         let position = read_position(connection)?;
         let sessions = Sessions::load(connection)?;

@@ -2,8 +2,8 @@
 //! calls the authorizer when it prepares a statement.
 
 mod catalog;
+mod permissions;
 mod pragmas;
-mod restriction;
 mod schema_changes;
 
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use super::determinism::Suspects;
 use crate::db::entry::{Scope, Touched};
 use crate::db::sql::Directive;
 use catalog::Catalog;
+use permissions::Restriction;
 use pragmas::WRITTEN_PRAGMAS;
-use restriction::Restriction;
 
 pub(crate) use catalog::{feed_of, is_reserved, readable_tables};
 

@@ -1,14 +1,14 @@
 //! Makes SQL deterministic, so that every member stores the same bytes: `random()` and the date and time functions use
 //! the seed and the time of the request.
 
-mod checks;
+mod check_constraints;
 pub(super) mod clock;
 mod dates;
+mod detection;
 pub(crate) mod math;
-mod suspects;
+mod string_functions;
 #[cfg(test)]
 mod tests;
-mod texts;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use super::step_limits::Work;
 use crate::db::entry::VALUE_BYTES_MAX;
 use crate::db::sql::{Tokens, begins_with, tokens};
 
-pub(crate) use checks::{mend_checks, with_clock_in_checks};
+pub(crate) use check_constraints::{mend_checks, with_clock_in_checks};
 pub(crate) use dates::can_read_schema;
-pub(crate) use suspects::Hazard;
-pub(super) use suspects::{LARGE_ROWID, Suspects, check_rowids};
-pub(super) use texts::{Bound, Deadline, install as install_texts};
+pub(crate) use detection::Hazard;
+pub(super) use detection::{LARGE_ROWID, Suspects, check_rowids};
+pub(super) use string_functions::{Bound, Deadline, install as install_texts};
 
 /// SQLite's date functions, which take modifiers.
 const DATE_FUNCTIONS: &[&str] = &["date", "time", "datetime", "julianday", "unixepoch", "strftime"];
@@ -123,8 +123,8 @@ impl Bound for CallWork {
 pub(crate) fn install(connection: &Connection, environment: &Arc<Environment>, work: &Arc<Work>) -> Result<()> {
     bound_values(connection)?;
     let call_work = CallWork { environment: Arc::clone(environment), work: Arc::clone(work) };
-    texts::install(connection, &Arc::new(call_work))?;
-    checks::install(connection)?;
+    string_functions::install(connection, &Arc::new(call_work))?;
+    check_constraints::install(connection)?;
     let changing = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
     let shared = Arc::clone(environment);
     connection.create_scalar_function(c"random", 0, changing, move |_| Ok(shared.next_random().cast_signed()))?;

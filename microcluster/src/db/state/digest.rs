@@ -11,7 +11,7 @@ use rusqlite::types::ValueRef;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::damage::is_damage;
+use super::corruption::is_damage;
 use super::dump::columns;
 use super::executor::is_of_machine;
 use super::operation::without_depth_limit;

@@ -2,14 +2,14 @@
 //! local failures.
 
 mod closure;
+mod error_classification;
 mod foreign_keys;
 mod full_disk;
 mod hazards;
-mod outcomes;
-mod progress;
+mod permissions;
+mod progress_handler;
 mod request_state;
 mod reserved_names;
-mod restricted;
 mod rows;
 mod savepoints;
 mod sequences;
@@ -32,13 +32,13 @@ use super::operation;
 use super::step_limits::Work;
 use super::written_tables::{WriteNotes, Written};
 use crate::db::entry::{Failure, Permissions, QueryResult, Request, Scope, Touched};
+use error_classification::{Stop, interrupted};
 use hazards::Rowids;
-use outcomes::{Stop, interrupted};
 use request_state::RequestState;
 
 pub(crate) use closure::{Analysis, ConnectionState};
+pub(crate) use error_classification::{cut, is_of_machine};
 pub(crate) use full_disk::lacks_memory_or_disk;
-pub(crate) use outcomes::{cut, is_of_machine};
 pub(crate) use reserved_names::refused_key;
 pub(crate) use rows::{Queried, fetch, query};
 
@@ -105,7 +105,7 @@ impl Executor {
         // column exists.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DDL, false)?;
         let guard = Guard::install(&mut connection)?;
-        progress::install(&mut connection, Arc::clone(&work), guard.clone())?;
+        progress_handler::install(&mut connection, Arc::clone(&work), guard.clone())?;
         let nonce = format!("/*{:032x}*/", rand::random::<u128>());
         let executor = Executor {
             connection,

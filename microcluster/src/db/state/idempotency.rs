@@ -5,8 +5,8 @@
 
 use rusqlite::OptionalExtension;
 
+use super::deduplication::{NUMBER_USED, SESSION_MS_MAX, kept};
 use super::executor::Executor;
-use super::sessions::{NUMBER_USED, SESSION_MS_MAX, kept};
 use crate::db::entry::{Failure, IdempotencyKey, Outcome};
 
 /// This many of the newest keys do not expire, so that a step of the cluster time does not affect running retries.

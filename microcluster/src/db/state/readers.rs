@@ -1,8 +1,8 @@
 //! The pool of read-only connections. A read sees a consistent snapshot and never waits for the writer.
 
-mod kept_view;
+mod cached_view;
+mod permissions;
 mod read_transaction;
-mod restricted;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::executor::STATEMENTS_CACHED;
 use super::operation::{self, Operation, Stopped, without_depth_limit};
 use crate::db::entry::{Error, Scope, Touched, is_corruption};
 use crate::db::sql::Directive;
-use kept_view::KeptView;
+use cached_view::KeptView;
 use read_transaction::Pinned;
 
 pub(crate) use read_transaction::ReadTransaction;

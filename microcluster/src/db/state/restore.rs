@@ -10,7 +10,7 @@
 mod connection;
 mod go_daemon;
 mod integrity;
-mod product_file;
+mod prepare;
 mod sql_file;
 #[cfg(test)]
 mod tests;
@@ -25,11 +25,11 @@ use rusqlite::{Connection, OptionalExtension, Row};
 
 use super::apply::{Applier, ApplyError, is_sound, read_position};
 use super::authorizer::{BOOKKEEPING_PREFIX, SEQUENCES, is_cluster_table};
+use super::deduplication::Sessions;
 use super::determinism::math;
 use super::dump::{columns, rowid_name};
 use super::executor::{cut, is_of_machine};
 use super::readers::open_read_only;
-use super::sessions::Sessions;
 use super::state_file;
 use crate::db::entry::{
     Answered, Batch, Body, Counter, DecodeError, Entry, Failure, LogId, Outcome, Request, Restoration, Scope,
@@ -37,7 +37,7 @@ use crate::db::entry::{
 };
 use crate::db::sql::identifier;
 
-pub(crate) use product_file::{PreparedFile, ProductFileError, keep_product_tables};
+pub(crate) use prepare::{PreparedFile, ProductFileError, keep_product_tables};
 pub(crate) use sql_file::{SqlFileError, load_sql};
 
 /// The prefix of restore files in the state directory.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use super::kit::{Cluster, number};
+use super::harness::{Cluster, number};
 use crate::db::{Consistency, Error, Transaction, TransactionBehavior};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

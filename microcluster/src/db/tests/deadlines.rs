@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::kit::{Cluster, number, script, until};
+use super::harness::{Cluster, number, script, until};
 use crate::db::activity::Kind;
 use crate::db::entry::{Batch, Body, Execution, Request, RequestId, Scope};
 use crate::db::{Consistency, Database, Error, Statement, Transaction, WriteTimeouts, with_client};

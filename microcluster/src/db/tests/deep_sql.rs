@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::kit::{Cluster, number, script, until};
+use super::harness::{Cluster, number, script, until};
 use crate::db::{Consistency, Error, Level};
 
 /// A table whose generated columns each add `terms` to the next.

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::kit::{Cluster, number, until};
-use super::links::{Blocked, Links};
+use super::harness::{Cluster, number, until};
+use super::simulated_network::{Blocked, Links};
 use crate::db::{NodeId, RaftState, Unfit};
 
 /// A cluster in which the member `far` has this round-trip time to all others, and all members know that.

@@ -1,6 +1,6 @@
 //! The SQL that frameworks and their migrations send.
 
-use super::kit::{Cluster, number, script};
+use super::harness::{Cluster, number, script};
 use super::session::compare_with_sqlite;
 use crate::db::{Consistency, Database, Level, Permissions, QueryResult, Statement, Value};
 

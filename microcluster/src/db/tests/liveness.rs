@@ -18,9 +18,9 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
 
-use super::kit::{Cluster, DEADLINE, number};
-use super::links::{Blocked, Links};
+use super::harness::{Cluster, DEADLINE, number};
 use super::seeds::seeds;
+use super::simulated_network::{Blocked, Links};
 use crate::db::{Consistency, Database, NodeId};
 
 const ROUND_TRIPS_MS: [u64; 3] = [1, 120, 300];

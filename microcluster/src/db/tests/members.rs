@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use super::count;
-use super::kit::{self, Cluster, until};
+use super::harness::{self, Cluster, until};
 
 use crate::db::{Consistency, Error, PingError, Verdict};
 use crate::error::chain;
@@ -39,7 +39,7 @@ async fn another_node_at_an_address_is_told_from_no_node() {
     let mut cluster = Cluster::new(3).await;
     let db = cluster.db(1);
     let timeout = crate::db::SilenceTimeout { silence: Duration::from_secs(5), least: Duration::from_secs(5) };
-    let ping = async |id, at| db.is_there(id, &kit::address(at), timeout).await;
+    let ping = async |id, at| db.is_there(id, &harness::address(at), timeout).await;
     assert_eq!(ping(2, 2).await.unwrap().node_id, 2);
     let error = ping(9, 2).await.unwrap_err();
     assert!(matches!(&error, PingError::OtherNode { detail } if detail.contains("node 2 answers there, not node 9")));
@@ -168,7 +168,7 @@ async fn the_status_reports_that_the_quorum_is_lost_and_back() {
         for id in 1..=3 {
             let mut watch = cluster.db(id).status_watch();
             let told = watch.wait_for(|status| status.has_quorum == has_quorum);
-            let told = tokio::time::timeout(kit::DEADLINE, told).await;
+            let told = tokio::time::timeout(harness::DEADLINE, told).await;
             assert!(told.is_ok(), "member {id} is not told that it has a quorum: {has_quorum}");
         }
     };

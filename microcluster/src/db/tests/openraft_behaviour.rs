@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use crate::db::entry::Batch;
-use crate::db::tests::kit::Cluster;
+use crate::db::tests::harness::Cluster;
 
 /// How long the slow disk or network takes at least.
 const DELAY: Duration = Duration::from_millis(1_500);

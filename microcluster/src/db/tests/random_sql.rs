@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 
-use super::kit::{Cluster, until};
+use super::harness::{Cluster, until};
 use super::seeds::seeds;
 use crate::db::{Consistency, Database, Error, QueryResult, Statement, Transaction, Value, Verdict};
 use generator::{DEFERRED_KEYS, SCHEMA, statement};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::kit::{Cluster, address, until};
+use super::harness::{Cluster, address, until};
 use crate::db::entry::{Batch, Body, Request, RequestId, Scope, Vote};
 use crate::db::raft::{Call, Follower, Reply};
 use crate::db::{Consistency, NodeId};

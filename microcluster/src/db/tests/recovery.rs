@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::count;
-use super::kit::{Cluster, peer, until};
+use super::harness::{Cluster, peer, until};
 use crate::db::Consistency;
 use crate::db::entry::RecoveryMark;
 use crate::db::recovery::{Draft, OfflineError, look, recoveries};

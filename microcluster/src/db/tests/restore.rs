@@ -2,7 +2,7 @@
 
 mod round_trip;
 
-use super::kit::{Cluster, until};
+use super::harness::{Cluster, until};
 use crate::db::database::RestoreFile;
 use crate::db::{Consistency, Counter, Database, Error, Restoration, RestoreError, Verdict, keep_product_tables};
 

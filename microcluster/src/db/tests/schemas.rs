@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::kit::Cluster;
+use super::harness::Cluster;
 use crate::db::{Consistency, Database, Error, QueryResult, Value, Verdict};
 
 async fn run(db: &Database, sql: &str) -> Result<Vec<QueryResult>, Error> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use microcluster_client::SqlPermissions;
 use rusqlite::{Connection, ffi};
 
-use super::kit::{Cluster, number};
+use super::harness::{Cluster, number};
 use crate::db::{Error, Permissions, Session, SessionError, Statement, Value};
 
 const SCHEMA: &str = "CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT NOT NULL UNIQUE CHECK (a <> 'bad'), at DATETIME);

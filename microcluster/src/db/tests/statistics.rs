@@ -1,6 +1,6 @@
 //! The statistics of the query planner decide the order of rows, so they are part of the replicated state.
 
-use super::kit::Cluster;
+use super::harness::Cluster;
 use crate::db::{Consistency, Verdict};
 
 /// Two tables. By their statistics, the planner reads the smaller one first, and the order of the result becomes the

@@ -2,7 +2,7 @@
 
 use rusqlite::params_from_iter;
 
-use super::kit::{Cluster, number};
+use super::harness::{Cluster, number};
 use crate::db::{Consistency, Database, Error, OptionalExtension, params};
 
 const SCHEMA: &str = "CREATE TABLE t(id INTEGER PRIMARY KEY, name TEXT UNIQUE, r DEFAULT (random()))";

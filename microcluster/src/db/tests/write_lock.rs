@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 
-use super::kit::{Cluster, number, script, until};
+use super::harness::{Cluster, number, script, until};
 use crate::db::entry::{Body, Failure, LockCall, LockReply, Outcome, Request, RequestId, Scope, TransactionGroup};
 use crate::db::entry::{Statement, SubmitError};
 use crate::db::{Database, Error, Fence, Transaction, TransactionBehavior};

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
-use super::fence::Fence;
+use super::fencing::Fence;
 use crate::db::entry::{Body, Error, Permissions, Scope, Terms};
 use crate::db::raft::WriteTimeouts;
 use crate::db::state::activity::tagged;

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::caller::Caller;
-use super::reserve::{NO_ROOM, may_use_reserve};
+use super::disk_reserve::{NO_ROOM, may_use_reserve};
 use super::sequencer::Sequencer;
 use crate::db::entry::{
     Body, Error, Grant, LockCall, LockReply, Outcome, QueryResult, Request, RequestId, Scope, Seen, Submission, Terms,
@@ -126,7 +126,7 @@ impl Forwarder {
         self.send(Submission { request, seen: None, resent: true }, self.terms(caller)).await
     }
 
-    /// Has a transaction validated and applied that ran without the write lock: see [`unlocked`](super::unlocked).
+    /// Has a transaction validated and applied that ran without the write lock: see [`optimistic`](super::optimistic).
     pub async fn submit_unlocked(&self, writes: Recorded, seen: Seen) -> Result<(), Error> {
         let (_ticket, request) = self.number(writes)?;
         self.send(Submission { request, seen: Some(seen), resent: false }, None).await.map(drop)
@@ -300,7 +300,7 @@ mod tests {
     use crate::db::entry::Vote;
     use crate::db::raft::network::testing;
     use crate::db::raft::{Call, PeerConnector, PeerStream, WriteTimeouts};
-    use crate::db::tests::kit::{Cluster, peer};
+    use crate::db::tests::harness::{Cluster, peer};
 
     /// A leader that accepts a connection and then reads nothing.
     struct Stuck;

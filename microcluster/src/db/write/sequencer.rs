@@ -7,8 +7,8 @@
 //! transactions only under the current lease. So they directly follow the state that they ran on. They also carry the
 //! term of the lease, and every member rejects them in any other.
 
-mod queue;
-mod turns;
+mod lock_queue;
+mod task;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::reserve::may_use_reserve;
+use super::disk_reserve::may_use_reserve;
 use crate::db::entry::{
     Answer, Body, Failure, LockCall, LockReply, Outcomes, Request, Scope, Submission, SubmitError, Terms,
     TransactionGroup,
@@ -25,8 +25,8 @@ use crate::db::entry::{
 use crate::db::raft::Consensus;
 use crate::db::state::operation::TIMEOUT_MAX;
 use crate::db::state::{DiskRoom, Shared, Writer};
-use queue::{Group, Queue};
-use turns::Turns;
+use lock_queue::{Group, Queue};
+use task::Turns;
 
 /// How many bytes of plain writes may wait or be in flight.
 const BYTES_MAX: usize = 64 << 20;

@@ -2,7 +2,7 @@
 //! recorded and rolled back, and then all members apply them from the log.
 //!
 //! A closure starts without the lock, so that one that only reads delays no other write. At its first write that run
-//! is abandoned, and the closure joins this member's `queue`. Whenever the member gets the lock (`turns`), it runs the
+//! is abandoned, and the closure joins this member's `queue`. Whenever the member gets the lock (`task`), it runs the
 //! queued transactions as one `group`, which becomes one log entry.
 
 mod attempts;
@@ -15,7 +15,7 @@ mod queue;
 mod rows;
 mod run;
 mod savepoint;
-mod turns;
+mod task;
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};

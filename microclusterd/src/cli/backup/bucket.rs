@@ -11,10 +11,10 @@ use microcluster_client::Timestamp;
 use tempfile::TempDir;
 
 use crate::cli::duration::parse_duration;
-use crate::cli::failure::Usage;
-use crate::cli::interruption::Interruption;
+use crate::cli::exit_code::Usage;
 use crate::cli::output::{Listing, note, whole_seconds};
 use crate::cli::progress::Progress;
+use crate::cli::signals::Interruption;
 
 /// The exit code of a shell's command after Ctrl-C.
 const INTERRUPTED: i32 = 130;

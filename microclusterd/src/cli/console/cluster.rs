@@ -9,9 +9,9 @@ use microcluster_client::{Approval, Name, Secret, TokenRequest};
 use serde::{Deserialize, Serialize};
 
 use super::Console;
-use super::answer::Answer;
-use crate::cli::failure::about_member;
-use crate::cli::program::named;
+use super::response::Answer;
+use crate::cli::exit_code::about_member;
+use crate::cli::program_name::named;
 
 /// How long a new machine may take to join.
 const TOKEN_TIME: Duration = Duration::from_secs(3 * 3600);

@@ -15,14 +15,14 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::Console;
-use super::answer::Answer;
-use super::contact::{Contact, View};
-use crate::cli::failure::one_line;
-use crate::cli::program::named;
-use crate::cli::sample::{Rates, Sample};
+use super::failover::{Contact, View};
+use super::response::Answer;
+use crate::cli::exit_code::one_line;
+use crate::cli::metrics_sample::{Rates, Sample};
+use crate::cli::program_name::named;
+use crate::cli::status::evidence::{Survey, round_trip};
 use crate::cli::status::headline;
 use crate::cli::status::problems::{self, Problem};
-use crate::cli::status::survey::{Survey, round_trip};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Most moments in the graphs: ten minutes.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Console;
-use super::answer::Answer;
+use super::response::Answer;
 use super::session::Caller;
 
 /// Most objects of a list.

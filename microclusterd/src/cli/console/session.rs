@@ -9,7 +9,7 @@ use microcluster_client::{Client, Error, TablePattern, WhoAmI};
 use serde::Serialize;
 
 use super::Console;
-use super::answer::Answer;
+use super::response::Answer;
 
 #[derive(Serialize)]
 pub(super) struct Session {

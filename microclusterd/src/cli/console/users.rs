@@ -8,7 +8,7 @@ use microcluster_client::{Name, Secret, UserRecord, UserRequest};
 use serde::{Deserialize, Serialize};
 
 use super::Console;
-use super::answer::Answer;
+use super::response::Answer;
 use crate::cli::users::find;
 
 /// GET `/users`

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::oauth::{Flow, Granted, OAuthClient};
 use super::store;
-use crate::cli::failure::one_line;
+use crate::cli::exit_code::one_line;
 use crate::cli::output::note;
 
 const FILE: &str = "tokens.json";

@@ -1,15 +1,15 @@
 //! `microctl sql --import FILE TABLE`: imports a CSV file into a table, and creates the table if needed.
 //!
-//! `survey` validates the whole file and infers the column types, so an invalid value is reported before anything is
+//! `scan` validates the whole file and infers the column types, so an invalid value is reported before anything is
 //! written. `statements` then converts it to an SQL script with the same line numbers. The daemon's errors therefore
 //! refer to lines of the CSV file, and a large file is loaded like a large script.
 
 mod columns;
-mod profile;
 mod records;
 mod rows;
+mod scan;
 mod statements;
-mod survey;
+mod type_inference;
 mod values;
 
 use std::fs::File;
@@ -21,14 +21,14 @@ use clap::{Args, ValueEnum};
 use microcluster_client::{Client, SqlRequest, SqlResult, SqlResults};
 use serde_json::{Value, json};
 
+use super::chunks::REQUEST_BYTES_MAX;
 use super::load::{Load, place};
-use super::pieces::REQUEST_BYTES_MAX;
 use super::{Form, hints, print_results};
 use crate::cli::output::note;
 use crate::escape;
 use columns::{COLUMNS, Column, Table};
+use scan::Survey;
 use statements::Statements;
-use survey::Survey;
 
 /// How to read a file that is ambiguous.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]

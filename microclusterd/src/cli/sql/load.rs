@@ -10,8 +10,8 @@ use microcluster_client::text::Reader;
 use microcluster_client::{Client, Error, SqlRequest, SqlResult, SqlResultType, SqlResults};
 use serde_json::Value;
 
-use super::pieces::{Piece, Pieces, REQUEST_BYTES_MAX};
-use super::text::refuse_invalid_in;
+use super::chunks::{Piece, Pieces, REQUEST_BYTES_MAX};
+use super::classify::refuse_invalid_in;
 use super::{Form, hints, print_results, run};
 use crate::cli::output::{note, tell};
 use crate::cli::progress::Progress;

@@ -13,7 +13,7 @@ use rustyline::{Config, DefaultEditor};
 
 use super::settings::Settings;
 use super::{Form, unless_interrupted};
-use crate::cli::failure::one_line;
+use crate::cli::exit_code::one_line;
 use crate::cli::output::{ClosedPipe, note, tell};
 
 /// Most statements that the history keeps.

@@ -3,7 +3,7 @@
 use microcluster_client::sql::statements;
 use microcluster_client::{Client, SqlRequest};
 
-use super::text::{Kind, Setting, kind};
+use super::classify::{Kind, Setting, kind};
 use super::{Form, hints, print_results};
 
 /// The settings that differ from their defaults.

@@ -6,10 +6,10 @@ use std::time::Duration;
 use microcluster_client::{DaemonReport, Error, JobStatus, MemberProbe, Name, ServerStatus, Timestamp, UpgradeStatus};
 use serde::Serialize;
 
+use super::evidence::{Survey, round_trip};
 use super::problems::Problem;
-use super::survey::{Survey, round_trip};
 use crate::cli::output::{Field, Listing};
-use crate::cli::program::named;
+use crate::cli::program_name::named;
 
 /// A run of a job that takes longer is shown.
 const LONG_RUN: Duration = Duration::from_secs(60);

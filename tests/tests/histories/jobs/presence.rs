@@ -11,9 +11,9 @@ use serde::de::IgnoredAny;
 use tokio::task::JoinSet;
 
 use crate::assert_none;
-use crate::bed::Bed;
 use crate::clients::{Outcome, Session, Span};
 use crate::faults::CLOCK_SPEED_MAX;
+use crate::test_bed::Bed;
 
 const AGENTS: usize = 6;
 const PERIOD_MS: u64 = 3_000;

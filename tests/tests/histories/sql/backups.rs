@@ -8,7 +8,7 @@ use microcluster_client::{Client, Error};
 use rusqlite::{Connection, OptionalExtension};
 
 use super::history::{Step, TABLES, Transaction, elements};
-use super::notes::Notes;
+use super::observations::Notes;
 use super::workload::present_lists;
 use crate::clients::{Outcome, Session};
 

@@ -10,10 +10,10 @@ use rand::rngs::StdRng;
 use tokio::task::JoinSet;
 
 use super::history::{Step, TABLES, Transaction, elements};
-use super::notes::Notes;
+use super::observations::Notes;
 use super::{backups, sdk};
-use crate::bed::Load;
 use crate::clients::{Outcome, Run, Session, Span};
+use crate::test_bed::Load;
 
 /// New lists begin after so many elements, so that lists stay short.
 const ELEMENTS_PER_SLOT: u64 = 60;

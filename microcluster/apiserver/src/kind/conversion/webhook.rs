@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::keep_metadata;
-use crate::wire::failure::{Failure, Result};
+use crate::wire::api_error::{Failure, Result};
 use crate::wire::object::{items, name, text, uid};
 use crate::wire::webhook::{CallError, Endpoint};
 use crate::{Cause, FieldError};

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::node::{Additional, Node};
-use super::{prune, rules, structure, values};
+use super::{cel_rules, list_types, prune, validation};
 use crate::wire::field_path::Path;
 use crate::wire::validation::reject;
 use crate::{Cause, FieldError};
@@ -114,10 +114,10 @@ fn check_below(node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
 fn check_metadata(node: &Node, path: &Path<'_>, fields: &[&str], errors: &mut Vec<FieldError>) {
     if let Some(default) = &node.default {
         let path = Path::Field(path, "default");
-        values::check(node, default, None, &path, errors);
+        validation::check(node, default, None, &path, errors);
         let metadata = fields.iter().rev().fold(default.clone(), |inner, field| json!({*field: inner}));
         let mut faults = Vec::new();
-        structure::check_metadata(&metadata, &Path::Field(&Path::Root, "metadata"), &mut faults);
+        list_types::check_metadata(&metadata, &Path::Field(&Path::Root, "metadata"), &mut faults);
         let explain = |fault| path.error(Cause::Invalid, format!("must result in valid metadata: {fault}"));
         errors.extend(faults.into_iter().map(explain));
     }
@@ -129,10 +129,10 @@ fn check_metadata(node: &Node, path: &Path<'_>, fields: &[&str], errors: &mut Ve
 
 fn check_default(node: &Node, default: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let before = errors.len();
-    values::check(node, default, None, path, errors);
-    structure::check(node, default, path, errors);
+    validation::check(node, default, None, path, errors);
+    list_types::check(node, default, path, errors);
     if errors.len() == before {
-        rules::run_at(node, default, path, errors);
+        cel_rules::run_at(node, default, path, errors);
     }
     for field in prune::unknown_fields(node, default) {
         errors.push(reject(Path::Field(path, &field), Cause::Invalid, default, "must not have unknown fields"));

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::keywords::{Level, Place, Reader, Source};
 use super::node::{Additional, Definition, Kind, List, Node};
-use super::source::{Level, Place, Reader, Source};
-use super::{alternatives, limits, rules, shape};
+use super::{cel_rules, combinators, constraints, structural};
 use crate::wire::field_path::Path;
 use crate::wire::validation::supported_values;
 use crate::{Cause, FieldError};
@@ -26,7 +26,7 @@ pub(super) fn parse(schema: &Value) -> (Node, Vec<FieldError>) {
 }
 
 fn node(reader: &mut Reader, source: Source<'_>, place: Place) -> Node {
-    shape::refuse_unsupported(reader, source, place);
+    structural::refuse_unsupported(reader, source, place);
     let mut node = Node {
         kind: kind(reader, source),
         int_or_string: reader.flag(source, "x-kubernetes-int-or-string"),
@@ -48,11 +48,11 @@ fn node(reader: &mut Reader, source: Source<'_>, place: Place) -> Node {
         let place = Place { level: Level::Item, has_former, ..place };
         node.items = reader.schema(items, &path).map(|source| Box::new(self::node(reader, source, place)));
     }
-    let mut limits = limits::read(reader, source, node.kind);
-    alternatives::read(reader, source, &node, &mut limits);
-    node.limits = limits::used(limits);
-    rules::find_fields(reader, source, &mut node);
-    shape::check(reader, source, place, &node);
+    let mut limits = constraints::read(reader, source, node.kind);
+    combinators::read(reader, source, &node, &mut limits);
+    node.limits = constraints::used(limits);
+    cel_rules::find_fields(reader, source, &mut node);
+    structural::check(reader, source, place, &node);
     node.has_structure =
         node.embedded || !matches!(node.list, List::Atomic) || node.children().any(|child| child.has_structure);
     node

@@ -1,19 +1,19 @@
-//! Defaults of built-in types that depend on other fields. Constant defaults are in `kind/definition/fields.yaml`.
+//! Defaults of built-in types that depend on other fields. Constant defaults are in `kind/crd/fields.yaml`.
 //!
 //! Controllers compare desired and stored state, so the values must match those of Kubernetes. Defaulting runs before
 //! validation, so any field can have any type.
 
 use serde_json::{Value, json};
 
-use super::{data, namespaces, resources, services};
+use super::{compute_resources, config_maps_and_secrets, namespaces, services};
 use crate::wire::object::{as_map, items_mut, name, provide, text};
 use crate::wire::types::Type;
 
 /// Sets the defaults of one object, without those of the objects within it.
 pub(super) fn apply(of: &Type, object: &mut Value) {
-    resources::round(object, quantity_maps(of.name));
+    compute_resources::round(object, quantity_maps(of.name));
     match of.name {
-        "ConfigMap" => data::complete_config_map(object),
+        "ConfigMap" => config_maps_and_secrets::complete_config_map(object),
         "Container" | "EphemeralContainerCommon" => {
             let policy = pull_policy(text(object, "/image"));
             provide(object, &["imagePullPolicy"], policy);
@@ -59,7 +59,7 @@ pub(super) fn apply(of: &Type, object: &mut Value) {
             inherit(object, "/spec/template/metadata/labels", &["spec", "selector"]);
             inherit(object, "/spec/template/metadata/labels", &["metadata", "labels"]);
         }
-        "Secret" => data::complete_secret(object),
+        "Secret" => config_maps_and_secrets::complete_secret(object),
         "ServicePort" => inherit(object, "/port", &["targetPort"]),
         "ServiceSpec" => service(object),
         "Subject" if object["kind"] != "ServiceAccount" => provide(object, &["apiGroup"], "rbac.authorization.k8s.io"),
@@ -141,7 +141,7 @@ fn pod(pod: &mut Value) {
             }
         }
     }
-    resources::default_pod_requests(spec);
+    compute_resources::default_pod_requests(spec);
 }
 
 fn service(spec: &mut Value) {

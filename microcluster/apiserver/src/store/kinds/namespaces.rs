@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::kind::definition::Kind;
+use crate::kind::crd::Kind;
 use crate::store::objects::{Condition, Freshness, Left, NAMESPACES, Place, Store};
-use crate::wire::failure::{Failure, Result, Subject};
+use crate::wire::api_error::{Failure, Result, Subject};
 use crate::wire::object::{is_deleting, map, name, now, uid};
 use crate::wire::validation::is_dns_label;
 use crate::{Cause, FieldError};

@@ -7,9 +7,9 @@ use microcluster::db::rusqlite;
 use microcluster_rules::formats::quantity_nanos;
 use serde_json::{Map, Value, json};
 
-use super::resources::{Amounts, ONE, add, show};
+use super::compute_resources::{Amounts, ONE, add, show};
 use crate::store::objects::{Charge, Place, QUOTAS, Snapshot, Store};
-use crate::wire::failure::{Failure, Result, Subject};
+use crate::wire::api_error::{Failure, Result, Subject};
 use crate::wire::object::name;
 pub(super) use check::check;
 use usage::{CLASS_ANNOTATION, counted_kind, is_in_scope, is_measured, unspecified, usage};

@@ -6,9 +6,9 @@ use std::ops::Range;
 
 use serde_json::{Value, json};
 
-use crate::kind::definition::Kind;
+use crate::kind::crd::Kind;
 use crate::store::objects::{Condition, Freshness, Place, Store};
-use crate::wire::failure::{Failure, Result};
+use crate::wire::api_error::{Failure, Result};
 use crate::wire::object::{as_map, items, items_mut, map, name, provide, text, timestamp, uid};
 use crate::{Cause, FieldError};
 

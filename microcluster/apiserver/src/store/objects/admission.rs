@@ -4,7 +4,7 @@ use microcluster::db::Consistency;
 use microcluster::db::rusqlite::{self, Connection, Row};
 
 use super::{Freshness, Store, Stored, stored};
-use crate::wire::failure::Result;
+use crate::wire::api_error::Result;
 
 /// The kinds in the list `?1`, which is JSON.
 const OF_KINDS: &str = "FROM apiserver_objects WHERE resource IN (SELECT value FROM json_each(?1))";

@@ -3,7 +3,7 @@
 use microcluster::db::Consistency;
 
 use super::Store;
-use crate::wire::failure::Result;
+use crate::wire::api_error::Result;
 
 /// The namespaces that an object has created implicitly, and that are empty again.
 const UNUSED_NAMESPACES: &str = "FROM apiserver_objects WHERE resource = 'namespaces' AND namespace = '' \

@@ -6,8 +6,8 @@ use microcluster::db::{Consistency, Statement};
 use serde::Serialize;
 
 use super::{Freshness, Store};
-use crate::who::caller::Requester;
-use crate::wire::failure::Result;
+use crate::auth::requester::Requester;
+use crate::wire::api_error::Result;
 
 /// A valid client certificate that the server has signed.
 #[derive(Debug, Serialize)]

@@ -8,9 +8,9 @@ use microcluster::db::rusqlite::{self, Row};
 use parking_lot::Mutex;
 
 use super::Store;
-use crate::kind::definition::{DEFINITIONS, Kind};
-use crate::wire::depth::readable;
-use crate::wire::failure::{Failure, Result};
+use crate::kind::crd::{DEFINITIONS, Kind};
+use crate::wire::api_error::{Failure, Result};
+use crate::wire::nesting_limit::readable;
 
 /// The most texts that a change keeps: usually, all watches need the same one.
 const TEXTS_MAX: usize = 3;

@@ -3,8 +3,8 @@
 //!
 //! Resource versions are local to a member. A client that switches members gets an "expired" error and relists.
 
-mod follow;
-mod known;
+mod cache;
+mod watches;
 mod write;
 
 use std::collections::BTreeMap;
@@ -21,16 +21,16 @@ use tokio::sync::watch;
 
 use super::list::{BYTES_MAX, COUNTED_MAX, OBJECTS_MAX};
 use super::{Page, Place, Query, Stored};
-use crate::kind::definition::Write;
+use crate::kind::crd::Write;
 use crate::store::source::AnySource;
-use crate::wire::depth::readable;
-use crate::wire::difference::without_nulls;
-use crate::wire::failure::{Failure, Result};
+use crate::wire::api_error::{Failure, Result};
+use crate::wire::json_diff::without_nulls;
+use crate::wire::nesting_limit::readable;
 use crate::wire::object::{map, name, text, uid_of};
 
-pub(crate) use follow::ComputedChanges;
-use follow::Following;
-use known::{FullName, Known};
+use cache::{FullName, Known};
+pub(crate) use watches::ComputedChanges;
+use watches::Following;
 pub(crate) use write::Writer;
 
 /// The largest history of a kind, because it is in memory. A watch that is further behind begins anew.

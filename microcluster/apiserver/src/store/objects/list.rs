@@ -5,8 +5,8 @@ use microcluster::db::rusqlite::{self, Connection, named_params};
 
 use super::{Freshness, LOST, Store, Stored, stored};
 use crate::kind::selector::Selector;
-use crate::wire::failure::{Failure, Result};
-use crate::wire::worker;
+use crate::wire::api_error::{Failure, Result};
+use crate::wire::offload;
 
 /// The largest page: more objects, or more bytes, are read with further queries. Each list that is being sent keeps
 /// one.
@@ -86,7 +86,7 @@ impl Store {
             Some(computed) => computed.objects.list(computed.state, &query).await?,
             None => self.stored(freshness, query).await?,
         };
-        worker::announce(page.bytes()).await;
+        offload::announce(page.bytes()).await;
         Ok(page)
     }
 

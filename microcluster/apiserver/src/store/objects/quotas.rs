@@ -9,7 +9,7 @@ use microcluster::db::{Consistency, Statement};
 use serde_json::Value;
 
 use super::{Freshness, Place, Store};
-use crate::wire::failure::Result;
+use crate::wire::api_error::Result;
 
 /// The kind of quotas.
 pub(crate) const QUOTAS: &str = "resourcequotas";

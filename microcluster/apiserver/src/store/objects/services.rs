@@ -6,7 +6,7 @@ use microcluster::db::Consistency;
 use microcluster::db::rusqlite::Row;
 
 use super::Store;
-use crate::wire::failure::Result;
+use crate::wire::api_error::Result;
 
 /// No other service has the address or a port of the one at the place `?1`, `?2`, `?3` with the body `?5`.
 pub(super) const ADDRESSES_FREE: &str = "NOT EXISTS (

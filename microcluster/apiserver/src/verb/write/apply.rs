@@ -5,16 +5,16 @@ use serde_json::{Value, json};
 
 use super::create::check_open;
 use super::decode::{Unknown, check_growth, check_name, check_type, prune, set_namespace};
-use super::part::Part;
-use super::steps::{Current, Origin, Steps};
+use super::pipeline::{Current, Origin, Steps};
+use super::subresource::Part;
 use super::target::{ATTEMPTS_MAX, Target};
 use crate::store::kinds;
 use crate::store::objects::Freshness;
-use crate::verb::apply::{self, Conflict};
-use crate::wire::answer::{Answer, Written};
-use crate::wire::failure::{Failure, Result};
+use crate::verb::server_side_apply::{self, Conflict};
+use crate::wire::api_error::{Failure, Result};
 use crate::wire::object::{metadata, name, text};
 use crate::wire::request::{Document, FieldValidation, WriteParameters};
+use crate::wire::response::{Answer, Written};
 use crate::{Cause, FieldError};
 
 /// The largest number of conflicts that an answer names.
@@ -88,7 +88,7 @@ pub(super) async fn change(
     current: &Current,
     config: &Value,
 ) -> Result<Option<Written>> {
-    let translated = apply::translate_fields(&target.served, part.writer(options), &current.object).await?;
+    let translated = server_side_apply::translate_fields(&target.served, part.writer(options), &current.object).await?;
     let new = apply(target, options, part, translated.as_ref().unwrap_or(&current.object), config)?;
     check_growth(&current.stored, &current.object, &new)?;
     current.check_versions(target, &new)?;
@@ -109,7 +109,7 @@ async fn create(target: &Target, options: &WriteParameters, config: &Value) -> R
 
 /// Merges the configuration into an object. Conflicts become an error that names each field and its manager.
 fn apply(target: &Target, options: &WriteParameters, part: Part, current: &Value, config: &Value) -> Result<Value> {
-    let merged = apply::apply(&target.served, part.writer(options), options.force, current, config);
+    let merged = server_side_apply::apply(&target.served, part.writer(options), options.force, current, config);
     merged.map_err(|conflicts| {
         let count = conflicts.count();
         let conflicts = conflicts.first(CONFLICTS_MAX);

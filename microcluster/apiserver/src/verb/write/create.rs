@@ -3,14 +3,14 @@
 use microcluster::axum::http::StatusCode;
 
 use super::decode::{check_type, complete_type, drop_unknown, set_namespace};
-use super::part::Part;
-use super::steps::{Origin, Outcome, Steps, contended};
+use super::pipeline::{Origin, Outcome, Steps, contended};
+use super::subresource::Part;
 use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::metadata;
 use crate::store::kinds;
-use crate::wire::answer::Answer;
-use crate::wire::failure::{Failure, Result};
+use crate::wire::api_error::{Failure, Result};
 use crate::wire::request::{Document, WriteParameters};
+use crate::wire::response::Answer;
 
 /// Creates the object in the body.
 pub(crate) async fn create(target: &Target, options: WriteParameters, document: Document) -> Result<Answer> {

@@ -6,9 +6,9 @@ use crate::kind::metadata;
 use crate::kind::schema::Nulls;
 use crate::store::kinds;
 use crate::store::objects::Stored;
-use crate::verb::served::Served;
-use crate::wire::depth::{self, DEPTH_MAX, TOO_DEEP};
-use crate::wire::failure::{Failure, Result};
+use crate::verb::served_version::Served;
+use crate::wire::api_error::{Failure, Result};
+use crate::wire::nesting_limit::{self, DEPTH_MAX, TOO_DEEP};
 use crate::wire::object::{api_version, name, text};
 use crate::wire::request::FieldValidation;
 use crate::{Cause, FieldError};
@@ -29,7 +29,7 @@ pub(super) fn complete_type(served: &Served, object: &mut Value) {
 
 /// Refuses an object with more levels than objects may have, unless an earlier release has stored it so.
 pub(super) fn check_depth(new: &Value, old: Option<&Value>) -> Result<()> {
-    let is_deep = !depth::fits(new, DEPTH_MAX) && old.is_none_or(|old| depth::fits(old, DEPTH_MAX));
+    let is_deep = !nesting_limit::fits(new, DEPTH_MAX) && old.is_none_or(|old| nesting_limit::fits(old, DEPTH_MAX));
     if is_deep { Err(Failure::bad_request(TOO_DEEP)) } else { Ok(()) }
 }
 

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use microcluster::axum::http::StatusCode;
 use serde_json::{Value, json};
 
-use super::definitions;
+use super::crds;
 use super::target::{ATTEMPTS_MAX, Target};
-use crate::kind::definition::{Kind, Trait};
+use crate::kind::crd::{Kind, Trait};
 use crate::kind::selector::Selector;
 use crate::store::kinds::pods::{self, PODS};
-use crate::store::kinds::{namespaces, priorities};
+use crate::store::kinds::{namespaces, priority_classes};
 use crate::store::objects::{CLEANUP, Freshness, NAMESPACES, Page, Place, Store, Stored};
 use crate::verb::registry::read_kind;
-use crate::verb::served::Served;
-use crate::wire::answer::{Answer, Content};
-use crate::wire::failure::{Failure, Result};
+use crate::verb::served_version::Served;
+use crate::wire::api_error::{Failure, Result};
 use crate::wire::object::{finalizers, is_deleting, map, parse_time, text, timestamp};
 use crate::wire::request::{DeleteOptions, ListParameters};
+use crate::wire::response::{Answer, Content};
 
 /// The most bytes of the objects in the answer to the deletion of a collection. Beyond that, the answer is only that it
 /// is done, which is as good for clients.
@@ -199,7 +199,7 @@ pub(crate) async fn release(target: &Target, stored: &Stored, change: impl FnOnc
     let body = target.served.to_body(&object, Some(stored))?;
     let place = target.place(&stored.name);
     let is_replaced = target.store.replace(place, stored.version, is_deleting(&object), body).await?.is_some();
-    if is_replaced && definitions::is_emptying(target, &object) {
+    if is_replaced && crds::is_emptying(target, &object) {
         delete_objects(&target.store, &stored.name).await?;
     }
     Ok(is_replaced)
@@ -209,7 +209,7 @@ pub(crate) async fn release(target: &Target, stored: &Stored, change: impl FnOnc
 pub(super) async fn remove(target: &Target, stored: &Stored) -> Result<bool> {
     let is_deleted = target.store.delete(target.place(&stored.name), stored.version).await?;
     if is_deleted && target.served.kind.is_deleting {
-        definitions::accept_again(&target.store, &target.served.kind.group).await?;
+        crds::accept_again(&target.store, &target.served.kind.group).await?;
     }
     Ok(is_deleted)
 }
@@ -220,7 +220,7 @@ pub(super) async fn delete_objects(store: &Store, resource: &str) -> Result<()> 
     while store.clean_up(resource).await? > 0 {}
     match read_kind(store, resource).await? {
         Some(kind) => mark_all(store, kind).await,
-        None => definitions::accept_again(store, resource.split_once('.').map_or("", |(_, group)| group)).await,
+        None => crds::accept_again(store, resource.split_once('.').map_or("", |(_, group)| group)).await,
     }
 }
 
@@ -280,7 +280,7 @@ pub(super) async fn delete_stored(target: &Target, stored: &Stored, options: &De
         kept.push(own.into());
     }
     namespaces::check_deletion(kind, name)?;
-    priorities::check_deletion(kind, name)?;
+    priority_classes::check_deletion(kind, name)?;
     target.mutate(Some(&object), &mut Value::Null, options.dry_run).await?;
     target.run_rules(Some(&object), None, options.dry_run).await?;
     target.review(Some(&object), &Value::Null, options.dry_run).await?;
@@ -305,7 +305,7 @@ pub(super) async fn delete_stored(target: &Target, stored: &Stored, options: &De
         map(&mut object, "metadata").insert("resourceVersion".into(), version.to_string().into());
     }
     // A repeated deletion continues after a crash.
-    if definitions::is_emptying(target, &object) {
+    if crds::is_emptying(target, &object) {
         delete_objects(&target.store, name).await?;
     }
     Ok(Some(object))
@@ -345,7 +345,7 @@ fn mark(target: &Target, object: &mut Value, finalizers: Vec<String>, grace: i64
     metadata.extend(generation.map(|generation| ("generation".into(), (generation + 1).into())));
     namespaces::mark(kind, object);
     if kind.is_definition() {
-        definitions::terminate(object);
+        crds::terminate(object);
     }
     if options.is_eviction {
         pods::mark_evicted(object, now);

@@ -4,16 +4,16 @@ use serde_json::Value;
 
 use super::apply::apply_config;
 use super::decode::{Unknown, check_growth, check_name, check_type, drop_unknown, set_namespace};
-use super::part::Part;
-use super::steps::{Current, Origin, Steps};
+use super::pipeline::{Current, Origin, Steps};
+use super::subresource::Part;
 use super::target::{ATTEMPTS_MAX, Target};
-use crate::kind::definition::Kind;
+use crate::kind::crd::Kind;
 use crate::kind::metadata;
 use crate::store::kinds;
-use crate::wire::answer::Answer;
-use crate::wire::failure::{Failure, Result};
+use crate::wire::api_error::{Failure, Result};
 use crate::wire::patch::{OPERATIONS_MAX, apply, merge};
 use crate::wire::request::{Document, FieldValidation, WriteParameters, parse_json, parse_yaml};
+use crate::wire::response::Answer;
 use crate::wire::types::Type;
 use crate::{Cause, FieldError};
 

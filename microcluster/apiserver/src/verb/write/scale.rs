@@ -3,18 +3,18 @@
 use serde_json::{Value, json};
 
 use super::apply;
-use super::part::Part;
 use super::patch::Patch;
-use super::steps::{Current, Origin, Steps};
+use super::pipeline::{Current, Origin, Steps};
+use super::subresource::Part;
 use super::target::{ATTEMPTS_MAX, Target};
-use crate::kind::definition::{Column, ColumnValue, Scale};
-use crate::kind::label_text::label_text;
+use crate::kind::crd::{Column, ColumnValue, Scale};
+use crate::kind::selector_string::label_text;
 use crate::kind::table;
 use crate::store::objects::{Freshness, Stored};
-use crate::wire::answer::Answer;
-use crate::wire::failure::{Failure, Result};
+use crate::wire::api_error::{Failure, Result};
 use crate::wire::object::{as_map, copy, name, provide, text};
 use crate::wire::request::{IncludeObject, WriteParameters};
+use crate::wire::response::Answer;
 use crate::{Cause, FieldError};
 
 const SCALE: (&str, &str) = ("autoscaling/v1", "Scale");

@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::admit::{Admitter, Attempt};
-use crate::kind::definition::Builtin;
+use super::admission::{Admitter, Attempt};
+use crate::auth::admission_rules::Candidate;
+use crate::kind::crd::Builtin;
 use crate::kind::selector::Selector;
-use crate::store::kinds::certificates::{REQUESTS, check_signer};
+use crate::store::kinds::signing_requests::{REQUESTS, check_signer};
 use crate::store::kinds::{self, quotas};
 use crate::store::objects::{Charge, Freshness, Key, NAMESPACES, Page, Place, Query, Store, Stored};
-use crate::verb::served::Served;
-use crate::who::admission::Candidate;
-use crate::wire::answer::{Answer, Content, Written};
-use crate::wire::failure::{Failure, Result, Subject};
+use crate::verb::served_version::Served;
+use crate::wire::api_error::{Failure, Result, Subject};
 use crate::wire::object::{name, text};
-use crate::wire::worker;
+use crate::wire::offload;
+use crate::wire::response::{Answer, Content, Written};
 
 /// How often a change is tried again after the object has changed meanwhile.
 pub(super) const ATTEMPTS_MAX: usize = 10;
@@ -143,14 +143,14 @@ impl Target {
     pub async fn announce(&self, bytes: usize) {
         if !self.served.version().schema.is_ready() {
             // To read a schema takes as long as a large object.
-            worker::announce(usize::MAX).await;
+            offload::announce(usize::MAX).await;
         }
         let factor = match self.served.kind.is_definition() {
             true => DEFINITION_FACTOR,
             false if self.served.version().schema.has_rules() => RULES_FACTOR,
             false => 1,
         };
-        worker::announce(bytes.saturating_mul(factor)).await;
+        offload::announce(bytes.saturating_mul(factor)).await;
     }
 
     pub fn subject(&self, name: &str) -> Subject {

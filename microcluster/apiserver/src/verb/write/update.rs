@@ -2,17 +2,17 @@
 
 use super::create::create;
 use super::decode::{check_name, check_type, complete_type, drop_unknown, set_namespace};
-use super::part::Part;
-use super::steps::{Current, Origin, Steps};
+use super::pipeline::{Current, Origin, Steps};
+use super::subresource::Part;
 use super::target::{ATTEMPTS_MAX, Target};
-use crate::kind::definition::Trait;
+use crate::kind::crd::Trait;
 use crate::kind::metadata;
 use crate::store::kinds;
 use crate::store::objects::Freshness;
-use crate::wire::answer::Answer;
-use crate::wire::failure::{Failure, Result};
+use crate::wire::api_error::{Failure, Result};
 use crate::wire::object::text;
 use crate::wire::request::{Document, WriteParameters};
+use crate::wire::response::Answer;
 use crate::{Cause, FieldError};
 
 /// Replaces an object by the one in the body, which names the version that it is based on. Some core kinds need no

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::wire::{Data, WireError, next, write_bytes, write_double, write_number};
 use super::{MessageError, time};
-use crate::wire::depth::DEPTH_MAX;
+use crate::wire::nesting_limit::DEPTH_MAX;
 use crate::wire::types::{Field, Shape, Type, ValueType};
 
 /// The most values in a body. Each takes more memory than its two bytes in the body.

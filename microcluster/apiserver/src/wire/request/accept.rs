@@ -3,7 +3,7 @@
 use microcluster::axum::http::HeaderMap;
 use microcluster::axum::http::header::ACCEPT;
 
-use crate::wire::failure::{Failure, Result};
+use crate::wire::api_error::{Failure, Result};
 use crate::wire::protobuf::MEDIA_TYPE;
 
 /// The encoding and the form of an answer.

@@ -10,9 +10,9 @@ use microcluster::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use tokio::time::timeout;
 
 use super::{Document, parse_json, parse_yaml};
-use crate::wire::failure::{Failure, Result};
+use crate::wire::api_error::{Failure, Result};
 use crate::wire::limits::{Limits, without_place};
-use crate::wire::{depth, protobuf, worker};
+use crate::wire::{nesting_limit, offload, protobuf};
 
 /// How long a body may take, as on the Core API.
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -34,7 +34,7 @@ pub(crate) async fn read_body(headers: &HeaderMap, body: Body, limits: &Limits) 
     };
     let late = |_| Failure::request_timeout(format!("the request body did not arrive within {time:?}"));
     let body = body.map_err(late)??;
-    worker::announce(body.len()).await;
+    offload::announce(body.len()).await;
     Ok(body)
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn parse_object(media_type: &str, body: &[u8]) -> Result<Document> {
         protobuf::MEDIA_TYPE => {
             let value = protobuf::decode(body);
             let value = value.map_err(|e| Failure::bad_request(format!("cannot parse the body as protobuf: {e}")))?;
-            depth::check(&value)?;
+            nesting_limit::check(&value)?;
             Ok(Document { value, repeated: Vec::new(), bytes: body.len() })
         }
         _ => Err(Failure::unsupported_media_type("application/json, application/yaml")),

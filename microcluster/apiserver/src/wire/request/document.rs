@@ -6,9 +6,9 @@ use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error, MapAccess, Se
 use serde_json::{Map, Number, Value};
 use serde_saphyr::{DuplicateKeyPolicy, NonFiniteFloatPolicy};
 
-use crate::wire::depth::{DEPTH_MAX, TOO_DEEP};
-use crate::wire::failure::{Failure, Result};
+use crate::wire::api_error::{Failure, Result};
 use crate::wire::field_path::Path;
+use crate::wire::nesting_limit::{DEPTH_MAX, TOO_DEEP};
 
 /// The most fields that appear twice and are noted.
 const REPEATED_MAX: usize = 100;

@@ -6,7 +6,7 @@ use microcluster::axum::http::header::USER_AGENT;
 use microcluster_rules::formats;
 use serde_json::Value;
 
-use crate::wire::failure::{Failure, Result, Subject};
+use crate::wire::api_error::{Failure, Result, Subject};
 use crate::{Cause, FieldError};
 
 /// The longest name of a field manager, in bytes.

@@ -15,7 +15,7 @@ use rcgen::KeyPair;
 use ring::hmac;
 use serde_json::{Value, json};
 
-use super::product::Product;
+use super::application::Product;
 use crate::certificates::signed_for;
 use crate::send::Api;
 

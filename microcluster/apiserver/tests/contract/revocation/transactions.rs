@@ -10,7 +10,7 @@ use microcluster::testing::eventually;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::product::INSERT;
+use super::application::INSERT;
 use super::rows::Site;
 use super::{DEADLINE, post};
 use crate::send::HalfSent;

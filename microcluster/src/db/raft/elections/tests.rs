@@ -3,7 +3,7 @@
 use openraft::CommittedLeaderId;
 
 use super::*;
-use crate::db::tests::kit::{Cluster, until};
+use crate::db::tests::harness::{Cluster, until};
 
 #[test]
 fn each_voter_but_the_leader_has_a_position() {

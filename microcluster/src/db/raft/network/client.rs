@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::connection::{self, Connection, Frames, Pending};
 use super::link::Link;
 use super::message::{Call, Reply};
-use super::peer_silence::{PeerSilence, SilenceTimeout};
+use super::peer_timeout::{PeerSilence, SilenceTimeout};
 use super::recovery_generation::RecoveryGeneration;
 use super::{NotTrusted, PeerConnector, PeerStream};
 use crate::db::entry::NodeId;

@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::client::{AtAddress, CallError, OtherNode, OtherRecovery, ROUND_TRIPS};
 use super::link::Link;
 use super::message::{self, BATCH_DELAY, Call, Frame, Hello, MessageError, Reply, VERSION, Welcome, kind};
-use super::peer_silence::PeerSilence;
+use super::peer_timeout::PeerSilence;
 use super::recovery_generation::RecoveryGeneration;
 use super::{PeerConnector, PeerStream};
 use crate::aligned_timers;

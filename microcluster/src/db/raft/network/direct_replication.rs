@@ -15,7 +15,7 @@
 //! leader sends no heartbeats if only its own disk is slow, or if an fsync hangs, so that the followers replace it.
 //!
 //! A leader that crashes before its fsync may lose entries that a follower has stored. It must not reuse their log ids,
-//! so it must not lead again in the same term: see [`leading_log`](crate::db::raft::leading_log).
+//! so it must not lead again in the same term: see [`leader_log`](crate::db::raft::leader_log).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -30,7 +30,7 @@ use super::client::{CallError, Peers, ReplyReceiver, Route};
 use super::message::{Call, Reply};
 use crate::db::entry::{Entry, LogId, NodeId, TypeConfig, Vote, payload_bytes};
 use crate::db::log::LogStore;
-use crate::db::raft::leading_log::Queued;
+use crate::db::raft::leader_log::Queued;
 
 /// How long a sync may take before the leader sends no more heartbeats.
 pub(crate) const SYNC_MAX: Duration = Duration::from_secs(5);

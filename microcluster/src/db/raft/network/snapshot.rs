@@ -189,7 +189,7 @@ mod tests {
     use super::super::{PeerConnector, PeerStream};
     use super::*;
     use crate::db::state::OwnState;
-    use crate::db::tests::kit::Cluster;
+    use crate::db::tests::harness::Cluster;
 
     struct Nobody;
 

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use openraft::{CommittedLeaderId, EntryPayload};
 
-use super::alone::catch_panic;
+use super::isolated::catch_panic;
 use super::position::write_position;
 use super::{Applier, ApplyError, Place, Position, RESET};
 use crate::db::entry::{Answered, Batch, Body, Command, Entry, Execution, Failure, LogId, NodeId, Outcome, Request};

@@ -7,7 +7,7 @@
 use rusqlite::Connection;
 
 use super::catalog::{Catalog, FEED_PREFIX, Kind, Object, SHADOW_TABLES, is_reserved};
-use super::restriction::{Denial, require};
+use super::permissions::{Denial, require};
 use crate::db::entry::{Permissions, TableAccess};
 use crate::db::sql::{identifier, words};
 

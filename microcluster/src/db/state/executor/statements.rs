@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use rusqlite::{CachedStatement, StatementStatus};
 
-use super::outcomes::{interrupted, last_rowid};
+use super::error_classification::{interrupted, last_rowid};
 use super::rows::{Queried, query};
 use super::virtual_tables::schema_row;
 use super::{Collected, Executor, RESULT_BYTES_MAX, Stop};

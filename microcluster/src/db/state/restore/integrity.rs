@@ -4,7 +4,7 @@
 use rusqlite::Connection;
 
 use super::connection::{Kind, Table, outcome};
-use super::product_file::ProductFileError;
+use super::prepare::ProductFileError;
 
 /// Fails if the file is corrupt, and returns warnings otherwise. With `may_reindex`, indexes that do not match their
 /// tables are rebuilt.

@@ -20,7 +20,7 @@ use crate::db::state::Preemptible;
 use crate::db::state::activity::{Kind, Listing};
 use crate::db::state::operation::{Operation, Stopped};
 use crate::db::write::forward::Recorded;
-use crate::db::write::{Caller, unlocked};
+use crate::db::write::{Caller, optimistic};
 use crate::tasks;
 
 /// No further transaction joins a group that has run for this long, so that other members get their turn.
@@ -180,7 +180,7 @@ impl Group {
                 let is_unlocked = self.access == Access::Unlocked;
                 Ok((
                     writes,
-                    is_unlocked.then(|| unlocked::seen(connection.executor.engine(), index, run.touched.take())),
+                    is_unlocked.then(|| optimistic::seen(connection.executor.engine(), index, run.touched.take())),
                 ))
             });
             checked.map_or_else(failed, |(writes, seen)| Ran { result: Ok(returned), writes, is_isolated: false, seen })

@@ -23,7 +23,7 @@ pub(super) enum Access {
     ReadOnly,
     /// The member holds the write lock.
     Locked,
-    /// It writes optimistically, and records the tables that it uses: see [`unlocked`](crate::db::write::unlocked).
+    /// It writes optimistically, and records the tables that it uses: see [`optimistic`](crate::db::write::optimistic).
     Unlocked,
 }
 

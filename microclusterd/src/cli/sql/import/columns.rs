@@ -3,8 +3,8 @@
 use anyhow::bail;
 use serde_json::Value;
 
-use super::profile::{Profile, is_year};
 use super::records::{Cell, Record};
+use super::type_inference::{Profile, is_year};
 use super::values::Kind;
 use crate::cli::sql::number::Number;
 

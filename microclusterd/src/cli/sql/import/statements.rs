@@ -8,7 +8,7 @@ use microcluster_client::sql::tokens::identifier;
 
 use super::columns::Table;
 use super::rows::Rows;
-use super::survey::Survey;
+use super::scan::Survey;
 
 /// The script, as a stream.
 pub(super) struct Statements {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use microcluster_client::{BackupIncident, DaemonReport, Name, Timestamp};
 
 use super::Problem;
-use crate::cli::sample::Sample;
-use crate::cli::status::survey::Survey;
+use crate::cli::metrics_sample::Sample;
+use crate::cli::status::evidence::Survey;
 
 /// A gap in the backups cannot be fixed, so it needs attention only for this time. `doc/alerts.yml` has the same.
 const GAP_TOLD_FOR: Duration = Duration::from_secs(3600);

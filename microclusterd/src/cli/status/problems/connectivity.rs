@@ -3,7 +3,7 @@
 use microcluster_client::{MemberReport, MemberStatus, Name, Role, RunningStatement, StatementKind};
 
 use super::Problem;
-use crate::cli::status::survey::Survey;
+use crate::cli::status::evidence::Survey;
 
 /// Whether the contacted member has a quorum. For a moment after its loss, only the list of members shows it.
 pub(super) fn has_quorum(survey: &Survey) -> bool {

@@ -7,7 +7,7 @@ use microcluster_client::{Member, MemberReport, MemberStatus, Role, RunningState
 use super::disks::{disk, has_room};
 use super::{Problem, backups, connectivity, expiry, probes};
 use crate::cli::status::details::upgrade;
-use crate::cli::status::survey::Survey;
+use crate::cli::status::evidence::Survey;
 
 /// A cluster of so many members can survive the loss of one.
 const MEMBERS_SAFE: usize = 3;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use microcluster_client::{Member, MemberReport, MemberStatus, Name, Role};
 
 use super::Problem;
-use crate::cli::sample::{Sample, bytes};
+use crate::cli::metrics_sample::{Sample, bytes};
 
 /// A disk is nearly full with less than this share of it free, within these bounds. `doc/alerts.yml` has the same.
 const DISK_SHARE_MIN: f64 = 0.05;
@@ -43,7 +43,7 @@ pub(super) fn disk(member: &Name, sample: &Sample) -> Option<Problem> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::cli::status::survey::Survey;
+    use crate::cli::status::evidence::Survey;
 
     fn sample(free: f64, size: f64, full: u8) -> Sample {
         Sample::parse(&format!(

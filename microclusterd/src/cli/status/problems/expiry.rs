@@ -5,7 +5,7 @@ use std::time::Duration;
 use microcluster_client::{CertificateExpiry, Name, Timestamp};
 
 use super::Problem;
-use crate::cli::status::survey::Survey;
+use crate::cli::status::evidence::Survey;
 
 pub(super) fn of(Survey { report, samples, probes, ending, .. }: &Survey, now: Timestamp) -> Vec<Problem> {
     let own = report.status.certificates.iter();
@@ -47,7 +47,7 @@ fn in_words(left: Duration) -> String {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::cli::sample::Sample;
+    use crate::cli::metrics_sample::Sample;
 
     #[test]
     fn a_certificate_of_another_member_is_due_in_the_last_quarter_of_its_lifetime() {

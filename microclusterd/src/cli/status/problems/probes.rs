@@ -6,7 +6,7 @@ use microcluster_client::{MemberReport, MemberStatus, Name};
 
 use super::Problem;
 use super::connectivity::list;
-use crate::cli::status::survey::Survey;
+use crate::cli::status::evidence::Survey;
 
 /// The failed test writes, by reason. Leaves out members whose disk or upgrade is reported as the cause.
 pub(super) fn of_writes(survey: &Survey, is_upgrading: bool) -> Vec<Problem> {

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::usage::{COMPUTE, PLAIN};
-use crate::store::kinds::resources::{ONE, amounts};
+use crate::store::kinds::compute_resources::{ONE, amounts};
 use crate::wire::object::{items, text};
 use crate::wire::validation::is_qualified_name;
 use crate::{Cause, FieldError};

@@ -3,8 +3,8 @@
 use microcluster_rules::formats::quantity_nanos;
 use serde_json::Value;
 
+use crate::store::kinds::compute_resources::{Amounts, ONE, add, has_pod_resources, merge, pod_amounts};
 use crate::store::kinds::pods::PODS;
-use crate::store::kinds::resources::{Amounts, ONE, add, has_pod_resources, merge, pod_amounts};
 use crate::store::kinds::services::SERVICES;
 use crate::wire::object::{items, text};
 

@@ -4,10 +4,10 @@ use microcluster::State;
 use serde_json::Value;
 
 use super::Computed;
-use crate::kind::definition::Write;
+use crate::auth::admission_rules::{Admission, Change};
+use crate::kind::crd::Write;
 use crate::store::objects::{Place, Stored};
-use crate::who::admission::{Admission, Change};
-use crate::wire::failure::{Failure, Result, Subject};
+use crate::wire::api_error::{Failure, Result, Subject};
 use crate::wire::object::metadata;
 
 /// The objects that a request changes.

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::db::entry::Entry;
 use crate::db::log::{Disk, LogOptions, open_on_disk};
-use crate::db::raft::leading_log::LeadingLog;
+use crate::db::raft::leader_log::LeadingLog;
 use crate::db::raft::network::message::{Frame, Reply};
 use crate::db::raft::network::testing;
 use crate::db::raft::{PeerConnector, PeerStream};

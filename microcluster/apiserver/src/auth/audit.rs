@@ -1,0 +1,208 @@
+//! The API server's audit log, in the Kubernetes format and filtered by the audit policy.
+
+mod event;
+mod policy;
+
+use std::collections::BTreeMap;
+
+use futures_util::StreamExt as _;
+use microcluster::axum::body::{Body, Bytes, HttpBody as _, to_bytes};
+use microcluster::axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, USER_AGENT};
+use microcluster::axum::http::request::Parts;
+use microcluster::axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
+use microcluster::axum::response::Response;
+use microcluster::{ClientAddress, OwnAuditLine, State};
+use serde_json::{Value, json};
+
+use crate::auth::admission_rules::Remarks;
+use crate::auth::rbac::{Action, user_info};
+use crate::auth::requester::Requester;
+use crate::wire::object::{metadata, text, uid};
+use crate::wire::request::{Path, media_type, parse_object};
+use event::{Event, ObjectReference, now, source_ips};
+use policy::{Decision, Level, Stage};
+
+pub use policy::{AuditPolicy, AuditPolicyError};
+
+/// Clients find the line of a request by it.
+const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+/// The longest id that a client can give, in bytes.
+const ID_MAX: usize = 64;
+/// Longer answers are left out of the log.
+const ANSWER_MAX: usize = 3 << 20;
+/// The query parameters of the Kubernetes API. Others are not logged, because a client may have put a token there.
+const PARAMETERS: &str = "allowWatchBookmarks command container continue dryRun fieldManager fieldSelector \
+    fieldValidation follow force gracePeriodSeconds includeObject labelSelector limit orphanDependents ports pretty \
+    previous propagationPolicy resourceVersion resourceVersionMatch sendInitialEvents timeout timeoutSeconds watch";
+
+/// In the extensions of an answer: the roles do not allow the request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NotAllowed;
+
+/// The lines of one request. A request without its end, because the client has hung up, has a line of the daemon.
+pub(crate) struct Audited {
+    state: State,
+    decision: Decision,
+    event: Event,
+}
+
+impl AuditPolicy {
+    /// Begins the lines of a request; `None` if the daemon has no audit log.
+    pub(crate) fn begin(
+        &self,
+        state: &State,
+        user: &Requester,
+        action: &Action,
+        path: &Path,
+        parts: &Parts,
+        is_proxied: bool,
+    ) -> Option<Audited> {
+        if !state.has_audit_log() {
+            return None;
+        }
+        let header = |name: &HeaderName| parts.headers.get(name).and_then(|value| value.to_str().ok());
+        let given = header(&AUDIT_ID).filter(|id| !id.is_empty() && id.len() <= ID_MAX);
+        let address = parts.extensions.get::<ClientAddress>().and_then(|address| address.0);
+        let decision = self.decide(user, action);
+        let received = now();
+        let event = Event {
+            kind: "Event",
+            api_version: "audit.k8s.io/v1",
+            level: decision.level,
+            audit_id: given.map_or_else(uid, Into::into),
+            stage: Stage::RequestReceived,
+            request_uri: without_unknown_parameters(&parts.uri),
+            verb: action.verb.clone(),
+            user: user_info(user),
+            impersonated_user: Requester::acted_for(&parts.headers).ok().flatten().map(|other| user_info(&other)),
+            source_ips: source_ips(header(&FORWARDED_FOR).filter(|_| is_proxied), address.map(|peer| peer.ip())),
+            user_agent: header(&USER_AGENT).unwrap_or_default().into(),
+            object_ref: if let Path::Resource(path) = path { Some(ObjectReference::from(path)) } else { None },
+            response_status: None,
+            request_object: None,
+            response_object: None,
+            stage_timestamp: received.clone(),
+            request_received_timestamp: received,
+            annotations: BTreeMap::new(),
+        };
+        let audited = Audited { state: state.clone(), decision, event };
+        audited.write();
+        Some(audited)
+    }
+}
+
+fn without_unknown_parameters(uri: &Uri) -> String {
+    let is_known = |pair: &&str| PARAMETERS.split(' ').any(|name| pair.split('=').next() == Some(name));
+    let known = uri.query().unwrap_or_default().split('&').filter(is_known).collect::<Vec<_>>().join("&");
+    if known.is_empty() { uri.path().to_owned() } else { format!("{}?{known}", uri.path()) }
+}
+
+impl Audited {
+    /// Whether the log has the body of the request.
+    pub fn wants_body(&self) -> bool {
+        self.event.level >= Level::Request
+    }
+
+    /// Adds the body of the request.
+    pub fn add_body(&mut self, headers: &HeaderMap, body: &Bytes) {
+        // A patch can have another type.
+        let parsed = parse_object(media_type(headers), body).map(|document| document.value);
+        let parsed = parsed.ok().or_else(|| serde_json::from_slice(body).ok());
+        self.event.request_object = parsed.map(|object| self.cut(object));
+    }
+
+    /// Writes the line of the answer. That of a watch comes when the watch ends, and another one now.
+    pub async fn end(mut self, response: Response) -> Response {
+        let (mut parts, mut body) = response.into_parts();
+        parts.extensions.insert(OwnAuditLine);
+        if let Ok(id) = HeaderValue::from_str(&self.event.audit_id) {
+            parts.headers.insert(AUDIT_ID, id);
+        }
+        let is_refused = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&parts.status);
+        if is_refused {
+            self.event.level = self.decision.refused;
+        }
+        if self.event.level == Level::None {
+            return Response::from_parts(parts, body);
+        }
+        let decision = if parts.extensions.get::<NotAllowed>().is_some() { "forbid" } else { "allow" };
+        self.event.annotations.insert("authorization.k8s.io/decision".into(), decision.into());
+        self.event.annotations.extend(parts.extensions.remove::<Remarks>().unwrap_or_default().annotations);
+        self.event.response_status = Some(json!({"metadata": {}, "code": parts.status.as_u16()}));
+        let is_small = body.size_hint().exact().is_some_and(|bytes| bytes <= ANSWER_MAX as u64);
+        if is_small && self.needs_answer(parts.status) {
+            // The whole answer is in memory already.
+            let bytes = to_bytes(body, ANSWER_MAX).await.unwrap_or_default();
+            self.add_answer(&parts.headers, parts.status, &bytes);
+            body = bytes.into();
+        }
+        if self.event.verb == "watch" && parts.status == StatusCode::OK {
+            self.enter(Stage::ResponseStarted);
+            let mut ending = Ending(Some(self));
+            let pieces = body.into_data_stream().map(move |piece| {
+                // The line is written when the stream is dropped, however it ends.
+                let _ = &mut ending;
+                piece
+            });
+            return Response::from_parts(parts, Body::from_stream(pieces));
+        }
+        self.enter(Stage::ResponseComplete);
+        Response::from_parts(parts, body)
+    }
+
+    /// Only the answer names a new object, and says why a request has failed.
+    fn needs_answer(&self, status: StatusCode) -> bool {
+        self.event.level == Level::RequestResponse || self.event.verb == "create" || !status.is_success()
+    }
+
+    fn add_answer(&mut self, headers: &HeaderMap, status: StatusCode, bytes: &Bytes) {
+        let is_plain = !headers.contains_key(CONTENT_ENCODING);
+        let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let Some(Ok(answer)) = is_plain.then(|| parse_object(content_type, bytes)) else { return };
+        let answer = answer.value;
+        if status.is_success() {
+            if let Some(object) = self.event.object_ref.as_mut().filter(|object| object.name.is_empty()) {
+                object.name = text(&answer, "/metadata/name").into();
+                object.uid = text(&answer, "/metadata/uid").into();
+            }
+        } else if answer["kind"] == "Status" {
+            let fields = ["metadata", "status", "message", "reason", "code"];
+            let short = fields.into_iter().map(|field| (field.to_owned(), answer[field].clone()));
+            self.event.response_status = Some(Value::Object(short.collect()));
+        }
+        if self.event.level == Level::RequestResponse {
+            self.event.response_object = Some(self.cut(answer));
+        }
+    }
+
+    /// Leaves out what the policy does not want of an object.
+    fn cut(&self, mut object: Value) -> Value {
+        if self.decision.omits_managed_fields && object["metadata"].is_object() {
+            metadata(&mut object).remove("managedFields");
+        }
+        object
+    }
+
+    fn enter(&mut self, stage: Stage) {
+        (self.event.stage, self.event.stage_timestamp) = (stage, now());
+        self.write();
+    }
+
+    fn write(&self) {
+        if self.event.level != Level::None && !self.decision.omitted.contains(&self.event.stage) {
+            self.state.write_audit_line(&self.event);
+        }
+    }
+}
+
+/// Writes the last line of a watch.
+struct Ending(Option<Audited>);
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        if let Some(mut audited) = self.0.take() {
+            audited.enter(Stage::ResponseComplete);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Verifies client certificates against a bundle of CAs.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use microcluster::ClientCertificates;
+use microcluster::client::{crypto_provider, text};
+use parking_lot::RwLock;
+use rustls::RootCertStore;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+
+use crate::auth::cache::{Cache, Key};
+use crate::auth::requester::Requester;
+
+/// How long the verdict on a chain is reused, so that most requests verify no signature.
+const VERDICT_LIFETIME: Duration = Duration::from_secs(5);
+
+/// The user in a valid certificate, if it has a common name; or why the certificate is invalid.
+type Verdict = Result<Option<Requester>, String>;
+
+/// A bundle of CAs for client certificates.
+#[derive(Debug)]
+pub(crate) struct Authority {
+    pem: String,
+    verifier: Arc<dyn ClientCertVerifier>,
+    verdicts: Cache<Verdict>,
+}
+
+/// A bundle in a file that can change.
+#[derive(Debug)]
+pub(crate) struct AuthorityFile {
+    path: PathBuf,
+    current: RwLock<Option<Arc<Authority>>>,
+}
+
+impl Authority {
+    pub fn parse(pem: &str) -> Result<Authority, String> {
+        let mut roots = RootCertStore::empty();
+        for certificate in parse_certificates(pem)? {
+            roots.add(certificate).map_err(|error| format!("it contains an invalid certificate: {error}"))?;
+        }
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), crypto_provider()).build();
+        let verifier = verifier.map_err(|error| error.to_string())?;
+        Ok(Authority { pem: pem.to_owned(), verifier, verdicts: Cache::new(VERDICT_LIFETIME) })
+    }
+
+    /// Checks the issuers, the dates and the key usage of a client's certificate.
+    pub fn verify(&self, certificates: &ClientCertificates) -> Verdict {
+        let key = Key::of(certificates.chain());
+        self.verdicts.find(&key).unwrap_or_else(|| {
+            let verdict = self.verify_chain(certificates.chain());
+            self.verdicts.insert(key, verdict.clone());
+            verdict
+        })
+    }
+
+    fn verify_chain(&self, chain: &[Vec<u8>]) -> Verdict {
+        let chain: Vec<CertificateDer<'_>> = chain.iter().map(|der| der.as_slice().into()).collect();
+        let (own, intermediates) = chain.split_first().ok_or("the client has no certificate")?;
+        self.verifier.verify_client_cert(own, intermediates, UnixTime::now()).map_err(|error| error.to_string())?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(own).map_err(|error| error.to_string())?;
+        Ok(Requester::of_subject(parsed.subject()))
+    }
+}
+
+impl AuthorityFile {
+    /// Trusts no certificate until [`AuthorityFile::reload`] succeeds.
+    pub fn new(path: PathBuf) -> AuthorityFile {
+        AuthorityFile { path, current: RwLock::default() }
+    }
+
+    /// Reads the file, and keeps the current CAs if it is unusable. Blocks.
+    pub fn reload(&self) -> Result<(), String> {
+        let unusable = |reason: String| format!("cannot use the client CA file {}: {reason}", self.path.display());
+        let pem = text::read_file(&self.path).map_err(|error| unusable(error.to_string()))?;
+        if self.current().is_none_or(|current| current.pem != pem) {
+            *self.current.write() = Some(Arc::new(Authority::parse(&pem).map_err(unusable)?));
+            tracing::info!(path = %self.path.display(), "loaded the API server's client CAs");
+        }
+        Ok(())
+    }
+
+    pub fn current(&self) -> Option<Arc<Authority>> {
+        self.current.read().clone()
+    }
+}
+
+/// The certificates in a PEM text, of which there must be at least one.
+pub(crate) fn parse_certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    match CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>() {
+        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
+        _ => Err("expected PEM certificates, which begin with -----BEGIN CERTIFICATE-----".to_owned()),
+    }
+}

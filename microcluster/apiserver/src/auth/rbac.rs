@@ -1,0 +1,158 @@
+//! Authorization, based on the `admins` and `viewers` groups and on RBAC roles and bindings.
+
+mod access_reviews;
+mod attributes;
+mod built_in_roles;
+mod cluster_roles;
+mod delegated;
+mod escalation;
+mod loader;
+mod node_authorizer;
+mod roles;
+mod rule;
+mod wildcard_roles;
+
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared};
+use microcluster::State;
+use microcluster::db::{Consistency, Database};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::auth::authenticator::{Authorize, Verdict};
+use crate::auth::host_cluster::Host;
+use crate::auth::requester::Requester;
+use crate::kind::crd::Builtin;
+use crate::wire::api_error::{Failure, Result};
+use loader::Loader;
+
+pub(crate) use access_reviews::{REVIEWS, Review, ReviewKind, answer_review, user_info};
+pub(crate) use attributes::{Action, On};
+pub(crate) use built_in_roles::{BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, CustomKinds, KINDS, ROLES, built_in_roles};
+pub(crate) use cluster_roles::{Outdated, check_selectors, overwrite_warning};
+pub(crate) use escalation::check_grant;
+pub(crate) use roles::Roles;
+pub(crate) use rule::Rule;
+
+/// The version of the last change of a role, a binding or a CRD. After a restore, the roles can be others although none
+/// has changed since, so the jump of the versions counts too.
+const VERSION: &str = "SELECT max(version, \
+                       ifnull((SELECT version FROM apiserver_changes_lost WHERE resource = ''), 0)) \
+                       FROM apiserver_newest WHERE kinds = 'rights'";
+
+/// Decides with the roles of the cluster, as this member has read them last.
+#[derive(Debug)]
+pub(crate) struct Rights {
+    known: Mutex<Option<Known>>,
+    loader: Arc<Loader>,
+    /// The product's own check, which comes first.
+    own: Option<Authorize>,
+    /// In aggregated mode, decides for its own users.
+    pub host: Option<Arc<Host>>,
+}
+
+#[derive(Debug)]
+struct Known {
+    /// The roles have at least this version.
+    version: i64,
+    /// All requests that find a new version share one read.
+    roles: Shared<BoxFuture<'static, Result<Arc<Roles>>>>,
+    /// The roles have all changes that this member had applied by then.
+    checked_at: Instant,
+}
+
+impl Rights {
+    pub fn new(builtin: Builtin, own: Option<Authorize>, host: Option<Arc<Host>>) -> Rights {
+        Rights { own, host, loader: Arc::new(Loader::new(builtin)), known: Mutex::default() }
+    }
+
+    /// Sets the application's namespaced kinds, before the first request.
+    pub fn describe(&self, kinds: CustomKinds) {
+        *self.loader.own_kinds.lock() = kinds;
+        *self.known.lock() = None;
+    }
+
+    /// Whether the answers can change although the roles do not.
+    pub fn has_own(&self) -> bool {
+        self.own.is_some()
+    }
+
+    /// Lets the action through, or says who lacks which right.
+    pub async fn check(&self, state: &State, user: &Requester, action: &Action) -> Result<()> {
+        self.check_as_of(state, user, action, None).await
+    }
+
+    /// The same, but roles that were up to date at the given time are good enough. That saves the query when thousands
+    /// of streams are checked after one change.
+    pub async fn check_as_of(
+        &self,
+        state: &State,
+        user: &Requester,
+        action: &Action,
+        time: Option<Instant>,
+    ) -> Result<()> {
+        let recent = time.filter(|_| !self.has_own()).and_then(|time| self.roles_as_of(time));
+        if recent.is_some_and(|roles| roles.allow(user, action)) || self.allows(state, user, action).await? {
+            return Ok(());
+        }
+        Err(action.refuse(user))
+    }
+
+    pub async fn allows(&self, state: &State, user: &Requester, action: &Action) -> Result<bool> {
+        if let Some(decided) = self.ask_product(state, user, action).await? {
+            return Ok(decided);
+        }
+        if user.is_from_host {
+            return Box::pin(self.ask_host(user, action)).await;
+        }
+        // Most callers need no roles, so no query either.
+        let database = state.database()?;
+        if Roles::default().allow(user, action) || self.roles(&database).await?.allow(user, action) {
+            return Ok(true);
+        }
+        // Another member may have given the right a moment ago.
+        database.linearize().await?;
+        Ok(self.roles(&database).await?.allow(user, action)
+            || node_authorizer::is_needed_by_node(&database, user, action).await?)
+    }
+
+    /// The answer of the product, unless it leaves that to the roles. Members need no permission.
+    async fn ask_product(&self, state: &State, user: &Requester, action: &Action) -> Result<Option<bool>> {
+        let Some(own) = self.own.as_ref().filter(|_| !user.is_member()) else { return Ok(None) };
+        Ok(match own.ask(action.question(user, state)).await? {
+            Verdict::Allow => Some(true),
+            Verdict::Deny => Some(false),
+            Verdict::AskRoles => None,
+        })
+    }
+
+    /// The roles and bindings, with all writes that this member has answered.
+    pub async fn roles(&self, database: &Database) -> Result<Arc<Roles>> {
+        let (consistency, checked_at) = (Consistency::AtLeast(database.seen_index()), Instant::now());
+        let version: Option<i64> = database.query_row(consistency, VERSION, (), |row| row.get(0)).await?;
+        // Without a version, no later change of the roles would be noticed.
+        let version =
+            version.ok_or_else(|| Failure::internal("the version of the roles is missing from the database"))?;
+        let roles = {
+            let mut known = self.known.lock();
+            known.take_if(|known| known.version != version || matches!(known.roles.peek(), Some(Err(_))));
+            let known = known.get_or_insert_with(|| Known { version, roles: self.read(database).shared(), checked_at });
+            known.checked_at = known.checked_at.max(checked_at);
+            known.roles.clone()
+        };
+        roles.await
+    }
+
+    fn roles_as_of(&self, time: Instant) -> Option<Arc<Roles>> {
+        self.known.lock().as_ref().filter(|known| known.checked_at >= time)?.roles.peek()?.as_ref().ok().cloned()
+    }
+
+    fn read(&self, database: &Database) -> BoxFuture<'static, Result<Arc<Roles>>> {
+        let (loader, database) = (self.loader.clone(), database.clone());
+        Box::pin(async move {
+            Ok(Arc::new(database.read(Consistency::Local, move |connection| loader.read(connection)).await?))
+        })
+    }
+}

@@ -1,0 +1,80 @@
+//! Prevents privilege escalation: users can grant only permissions that they hold.
+
+use microcluster::State;
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use super::built_in_roles::GROUP;
+use super::cluster_roles::has_expressions;
+use super::roles::Binding;
+use super::{Action, Rights, Rule};
+use crate::auth::requester::Requester;
+use crate::wire::api_error::{Failure, Result, Subject};
+use crate::wire::object::text;
+use crate::{Cause, FieldError};
+
+/// Checks a new or changed role or binding: the user needs all its rights, or the verb `escalate` on the role, or
+/// `bind` for a binding. `kind` is the plural name with the group, and `old` the object before the change.
+pub(crate) async fn check_grant(
+    rights: &Rights,
+    state: &State,
+    user: &Requester,
+    (kind, namespace): (&str, &str),
+    old: Option<&Value>,
+    new: &Value,
+) -> Result<()> {
+    let Some(plural) = kind.strip_suffix(GROUP).and_then(|kind| kind.strip_suffix('.')) else { return Ok(()) };
+    // Earlier versions ignore the expressions, so for them the selector would match every role, also `cluster-admin`.
+    if has_expressions(new) && !rights.roles(&state.database()?).await?.is_migrated {
+        let subject =
+            Subject { group: GROUP.into(), kind: "ClusterRole".into(), name: text(new, "/metadata/name").into() };
+        let message = "matchExpressions are available once all members have been upgraded to 0.1.4";
+        let error = FieldError::new("aggregationRule.clusterRoleSelectors", Cause::Forbidden, message);
+        return Err(Failure::invalid(subject, vec![error]));
+    }
+    let fields = ["rules", "aggregationRule", "subjects", "roleRef"];
+    // Another role may take the rules of this one because of its labels.
+    let labels = |object: &Value| object["metadata"]["labels"].clone();
+    let is_same =
+        |old: &Value| fields.iter().all(|field| old.get(*field) == new.get(*field)) && labels(old) == labels(new);
+    let is_same = old.is_some_and(is_same);
+    if user.may_everything() || is_same {
+        return Ok(());
+    }
+    let roles = rights.roles(&state.database()?).await?;
+    let role_name = new["metadata"]["name"].as_str();
+    let mut is_role_missing = false;
+    let (verb, resource, name, rules) = match plural {
+        "roles" | "clusterroles" => {
+            let rules = Option::<Vec<Rule>>::deserialize(&new["rules"]).unwrap_or_default().unwrap_or_default();
+            // A role that selects others gets rules that nobody knows yet.
+            let rules = if new["aggregationRule"].is_object() { Rule::everything() } else { rules };
+            ("escalate", plural.to_owned(), role_name.map(str::to_owned), rules)
+        }
+        _ => {
+            let role = Binding::deserialize(new).unwrap_or_default().role_ref;
+            let resource = if role.kind == "ClusterRole" { "clusterroles" } else { "roles" };
+            let rules = roles.role(namespace, &role).map(<[Rule]>::to_vec);
+            is_role_missing = rules.is_none();
+            let rules = rules.unwrap_or_else(Rule::everything);
+            ("bind", resource.to_owned(), Some(role.name), rules)
+        }
+    };
+    let namespace = Some(namespace).filter(|namespace| !namespace.is_empty());
+    let may = Action::on_resource(verb, GROUP, &resource, namespace, name.as_deref());
+    if roles.allow(user, &may) {
+        return Ok(());
+    }
+    match roles.missing(user, &rules, namespace) {
+        None => Ok(()),
+        // Flux finds out by this answer that it has to apply the role first.
+        Some(_) if is_role_missing => {
+            Err(Failure::not_found(Subject { group: GROUP.into(), kind: resource, name: name.unwrap_or_default() }))
+        }
+        Some(missing) => Err(Failure::forbidden(format!(
+            "{:?} cannot grant permissions that the user does not hold: {missing}. The verb {verb:?} on {resource} \
+             allows it",
+            user.name
+        ))),
+    }
+}

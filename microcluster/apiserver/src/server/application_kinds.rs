@@ -1,0 +1,160 @@
+//! Kinds registered by modules: validates them at startup, and installs their CRDs once all members have them.
+
+mod builder;
+mod install;
+mod storage_migration;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use microcluster::State;
+use microcluster::changes::Kept;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+use crate::auth::admission_rules::Rule;
+use crate::auth::object_action::ObjectAction;
+use crate::auth::rbac::CustomKinds;
+use crate::kind::crd::DEFINITIONS;
+use crate::server::handler::Service;
+use crate::store::members;
+use crate::store::objects::Computed;
+use crate::verb::registry::Additions;
+use crate::wire::admission_error::Refused;
+use crate::wire::api_error::{Failure, Result};
+use crate::wire::object::name;
+use crate::wire::request::ResourcePath;
+
+pub use builder::Kinds;
+pub(crate) use builder::check;
+
+/// The kinds and rules of all modules.
+#[derive(Debug)]
+pub(crate) struct ProductKinds {
+    /// By the names of their definitions.
+    definitions: Arc<BTreeMap<String, Own>>,
+    pub rules: Arc<[Rule]>,
+    pub actions: Arc<[ObjectAction]>,
+    /// By the names of the definitions.
+    additions: HashMap<String, Additions>,
+}
+
+/// A definition of this daemon.
+#[derive(Debug)]
+struct Own {
+    definition: Value,
+    /// Tells members whether they have the same definition.
+    digest: String,
+    /// Whether the cluster has a definition of this name.
+    is_provided: AtomicBool,
+}
+
+impl ProductKinds {
+    /// `kept` is for the histories of objects that the product answers for.
+    pub fn of(state: &State, kept: Kept) -> ProductKinds {
+        let kinds = state.parts::<Kinds>();
+        let definitions = kinds.iter().flat_map(|kinds| kinds.definitions()).map(|definition| {
+            let digest = Sha256::digest(definition["spec"].to_string());
+            let digest = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+            (
+                name(definition).to_owned(),
+                Own { definition: definition.clone(), digest, is_provided: AtomicBool::new(false) },
+            )
+        });
+        let definitions: Arc<BTreeMap<String, Own>> = Arc::new(definitions.collect());
+        let protection = protection(definitions.clone());
+        let rules = kinds.iter().flat_map(|kinds| kinds.rules().to_vec()).chain([protection]).collect();
+        let actions: Arc<[ObjectAction]> = kinds.iter().flat_map(|kinds| kinds.actions().to_vec()).collect();
+        let mut additions: HashMap<String, Additions> = HashMap::new();
+        for (resource, conversions) in kinds.iter().flat_map(|kinds| kinds.conversions().clone()) {
+            additions.entry(resource).or_default().conversions = conversions;
+        }
+        for action in actions.iter() {
+            additions.entry(action.resource.clone()).or_default().actions.push(action.name.clone());
+        }
+        let sources = kinds.iter().flat_map(|kinds| kinds.sources().to_vec()).chain([members::source()]);
+        for source in sources {
+            let added = additions.entry(source.resource.clone()).or_default();
+            added.objects = Some(Computed::new(source, kept));
+        }
+        ProductKinds { definitions, rules, actions, additions }
+    }
+
+    /// What the product adds to the definitions, by their names.
+    pub fn additions(&self) -> &HashMap<String, Additions> {
+        &self.additions
+    }
+
+    /// The namespaced kinds of this daemon, with their actions.
+    pub fn namespaced(&self) -> CustomKinds {
+        let namespaced = self.definitions.iter().filter(|(_, own)| own.definition["spec"]["scope"] == "Namespaced");
+        let actions = |name: &str| self.additions.get(name).map(|added| added.actions.clone()).unwrap_or_default();
+        namespaced.map(|(name, _)| (name.clone(), actions(name))).collect()
+    }
+
+    /// The definitions of this daemon by name, each with its digest.
+    pub fn digests(&self) -> BTreeMap<String, String> {
+        self.definitions.iter().map(|(name, product_kind)| (name.clone(), product_kind.digest.clone())).collect()
+    }
+
+    /// Adds the definition before the first request for a kind, because hooks run before the job that adds them all.
+    pub async fn provide(&self, service: &Service, state: &State, path: &ResourcePath) -> Result<()> {
+        if self.definitions.is_empty() {
+            return Ok(());
+        }
+        let Some(product_kind) = self.definitions.get(&format!("{}.{}", path.plural, path.group)) else {
+            return Ok(());
+        };
+        if product_kind.is_provided.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let lacking = Box::pin(install::install(service, state, product_kind, false)).await?;
+        if lacking.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::unavailable(format!(
+            "the kind {} is new in this release and is unavailable until all members have it; waiting for {}",
+            name(&product_kind.definition),
+            lacking.join(", ")
+        )))
+    }
+
+    /// Adds all definitions, and replaces those of an earlier release. The result says which of them wait for which
+    /// members.
+    pub async fn install(&self, service: &Service, state: &State) -> Result<BTreeMap<&str, Vec<String>>> {
+        let mut waiting = BTreeMap::new();
+        for (name, product_kind) in self.definitions.iter() {
+            let lacking = install::install(service, state, product_kind, true).await?;
+            if !lacking.is_empty() {
+                waiting.insert(name.as_str(), lacking);
+            }
+        }
+        if waiting.is_empty() {
+            let converted = self.additions.iter().filter(|(_, added)| !added.conversions.is_empty());
+            for (resource, _) in converted {
+                storage_migration::rewrite(service, state, resource).await?;
+            }
+        }
+        Ok(waiting)
+    }
+}
+
+/// Keeps clients from changing the definitions of the product, which rely on its code.
+fn protection(definitions: Arc<BTreeMap<String, Own>>) -> Rule {
+    Rule::for_all(move |change| {
+        let spec = |object: &Option<Value>| object.as_ref().map(|object| object["spec"].clone());
+        let name = change.old.as_ref().map(|old| name(old).to_owned()).unwrap_or_default();
+        let is_own = change.resource == DEFINITIONS && definitions.contains_key(&name);
+        let is_refused = is_own && spec(&change.old) != spec(&change.new);
+        async move {
+            match is_refused {
+                true => Err(Refused::forbidden(format!(
+                    "the CRD {name} is managed by the application and cannot be changed"
+                ))),
+                false => Ok(change),
+            }
+        }
+    })
+    .only_for(DEFINITIONS)
+}

@@ -1,0 +1,301 @@
+//! Authenticates and authorizes every request, whether it comes from the network or from an in-process client.
+
+use std::sync::{Arc, OnceLock};
+
+use futures_util::StreamExt as _;
+use microcluster::axum::body::Body;
+use microcluster::axum::extract::{FromRequestParts as _, Request};
+use microcluster::axum::http::header::AUTHORIZATION;
+use microcluster::axum::http::request::Parts;
+use microcluster::axum::http::{HeaderName, HeaderValue, Method, StatusCode};
+use microcluster::axum::response::{IntoResponse as _, Response};
+use microcluster::{Caller, ClientCertificates, Revocation, State};
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use crate::auth::admission_rules::Admission;
+use crate::auth::audit::{AuditPolicy, NotAllowed};
+use crate::auth::authenticator::{Authenticate, Authorize};
+use crate::auth::client_ca::AuthorityFile;
+use crate::auth::host_cluster::Host;
+use crate::auth::non_resource_action::OwnAction;
+use crate::auth::rbac::{Action, Review, Rights, Roles, answer_review};
+use crate::auth::requester::Requester;
+use crate::server::access::{Admitted, Checks, Identity, Proof};
+use crate::server::application_kinds::ProductKinds;
+use crate::server::handler::{self, Service};
+use crate::server::health::health;
+use crate::server::websocket::Socket;
+use crate::store::objects::{NAMESPACES, Store};
+use crate::store::service_accounts;
+use crate::wire::api_error::{Failure, Result};
+use crate::wire::object::text;
+use crate::wire::offload;
+use crate::wire::request::{
+    Encoding, Parameters, Path, ResourcePath, check_plain, media_type, parse_object, read_body,
+};
+use crate::wire::response::{Answer, add_warnings, respond};
+
+/// Clients that find these headers know that the server limits requests itself, and send theirs without delay. In
+/// Kubernetes, their values name the rules that limit a request.
+const LIMITED: [HeaderName; 2] = [
+    HeaderName::from_static("x-kubernetes-pf-flowschema-uid"),
+    HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid"),
+];
+const ONE_LIMIT: HeaderValue = HeaderValue::from_static("00000000-0000-4000-8000-000000000001");
+
+/// In the extensions of a request from this process: its user, who has signed in before.
+#[derive(Clone, Debug)]
+#[cfg_attr(not(any(feature = "kube", feature = "test-server")), allow(dead_code))]
+pub(crate) struct SignedIn(pub Arc<Requester>);
+
+/// What all requests of a daemon share.
+#[derive(Debug)]
+pub(crate) struct Gate {
+    pub service: Service,
+    audit: AuditPolicy,
+    pub checks: Arc<Checks>,
+    pub rights: Arc<Rights>,
+    kinds: OnceLock<ProductKinds>,
+}
+
+impl Gate {
+    pub fn new(
+        service: Service,
+        audit: AuditPolicy,
+        authenticate: Option<Authenticate>,
+        authorize: Option<Authorize>,
+    ) -> Gate {
+        let (builtin, history) = (service.registry.builtin, service.history().clone());
+        let host = service.settings.host.clone().map(Host::new).map(Arc::new);
+        let client_ca = service.settings.client_ca.clone().map(AuthorityFile::new).map(Arc::new);
+        let rights = Arc::new(Rights::new(builtin, authorize, host));
+        let checks = Arc::new(Checks { builtin, authenticate, client_ca, rights: rights.clone(), history });
+        Gate { service, audit, checks, rights, kinds: OnceLock::new() }
+    }
+
+    /// Checks the builder's settings when the daemon starts, and loads the client CA.
+    pub fn check_settings(&self) -> Result<(), String> {
+        self.service.settings.check()?;
+        self.service.exposure.check()?;
+        self.checks.client_ca.iter().try_for_each(|file| file.reload())
+    }
+
+    /// Answers a request.
+    pub async fn serve(&self, state: State, caller: &Caller, request: Request) -> Response {
+        let (mut parts, body) = request.into_parts();
+        let is_elsewhere = parts.extensions.get::<OwnAction>().is_some_and(|own_action| own_action.is_elsewhere);
+        let socket = Socket::of(&mut parts).await;
+        let mut response = offload::spare(self.pass(state, caller, parts, body)).await;
+        if let Some(socket) = socket {
+            response = socket.send(response);
+        }
+        if !is_elsewhere {
+            LIMITED.into_iter().for_each(|name| drop(response.headers_mut().insert(name, ONE_LIMIT)));
+        }
+        response
+    }
+
+    async fn pass(&self, state: State, caller: &Caller, mut parts: Parts, mut body: Body) -> Response {
+        let own = parts.extensions.get::<OwnAction>();
+        let path = if own.is_some() { Path::Unknown } else { Path::parse(parts.uri.path()) };
+        // The registry needs the conversions of the product before it reads a definition.
+        self.kinds(&state);
+        if path == Path::Health {
+            let parameters = Parameters::parse(parts.uri.query(), &parts.headers);
+            let answer = health(&state, caller, parts.uri.path(), &parameters).await;
+            return respond(Ok(answer), Encoding::Json, &parts.headers);
+        }
+        let known = parts.extensions.get::<SignedIn>().map(|user| Requester::clone(&user.0));
+        let own = match known {
+            Some(user) => Ok(Identity { user, proof: Proof::Given }),
+            None => {
+                let chain = match self.checks.has_authorities() {
+                    // In-process clients have no connection.
+                    true => ClientCertificates::from_request_parts(&mut parts, &()).await.unwrap_or_default(),
+                    false => ClientCertificates::default(),
+                };
+                self.checks.authenticate(&state, caller, &chain, &parts.headers).await
+            }
+        };
+        let own = match own {
+            Ok(own) => own,
+            // As in Kubernetes, clients without credentials may read the version.
+            Err(failure)
+                if path == Path::Version && failure.code == StatusCode::FORBIDDEN && is_anonymous(caller, &parts) =>
+            {
+                return handler::serve(&self.service, &state, path, parts, body).await;
+            }
+            // The daemon writes the line into the audit log, and not too many of them.
+            Err(failure) => return refuse(failure, &parts),
+        };
+        let action = Action::of(&parts, &path);
+        let is_proxied = matches!((&own.proof, &self.rights.host), (Proof::External(chain), Some(host))
+            if host.claims_proxy(chain, &parts.headers));
+        let Some(mut audited) = self.audit.begin(&state, &own.user, &action, &path, &parts, is_proxied) else {
+            return self.answer(state, (caller, own), action, path, parts, body).await;
+        };
+        if audited.wants_body() {
+            let bytes = match read_body(&parts.headers, body, &self.service.limits).await {
+                Ok(bytes) => bytes,
+                Err(failure) => return audited.end(refuse(failure, &parts)).await,
+            };
+            audited.add_body(&parts.headers, &bytes);
+            body = bytes.into();
+        }
+        audited.end(self.answer(state, (caller, own), action, path, parts, body).await).await
+    }
+
+    /// Answers a request of a user who has signed in.
+    async fn answer(
+        &self,
+        state: State,
+        (caller, own): (&Caller, Identity),
+        action: Action,
+        path: Path,
+        mut parts: Parts,
+        body: Body,
+    ) -> Response {
+        let is_elsewhere = parts.extensions.get::<OwnAction>().is_some_and(|own_action| own_action.is_elsewhere);
+        if is_elsewhere && Roles::default().allow(&Requester::new("", []), &action) {
+            let message = format!("all users may read {}, so RBAC cannot protect it", parts.uri.path());
+            return refuse(Failure::internal(message), &parts);
+        }
+        let user = match self.checks.authorize(&state, &own.user, &parts.headers, &action, None).await {
+            Ok(user) => user,
+            Err(failure) => {
+                let mut response = refuse(failure, &parts);
+                response.extensions_mut().insert(NotAllowed);
+                return response;
+            }
+        };
+        let own_action = parts.extensions.remove::<OwnAction>();
+        // Other reads answer from one snapshot and finish.
+        let can_last = own_action.is_some() || action.verb == "watch" || !parts.method.is_safe();
+        let mut in_process = None;
+        if can_last && !self.checks.is_permanent(caller, &own, &parts.headers) {
+            let (checks, state, headers) = (self.checks.clone(), state.clone(), parts.headers.clone());
+            let admitted =
+                Admitted { checks, state, caller: caller.clone(), headers, identity: own, action: action.clone() };
+            let revoked = Box::pin(admitted.revoked());
+            match Revocation::from_request_parts(&mut parts, &()).await {
+                Ok(revocation) => revocation.revoke_when(revoked),
+                // No listener of the daemon has received this request.
+                Err(_) => in_process = Some(revoked),
+            }
+        }
+        if let Some(own_action) = own_action {
+            parts.extensions.insert(user);
+            return handler::run(&self.service, &state, own_action, parts, body).await;
+        }
+        let Path::Resource(resource) = &path else {
+            // Discovery depends on the user.
+            parts.extensions.insert(user);
+            return handler::serve(&self.service, &state, path, parts, body).await;
+        };
+        if let Some(reason) = self.service.exposure.hides(user.is_from_host, &resource.group, &resource.plural) {
+            let answer = handler::nothing(&format!("{}: {reason}", parts.uri.path()));
+            return respond(Ok(answer), Encoding::Json, &parts.headers);
+        }
+        if self.rights.host.is_some()
+            && !parts.method.is_safe()
+            && let Err(failure) = Box::pin(prepare_aggregated_write(&state, &parts.method, resource)).await
+        {
+            return refuse(failure, &parts);
+        }
+        if let Some(review) = Review::at(resource) {
+            let answer = Box::pin(self.review(&state, &user, review, resource, &parts, body)).await;
+            return respond(answer, Encoding::Json, &parts.headers);
+        }
+        let kinds = self.kinds(&state);
+        if let Err(failure) = kinds.provide(&self.service, &state, resource).await {
+            return refuse(failure, &parts);
+        }
+        let admission = Arc::new(Admission {
+            state: state.clone(),
+            user,
+            action,
+            subresource: resource.subresource.clone(),
+            rules: kinds.rules.clone(),
+            actions: kinds.actions.clone(),
+            rights: self.rights.clone(),
+            remarks: Arc::default(),
+        });
+        parts.extensions.insert(admission.clone());
+        let mut response = handler::serve(&self.service, &state, path, parts, body).await;
+        let Admission { action, remarks, .. } = &*admission;
+        let remarks = std::mem::take(&mut *remarks.lock());
+        add_warnings(response.headers_mut(), &remarks.warnings);
+        if !remarks.annotations.is_empty() {
+            response.extensions_mut().insert(remarks);
+        }
+        match in_process.filter(|_| action.verb == "watch" && response.status() == StatusCode::OK) {
+            Some(revoked) => response.map(|body| Body::from_stream(body.into_data_stream().take_until(revoked))),
+            None => response,
+        }
+    }
+
+    async fn review(
+        &self,
+        state: &State,
+        user: &Requester,
+        review: Review,
+        path: &ResourcePath,
+        parts: &Parts,
+        body: Body,
+    ) -> Result<Answer> {
+        if parts.method != Method::POST {
+            return Err(Failure::method_not_allowed(format!("{} can only be created", path.plural)));
+        }
+        check_plain(&parts.headers)?;
+        let body = read_body(&parts.headers, body, &self.service.limits).await?;
+        let document = parse_object(media_type(&parts.headers), &body)?;
+        let namespace = path.namespace.as_deref();
+        let owner = if review == Review::Token { owner_of_token(state, &document.value).await? } else { None };
+        let answer = answer_review(&self.rights, state, user, review, namespace, document.value, owner).await?;
+        Ok(Answer { status: StatusCode::CREATED, ..Answer::ok(answer) })
+    }
+
+    /// The kinds that the modules of this daemon bring along.
+    pub fn kinds(&self, state: &State) -> &ProductKinds {
+        self.kinds.get_or_init(|| {
+            let kinds = ProductKinds::of(state, self.service.limits.history);
+            self.service.registry.describe(kinds.additions().clone());
+            self.rights.describe(kinds.namespaced());
+            kinds
+        })
+    }
+}
+
+/// Keeps this server from deleting objects whose namespaces and owners belong to the host.
+async fn prepare_aggregated_write(state: &State, method: &Method, path: &ResourcePath) -> Result<()> {
+    if method == Method::DELETE && path.group.is_empty() && path.plural == NAMESPACES {
+        return Err(Failure::method_not_allowed("this server is aggregated; delete the namespace in its host cluster"));
+    }
+    // For each write, because a restore can remove the mark.
+    Store::new(state.database()?).mark_aggregated().await
+}
+
+fn is_anonymous(caller: &Caller, parts: &Parts) -> bool {
+    *caller == Caller::Anonymous && !parts.headers.contains_key(AUTHORIZATION)
+}
+
+/// Whose token a review is about, and for which audiences it is.
+async fn owner_of_token(state: &State, review: &Value) -> Result<Option<(Requester, Vec<String>)>> {
+    let token = text(review, "/spec/token");
+    let audiences = Vec::<String>::deserialize(&review["spec"]["audiences"]).unwrap_or_default();
+    if let Some(user) = state.find_user_of_token(token).await? {
+        let audiences = service_accounts::own_audiences(&audiences);
+        return Ok((!audiences.is_empty()).then_some((Requester::of(&Caller::User(user))?, audiences)));
+    }
+    let owner = service_accounts::owner(&Store::new(state.database()?), token, &audiences).await?;
+    Ok(owner.map(|owner| (owner.user, owner.audiences)))
+}
+
+/// The answer to a request that is refused, in the form that the clients of its server know.
+fn refuse(failure: Failure, parts: &Parts) -> Response {
+    match parts.extensions.get::<OwnAction>() {
+        Some(OwnAction { is_elsewhere: true, .. }) => microcluster::Error::from(failure).into_response(),
+        _ => respond(Err(failure), Encoding::Json, &parts.headers),
+    }
+}

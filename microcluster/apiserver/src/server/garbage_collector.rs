@@ -1,0 +1,263 @@
+//! Garbage collector: deletes objects whose owners are gone, and empties terminating namespaces. Runs on one member.
+//!
+//! Database triggers maintain its work queue, so a new leader resumes where the previous one stopped.
+//!
+//! In an aggregated cluster, the host's collector alone handles the custom kinds, because only it sees all owners and
+//! dependents.
+
+mod cascading_deletion;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use microcluster::State;
+use microcluster::client::Backoff;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::auth::host_cluster::is_delegated;
+use crate::kind::crd::{Builtin, Kind};
+use crate::store::kinds::namespaces;
+use crate::store::objects::{Collectable, Found, NAMESPACES, Store};
+use crate::verb::catalog::Catalog;
+use crate::verb::registry::Registry;
+use crate::verb::served_version::Served;
+use crate::verb::write::{self, Features, Target};
+use crate::wire::api_error::{Failure, Result};
+use crate::wire::object::{finalizers, map};
+use crate::wire::offload;
+
+/// The finalizer of an owner that waits for its dependents to be deleted.
+const FOREGROUND: &str = "foregroundDeletion";
+/// The finalizer of an owner that leaves its dependents behind.
+const ORPHAN: &str = "orphan";
+
+/// Between two looks for work.
+const PAUSE: Duration = Duration::from_millis(20);
+/// The delay after a failure with one object. Others are collected meanwhile.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+
+/// When to look again at the objects that have failed, and their backoffs, by their uids.
+type Failed = HashMap<String, (Instant, Backoff)>;
+
+/// Looks at one list of objects.
+struct Collector {
+    store: Store,
+    kinds: Arc<Catalog>,
+    is_aggregated: bool,
+    features: Features,
+}
+
+/// Collects for as long as this member runs the jobs.
+pub(crate) async fn collect(
+    registry: &Registry,
+    features: Features,
+    state: &State,
+    has_host: bool,
+) -> microcluster::Result<()> {
+    let store = Store::new(state.database()?);
+    if has_host {
+        store.mark_aggregated().await?;
+    } else if store.is_aggregated().await? {
+        tracing::warn!(
+            "the cluster is aggregated, but this member has no host cluster; custom kinds are not collected"
+        );
+    }
+    tokio::select! {
+        () = state.cancelled() => Ok(()),
+        result = collect_all(registry, features, &store) => {
+            result.map_err(|failure| microcluster::Error::internal(failure.to_string()))
+        }
+    }
+}
+
+async fn collect_all(registry: &Registry, features: Features, store: &Store) -> Result<()> {
+    let (mut changed, mut failed) = (store.watch_collectable(), Failed::new());
+    loop {
+        let now = Instant::now();
+        let waiting: Vec<&str> = failed.iter().filter(|(_, (at, _))| *at > now).map(|(uid, _)| uid.as_str()).collect();
+        let due = store.collectable(&waiting).await?;
+        if due.is_empty() {
+            failed.retain(|_, (at, backoff)| *at + backoff.limit() > now);
+            let next = failed.values().map(|(at, _)| *at).filter(|at| *at > now).min();
+            let retry = async {
+                match next {
+                    Some(at) => tokio::time::sleep_until(at).await,
+                    None => std::future::pending().await,
+                }
+            };
+            // Every change of an object wakes the collector, so it looks once for many.
+            tokio::select! {
+                changed = changed.changed() => drop(changed?),
+                () = retry => {}
+            }
+            tokio::time::sleep(PAUSE).await;
+            continue;
+        }
+        let (kinds, is_aggregated) = (registry.all(store).await?, store.is_aggregated().await?);
+        let collector = Collector { store: store.clone(), kinds, is_aggregated, features };
+        let mut done = Vec::new();
+        for item in due {
+            match offload::spare(collector.look(&item)).await {
+                Ok(true) => {
+                    failed.remove(&item.uid);
+                    done.push(item);
+                }
+                // An object has changed meanwhile, so the collector looks again.
+                Ok(false) => {}
+                Err(failure) => {
+                    let mut backoff = failed.remove(&item.uid).map_or(BACKOFF, |(_, backoff)| backoff);
+                    let pause = backoff.next_delay();
+                    tracing::warn!(uid = item.uid, %failure, ?pause, "garbage collection failed; will retry");
+                    failed.insert(item.uid, (Instant::now() + pause, backoff));
+                }
+            }
+        }
+        store.collected(done).await?;
+    }
+}
+
+/// Deletes old events.
+pub(crate) async fn expire_events(state: State) -> microcluster::Result<()> {
+    let store = Store::new(state.database()?);
+    let failed = |failure: Failure| microcluster::Error::internal(failure.to_string());
+    loop {
+        let events = store.expired_events().await.map_err(failed)?;
+        if events.is_empty() {
+            return Ok(());
+        }
+        store.delete_all("events", events).await.map_err(failed)?;
+    }
+}
+
+/// Deletes the empty stand-ins for the namespaces of a host cluster.
+pub(crate) async fn delete_unused_namespaces(state: State) -> microcluster::Result<()> {
+    Ok(Store::new(state.database()?).delete_unused_namespaces().await?)
+}
+
+impl Collector {
+    /// Does what there is to do about an object. `false` if it has to look again.
+    async fn look(&self, item: &Collectable) -> Result<bool> {
+        let uid = item.uid.as_str();
+        let found = self.store.find(uid).await?.filter(|found| found.is_deleting);
+        // A reference can be wrong although its owner is there.
+        let Some(found) = found else { return self.delete_dependents(uid, item.is_gone).await };
+        let Some(target) = self.own_target(&found.resource, &found.stored.namespace) else { return Ok(true) };
+        let object = target.served.show(&found.stored)?;
+        let has = |finalizer| finalizers(&object).contains(&finalizer);
+        if has(ORPHAN) {
+            return Ok(self.leave_dependents(uid).await? && self.release(&target, &found, ORPHAN).await?);
+        }
+        if has(FOREGROUND) {
+            // The last dependent that blocks the deletion puts the owner on the list again.
+            return Ok(self.delete_dependents(uid, false).await?
+                && (self.store.is_blocked(&found, uid).await? || self.release(&target, &found, FOREGROUND).await?));
+        }
+        if found.resource == NAMESPACES { self.empty(&target, &found).await } else { Ok(true) }
+    }
+
+    /// Takes one finalizer away.
+    async fn release(&self, target: &Target, found: &Found, finalizer: &str) -> Result<bool> {
+        let remove = |object: &mut Value| {
+            let kept: Vec<Value> = finalizers(object)
+                .into_iter()
+                .filter(|finalizer_name| *finalizer_name != finalizer)
+                .map(Into::into)
+                .collect();
+            map(object, "metadata").insert("finalizers".into(), kept.into());
+        };
+        write::release(target, &found.stored, remove).await
+    }
+
+    /// Deletes all objects of a namespace, and then the namespace.
+    async fn empty(&self, target: &Target, namespace: &Found) -> Result<bool> {
+        let (name, mut failed) = (&namespace.stored.name, None);
+        for resource in self.store.kinds_in(name).await? {
+            if let Some(target) = self.own_target(&resource, name) {
+                failed = write::delete_all(&target).await.err().or(failed);
+            }
+        }
+        let left = self.store.left_in(name).await?;
+        if !left.kinds.is_empty() {
+            // The last object puts the namespace on the list again.
+            let object = target.served.show(&namespace.stored)?;
+            let conditions = namespaces::conditions(&object, &left);
+            let show = |object: &mut Value| object["status"]["conditions"] = conditions.clone();
+            let is_shown =
+                object["status"]["conditions"] == conditions || write::release(target, &namespace.stored, show).await?;
+            return failed.map_or(Ok(is_shown), Err);
+        }
+        let finish = |object: &mut Value| object["spec"]["finalizers"] = json!([]);
+        write::release(target, &namespace.stored, finish).await
+    }
+
+    /// Whether the owners and dependents in this API group are left to a host cluster.
+    fn is_left_to_host(&self, group: &str) -> bool {
+        self.is_aggregated && is_delegated(group)
+    }
+
+    /// `None` also for a kind that is left to a host cluster.
+    fn own_target(&self, resource: &str, namespace: &str) -> Option<Target> {
+        self.target(resource, namespace).filter(|target| !self.is_left_to_host(&target.served.kind.group))
+    }
+
+    /// `None` if clients cannot use the kind.
+    fn target(&self, resource: &str, namespace: &str) -> Option<Target> {
+        // Some kinds show the objects of another one.
+        let is_stored = |kind: &&Arc<Kind>| kind.resource == resource && kind.renamed.is_empty();
+        // Another member, or an earlier start, may have served more kinds than this one.
+        let kind = self.kinds.iter().find(is_stored).or_else(|| Builtin::Kubernetes.kinds().iter().find(is_stored))?;
+        let served = Served::stored(kind.clone())?;
+        Some(Target { features: self.features, ..Target::new(self.store.clone(), served, namespace) })
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use microcluster::testing::{Cluster, address_free};
+
+    use super::*;
+    use crate::ApiServer;
+    use crate::store::objects::{Condition, Freshness, Place};
+
+    #[cfg(feature = "test-server")]
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_empty_implicit_namespaces_are_unused() {
+        // Bare, so that no namespace gets a service account.
+        let cluster = Cluster::start(1, |builder| builder.module(ApiServer::new().bare(true))).await;
+        let state = cluster.member(0).state();
+        let store = Store::new(state.database().unwrap());
+        let namespace = |name| Place { resource: NAMESPACES, namespace: "", name };
+        for (name, body) in [("empty", "{}"), ("used", "{}"), ("explicit", r#"{"metadata":{"managedFields":[]}}"#)] {
+            store.create(namespace(name), name, body.into(), Condition::None).await.unwrap().unwrap();
+        }
+        let secret = Place { resource: "secrets", namespace: "used", name: "s" };
+        store.create(secret, "s", "{}".into(), Condition::None).await.unwrap().unwrap();
+        delete_unused_namespaces(state.clone()).await.unwrap();
+        for (name, is_there) in [("empty", false), ("used", true), ("explicit", true), ("default", true)] {
+            assert_eq!(store.read(Freshness::Newest, namespace(name)).await.unwrap().is_some(), is_there, "{name}");
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn events_expire_an_hour_after_their_last_change() {
+        let address = address_free().to_string();
+        let cluster = Cluster::start(1, move |builder| builder.module(ApiServer::new().listen(address.clone()))).await;
+        let state = cluster.member(0).state();
+        let store = Store::new(state.database().unwrap());
+        let (old, now) = ("2020-01-01T00:00:00Z", crate::wire::object::now());
+        let now = now.as_str();
+        for (name, created, last) in [("old", old, None), ("again", old, Some(now)), ("new", now, None)] {
+            let event = json!({"metadata": {"creationTimestamp": created}, "lastTimestamp": last});
+            let place = Place { resource: "events", namespace: "default", name };
+            assert!(store.create(place, name, event.to_string(), Condition::None).await.unwrap().is_some());
+        }
+        expire_events(state.clone()).await.unwrap();
+        for (name, is_there) in [("old", false), ("again", true), ("new", true)] {
+            let place = Place { resource: "events", namespace: "default", name };
+            assert_eq!(store.read(Freshness::Newest, place).await.unwrap().is_some(), is_there, "{name}");
+        }
+    }
+}

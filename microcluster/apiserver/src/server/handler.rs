@@ -1,0 +1,499 @@
+//! Parses each request and dispatches it to the module that implements its verb.
+
+mod discover;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use microcluster::axum::body::Body;
+use microcluster::axum::http::request::Parts;
+use microcluster::axum::http::{self, Method, StatusCode};
+use microcluster::axum::response::Response;
+use microcluster::changes::History;
+use microcluster::{Metrics, State};
+use serde_json::Value;
+
+use crate::ApiServer;
+use crate::auth::admission_rules::Admission;
+use crate::auth::non_resource_action::OwnAction;
+use crate::auth::object_action::{Invocation, ObjectAction};
+use crate::auth::requester::Requester;
+use crate::kind::crd::{Builtin, Write};
+use crate::kind::table;
+use crate::server::settings::Settings;
+use crate::store::kinds::pods::PODS;
+use crate::store::kinds::signing_requests;
+use crate::store::objects::{ACCOUNTS, ADMISSION_SINCE, Change, Freshness, NAMESPACES, Store, history};
+use crate::store::service_accounts::create_token;
+use crate::verb::list::{columns, list};
+use crate::verb::registry::Registry;
+use crate::verb::served_version::Served;
+use crate::verb::visibility::Exposure;
+use crate::verb::watch::watch;
+use crate::verb::write::admission::{Admitter, Configurations};
+use crate::verb::write::{self, Features, Part, Patch, Target};
+use crate::wire::api_error::{Failure, Result};
+use crate::wire::limits::{Limits, Places};
+use crate::wire::metrics::{Requests, Subject, show_inflight};
+use crate::wire::protobuf;
+use crate::wire::request::{
+    Accept, DeleteOptions, Document, Encoding, Form, Parameters, Path, ResourcePath, delete_options, media_type,
+    parse_object, read_body,
+};
+use crate::wire::response::{Answer, Content, respond};
+
+/// What the requests of a daemon share.
+#[derive(Debug)]
+pub(crate) struct Service {
+    pub registry: Arc<Registry>,
+    /// Whether the server does only what `kube-apiserver` does alone: no controllers, and no implicit namespaces.
+    pub is_bare: bool,
+    pub features: Features,
+    configurations: Configurations,
+    pub limits: Limits,
+    places: Places,
+    history: History<Change>,
+    requests: Requests,
+    paths: Vec<String>,
+    pub settings: Settings,
+    pub exposure: Exposure,
+}
+
+impl Service {
+    /// `paths` are those of the product's own resources.
+    pub fn new(limits: Limits, builtin: Builtin, paths: Vec<String>, is_bare: bool, settings: Settings) -> Service {
+        let (registry, places) = (Arc::new(Registry::new(builtin)), Places::new(&limits));
+        let (configurations, requests) = (Configurations::default(), Requests::default());
+        let (history, exposure) = (history(limits.history), Exposure::new(settings.disabled.clone()));
+        let features = Features::default();
+        Service {
+            registry,
+            is_bare,
+            features,
+            configurations,
+            limits,
+            places,
+            history,
+            requests,
+            paths,
+            settings,
+            exposure,
+        }
+    }
+
+    /// Does the work of a request that is no watch, if there is a place for it.
+    async fn limit<T>(&self, method: &Method, user: &str, work: impl Future<Output = T>) -> Result<T> {
+        let time = self.limits.request_time;
+        // Clients repeat a request after 504, also one that writes.
+        let late = |_| match method.is_safe() {
+            true => Failure::timeout(format!("the request took more than {} s", time.as_secs_f64())),
+            false => Failure::internal(format!(
+                "the request took more than {} s and may still be applied; check before you retry",
+                time.as_secs_f64()
+            )),
+        };
+        self.places.hold(method, user, tokio::time::timeout(time, work)).await?.map_err(late)
+    }
+
+    /// Whether webhooks, policies, quotas and signed certificates are in force.
+    pub fn has_admission(&self, state: &State) -> bool {
+        self.registry.builtin == Builtin::Kubernetes
+            && state.module_schema_version(ApiServer::MODULE) >= ADMISSION_SINCE
+    }
+
+    /// Whether the path is that of a kind with messages in protobuf.
+    fn has_protobuf(&self, path: &Path) -> bool {
+        let Path::Resource(path) = path else { return false };
+        self.registry.builtin.find(&path.group, &path.plural).is_some_and(|kind| kind.object_type().is_some())
+    }
+
+    /// The history that the daemon has to run for the watches.
+    pub fn history(&self) -> &History<Change> {
+        &self.history
+    }
+
+    /// Adds what the metrics show of this moment.
+    pub fn measure(&self, into: &Metrics) {
+        let (reads, writes) = self.places.taken();
+        show_inflight(into, reads, writes);
+    }
+}
+
+/// A request without its body.
+struct Request<'a> {
+    parts: &'a Parts,
+    parameters: Parameters,
+    accept: Accept,
+    store: Store,
+    service: &'a Service,
+    state: &'a State,
+    is_watch: bool,
+}
+
+/// Answers one request. The caller may do what it asks for.
+pub(crate) async fn serve(service: &Service, state: &State, path: Path, parts: Parts, body: Body) -> Response {
+    let begun = Instant::now();
+    let accept = Accept::parse(&parts.headers, service.has_protobuf(&path));
+    let encoding = accept.as_ref().map_or(Encoding::Json, |accept| accept.encoding);
+    let answer = match (accept, &path) {
+        (Ok(accept), _) => answer(service, state, &parts, &path, accept, body).await,
+        // The metrics and the documents of OpenAPI have types of their own.
+        (Err(_), Path::Metrics | Path::OpenApiV2 | Path::OpenApiV3 | Path::OpenApiV3Group(..)) => {
+            let accept = Accept { encoding: Encoding::Json, form: Form::Object };
+            answer(service, state, &parts, &path, accept, body).await
+        }
+        (Err(failure), _) => Err(failure),
+    };
+    let response = respond(answer, encoding, &parts.headers);
+    let is_known = |path: &ResourcePath| service.registry.is_known(&path.group, &path.plural);
+    let subject = Subject::new(&parts.method, &path, is_watch(&parts, &path), is_known);
+    service.requests.note(state.metrics(), subject, response.status(), begun);
+    response
+}
+
+/// Whether the request follows the objects of a kind.
+fn is_watch(parts: &Parts, path: &Path) -> bool {
+    match path {
+        Path::Resource(ResourcePath { name: None, is_watch, .. }) if parts.method == Method::GET => {
+            *is_watch || Parameters::parse(parts.uri.query(), &parts.headers).flag("watch")
+        }
+        _ => false,
+    }
+}
+
+async fn answer(
+    service: &Service,
+    state: &State,
+    parts: &Parts,
+    path: &Path,
+    accept: Accept,
+    body: Body,
+) -> Result<Answer> {
+    let store = Store::new(state.database()?).with_admission(parts.extensions.get::<Arc<Admission>>().cloned());
+    let parameters = Parameters::parse(parts.uri.query(), &parts.headers);
+    let is_watch = is_watch(parts, path);
+    let request = Request { parts, parameters, accept, store, service, state, is_watch };
+    if is_watch {
+        return request.answer(path, body).await;
+    }
+    request.parameters.check_timeout()?;
+    let user = parts.extensions.get::<Arc<Admission>>().map_or("", |admission| &admission.user.name);
+    service.limit(&parts.method, user, request.answer(path, body)).await?
+}
+
+/// Runs an action of the product on a path that is no object. The caller may use it.
+pub(crate) async fn run(service: &Service, state: &State, action: OwnAction, parts: Parts, body: Body) -> Response {
+    if action.is_elsewhere {
+        return action.next.run(http::Request::from_parts(parts, body)).await;
+    }
+    let (begun, method, headers) = (Instant::now(), parts.method.clone(), parts.headers.clone());
+    let user = parts.extensions.get::<Requester>().map(|user| user.name.clone()).unwrap_or_default();
+    let answer = service.limit(&method, &user, action.next.run(http::Request::from_parts(parts, body))).await;
+    let response = answer.unwrap_or_else(|failure| respond(Err(failure), Encoding::Json, &headers));
+    let subject = Subject::new(&method, &Path::Unknown, false, |_| false);
+    service.requests.note(state.metrics(), subject, response.status(), begun);
+    response
+}
+
+impl Request<'_> {
+    async fn answer(&self, path: &Path, body: Body) -> Result<Answer> {
+        if let Path::Resource(resource) = path {
+            return self.resource(resource, body).await;
+        }
+        if self.parts.method != Method::GET && self.parts.method != Method::HEAD {
+            let message = format!("{} is not allowed on {}", self.parts.method, self.parts.uri.path());
+            return Err(Failure::method_not_allowed(message));
+        }
+        Box::pin(self.discover(path)).await
+    }
+
+    /// A request for objects of a kind.
+    async fn resource(&self, path: &ResourcePath, body: Body) -> Result<Answer> {
+        let kind = self.service.registry.find(&self.store, &path.group, &path.plural).await?;
+        let served = kind.and_then(|kind| Served::new(kind, &path.version));
+        let ResourcePath { namespace, name, subresource, .. } = path;
+        let namespace = namespace.clone();
+        let Some(served) = served else { return Ok(self.no_kind(path)) };
+        // Lists can have the objects of all namespaces.
+        let is_list = name.is_none() && self.parts.method == Method::GET;
+        if namespace.is_some() != served.kind.is_namespaced && !(namespace.is_none() && is_list) {
+            // Kubernetes knows the path of all its own objects of a kind, but only to read them.
+            let is_known = served.kind.is_builtin() && namespace.is_none() && name.is_none();
+            return if is_known { Err(self.wrong_method()) } else { Ok(nothing(self.parts.uri.path())) };
+        }
+        let write = match self.parts.method {
+            // An action does what it likes.
+            Method::POST if subresource.as_ref().is_some_and(|part| served.kind.actions.contains(part)) => None,
+            Method::POST => Some(Write::Create),
+            Method::PUT | Method::PATCH => Some(Write::Update),
+            Method::DELETE => Some(Write::Delete),
+            _ => None,
+        };
+        if write.is_some_and(|write| !served.kind.takes(write)) {
+            let message = format!("{} is not allowed: the application provides these objects", self.parts.method);
+            return Err(Failure::method_not_allowed(message));
+        }
+        let objects = self.service.registry.computed(&served.kind.resource);
+        let store =
+            objects.into_iter().fold(self.store.clone(), |store, objects| store.with_computed(objects, self.state));
+        // Reading an object is what clients do most, and its future is small. Larger ones are on the heap, so that each
+        // request does not copy the room for them.
+        let admitter = if write.is_some() { self.admitter().await? } else { None };
+        let features = self.service.features;
+        let target = Target { store, served, namespace: namespace.clone().unwrap_or_default(), admitter, features };
+        let Some(name) = name else { return Box::pin(self.collection(&target, namespace, body)).await };
+        let (kind, version) = (&target.served.kind, target.served.version());
+        match subresource.as_deref() {
+            None => self.object(&target, name, Part::Object, body).await,
+            Some("finalize") if kind.resource == NAMESPACES => Box::pin(self.finalize(&target, name, body)).await,
+            Some("token") if kind.resource == ACCOUNTS => Box::pin(self.token(&target, name, body)).await,
+            Some("approval") if kind.resource == signing_requests::REQUESTS && kind.is_builtin() => {
+                self.object(&target, name, Part::Approval, body).await
+            }
+            Some("ephemeralcontainers") if kind.resource == PODS => {
+                self.object(&target, name, Part::EphemeralContainers, body).await
+            }
+            Some("resize") if kind.resource == PODS => self.object(&target, name, Part::Resize, body).await,
+            Some(action @ ("binding" | "eviction")) if kind.resource == PODS => {
+                Box::pin(self.place_pod(&target, name, action, body)).await
+            }
+            Some("status") if version.has_status => self.object(&target, name, Part::Status, body).await,
+            Some("scale") if version.scale.is_some() => Box::pin(self.scale(&target, name, body)).await,
+            Some(action) if kind.actions.iter().any(|name| name == action) => {
+                Box::pin(self.act(&target, name, action, body)).await
+            }
+            Some(_) => Ok(nothing(self.parts.uri.path())),
+        }
+    }
+
+    /// Says how the server can get a kind that it lacks.
+    fn no_kind(&self, path: &ResourcePath) -> Answer {
+        let is_switched_off = self.service.registry.builtin.find(&path.group, &path.plural).is_none()
+            && Builtin::Kubernetes.find(&path.group, &path.plural).is_some();
+        let advice = match is_switched_off {
+            true => "start all members with `--kinds kubernetes`",
+            false => "`kubectl api-resources` lists the kinds, and a CustomResourceDefinition adds one",
+        };
+        nothing(&format!("{}: {advice}", self.parts.uri.path()))
+    }
+
+    /// The webhooks and policies for a write of a client.
+    async fn admitter(&self) -> Result<Option<Arc<Admitter>>> {
+        let Service { registry, configurations, is_bare, .. } = self.service;
+        let admission = self.store.admission.clone().filter(|_| self.service.has_admission(self.state));
+        let Some(admission) = admission else { return Ok(None) };
+        let configuration = configurations.current(&self.store).await?;
+        let (registry, options) = (registry.clone(), self.parameters.for_admission());
+        Ok(Some(Arc::new(Admitter { configuration, registry, admission, options, is_bare: *is_bare })))
+    }
+
+    /// Runs an action of the product on an object.
+    async fn act(&self, target: &Target, name: &str, action: &str, body: Body) -> Result<Answer> {
+        if self.parts.method != Method::POST {
+            return Err(self.wrong_method());
+        }
+        let (kind, options) = (&target.served.kind, self.parameters.for_write("CreateOptions")?);
+        let admission = target.store.admission.as_ref();
+        let found = admission.and_then(|admission| {
+            let is_meant =
+                |registered: &&ObjectAction| registered.resource == kind.resource && registered.name == action;
+            Some((admission, admission.actions.iter().find(is_meant)?))
+        });
+        let Some((admission, found)) = found else { return Ok(nothing(self.parts.uri.path())) };
+        let body = read_body(&self.parts.headers, body, &self.service.limits).await?;
+        let body =
+            if body.is_empty() { Value::Null } else { parse_object(media_type(&self.parts.headers), &body)?.value };
+        // The product has one type for the objects.
+        let served = Served::stored(kind.clone()).unwrap_or_else(|| target.served.clone());
+        let storage = Target { served, ..target.clone() };
+        let object = storage.served.show(&storage.read(Freshness::Newest, name).await?)?;
+        let (user, state) = (admission.user.clone(), admission.state.clone());
+        let done = found.run(Invocation { object, body, user, is_dry_run: options.dry_run, state }).await;
+        let answer = done.map_err(|refused| refused.into_failure(kind.content(name)))?;
+        Ok(Answer { status: StatusCode::CREATED, ..Answer::ok(answer) })
+    }
+
+    async fn collection(&self, target: &Target, namespace: Option<String>, body: Body) -> Result<Answer> {
+        let (Target { store, served, .. }, headers) = (target, &self.parts.headers);
+        let namespace = if served.kind.is_namespaced { namespace } else { Some(String::new()) };
+        match self.parts.method {
+            Method::GET if self.is_watch => {
+                let (history, time) = (&self.service.history, self.service.limits.watch_time);
+                watch(store, history, served, namespace, &self.parameters, self.accept, time).await
+            }
+            Method::GET | Method::HEAD => list(store, served, namespace, &self.parameters, self.accept, headers).await,
+            Method::POST => self.create(target, body).await,
+            Method::DELETE => {
+                let options = write::with_default_policy(&target.served.kind, self.delete_options(body).await?);
+                write::delete_collection(target, &self.parameters.for_list()?, &options).await
+            }
+            _ => Err(Failure::bad_request("the path must include an object name")),
+        }
+    }
+
+    async fn object(&self, target: &Target, name: &str, part: Part, body: Body) -> Result<Answer> {
+        let answer = match self.parts.method {
+            Method::GET | Method::HEAD => self.read(target, name).await?,
+            // Kubernetes accepts this only for custom kinds.
+            Method::POST if part == Part::Object && !target.served.kind.is_builtin() => {
+                Box::pin(self.create_at_name(target, body)).await?
+            }
+            Method::PUT => {
+                let options = self.parameters.for_write("UpdateOptions")?;
+                let document = self.document(body).await?;
+                Box::pin(write::replace(target, name, part, options, document)).await?
+            }
+            Method::PATCH => {
+                let patch = self.patch(target, body).await?;
+                let options = self.parameters.for_patch(patch.is_apply())?;
+                Box::pin(write::patch(target, name, part, options, &patch)).await?
+            }
+            Method::DELETE if part == Part::Object => {
+                let options = write::with_default_policy(&target.served.kind, self.delete_options(body).await?);
+                return Box::pin(write::delete(target, name, &options)).await;
+            }
+            _ => return Err(self.wrong_method()),
+        };
+        let answer = if self.parts.method.is_safe() { answer } else { target.shown(answer).await? };
+        self.transform(&target.served, answer)
+    }
+
+    /// Changes the finalizers of a namespace, which decide when its deletion ends.
+    async fn finalize(&self, target: &Target, name: &str, body: Body) -> Result<Answer> {
+        match self.parts.method {
+            Method::PUT => write::finalize(target, name, &self.document(body).await?.value).await,
+            _ => Err(self.wrong_method()),
+        }
+    }
+
+    /// Assigns a pod to a node, or evicts it.
+    async fn place_pod(&self, target: &Target, name: &str, action: &str, body: Body) -> Result<Answer> {
+        if self.parts.method != Method::POST {
+            return Err(self.wrong_method());
+        }
+        let options = self.parameters.for_write("CreateOptions")?;
+        let request = self.document(body).await?.value;
+        match action {
+            "binding" => write::bind(target, name, options, &request).await,
+            _ => write::evict(target, name, options, &request).await,
+        }
+    }
+
+    /// Makes a token for a service account.
+    async fn token(&self, target: &Target, name: &str, body: Body) -> Result<Answer> {
+        if self.parts.method != Method::POST {
+            return Err(self.wrong_method());
+        }
+        let options = self.parameters.for_write("CreateOptions")?;
+        let request = self.document(body).await?.value;
+        let of = ("authentication.k8s.io/v1", "TokenRequest");
+        let request = target.admit_part(of, name, None, &request, options.dry_run).await?;
+        let answer = create_token(&self.store, (target.namespace.as_str(), name), request, options.dry_run).await?;
+        Ok(Answer { status: StatusCode::CREATED, ..Answer::ok(answer) })
+    }
+
+    async fn create(&self, target: &Target, body: Body) -> Result<Answer> {
+        let options = self.parameters.for_write("CreateOptions")?;
+        let answer = write::create(target, options, self.document(body).await?).await?;
+        self.transform(&target.served, target.shown(answer).await?)
+    }
+
+    /// The body names the new object, so a permission for the name in the path is not enough.
+    async fn create_at_name(&self, target: &Target, body: Body) -> Result<Answer> {
+        if let Some(admission) = &target.store.admission {
+            admission.check_without_name().await?;
+        }
+        self.create(target, body).await
+    }
+
+    async fn read(&self, target: &Target, name: &str) -> Result<Answer> {
+        let stored = target.read(self.freshness()?, name).await?;
+        let warnings = target.served.deprecation().into_iter().collect();
+        // Only other forms need the object itself.
+        let content = match self.accept {
+            Accept { encoding: Encoding::Json, form: Form::Object } => Content::Json(target.served.text(&stored)?),
+            _ => Content::Value(target.served.show(&stored)?),
+        };
+        Ok(Answer { status: StatusCode::OK, content, warnings })
+    }
+
+    async fn scale(&self, target: &Target, name: &str, body: Body) -> Result<Answer> {
+        let answer = match self.parts.method {
+            Method::GET | Method::HEAD => Answer::ok(write::read_scale(target, name, self.freshness()?).await?),
+            Method::PUT => {
+                let options = self.parameters.for_write("UpdateOptions")?;
+                write::replace_scale(target, name, options, &self.document(body).await?.value).await?
+            }
+            Method::PATCH => {
+                let patch = self.patch(target, body).await?;
+                let options = self.parameters.for_patch(patch.is_apply())?;
+                write::patch_scale(target, name, options, &patch).await?
+            }
+            _ => return Err(self.wrong_method()),
+        };
+        match (answer.content, self.accept.form) {
+            (Content::Value(scale), Form::Table(meta)) => {
+                let include = self.parameters.include_object()?;
+                Ok(Answer { content: Content::Value(write::scale_row(scale, include, meta)), ..answer })
+            }
+            (content, _) => Ok(Answer { content, ..answer }),
+        }
+    }
+
+    /// Shows an object in the form that the client asks for.
+    fn transform(&self, served: &Served, answer: Answer) -> Result<Answer> {
+        let object = match answer.content {
+            Content::Written(written) if !matches!(self.accept.form, Form::Object | Form::Groups(_)) => written.object,
+            Content::Value(object) => object,
+            _ => return Ok(answer),
+        };
+        let shown = match self.accept.form {
+            Form::Object | Form::Groups(_) => object,
+            Form::Metadata(meta) => table::metadata_only(&object, meta),
+            Form::Table(meta) => table::single(object, &columns(served), self.parameters.include_object()?, meta, true),
+        };
+        Ok(Answer { content: Content::Value(shown), ..answer })
+    }
+
+    fn freshness(&self) -> Result<Freshness> {
+        Ok(match self.parameters.version()? {
+            None => Freshness::Newest,
+            Some(0) => Freshness::Any,
+            Some(version) => Freshness::Version(version),
+        })
+    }
+
+    async fn document(&self, body: Body) -> Result<Document> {
+        let body = read_body(&self.parts.headers, body, &self.service.limits).await?;
+        parse_object(media_type(&self.parts.headers), &body)
+    }
+
+    async fn patch(&self, target: &Target, body: Body) -> Result<Patch> {
+        let body = read_body(&self.parts.headers, body, &self.service.limits).await?;
+        Patch::parse(&target.served.kind, media_type(&self.parts.headers), &body)
+    }
+
+    async fn delete_options(&self, body: Body) -> Result<DeleteOptions> {
+        let body = read_body(&self.parts.headers, body, &self.service.limits).await?;
+        if body.is_empty() {
+            return delete_options(&self.parameters.delete_options());
+        }
+        let document = match media_type(&self.parts.headers) {
+            media_type @ ("application/yaml" | protobuf::MEDIA_TYPE) => parse_object(media_type, &body)?,
+            // Some clients name another type.
+            _ => parse_object("application/json", &body)?,
+        };
+        let mut options = delete_options(&document.value)?;
+        options.dry_run |= delete_options(&self.parameters.delete_options())?.dry_run;
+        Ok(options)
+    }
+
+    fn wrong_method(&self) -> Failure {
+        Failure::method_not_allowed(format!("{} is not allowed on this path", self.parts.method))
+    }
+}
+
+/// Clients that look for a kind take plain text for "there is no such path".
+pub(crate) fn nothing(path: &str) -> Answer {
+    Answer { status: StatusCode::NOT_FOUND, ..Answer::text(format!("there is nothing at {path}\n")) }
+}

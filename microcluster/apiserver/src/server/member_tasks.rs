@@ -1,0 +1,139 @@
+//! The tasks that run on every member: post-start hooks, and the reloading of CAs and of the host's settings.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use microcluster::client::Backoff;
+use microcluster::{Error, Hooks, Module, Result, State};
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::auth::authenticator::Check;
+use crate::auth::client_ca::AuthorityFile;
+use crate::auth::host_cluster::Host;
+use crate::server::auth_filter::Gate;
+use crate::verb::paths::POST_START_CHECK;
+
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a post-start hook looks whether it can start.
+const START_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The daemon's checks that have to pass before a post-start hook runs.
+const PRECONDITIONS: [&str; 3] = ["started", "member", "quorum"];
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
+
+struct MemberTasks {
+    host: Option<Arc<Host>>,
+    client_ca: Option<Arc<AuthorityFile>>,
+    hooks: Vec<Arc<PostStartHook>>,
+    running: Mutex<JoinSet<()>>,
+}
+
+struct PostStartHook {
+    name: String,
+    run: Check<State, ()>,
+    /// `None` once the hook has succeeded.
+    failure: Mutex<Option<String>>,
+}
+
+/// Adds the tasks that the settings need, with their readiness checks.
+pub(crate) fn add(mut module: Module, gate: &Gate) -> Module {
+    let (host, client_ca) = (gate.rights.host.clone(), gate.checks.client_ca.clone());
+    if let Some(host) = host.clone() {
+        module =
+            module.check("apiserver.host", move |_| std::future::ready(host.readiness().map_err(Error::unavailable)));
+    }
+    let mut hooks = Vec::new();
+    for (name, run) in gate.service.settings.post_start_hooks.iter().cloned() {
+        let check = format!("{POST_START_CHECK}{name}");
+        let hook = Arc::new(PostStartHook { name, run, failure: Mutex::new(Some("not finished".to_owned())) });
+        hooks.push(hook.clone());
+        module = module.check(&check, move |_| {
+            std::future::ready(hook.failure.lock().clone().map_or(Ok(()), |reason| Err(Error::unavailable(reason))))
+        });
+    }
+    if host.is_none() && client_ca.is_none() && hooks.is_empty() {
+        return module;
+    }
+    module.hooks(MemberTasks { host, client_ca, hooks, running: Mutex::default() })
+}
+
+impl Hooks for MemberTasks {
+    async fn on_start(&self, state: &State) -> Result<()> {
+        let mut running = self.running.lock();
+        if let Some(host) = self.host.clone() {
+            running.spawn(follow_host(host));
+        }
+        if let Some(file) = self.client_ca.clone() {
+            running.spawn(follow_client_ca(file));
+        }
+        for hook in &self.hooks {
+            running.spawn(hook.clone().run_until_success(state.clone()));
+        }
+        Ok(())
+    }
+
+    async fn on_stop(&self, _state: &State) -> Result<()> {
+        let mut running = std::mem::take(&mut *self.running.lock());
+        running.shutdown().await;
+        Ok(())
+    }
+}
+
+async fn follow_host(host: Arc<Host>) {
+    tracing::warn!(
+        host = host.server(),
+        "running as an aggregated API server; the host's admission policies, webhooks and quotas do not apply to its \
+         objects"
+    );
+    loop {
+        host.refresh().await;
+        sleep(RELOAD_INTERVAL).await;
+    }
+}
+
+async fn follow_client_ca(file: Arc<AuthorityFile>) {
+    let mut logged = None;
+    loop {
+        sleep(RELOAD_INTERVAL).await;
+        let file = file.clone();
+        let problem = tokio::task::spawn_blocking(move || file.reload()).await.ok().and_then(|loaded| loaded.err());
+        if let Some(error) = problem.as_ref().filter(|_| problem != logged) {
+            tracing::error!(error, "keeping the API server's current client CAs");
+        }
+        logged = problem;
+    }
+}
+
+impl PostStartHook {
+    async fn run_until_success(self: Arc<Self>, state: State) {
+        *self.failure.lock() = Some("not finished".to_owned());
+        while !has_quorum(&state).await {
+            sleep(START_POLL_INTERVAL).await;
+        }
+        let mut backoff = BACKOFF;
+        loop {
+            let error = match AssertUnwindSafe(self.run.ask(state.clone())).catch_unwind().await {
+                Ok(Ok(())) => break,
+                Ok(Err(error)) => error,
+                Err(_) => Error::internal("the hook panicked"),
+            };
+            tracing::warn!(
+                hook = self.name,
+                error = &error as &dyn std::error::Error,
+                backoff = ?backoff.limit(),
+                "a post-start hook failed; will retry"
+            );
+            *self.failure.lock() = Some(error.message().to_owned());
+            backoff.wait().await;
+        }
+        *self.failure.lock() = None;
+    }
+}
+
+async fn has_quorum(state: &State) -> bool {
+    let passes = |(name, failure): &(String, Option<String>)| failure.is_none() || !PRECONDITIONS.contains(&&**name);
+    state.database().is_ok() && state.checks().await.iter().all(passes)
+}

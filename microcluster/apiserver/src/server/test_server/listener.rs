@@ -1,0 +1,84 @@
+//! The test server's TLS listener. The daemon identifies client certificates by fingerprint, whereas tests create users
+//! by signing certificates with their own CA.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
+use microcluster::axum::body::Body;
+use microcluster::axum::http::Request;
+use microcluster::client::crypto_provider;
+use microcluster::{Caller, State};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio_rustls::TlsAcceptor;
+
+use super::Cause;
+use crate::auth::requester::Requester;
+use crate::server::auth_filter::{Gate, SignedIn};
+
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// After a failed `accept`, such as for lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// All texts are PEM.
+pub(super) fn tls((certificate, key): &(String, String), client_authorities: &str) -> Result<TlsAcceptor, Cause> {
+    let (provider, mut roots) = (crypto_provider(), RootCertStore::empty());
+    for authority in CertificateDer::pem_slice_iter(client_authorities.as_bytes()) {
+        roots.add(authority?)?;
+    }
+    let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone()).allow_unauthenticated();
+    let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<_, _>>()?;
+    let mut config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_client_cert_verifier(clients.build()?)
+        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes())?)?;
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(Arc::new(config).into())
+}
+
+/// Serves until the caller drops the future, which ends all connections.
+pub(super) async fn serve(socket: TcpListener, tls: TlsAcceptor, state: State) {
+    let mut connections = JoinSet::new();
+    loop {
+        let Ok((stream, _)) = socket.accept().await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        while connections.try_join_next().is_some() {}
+        let (tls, state) = (tls.clone(), state.clone());
+        connections.spawn(async move {
+            if let Err(error) = converse(stream, tls, state).await {
+                tracing::debug!(%error, "a connection to the test server failed");
+            }
+        });
+    }
+}
+
+async fn converse(stream: TcpStream, tls: TlsAcceptor, state: State) -> Result<(), Cause> {
+    stream.set_nodelay(true)?;
+    let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??;
+    let user = stream.get_ref().1.peer_certificates().and_then(|chain| {
+        let (_, certificate) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
+        Requester::of_subject(certificate.subject()).map(|user| SignedIn(Arc::new(user)))
+    });
+    let gate = state.shared::<Gate>().ok_or("the daemon has no API server")?;
+    let service = service_fn(move |request: Request<Incoming>| {
+        let (gate, state, mut request) = (gate.clone(), state.clone(), request.map(Body::new));
+        if let Some(user) = user.clone() {
+            request.extensions_mut().insert(user);
+        }
+        async move { Ok::<_, Infallible>(Box::pin(gate.serve(state, &Caller::Anonymous, request)).await) }
+    });
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder.http2().max_concurrent_streams(None);
+    builder.serve_connection_with_upgrades(TokioIo::new(stream), service).await
+}

@@ -1,0 +1,114 @@
+//! The fields of built-in kinds that the server sets after admission. No client owns them.
+//!
+//! This runs before validation, so any field can have any type.
+
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+
+use super::{compute_resources, namespaces, services};
+use crate::kind::crd::Kind;
+use crate::wire::object::{as_map, copy, items, map, name, provide, set_condition, text, timestamp};
+
+/// The annotation that counts the changes of a daemon set's template. Its controller labels the pods with it.
+const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
+
+/// Completes a new object, which has its name and its uid. `is_unlabelled` says that the client has sent no labels.
+pub(crate) fn creation(kind: &Kind, object: &mut Value, now: OffsetDateTime, is_unlabelled: bool) {
+    match kind.object_type().map_or("", |of| of.name) {
+        "DaemonSet" => set_template_generation(object, template_generation(object).unwrap_or_default().max(1)),
+        "Job" => {
+            // A job without labels of its own has those of its pods.
+            let labels = &object["metadata"]["labels"];
+            let shares_labels = is_unlabelled && *labels == object["spec"]["template"]["metadata"]["labels"];
+            select_pods_of_job(object, shares_labels);
+        }
+        "Namespace" => namespaces::complete(object, None),
+        "PersistentVolumeClaim" => object.get_mut("spec").into_iter().for_each(pair_data_sources),
+        "Pod" => {
+            let class = compute_resources::quality_of_service(&object["spec"]);
+            provide(object, &["status", "qosClass"], class);
+            if !items(&object["spec"]["schedulingGates"]).is_empty() {
+                let gated = json!({
+                    "type": "PodScheduled", "status": "False", "reason": "SchedulingGated",
+                    "message": "Scheduling is blocked due to non-empty scheduling gates",
+                    "lastTransitionTime": timestamp(now),
+                });
+                set_condition(object, gated);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Completes a changed object. `subresource` is empty for the object itself.
+pub(crate) fn update(kind: &Kind, object: &mut Value, old: &Value, subresource: &str) {
+    match (kind.object_type().map_or("", |of| of.name), subresource) {
+        // A manifest lacks the requester, so Kubernetes ignores the spec of an update instead of rejecting it.
+        ("CertificateSigningRequest", _) => copy("spec", old, object),
+        ("DaemonSet", _) => {
+            let is_changed = object["spec"]["template"] != old["spec"]["template"];
+            // An earlier release has not counted.
+            if let Some(generation) = template_generation(old).or(is_changed.then_some(1)) {
+                set_template_generation(object, generation.saturating_add(is_changed.into()));
+            }
+        }
+        ("Namespace", _) => namespaces::complete(object, Some(old)),
+        // A claim that an earlier release has stored with only one of the two stays as it is.
+        ("PersistentVolumeClaim", "")
+            if old["spec"]["dataSource"].is_null() == old["spec"]["dataSourceRef"].is_null() =>
+        {
+            object.get_mut("spec").into_iter().for_each(pair_data_sources);
+        }
+        ("Pod", "status") => provide(object, &["status", "qosClass"], old["status"]["qosClass"].clone()),
+        ("Service", "") => services::carry_over(object, old),
+        _ => {}
+    }
+}
+
+/// Whether a change of the metadata starts a new generation. A deployment passes its annotations to its replica sets.
+pub(crate) fn counts_metadata(kind: &Kind, new: &Value, old: &Value) -> bool {
+    kind.object_type().is_some_and(|of| of.name == "Deployment")
+        && new["metadata"]["annotations"] != old["metadata"]["annotations"]
+}
+
+fn template_generation(set: &Value) -> Option<i64> {
+    set["metadata"]["annotations"][TEMPLATE_GENERATION].as_str()?.parse().ok()
+}
+
+fn set_template_generation(set: &mut Value, generation: i64) {
+    map(&mut set["metadata"], "annotations").insert(TEMPLATE_GENERATION.into(), generation.to_string().into());
+}
+
+/// Labels the pods of a new job with its uid, and selects them by that, unless the job has a selector of its own.
+fn select_pods_of_job(job: &mut Value, shares_labels: bool) {
+    if job["spec"]["manualSelector"] == true {
+        return;
+    }
+    let (name, uid) = (name(job).to_owned(), text(job, "/metadata/uid").to_owned());
+    for prefix in ["", "batch.kubernetes.io/"] {
+        for (label, value) in [("job-name", name.as_str()), ("controller-uid", uid.as_str())] {
+            let label = format!("{prefix}{label}");
+            provide(job, &["spec", "template", "metadata", "labels", &label], value);
+            if shares_labels {
+                provide(job, &["metadata", "labels", &label], value);
+            }
+        }
+    }
+    provide(job, &["spec", "selector", "matchLabels", "batch.kubernetes.io/controller-uid"], uid);
+}
+
+/// `dataSourceRef` is the newer form of `dataSource`, which alone can name only a claim or a snapshot.
+fn pair_data_sources(spec: &mut Value) {
+    let (source, reference) = (spec["dataSource"].clone(), spec["dataSourceRef"].clone());
+    let is_known = matches!(
+        (text(&source, "/apiGroup"), text(&source, "/kind")),
+        ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot")
+    );
+    if reference.is_object() && reference["namespace"].is_null() {
+        provide(spec, &["dataSource"], reference);
+    } else if is_known {
+        provide(spec, &["dataSourceRef"], source);
+    } else if source.is_object() && reference.is_null() {
+        as_map(spec).remove("dataSource");
+    }
+}

@@ -1,0 +1,91 @@
+//! Queries for service account tokens: the signing key, and whether a token's bound objects still exist.
+
+use microcluster::db::rusqlite::Row;
+use microcluster::db::{Consistency, Statement, Watch};
+
+use super::{Freshness, NAMESPACES, Store};
+use crate::wire::api_error::Result;
+
+/// The kind of service accounts.
+pub(crate) const ACCOUNTS: &str = "serviceaccounts";
+
+/// The objects behind a token, as they are now.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct AccountState {
+    /// The key of the cluster for tokens; empty before the first token.
+    pub key: Vec<u8>,
+    /// The uid of the service account; `None` if there is none.
+    pub account: Option<String>,
+    /// The uid of the secret that the token is bound to.
+    pub secret: Option<String>,
+}
+
+impl Store {
+    /// Reads the objects behind a token. `secret` is empty if the token is bound to none.
+    pub async fn account_state(
+        &self,
+        freshness: Freshness,
+        namespace: &str,
+        account: &str,
+        secret: &str,
+    ) -> Result<AccountState> {
+        let consistency = self.reach(freshness).await?;
+        let uid = "SELECT uid FROM apiserver_objects WHERE deleting = 0 AND namespace = ?1 AND resource";
+        let sql = format!(
+            "SELECT ifnull((SELECT key FROM apiserver_keys ORDER BY id LIMIT 1), x''), \
+             ({uid} = '{ACCOUNTS}' AND name = ?2), ({uid} = 'secrets' AND name = ?3)"
+        );
+        let read = |row: &Row<'_>| Ok(AccountState { key: row.get(0)?, account: row.get(1)?, secret: row.get(2)? });
+        let row = self.database.query_row(consistency, &sql, [namespace, account, secret], read).await?;
+        Ok(row.unwrap_or_default())
+    }
+
+    /// Stores the key for tokens, unless the cluster has one.
+    pub async fn add_key(&self, key: [u8; 32]) -> Result<()> {
+        let sql = "INSERT INTO apiserver_keys (key) SELECT ?1 WHERE NOT EXISTS (SELECT 1 FROM apiserver_keys)";
+        self.database.execute(sql, (key.to_vec(),)).await?;
+        Ok(())
+    }
+
+    /// Replaces the signing key. Client certificates stay valid, because the server knows them by their fingerprints.
+    pub async fn replace_key(&self, key: [u8; 32]) -> microcluster::Result<()> {
+        let insert = Statement::new("INSERT INTO apiserver_keys (key) VALUES (?1)").bind(key.to_vec());
+        self.database.batch(vec![Statement::new("DELETE FROM apiserver_keys"), insert]).await?;
+        Ok(())
+    }
+
+    /// Wakes up with every change of an object.
+    pub fn watch_objects(&self) -> Watch {
+        self.database.watch(["apiserver_objects"])
+    }
+
+    /// The version of the last change of what each namespace gets, or of a namespace.
+    pub async fn newest_account(&self) -> Result<i64> {
+        let sql = "SELECT version FROM apiserver_newest WHERE kinds = 'accounts'";
+        let version = self.database.query_row(Consistency::Local, sql, (), |row| row.get(0)).await?;
+        Ok(version.unwrap_or_default())
+    }
+
+    /// The namespaces in which an object is missing or does not have this text. `resource` is its kind.
+    pub async fn namespaces_without_text(&self, (resource, name): (&str, &str), text: &str) -> Result<Vec<String>> {
+        let sql = format!(
+            "SELECT n.name FROM apiserver_objects AS n LEFT JOIN apiserver_objects AS o \
+             ON o.resource = ?1 AND o.namespace = n.name AND o.name = ?2 \
+             WHERE n.resource = '{NAMESPACES}' AND n.namespace = '' AND n.deleting = 0 \
+             AND (o.body IS NULL OR instr(o.body, ?3) = 0)"
+        );
+        let consistency = self.reach(Freshness::Own).await?;
+        Ok(self.database.query(consistency, &sql, [resource, name, text], |row| row.get(0)).await?)
+    }
+
+    /// The namespaces without this service account.
+    pub async fn namespaces_without(&self, account: &str) -> Result<Vec<String>> {
+        let sql = format!(
+            "SELECT name FROM apiserver_objects AS n WHERE resource = '{NAMESPACES}' AND namespace = '' AND deleting = 0 \
+             AND NOT EXISTS (SELECT 1 FROM apiserver_objects \
+             WHERE resource = '{ACCOUNTS}' AND namespace = n.name AND name = ?1)"
+        );
+        let consistency = self.reach(Freshness::Own).await?;
+        Ok(self.database.query(consistency, &sql, [account], |row| row.get(0)).await?)
+    }
+}

@@ -1,0 +1,62 @@
+//! Additional steps for writes to CRDs.
+
+use serde_json::Value;
+
+use super::target::{ATTEMPTS_MAX, Target};
+use crate::FieldError;
+use crate::kind::crd;
+use crate::store::objects::{CLEANUP, Freshness, Place, Store};
+use crate::wire::api_error::Result;
+use crate::wire::object::{finalizers, is_deleting, map, name, text};
+
+pub(super) use crate::kind::crd::terminate;
+
+/// What is wrong with a complete definition on this server.
+pub(super) fn check(target: &Target, new: &Value, old: Option<&Value>) -> Vec<FieldError> {
+    crd::check(new, old, target.served.kind.builtin.unwrap_or_default())
+}
+
+/// Decides which names the definition gets, and returns the newest version among the others of its group.
+pub(super) async fn accept(store: &Store, object: &mut Value) -> Result<u64> {
+    let (newest, taken) = store.accepted_names(text(object, "/spec/group"), name(object)).await?;
+    crd::accept(object, &taken);
+    Ok(newest)
+}
+
+/// Keeps the finalizer of a definition that waits for its objects.
+pub(super) fn keep_finalizer(current: &Value, new: &mut Value) {
+    if !is_deleting(current) || !finalizers(current).contains(&CLEANUP) || finalizers(new).contains(&CLEANUP) {
+        return;
+    }
+    let mut kept: Vec<Value> = finalizers(new).into_iter().map(Into::into).collect();
+    kept.push(CLEANUP.into());
+    map(new, "metadata").insert("finalizers".into(), kept.into());
+}
+
+/// Accepts definitions of a group whose names have become free.
+pub(super) async fn accept_again(store: &Store, group: &str) -> Result<()> {
+    for refused in store.definitions_in_conflict(group).await? {
+        let place = Place { resource: crd::DEFINITIONS, namespace: "", name: &refused };
+        for _ in 0..ATTEMPTS_MAX {
+            let Some(stored) = store.read(Freshness::Newest, place).await? else { break };
+            let Ok(mut object) = serde_json::from_str::<Value>(&stored.body) else { break };
+            if crd::has_names(&object) {
+                break;
+            }
+            let before = object["status"].clone();
+            accept(store, &mut object).await?;
+            let is_same = object["status"] == before;
+            if is_same
+                || store.replace(place, stored.version, is_deleting(&object), object.to_string()).await?.is_some()
+            {
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether the definition waits for the objects of its kind. It may wait for others too, who wait for the same.
+pub(super) fn is_emptying(target: &Target, object: &Value) -> bool {
+    target.served.kind.is_definition() && is_deleting(object) && finalizers(object).contains(&CLEANUP)
+}

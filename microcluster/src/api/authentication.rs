@@ -1,0 +1,287 @@
+//! Authenticates the user of a request by client certificate, bearer token, OIDC token or session cookie.
+
+use std::fmt;
+use std::sync::Arc;
+
+use axum::extract::Request;
+use http::header::{AUTHORIZATION, COOKIE, HOST, ORIGIN, WARNING};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use microcluster_client::{CredentialKind, Fingerprint, Secret};
+use tokio::sync::watch;
+
+use super::caller::Caller;
+use super::context::RequestContext;
+use super::rbac::Users;
+use super::route::{ListenerKind, Route};
+use crate::cluster::{Credential, TOKEN_PREFIX};
+use crate::error::Error;
+use crate::oidc::is_jwt;
+use crate::state::NotNow;
+
+/// The name of the cookie. The prefix has browsers accept it only from this host, over TLS, and for all paths.
+pub(super) const SESSION_COOKIE: &str = "__Host-microcluster";
+
+/// The first user on a connection. Clones share one state.
+#[derive(Clone, Default)]
+pub(crate) struct ConnectionUser(watch::Sender<Option<Arc<Credential>>>);
+
+impl ConnectionUser {
+    /// Notes a user, if there is none yet.
+    pub fn note(&self, credential: &Arc<Credential>) {
+        if self.0.borrow().is_none() {
+            self.0.send_replace(Some(credential.clone()));
+        }
+    }
+
+    /// Completes when the user's credential is no longer valid.
+    pub async fn ended(&self) {
+        // The sender lives as long as this does.
+        self.0.subscribe().wait_for(Option::is_some).await.ok();
+        let credential = self.0.borrow().clone();
+        if let Some(credential) = credential {
+            credential.ended().await;
+        }
+    }
+}
+
+impl fmt::Debug for ConnectionUser {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = self.0.borrow().as_ref().map(|credential| credential.user.name.clone());
+        f.debug_tuple("ConnectionUser").field(&name).finish()
+    }
+}
+
+/// The credentials that a request shows. The first valid one counts.
+type Shown = [Option<(CredentialKind, Fingerprint)>; 2];
+
+/// What the memory of this member says about the user of a request.
+pub(super) enum SignIn {
+    /// The credential is valid.
+    User(Arc<Credential>),
+    /// The request shows no credential, or its client is a member or on the control socket.
+    NoUser,
+    /// This member does not know the credentials. They may be new, or the member has just started.
+    Unknown(Shown),
+    /// The request shows a token that may be one of an issuer.
+    Issued(Secret),
+}
+
+/// Finds the user of a request in memory.
+pub(super) fn user_of(context: &RequestContext, request: &Request) -> SignIn {
+    let connection = &context.connection;
+    if let Some(token) = issued_token(request)
+        && context.state.has_issuers()
+        && matches!(Caller::of(&context.state, connection), Caller::Anonymous | Caller::Certificate(_))
+    {
+        return SignIn::Issued(token.into());
+    }
+    user_of_cluster(context, request)
+}
+
+/// The same for the credentials that the cluster has made.
+pub(super) fn user_of_cluster(context: &RequestContext, request: &Request) -> SignIn {
+    let connection = &context.connection;
+    let shown = match connection.listener {
+        ListenerKind::Unix => [None; 2],
+        _ => shown(connection.certificate, request),
+    };
+    if shown == [None; 2] {
+        return SignIn::NoUser;
+    }
+    let Ok(node) = context.state.joined_node() else { return SignIn::Unknown(shown) };
+    if connection.certificate.is_some_and(|certificate| node.trust.is_trusted(&certificate)) {
+        return SignIn::NoUser;
+    }
+    if node.users.cache.is_empty() {
+        return SignIn::Unknown(shown);
+    }
+    let now = node.now();
+    let found = shown.iter().flatten().find_map(|(kind, fingerprint)| node.users.cache.find(*kind, fingerprint, now));
+    found.map_or(SignIn::Unknown(shown), |credential| {
+        connection.user.note(&credential);
+        SignIn::User(credential)
+    })
+}
+
+/// The unknown credentials that are worth a question to the cluster. A certificate is only on a route for users: on the
+/// other routes of a product it may belong to a client that only the product knows.
+pub(super) fn to_look_up(route: &Route, shown: Shown) -> Option<Shown> {
+    if route.is_for_users() {
+        return Some(shown);
+    }
+    let is_secret = |(kind, _): &(CredentialKind, Fingerprint)| *kind != CredentialKind::Certificate;
+    let secrets = shown.map(|one| one.filter(is_secret));
+    (!route.is_core() && secrets != [None; 2]).then_some(secrets)
+}
+
+/// Finds the user of a request in the newest state of the cluster. A client takes the refusal of its credential for
+/// final, so an old state must not decide.
+pub(super) async fn look_up(context: &RequestContext, shown: Shown) -> Result<Option<Arc<Credential>>, Error> {
+    let node = match context.state.joined_node() {
+        Ok(node) => node,
+        // Without a cluster there are no users.
+        Err(NotNow::Uninitialised) => return Ok(None),
+        Err(not_now) => return Err(not_now.into()),
+    };
+    for (kind, fingerprint) in shown.into_iter().flatten() {
+        if let Some(credential) = node.users.look_up(kind, fingerprint).await? {
+            context.connection.user.note(&credential);
+            return Ok(Some(credential));
+        }
+    }
+    Ok(None)
+}
+
+/// Finds the user of an issuer's token. `None` for a token that names no issuer of this daemon, and that may be one of
+/// the product.
+pub(super) async fn verify(context: &RequestContext, token: Secret) -> Result<Option<Arc<Credential>>, Error> {
+    let credential = context.state.issued_credential(token.expose()).await?;
+    Ok(credential.inspect(|credential| context.connection.user.note(credential)))
+}
+
+/// The token of a request that has the form of an issuer's. The cookie of a browser is such a token itself.
+pub(super) fn issued_token(request: &Request) -> Option<&str> {
+    let headers = request.headers();
+    let cookie = || session_cookie(headers).filter(|_| is_same_origin(request));
+    any_bearer_token(headers).or_else(cookie).filter(|token| is_jwt(token))
+}
+
+fn shown(certificate: Option<Fingerprint>, request: &Request) -> Shown {
+    let headers = request.headers();
+    if let Some(token) = bearer_token(headers) {
+        return [Credential::of_secret(CredentialKind::Token, token), None];
+    }
+    let cookie = session_cookie(headers).filter(|_| is_same_origin(request));
+    let cookie = cookie.and_then(|secret| Credential::of_secret(CredentialKind::Session, secret));
+    [cookie, certificate.map(|certificate| (CredentialKind::Certificate, certificate))]
+}
+
+/// Whether a user may use a route.
+pub(super) fn check(users: &Users, credential: &Credential) -> Result<(), Error> {
+    let user = &credential.user;
+    match users {
+        Users::None => Err(Error::forbidden(
+            "only members of the cluster may do this, not users: use a member's control socket; an application admits \
+             users with `Access::User` or `Access::group`",
+        )),
+        Users::All => Ok(()),
+        Users::WithSql if user.is_admin() => Ok(()),
+        // `check_access` looks up the SQL permissions of other users itself.
+        Users::WithSql => Err(Error::forbidden("this is for admins, and for users with SQL permissions")),
+        Users::In(groups) if groups.iter().any(|group| user.is_in(group)) => Ok(()),
+        Users::In(groups) => {
+            let own: Vec<_> = user.groups.iter().map(|group| group.as_str()).collect();
+            let own = if own.is_empty() { "no group".to_owned() } else { own.join(", ") };
+            // The log has this text, and must not have the claims of a token.
+            let name = if user.issued.is_some() { "the user of this token" } else { user.name.as_str() };
+            let message = format!("this is for users in {}; {name} is in {own}", groups.join(" or "));
+            Err(Error::forbidden(credential.warning.iter().fold(message, |all, warning| format!("{all}; {warning}"))))
+        }
+    }
+}
+
+/// Adds a credential's warning to a response, in the form that kubectl prints.
+pub(super) fn add_warning(headers: &mut HeaderMap, warning: &str) {
+    if let Ok(value) = HeaderValue::try_from(format!("299 - \"{warning}\"")) {
+        headers.append(WARNING, value);
+    }
+}
+
+/// The refusal for an unknown client. It does not tell whether a token or a session ever existed.
+pub(super) fn unknown(users: &Users, headers: &HeaderMap, certificate: Option<Fingerprint>) -> Error {
+    let is_for_users = *users != Users::None;
+    if is_for_users && bearer_token(headers).is_some() {
+        return invalid(
+            "the token is invalid, revoked or expired; an admin can create one with `microctl users token`",
+        );
+    }
+    if is_for_users && certificate.is_none() && any_bearer_token(headers).is_some_and(is_jwt) {
+        return invalid(
+            "this member does not trust the token's issuer; `GET /core/1.0/issuers` lists the trusted issuers",
+        );
+    }
+    if is_for_users && session_cookie(headers).is_some() {
+        return invalid("the session has expired, or the page belongs to another server; sign in again");
+    }
+    Error::forbidden(match (certificate, is_for_users) {
+        (Some(certificate), true) => {
+            format!("the certificate {certificate} belongs to no member or user of this cluster")
+        }
+        (Some(certificate), false) => format!("no member of this cluster has the certificate {certificate}"),
+        (None, true) => {
+            "only members and users of the cluster may do this: connect with a member's or user's certificate, or \
+             send a user's token"
+                .to_owned()
+        }
+        (None, false) => "only members of the cluster may do this: connect with the certificate of a member".to_owned(),
+    })
+}
+
+pub(super) fn invalid(message: &str) -> Error {
+    Error::new(StatusCode::UNAUTHORIZED, message)
+}
+
+/// A bearer token that the cluster has made.
+fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    any_bearer_token(headers).filter(|token| token.starts_with(TOKEN_PREFIX))
+}
+
+fn any_bearer_token(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+}
+
+fn session_cookie(headers: &HeaderMap) -> Option<&str> {
+    let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
+    let mut pairs = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
+    pairs.find(|(name, _)| *name == SESSION_COOKIE).map(|(_, value)| value)
+}
+
+/// Whether the page that sends the request comes from this server. Browsers send cookies also for pages of other ports.
+/// They name the origin in every request that changes something or opens a websocket.
+fn is_same_origin(request: &Request) -> bool {
+    let Some(origin) = request.headers().get(ORIGIN) else { return true };
+    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
+    let host = host.or(request.uri().authority().map(|authority| authority.as_str()));
+    let origin = origin.to_str().ok().and_then(|origin| origin.strip_prefix("https://"));
+    origin.is_some() && origin == host
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use axum::body::Body;
+
+    use super::*;
+
+    fn request(headers: &[(&str, &str)]) -> Request {
+        let request = headers.iter().fold(Request::get("/x"), |request, (name, value)| request.header(*name, *value));
+        request.body(Body::empty()).unwrap()
+    }
+
+    #[test]
+    fn tokens_of_a_product_are_left_to_the_product() {
+        let token = |value: &str| bearer_token(request(&[("authorization", value)]).headers()).map(str::to_owned);
+        assert_eq!(token("Bearer mcu_ab").as_deref(), Some("mcu_ab"));
+        assert_eq!(token("bearer  mcu_ab ").as_deref(), Some("mcu_ab"));
+        for other in ["Bearer ab", "Basic mcu_ab", "mcu_ab", ""] {
+            assert_eq!(token(other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn the_cookie_is_found_among_others() {
+        let cookie = |value: &str| session_cookie(request(&[("cookie", value)]).headers()).map(str::to_owned);
+        assert_eq!(cookie("a=b; __Host-microcluster=ab12; c=d").as_deref(), Some("ab12"));
+        assert_eq!(cookie("a=__Host-microcluster; x__Host-microcluster=ab"), None);
+    }
+
+    #[test]
+    fn a_cookie_counts_only_for_pages_of_this_server() {
+        let is_same = |origin: &str| is_same_origin(&request(&[("host", "a.example:8443"), ("origin", origin)]));
+        assert!(is_same("https://a.example:8443") && is_same_origin(&request(&[("host", "a.example")])));
+        for other in ["https://a.example:9999", "http://a.example:8443", "https://b.example:8443", "null", ""] {
+            assert!(!is_same(other), "{other}");
+        }
+    }
+}

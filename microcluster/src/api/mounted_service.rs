@@ -1,0 +1,70 @@
+//! Prepares a request for a mounted service, so that axum's extractors work as they do under `axum::serve` and `nest`.
+
+use std::convert::Infallible;
+use std::sync::LazyLock;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{ConnectInfo, DefaultBodyLimit, Request};
+use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt;
+use http::{Extensions, Uri};
+use hyper::upgrade::OnUpgrade;
+use tower::{ServiceExt, service_fn};
+
+use super::context::RequestContext;
+use super::route::Peer;
+
+/// In the extensions of a request: the router's findings are gone. What is there now, layers have added.
+#[derive(Clone, Copy)]
+struct WithoutPath;
+
+/// In the extensions of a request: its URI before the mount prefix was removed.
+#[derive(Clone)]
+pub(crate) struct FullUri(pub Uri);
+
+/// The request as a mounted service receives it.
+pub(crate) fn for_service(mut request: Request) -> Request {
+    let full = request.extensions_mut().remove::<FullUri>();
+    let mut request = without_path(request);
+    if let Some(FullUri(uri)) = full {
+        request.extensions_mut().extend(original_uri(uri));
+    }
+    request
+}
+
+/// The request without what the router found in its path, because the router of a mounted service looks for itself.
+pub(crate) fn without_path(mut request: Request) -> Request {
+    if request.extensions().get::<WithoutPath>().is_some() {
+        return request;
+    }
+    let mut old = std::mem::take(request.extensions_mut());
+    if let Some(context) = old.remove::<RequestContext>() {
+        if let Peer::Network(address) = context.connection.peer {
+            request.extensions_mut().insert(ConnectInfo(address));
+        }
+        request.extensions_mut().insert(context);
+    }
+    if let Some(upgrade) = old.remove::<OnUpgrade>() {
+        request.extensions_mut().insert(upgrade);
+    }
+    request.extensions_mut().insert(WithoutPath);
+    DefaultBodyLimit::disable().apply(&mut request);
+    request
+}
+
+/// The extensions that a router adds to a request for this URI. They include `OriginalUri`, a type that exists only if
+/// the application enables axum's `original-uri` feature.
+fn original_uri(uri: Uri) -> Extensions {
+    static ECHO: LazyLock<Router> = LazyLock::new(|| {
+        Router::new().fallback_service(service_fn(|request: Request| {
+            std::future::ready(Ok::<Response, Infallible>(request.into_parts().0.extensions.into_response()))
+        }))
+    });
+    let mut request = Request::new(Body::empty());
+    *request.uri_mut() = uri;
+    match ECHO.clone().oneshot(request).now_or_never() {
+        Some(Ok(response)) => response.into_parts().0.extensions,
+        _ => Extensions::new(),
+    }
+}

@@ -1,0 +1,28 @@
+//! Tells a caller which routes they may use, so that a user interface need not know what each group means.
+
+use axum::Extension;
+
+use super::context::RequestContext;
+use super::envelope::Answer;
+use super::rbac::Users;
+use super::route::{Access, Route};
+use super::route_table::table;
+use super::{authentication, sql_access};
+
+/// GET `/core/1.0/whoami/routes`
+pub(super) async fn routes_list(Extension(context): Extension<RequestContext>) -> Answer<Vec<String>> {
+    let has_sql = match context.user.as_ref().filter(|credential| !credential.user.is_admin()) {
+        Some(credential) => sql_access::granted(&context.state, &credential.user).await.is_ok(),
+        None => true,
+    };
+    let is_permitted = |route: &Route| match (route.access, &context.user) {
+        _ if !route.listeners.contains(&context.connection.listener) => false,
+        _ if route.users == Users::WithSql => has_sql,
+        (Access::Member | Access::Joiner, Some(user)) => authentication::check(&route.users, user).is_ok(),
+        // Any other caller of this route is a member, or uses the control socket.
+        _ => true,
+    };
+    let documented = table().into_iter().filter(|route| route.operation.is_some());
+    let routes = documented.filter(is_permitted).filter_map(|route| Some(format!("{} {}", route.method?, route.path)));
+    Answer(routes.collect())
+}

@@ -1,0 +1,78 @@
+//! The built-in groups for role-based access control (RBAC) of the Core API. The route table assigns routes to them.
+
+/// The users that may use a route, beside the callers that its [`Access`](super::route::Access) lets in.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Users {
+    None,
+    All,
+    /// Users in one of these groups.
+    In(Vec<String>),
+    /// Admins, and users in a group with SQL permissions.
+    WithSql,
+}
+
+/// May use everything below `/core/1.0`, SQL and backups.
+const ADMINS: &str = "admins";
+/// May read what holds no secret: no SQL, because the database has the key of the cluster, and no tokens.
+pub(super) const VIEWERS: &str = "viewers";
+/// May list, approve, refuse and label machines.
+pub(super) const APPROVERS: &str = "approvers";
+
+impl Users {
+    /// Admins, and the users in `groups`.
+    pub(super) fn admins_and(groups: &[&str]) -> Users {
+        Users::In([ADMINS].iter().chain(groups).map(|group| (*group).to_owned()).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::api::route::Access;
+    use crate::api::route_table::table;
+
+    /// A reviewer has to see which routes a group gets, so a change of the table must change this copy too.
+    #[test]
+    fn the_routes_of_viewers_and_approvers_equal_the_reviewed_copy() {
+        let of = |group: &str| {
+            let is_for = |users: &Users| matches!(users, Users::In(groups) if groups.iter().any(|name| name == group));
+            let routes = table().into_iter().filter(|route| route.access != Access::Open && is_for(&route.users));
+            let text = |route: &crate::api::Route| Some(format!("{} {}", route.method.as_ref()?, route.path));
+            routes.filter_map(|route| text(&route)).collect::<BTreeSet<_>>()
+        };
+        let viewers = [
+            "GET /core/1.0/ready",
+            "GET /core/1.0/daemon/config",
+            "GET /core/1.0/daemon/servers",
+            "GET /core/1.0/daemon/status",
+            "GET /core/1.0/daemon/probe",
+            "GET /core/1.0/metrics",
+            "GET /core/1.0/events",
+            "GET /core/1.0/cluster",
+            "GET /core/1.0/cluster/{name}",
+            "GET /core/1.0/settings",
+            "GET /core/1.0/upgrade",
+            "GET /core/1.0/registrations",
+        ];
+        assert_eq!(of(VIEWERS), viewers.map(String::from).into());
+        let approvers = [
+            "GET /core/1.0/cluster",
+            "PATCH /core/1.0/cluster/{name}",
+            "GET /core/1.0/registrations",
+            "POST /core/1.0/registrations/{fingerprint}",
+            "DELETE /core/1.0/registrations/{fingerprint}",
+        ];
+        assert_eq!(of(APPROVERS), approvers.map(String::from).into());
+    }
+
+    #[test]
+    fn admins_have_nothing_below_internal_but_sql() {
+        for route in table() {
+            let is_for_users = route.users != Users::None;
+            let expected = route.path.starts_with("/core/1.0") || route.path == "/core/internal/sql";
+            assert_eq!(is_for_users, expected, "{}", route.path);
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! The route type: path, method, listeners, access rules and handler.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::future::Future;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::Request;
+use axum::response::Response;
+use http::{HeaderMap, Method, Uri};
+use microcluster_client::Fingerprint;
+
+use super::admission_control::ConnectionSlot;
+use super::authentication::ConnectionUser;
+use super::caller::{Caller, ClientCertificates};
+use super::openapi::Operation;
+use super::rbac::Users;
+use super::websocket_close::StreamOwner;
+use crate::error::Error;
+use crate::state::State;
+
+/// The kind of a listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum ListenerKind {
+    /// The control socket on this machine.
+    Unix,
+    /// The cluster address.
+    Tls,
+    /// The address that is open until bootstrap or join.
+    PreInit,
+    /// An additional server of the product.
+    Additional,
+}
+
+impl ListenerKind {
+    /// The name in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            ListenerKind::Unix => "control_socket",
+            ListenerKind::Tls => "cluster",
+            ListenerKind::PreInit => "pre_init",
+            ListenerKind::Additional => "additional",
+        }
+    }
+}
+
+/// The connection of a request.
+#[derive(Clone, Debug)]
+pub(crate) struct Connection {
+    pub listener: ListenerKind,
+    /// The certificate whose key the client has proven to own.
+    pub certificate: Option<Fingerprint>,
+    /// That certificate, and the intermediates that the client sent with it.
+    pub chain: ClientCertificates,
+    /// The client, for the log.
+    pub peer: Peer,
+    /// How long the body of a request may take.
+    pub body_timeout: Duration,
+    /// Gets the stream back after a websocket.
+    pub stream_owner: StreamOwner,
+    /// Tells the listener of a user.
+    pub user: ConnectionUser,
+    /// `None` for requests that do not come through a listener.
+    pub slot: Option<Arc<dyn ConnectionSlot>>,
+}
+
+/// The client of a connection, as far as the system knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Peer {
+    /// A process on this machine.
+    Process {
+        user: u32,
+        process: Option<i32>,
+    },
+    Network(SocketAddr),
+    Unknown,
+}
+
+impl fmt::Display for Peer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Peer::Process { user, process: Some(process) } => write!(f, "user {user}, process {process}"),
+            Peer::Process { user, process: None } => write!(f, "user {user}"),
+            Peer::Network(address) => address.fmt(f),
+            Peer::Unknown => f.write_str("unknown"),
+        }
+    }
+}
+
+/// The callers that may use a route. Callers on the control socket may use every route that is served there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// All clients.
+    Open,
+    /// Members of the cluster.
+    Member,
+    /// Members, and admitted joiners whose join is not confirmed yet.
+    Joiner,
+    /// Clients with a token in the body, which the handler checks.
+    Token,
+    /// The control socket alone.
+    Socket,
+}
+
+/// The states of the daemon in which a route is served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Always,
+    /// Member, or joiner whose listener is open already.
+    Joining,
+    /// Member, also while it waits for an upgrade of the cluster.
+    Member,
+    /// As [`Phase::Current`], and also while an upgrade fails, because the request can mend the reason.
+    Repair,
+    /// Member whose database has the schema that the product needs.
+    Current,
+}
+
+/// Whose route it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Owner {
+    CoreApi,
+    Product,
+}
+
+/// How long a route is served when the daemon stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WhileStopping {
+    /// Until the member is closed. For the Core API, because the stop itself needs it.
+    UntilClosed,
+    /// Until the stop begins.
+    Refused,
+    /// Until the listener is closed.
+    Allowed,
+}
+
+pub(crate) type Handler = Arc<dyn Fn(Request, State) -> Pin<Box<dyn Future<Output = Response> + Send>> + Send + Sync>;
+/// Makes the answer of an error that a request with this method has.
+pub(crate) type ErrorForm = Arc<dyn Fn(&Method, &Error) -> Response + Send + Sync>;
+type CheckFunction =
+    dyn Fn(State, Caller, Head<'_>) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send>> + Send + Sync;
+
+/// A product's own access check.
+#[derive(Clone)]
+pub(crate) struct AccessCheck {
+    pub run: Arc<CheckFunction>,
+    /// Whether it runs again while the request or its stream is open.
+    pub is_repeated: bool,
+}
+
+/// A request without its body, for checks before the body is read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Head<'a> {
+    pub method: &'a Method,
+    pub uri: &'a Uri,
+    pub headers: &'a HeaderMap,
+}
+
+impl<'a> Head<'a> {
+    pub fn of(request: &'a Request) -> Self {
+        Head { method: request.method(), uri: request.uri(), headers: request.headers() }
+    }
+}
+
+/// One row of the route table.
+#[derive(Clone)]
+pub(crate) struct Route {
+    pub owner: Owner,
+    /// `None` for all methods.
+    pub method: Option<Method>,
+    pub path: Cow<'static, str>,
+    pub listeners: Cow<'static, [ListenerKind]>,
+    pub access: Access,
+    /// The users that may use the route too.
+    pub users: Users,
+    /// Runs after the check of `access`.
+    pub check: Option<AccessCheck>,
+    pub phase: Phase,
+    /// The version of the cluster's own tables that the handler needs.
+    pub since: Option<u64>,
+    pub stop: WhileStopping,
+    /// Only the leader runs the handler. Other members forward the request.
+    pub leader: bool,
+    /// With `?target=NAME` that member runs the handler. Other members forward the request.
+    pub target: bool,
+    /// The number of its requests is bounded. Not for the routes with which members and operators keep an overloaded
+    /// cluster running.
+    pub bounded: bool,
+    /// Served on the control runtime and in reserve connection slots, to members and the control socket, or to all
+    /// clients if the route is open. The handler must be quick and must not run application code.
+    pub reserved: bool,
+    /// Most bytes of a body.
+    pub body_max: usize,
+    /// The handler continues when the client hangs up.
+    pub detached: bool,
+    /// How long the handler may take.
+    pub timeout: Option<Duration>,
+    /// Requests have a span in the log. Off for routes with a high rate.
+    pub traced: bool,
+    /// The response can contain keys or tokens, so the audit log records reads too.
+    pub has_secrets: bool,
+    pub handler: Handler,
+    /// `None` for the form of the Core API.
+    pub errors: Option<ErrorForm>,
+    /// The description for clients.
+    pub operation: Option<Arc<Operation>>,
+}
+
+/// All listeners of the Core API.
+pub(super) const EVERYWHERE: &[ListenerKind] = &[ListenerKind::Unix, ListenerKind::Tls, ListenerKind::PreInit];
+pub(super) const UNIX_AND_TLS: &[ListenerKind] = &[ListenerKind::Unix, ListenerKind::Tls];
+pub(super) const TLS: &[ListenerKind] = &[ListenerKind::Tls];
+pub(super) const UNIX: &[ListenerKind] = &[ListenerKind::Unix];
+
+/// Most bytes of a body, unless a route says otherwise.
+pub(crate) const BODY_MAX: usize = 1 << 20;
+
+impl Route {
+    pub(super) fn is_core(&self) -> bool {
+        self.owner == Owner::CoreApi
+    }
+
+    /// Whether users may do here what other clients may not.
+    pub(super) fn is_for_users(&self) -> bool {
+        self.users != Users::None && matches!(self.access, Access::Member | Access::Joiner)
+    }
+
+    /// Puts the operation of the route into this part of the description.
+    pub fn tag(self, tag: &str) -> Route {
+        self.describe(|operation| tag.clone_into(&mut operation.tag))
+    }
+
+    /// Changes the operation of the route, if the description has the route.
+    pub(super) fn describe(mut self, change: impl FnOnce(&mut Operation)) -> Route {
+        if let Some(operation) = &mut self.operation {
+            change(Arc::make_mut(operation));
+        }
+        self
+    }
+}
+
+impl fmt::Debug for Route {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Route").field("method", &self.method).field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+/// Converts a handler of any type to the one type in the table.
+pub(crate) fn erase<H, T>(handler: H) -> Handler
+where
+    H: axum::handler::Handler<T, State>,
+    T: 'static,
+{
+    Arc::new(move |request, state| Box::pin(handler.clone().call(request, state)))
+}

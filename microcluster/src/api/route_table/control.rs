@@ -1,0 +1,64 @@
+//! Control socket routes: bootstrap, join, shutdown and repair.
+
+use super::CONTROL_BODY_MAX;
+use super::row::post;
+use crate::api::handlers::{control, repair};
+use crate::api::route::{Phase, Route};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        post("/core/control", "Bootstrap a cluster or join one", control::daemon_initialise)
+            .on_socket()
+            .phase(Phase::Always)
+            .body_max(CONTROL_BODY_MAX)
+            .details(
+                "Set either `bootstrap` or `join_token`, along with the new member's name and its `address` or `host`. \
+                 The daemon responds once it is a member. After an error it is not a member and can be initialised \
+                 again.",
+            )
+            .fails(
+                400,
+                "The name, the address or the token is missing or invalid, or the leader cannot connect to the \
+                 address.",
+            )
+            .fails(
+                403,
+                "The token has expired or is for another name, or the server at its address belongs to another \
+                 cluster.",
+            )
+            .fails(404, "The cluster does not know the token: it was used or revoked.")
+            .fails(409, "The daemon is already initialised, the name or address is in use, or the versions differ.")
+            .fails(503, "No member is reachable, or the daemon is busy. Nothing was changed.")
+            .fails(504, "The join is still in progress, or its outcome is unknown."),
+        post("/core/control/shutdown", "Stop the daemon", control::daemon_shutdown)
+            .on_socket()
+            .phase(Phase::Always)
+            .details("The daemon responds, shuts down gracefully and exits."),
+        post("/core/control/reset", "Reset the daemon's cluster state", repair::daemon_reset)
+            .on_socket()
+            .phase(Phase::Always)
+            .body_max(CONTROL_BODY_MAX)
+            .details(
+                "The daemon responds before the reset, and can be initialised again afterwards. The cluster is not \
+                 notified, so also remove the member from it. The database is kept in `database.removed`.",
+            )
+            .fails(
+                409,
+                "The daemon is a member of a working cluster and `force` is not set, or a join or rebuild is in \
+                 progress.",
+            ),
+        post("/core/control/address", "Change the member's cluster address", repair::address_set)
+            .on_socket()
+            .body_max(CONTROL_BODY_MAX)
+            .details(
+                "The daemon responds once the cluster has recorded the new address. The member's connections are \
+                 closed during the change.",
+            )
+            .fails(400, "The address is invalid or does not resolve, or this machine does not have it.")
+            .fails(
+                409,
+                "The address is in use, or the cluster cannot reach the member there. The member keeps its old \
+                 address.",
+            ),
+    ]
+}

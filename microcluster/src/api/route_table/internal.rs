@@ -1,0 +1,57 @@
+//! Internal routes for members, joining daemons and registering machines. Clients do not use them.
+
+use http::Method;
+
+use super::CONTROL_BODY_MAX;
+use crate::api::handlers::{certificates, cluster, database, internal, registrations, repair, users};
+use crate::api::route::{Access, Phase, Route, TLS};
+use crate::cluster::schema;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new(Method::POST, "/core/internal/cluster", cluster::joiner_admit)
+            .access(Access::Token)
+            .leader()
+            .body_max(CONTROL_BODY_MAX),
+        Route::new(Method::POST, "/core/internal/cluster/{name}/confirm", cluster::joiner_confirm)
+            .on(TLS)
+            .access(Access::Token)
+            .leader()
+            .body_max(CONTROL_BODY_MAX),
+        Route::new(Method::POST, "/core/internal/cluster/{name}/drop", cluster::joiner_drop)
+            .on(TLS)
+            .access(Access::Token)
+            .leader()
+            .body_max(CONTROL_BODY_MAX),
+        Route::new(Method::POST, "/core/internal/cluster/{name}/rebuild", cluster::member_readmit).on(TLS).leader(),
+        Route::new(Method::PUT, "/core/internal/cluster/{name}/address", repair::member_moved)
+            .on(TLS)
+            .body_max(CONTROL_BODY_MAX),
+        Route::new(Method::PUT, "/core/internal/cluster/{name}", cluster::member_reset).on(TLS),
+        // The leader knows which machines have asked.
+        Route::new(Method::POST, "/core/internal/registrations", registrations::machine_register)
+            .on(TLS)
+            .access(Access::Token)
+            .leader()
+            .body_max(CONTROL_BODY_MAX)
+            .untraced()
+            .since(schema::fleet_version()),
+        // Open, because removed members ask here. The handler checks the certificate.
+        Route::new(Method::GET, "/core/internal/membership", cluster::membership_show).on(TLS).access(Access::Open),
+        Route::new(Method::POST, "/core/internal/database", database::transport_open)
+            .access(Access::Joiner)
+            .phase(Phase::Joining)
+            .reserved()
+            .attached(),
+        Route::new(Method::PATCH, "/core/internal/database", database::upgrade_notice),
+        Route::new(Method::POST, "/core/internal/certificates", certificates::certificates_nudge),
+        Route::new(Method::POST, "/core/internal/heartbeat", internal::heartbeat_run),
+        Route::new(Method::POST, "/core/internal/hooks/{hook}", internal::hook_run).target(),
+        Route::new(Method::GET, "/core/internal/jobs", internal::jobs_show),
+        Route::new(Method::GET, "/core/internal/backup", internal::backup_phase_show),
+        Route::new(Method::POST, "/core/internal/presence", internal::presence_show),
+        Route::new(Method::POST, "/core/internal/truststore", internal::trust_nudge),
+        Route::new(Method::DELETE, "/core/internal/truststore/{name}", internal::trust_nudge_removed),
+        Route::new(Method::POST, "/core/internal/users", users::users_nudge).on(TLS),
+    ]
+}

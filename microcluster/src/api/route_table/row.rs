@@ -1,0 +1,192 @@
+//! Builder methods for the rows of the route table.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use http::Method;
+
+use crate::api::openapi::{IntoOperation, Parameter, Success};
+use crate::api::rbac::Users;
+use crate::api::route::{
+    Access, BODY_MAX, Handler, ListenerKind, Owner, Phase, Route, UNIX, UNIX_AND_TLS, WhileStopping, erase,
+};
+use crate::state::State;
+
+macro_rules! methods {
+    ($($name:ident $method:ident),*) => {$(
+        /// A route as [`Route::new`] makes it, which the description of the API has.
+        pub(super) fn $name<M>(path: &'static str, summary: &str, handler: impl IntoOperation<M>) -> Route {
+            let described = handler.into_operation(summary.to_owned());
+            Route { operation: Some(Arc::new(described.operation)), ..usual(Method::$method, path, described.handler) }
+        }
+    )*};
+}
+
+methods!(get GET, post POST, put PUT, patch PATCH, delete DELETE);
+
+fn usual(method: Method, path: &'static str, handler: Handler) -> Route {
+    Route {
+        owner: Owner::CoreApi,
+        detached: method != Method::GET,
+        // A new route is for admins alone, until its row says more. Below `/core/internal` members call each other.
+        users: if path.starts_with("/core/1.0") { Users::admins_and(&[]) } else { Users::None },
+        method: Some(method),
+        path: Cow::Borrowed(path),
+        listeners: Cow::Borrowed(UNIX_AND_TLS),
+        access: Access::Member,
+        check: None,
+        phase: Phase::Member,
+        since: None,
+        stop: WhileStopping::UntilClosed,
+        leader: false,
+        target: false,
+        bounded: false,
+        reserved: false,
+        body_max: BODY_MAX,
+        timeout: None,
+        traced: true,
+        has_secrets: false,
+        handler,
+        errors: None,
+        operation: None,
+    }
+}
+
+/// Who may use a route, when, and how.
+impl Route {
+    /// A route for members, on the control socket and the cluster address of a daemon that is a member. Except for GET,
+    /// the handler continues without its client.
+    pub(in crate::api) fn new<H, T>(method: Method, path: &'static str, handler: H) -> Route
+    where
+        H: axum::handler::Handler<T, State>,
+        T: 'static,
+    {
+        usual(method, path, erase(handler))
+    }
+
+    pub(super) fn on(mut self, listeners: &'static [ListenerKind]) -> Route {
+        self.listeners = Cow::Borrowed(listeners);
+        self
+    }
+
+    /// For the users of the control socket alone.
+    pub(super) fn on_socket(self) -> Route {
+        self.on(UNIX).access(Access::Socket)
+    }
+
+    /// The route answers 503 until the cluster's own tables have this version.
+    pub(super) fn since(mut self, version: u64) -> Route {
+        self.since = Some(version);
+        self.fails(503, "Some members have not been upgraded to this version yet.")
+    }
+
+    pub(in crate::api) fn access(mut self, access: Access) -> Route {
+        self.access = access;
+        self
+    }
+
+    /// Beside admins, users in these groups may use the route.
+    pub(super) fn groups(mut self, groups: &[&str]) -> Route {
+        self.users = Users::admins_and(groups);
+        self
+    }
+
+    /// Admins alone may use the route, beside the callers of its access.
+    pub(super) fn admins(self) -> Route {
+        self.groups(&[])
+    }
+
+    /// Admins and users with SQL permissions may use the route. Its handler must run their SQL with these permissions.
+    pub(super) fn sql_users(mut self) -> Route {
+        self.users = Users::WithSql;
+        self
+    }
+
+    /// All users may use the route.
+    pub(super) fn all_users(mut self) -> Route {
+        self.users = Users::All;
+        self
+    }
+
+    pub(in crate::api) fn phase(mut self, phase: Phase) -> Route {
+        self.phase = phase;
+        self
+    }
+
+    pub(super) fn leader(mut self) -> Route {
+        self.leader = true;
+        self
+    }
+
+    pub(super) fn target(mut self) -> Route {
+        self.target = true;
+        self
+    }
+
+    pub(super) fn bounded(mut self) -> Route {
+        self.bounded = true;
+        self
+    }
+
+    pub(super) fn reserved(mut self) -> Route {
+        self.reserved = true;
+        self
+    }
+
+    pub(in crate::api) fn body_max(mut self, bytes: usize) -> Route {
+        self.body_max = bytes;
+        self
+    }
+
+    /// Cancels the handler when the client hangs up.
+    pub(super) fn attached(mut self) -> Route {
+        self.detached = false;
+        self
+    }
+
+    pub(super) fn untraced(mut self) -> Route {
+        self.traced = false;
+        self
+    }
+
+    pub(super) fn with_secrets(mut self) -> Route {
+        self.has_secrets = true;
+        self
+    }
+}
+
+/// What the description says beside the types of the handler.
+impl Route {
+    pub(super) fn details(self, details: &'static str) -> Route {
+        self.describe(|operation| operation.details = details)
+    }
+
+    /// A parameter in the query that has any text.
+    pub(super) fn query(self, name: &'static str, description: &'static str) -> Route {
+        self.describe(|operation| operation.parameters.push(Parameter { name, description, is_flag: false }))
+    }
+
+    /// A parameter in the query that is set or not.
+    pub(super) fn flag(self, name: &'static str, description: &'static str) -> Route {
+        self.describe(|operation| operation.parameters.push(Parameter { name, description, is_flag: true }))
+    }
+
+    /// The answer of a handler that makes its own response.
+    pub(super) fn answers(self, success: Success) -> Route {
+        self.describe(|operation| operation.success = success)
+    }
+
+    /// The media type and the JSON type of another answer, which a parameter selects.
+    pub(super) fn or_answers(self, media_type: &'static str, json_type: &'static str) -> Route {
+        self.describe(|operation| operation.other_success = Some((media_type, json_type)))
+    }
+
+    /// An error of the handler. Errors of the dispatcher follow from the row.
+    pub(super) fn fails(self, code: u16, reason: &'static str) -> Route {
+        self.fails_with(&[(code, reason)])
+    }
+
+    pub(super) fn fails_with(self, errors: &[(u16, &'static str)]) -> Route {
+        self.describe(|operation| operation.errors.extend(errors))
+    }
+}

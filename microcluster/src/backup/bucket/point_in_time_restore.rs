@@ -1,0 +1,208 @@
+//! Point-in-time recovery: downloads a full backup, replays the log on it, and writes the result as a backup file.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Read, Write};
+use std::path::{Path, PathBuf};
+
+use futures_util::{StreamExt, stream};
+use microcluster_client::{BackupDescription, Timestamp};
+use tokio::sync::{Semaphore, mpsc};
+
+use super::object_names::{Full, Part, milliseconds, timestamp};
+use super::restore_points::Route;
+use super::{BackupBucket, BucketError, no_backup};
+use crate::backup::archive;
+use crate::backup::create::describe_state;
+use crate::backup::disk_space::Bounded;
+use crate::backup::restore_source::{SourceError, unpack};
+use crate::backup::validation::BackupError;
+use crate::cluster::{members, schema};
+use crate::db::{Replay, ReplayError, level};
+use crate::s3::Object;
+use crate::tasks::blocking;
+
+/// How many log segments are downloaded concurrently, and how many KiB they may have together.
+const READS_MAX: usize = 16;
+const READ_AHEAD_KIB: u32 = 16 << 10;
+/// The most bytes of entries in a segment. The leader writes a few MiB, or one large entry.
+const PART_BYTES_MAX: u64 = 1 << 30;
+/// The entries of a segment are at most this much later than its name says. A later time comes from a wrong clock, and
+/// must not stop the replay.
+const PART_LATE_MAX_MS: i64 = 60_000;
+
+/// A downloaded log segment.
+struct Downloaded {
+    url: String,
+    part: Part,
+    zipped: Vec<u8>,
+}
+
+impl BackupBucket {
+    /// Writes a backup with the state at a point in time, or with the newest state, into an empty directory. Returns
+    /// the path of the file, which is not encrypted. The directory needs space for the database and two compressed
+    /// copies. `progress` receives the number of bytes downloaded so far.
+    ///
+    /// The state has all writes that were acknowledged before that time by the cluster's clock, and none that started
+    /// after it.
+    ///
+    /// # Errors
+    /// If the bucket does not cover the time or lacks an object, the key does not match, or S3 fails.
+    pub async fn fetch(
+        &self,
+        at: Option<Timestamp>,
+        folder: &Path,
+        mut progress: impl FnMut(u64),
+    ) -> Result<PathBuf, BackupError> {
+        self.fetch_with_total(at, folder, |bytes, _| progress(bytes)).await
+    }
+
+    /// Like [`BackupBucket::fetch`], and `progress` also receives the total size of the download.
+    ///
+    /// # Errors
+    /// As for [`BackupBucket::fetch`].
+    pub async fn fetch_with_total(
+        &self,
+        at: Option<Timestamp>,
+        folder: &Path,
+        mut progress: impl FnMut(u64, u64),
+    ) -> Result<PathBuf, BackupError> {
+        let mut bytes = 0;
+        let mut count = |more: usize, total: u64| {
+            bytes += more as u64;
+            progress(bytes, total);
+        };
+        let full = folder.join("full.tar.gz");
+        if let Some(name) = &self.file {
+            if at.is_some() {
+                return Err(BucketError::OneFile { address: self.to_string() }.into());
+            }
+            let object = self.s3.find(name).await.map_err(BucketError::from)?;
+            let object = object.ok_or_else(|| BucketError::Empty { address: self.to_string() })?;
+            self.download_to(&object, folder, &full, &mut |more| count(more, object.bytes)).await?;
+            return Ok(full);
+        }
+        let at_ms = at.map(milliseconds);
+        let Route { full: source, parts, reached_ms, .. } = self.route(at_ms).await?;
+        let total = parts.iter().fold(source.object.bytes, |total, part| total.saturating_add(part.object.bytes));
+        let mut count = |more| count(more, total);
+        self.download_to(&source.object, folder, &full, &mut count).await?;
+        let (sender, downloads) = mpsc::channel(1);
+        let moment = Moment {
+            url: self.s3.address.url(&source.object.name),
+            source,
+            folder: folder.to_owned(),
+            until_ms: at_ms,
+            made_at: timestamp(at_ms.unwrap_or(reached_ms)),
+        };
+        let replayed = blocking("replay", move || moment.make(&full, downloads));
+        let (downloaded, replayed) = tokio::join!(self.download_parts(parts, sender, &mut count), replayed);
+        downloaded?;
+        Ok(replayed.map_err(BucketError::from)??)
+    }
+
+    async fn download_to(
+        &self,
+        object: &Object,
+        folder: &Path,
+        path: &Path,
+        count: &mut impl FnMut(usize),
+    ) -> Result<(), BucketError> {
+        let failed = |source| BucketError::Folder { folder: folder.to_owned(), source };
+        let mut file = Bounded::new(File::create(path).map_err(failed)?, Some(folder.to_owned()));
+        let write = |piece: Vec<u8>| {
+            count(piece.len());
+            file.write_all(&piece).map_err(failed)
+        };
+        self.download(object, write).await
+    }
+
+    /// Sends the segments to the replay in order, until it needs no more.
+    async fn download_parts(
+        &self,
+        parts: Vec<Part>,
+        to: mpsc::Sender<Downloaded>,
+        count: &mut impl FnMut(usize),
+    ) -> Result<(), BucketError> {
+        // The semaphore is fair, so the segment that the replay needs next never waits for a later one.
+        let read_ahead = &Semaphore::new(READ_AHEAD_KIB as usize);
+        let download = |part: Part| async move {
+            let kib = u32::try_from(part.object.bytes >> 10).unwrap_or(u32::MAX).min(READ_AHEAD_KIB);
+            let permit = read_ahead.acquire_many(kib).await;
+            let mut zipped = Vec::new();
+            let append = |piece: Vec<u8>| {
+                zipped.extend(piece);
+                Ok(())
+            };
+            self.download(&part.object, append).await?;
+            Ok::<_, BucketError>((Downloaded { url: self.s3.address.url(&part.object.name), part, zipped }, permit))
+        };
+        let mut downloads = stream::iter(parts).map(download).buffered(READS_MAX);
+        while let Some((downloaded, _permit)) = downloads.next().await.transpose()? {
+            count(downloaded.zipped.len());
+            if to.send(downloaded).await.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The state to reconstruct.
+struct Moment {
+    /// The address of the full backup.
+    url: String,
+    source: Full,
+    folder: PathBuf,
+    until_ms: Option<i64>,
+    made_at: Timestamp,
+}
+
+impl Moment {
+    /// Applies the segments to the full backup, and writes the result as a backup. Blocks.
+    fn make(&self, full: &Path, mut downloads: mpsc::Receiver<Downloaded>) -> Result<PathBuf, BucketError> {
+        let (state, backup) = (self.folder.join("state.db"), self.folder.join("backup.tar.gz"));
+        let unreadable = |source| BucketError::Unpack { url: self.url.clone(), source };
+        let not_applied = |source| BucketError::Replay { url: self.url.clone(), source };
+        let failed = |source| BucketError::Folder { folder: self.folder.clone(), source };
+        let description = unpack(File::open(full).map_err(failed)?, &state).map_err(unreadable)?;
+        let mut description = description.ok_or_else(|| unreadable(no_backup()))?;
+        // Only encrypted objects since version 0.1.3 authenticate their names.
+        if !self.source.is_named_for(&description) {
+            return Err(BucketError::Misnamed { url: self.url.clone(), made_at: description.made_at });
+        }
+        fs::remove_file(full).map_err(failed)?;
+        let mut replay = Replay::open(&state, schema::INTERNAL.len() as u64).map_err(not_applied)?;
+        while let Some(downloaded) = downloads.blocking_recv() {
+            if self.apply(&mut replay, downloaded)? {
+                break;
+            }
+        }
+        drop(downloads);
+        (description.log_term, description.log_index) = replay.position();
+        description.made_at = self.made_at;
+        let (rows, level) = replay.finish(|db| Ok((members::all(db)?, level(db)?))).map_err(not_applied)?;
+        describe_state(&mut description, rows, &level, &state).map_err(failed)?;
+        self.write(&description, &state, &backup).map_err(failed)?;
+        Ok(backup)
+    }
+
+    /// Applies a segment, and returns whether the target time is reached.
+    fn apply(&self, replay: &mut Replay, Downloaded { url, part, zipped }: Downloaded) -> Result<bool, BucketError> {
+        let mut entries = Vec::new();
+        if let Err(error) = archive::unzipped(zipped.as_slice()).take(PART_BYTES_MAX).read_to_end(&mut entries) {
+            return Err(BucketError::Unpack { url, source: SourceError::Archive(archive::damaged(error)) });
+        }
+        let until_ms = self.until_ms.filter(|until| *until < part.until_ms.saturating_add(PART_LATE_MAX_MS));
+        match replay.apply(entries.into(), until_ms) {
+            Ok(is_reached) if is_reached || replay.position().1 == part.last => Ok(is_reached),
+            Ok(_) => Err(BucketError::Replay { url, source: ReplayError::Lacks { index: replay.position().1 + 1 } }),
+            Err(source) => Err(BucketError::Replay { url, source }),
+        }
+    }
+
+    fn write(&self, description: &BackupDescription, state: &Path, to: &Path) -> io::Result<()> {
+        let file = BufWriter::new(Bounded::new(File::create(to)?, Some(self.folder.clone())));
+        archive::write(file, description, state)?.flush()?;
+        fs::remove_file(state)
+    }
+}

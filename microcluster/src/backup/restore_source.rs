@@ -1,0 +1,130 @@
+//! The inputs of a restore: a backup, an SQLite file or an SQL script, each optionally compressed. The first bytes
+//! identify the format.
+
+use std::fs::File;
+use std::io::{self, Cursor, Read};
+use std::path::Path;
+
+use microcluster_client::BackupDescription;
+
+use super::archive::{self, ArchiveError};
+use super::disk_space::Bounded;
+use crate::db::{SnapshotError, SqlFileError, check_room, load_sql};
+
+const GZIP: &[u8] = &[0x1f, 0x8b];
+const SQLITE: &[u8] = b"SQLite format 3\0";
+/// The offset and the value of tar's magic number, in its first header of 512 bytes.
+const TAR: (usize, &[u8]) = (257, b"ustar");
+const BEGIN_BYTES: u64 = 512;
+
+/// Why a file cannot be unpacked.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SourceError {
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error(transparent)]
+    Sql(#[from] SqlFileError),
+    #[error(transparent)]
+    Room(#[from] SnapshotError),
+    #[error("it is empty")]
+    Empty,
+    #[error("cannot read or write it")]
+    Copy(#[from] io::Error),
+}
+
+/// The format of a file, with its decompressed content.
+pub(super) enum Kind<'a> {
+    Empty,
+    Backup(Box<dyn Read + 'a>),
+    Sqlite(Box<dyn Read + 'a>),
+    SqlText(Box<dyn Read + 'a>),
+}
+
+impl<'a> Kind<'a> {
+    pub fn of(source: impl Read + 'a) -> Result<Kind<'a>, SourceError> {
+        let (begin, source) = begun(source)?;
+        if begin.is_empty() {
+            return Ok(Kind::Empty);
+        }
+        if !begin.starts_with(GZIP) {
+            return Ok(Kind::plain(&begin, source));
+        }
+        let (begin, unzipped) = begun(archive::unzipped(source)).map_err(archive::damaged)?;
+        match begin.get(TAR.0..).is_some_and(|rest| rest.starts_with(TAR.1)) {
+            true => Ok(Kind::Backup(unzipped)),
+            false => Ok(Kind::plain(&begin, unzipped)),
+        }
+    }
+
+    fn plain(begin: &[u8], source: Box<dyn Read + 'a>) -> Kind<'a> {
+        if begin.starts_with(SQLITE) { Kind::Sqlite(source) } else { Kind::SqlText(source) }
+    }
+}
+
+/// Writes the database in `source` as an SQLite file. Returns the description of a backup.
+pub(super) fn unpack(source: impl Read, to: &Path) -> Result<Option<BackupDescription>, SourceError> {
+    unpack_kind(Kind::of(source)?, to)
+}
+
+/// As [`unpack`], for a source whose format is known.
+pub(super) fn unpack_kind(source: Kind<'_>, to: &Path) -> Result<Option<BackupDescription>, SourceError> {
+    let dir = to.parent().unwrap_or(Path::new(".")).to_owned();
+    let file = || Ok::<_, io::Error>(Bounded::new(File::create(to)?, Some(dir.clone())));
+    match source {
+        Kind::Empty => Err(SourceError::Empty),
+        Kind::Backup(unzipped) => {
+            let may_write = |description: &BackupDescription| Ok(check_room(&dir, description.database_bytes)?);
+            archive::read::<SourceError>(unzipped, &mut file()?, may_write).map(Some)
+        }
+        Kind::Sqlite(mut source) => {
+            io::copy(&mut source, &mut file()?)?;
+            Ok(None)
+        }
+        Kind::SqlText(source) => {
+            load_sql(source, to)?;
+            Ok(None)
+        }
+    }
+}
+
+/// The first bytes of a source, and the whole source.
+fn begun<'a>(mut source: impl Read + 'a) -> io::Result<(Vec<u8>, Box<dyn Read + 'a>)> {
+    let mut begin = Vec::new();
+    source.by_ref().take(BEGIN_BYTES).read_to_end(&mut begin)?;
+    Ok((begin.clone(), Box::new(Cursor::new(begin).chain(source))))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::io::Write;
+
+    use flate2::Compression;
+    use flate2::write::GzEncoder;
+
+    use super::*;
+    use crate::db::rusqlite::Connection;
+
+    #[test]
+    fn compressed_databases_are_unpacked() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, to) = (dir.path().join("old.db"), dir.path().join("new.db"));
+        let text = "CREATE TABLE notes (text); INSERT INTO notes VALUES ('a');";
+        Connection::open(&file).unwrap().execute_batch(text).unwrap();
+        let utf16 =
+            format!("\u{feff}-- saved by an editor\r{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for content in [std::fs::read(&file).unwrap(), text.as_bytes().to_vec(), utf16] {
+            let mut zipped = GzEncoder::new(Vec::new(), Compression::fast());
+            zipped.write_all(&content).unwrap();
+            let mut zipped = zipped.finish().unwrap();
+            assert_eq!(unpack(Cursor::new(zipped.clone()), &to).unwrap(), None);
+            let count = Connection::open(&to).unwrap().query_row("SELECT count(*) FROM notes", [], |row| row.get(0));
+            assert_eq!(count, Ok(1));
+            std::fs::remove_file(&to).unwrap();
+            zipped.truncate(zipped.len() / 2);
+            assert!(unpack(Cursor::new(zipped), &to).is_err());
+            drop(std::fs::remove_file(&to));
+        }
+        assert!(matches!(unpack(io::empty(), &to), Err(SourceError::Empty)));
+    }
+}

@@ -1,0 +1,289 @@
+//! The directory with a member's scheduled backups: which files are its own, and which of them are kept.
+
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use microcluster_client::{BackupDescription, Fingerprint, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::atomic_file::{part_of, remove_left};
+use super::validation::describe_backup;
+use crate::state_dir::{FileError, MODE_PUBLIC, read_file, sync_name, write_file};
+
+const SUFFIX: &str = ".tar.gz";
+/// Clocks always differ slightly. A backup that is dated further ahead comes from a wrong clock.
+const AHEAD_MAX: Duration = Duration::from_secs(3600);
+
+/// The backups of one member.
+#[derive(Clone, Debug)]
+pub(super) struct KeptFiles {
+    pub dir: PathBuf,
+    member: String,
+    /// The file that records where the last backup was written.
+    record: PathBuf,
+    pub lineage: Lineage,
+}
+
+/// Distinguishes the backups of this cluster from those of another one with a member of the same name.
+#[derive(Clone, Debug)]
+pub(super) struct Lineage {
+    /// The `owner` in the descriptions of its backups; `None` until the cluster has an ID.
+    pub owner: Option<String>,
+    /// For backups that name no owner: the cluster's certificate, and the first term of its incarnation.
+    pub certificate: Fingerprint,
+    pub first_term: u64,
+}
+
+/// Where the last backup was written.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Place {
+    dir: PathBuf,
+    /// Whether the directory was on another file system than `/`.
+    is_mounted: bool,
+    /// Whether this member has only ever written backups that name their owner, which version 0.1.2 does not.
+    #[serde(default)]
+    always_names_owner: bool,
+}
+
+/// Why the directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FolderError {
+    #[error(
+        "the disk of {} is not mounted; to store backups on the root file system instead, delete {}",
+        .dir.display(), .record.display()
+    )]
+    NotMounted { dir: PathBuf, record: PathBuf },
+    #[error("cannot use the directory {}", .dir.display())]
+    Io { dir: PathBuf, source: io::Error },
+    #[error(transparent)]
+    File(#[from] FileError),
+}
+
+impl KeptFiles {
+    pub fn new(dir: PathBuf, member: &str, record: PathBuf, lineage: Lineage) -> KeptFiles {
+        KeptFiles { dir, member: member.to_owned(), record, lineage }
+    }
+
+    /// The file for a backup of this time, or of the next second whose name is not taken by another cluster.
+    pub fn path(&self, made_at: Timestamp) -> PathBuf {
+        let at = |second: i64| {
+            let time = Timestamp::from_unix_seconds(second).unwrap_or(Timestamp::ZERO);
+            self.dir.join(format!("{}.{}{SUFFIX}", self.member, time.to_string().replace(':', "")))
+        };
+        let mut second = made_at.unix_seconds();
+        while at(second).exists() && !self.is_own(&at(second)) {
+            second += 1;
+        }
+        at(second)
+    }
+
+    /// This member's backups with their times, oldest first. Omits future-dated ones, whose time means nothing.
+    pub fn all(&self, now: Timestamp) -> io::Result<Vec<(Timestamp, PathBuf)>> {
+        let latest = now.checked_add(AHEAD_MAX).unwrap_or(now);
+        let mut backups = self.named()?;
+        backups.retain(|(made_at, path)| *made_at <= latest && self.is_own(path));
+        backups.sort();
+        Ok(backups)
+    }
+
+    /// How many files have the name of this member's backups, but belong to another cluster or are unreadable.
+    pub fn count_foreign(&self) -> io::Result<usize> {
+        Ok(self.named()?.iter().filter(|(_, path)| !self.is_own(path)).count())
+    }
+
+    fn named(&self) -> io::Result<Vec<(Timestamp, PathBuf)>> {
+        let mut backups = Vec::new();
+        for entry in fs::read_dir(&self.dir)? {
+            let entry = entry?;
+            let made_at = entry.file_name().to_str().and_then(|file| self.made_at(file));
+            backups.extend(made_at.map(|made_at| (made_at, entry.path())));
+        }
+        Ok(backups)
+    }
+
+    fn is_own(&self, path: &Path) -> bool {
+        let may_lack_owner = self.recorded().is_ok_and(|last| last.is_some_and(|last| !last.always_names_owner));
+        let description = path.is_file().then(|| describe_backup(path).ok()).flatten().flatten();
+        description.is_some_and(|backup| self.lineage.includes(&backup, may_lack_owner))
+    }
+
+    /// Creates the directory if it is missing. Fails if the last backup was on a disk that is not mounted now.
+    pub fn prepare(&self) -> Result<(), FolderError> {
+        let error = |source| FolderError::Io { dir: self.dir.clone(), source };
+        let last = self.recorded()?;
+        let was_mounted = last.is_some_and(|last| last.is_mounted && last.dir == self.dir);
+        if was_mounted && !is_mounted(&self.dir).map_err(error)? {
+            return Err(FolderError::NotMounted { dir: self.dir.clone(), record: self.record.clone() });
+        }
+        let missing = self.dir.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).count();
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(error)?;
+        // Otherwise a power failure can lose a new directory with its backups.
+        self.dir.ancestors().take(missing).try_for_each(sync_name).map_err(error)
+    }
+
+    /// Records where the last backup is. Removes temporary files, and all but the newest `kept` backups.
+    pub fn tidy(&self, kept: usize, now: Timestamp) -> Result<(), FolderError> {
+        let error = |source| FolderError::Io { dir: self.dir.clone(), source };
+        let is_mounted = is_mounted(&self.dir).map_err(error)?;
+        let noted = self.recorded()?;
+        let always_names_owner =
+            self.lineage.owner.is_some() && noted.as_ref().is_none_or(|last| last.always_names_owner);
+        let place = Place { dir: self.dir.clone(), is_mounted, always_names_owner };
+        if noted.as_ref() != Some(&place) {
+            // A path that is not UTF-8 has no JSON form, and is not recorded.
+            let text = serde_json::to_string(&place).unwrap_or_default();
+            write_file(&self.record, text.as_bytes(), MODE_PUBLIC)?;
+        }
+        remove_left(&self.dir, |file| part_of(file).is_some_and(|file| self.made_at(file).is_some())).map_err(error)?;
+        self.remove_oldest(kept, now).map_err(error).map(drop)
+    }
+
+    /// Removes all but the newest `kept` backups, and returns how many it removed.
+    pub fn remove_oldest(&self, kept: usize, now: Timestamp) -> io::Result<usize> {
+        let all = self.all(now)?;
+        let old = all.len().saturating_sub(kept);
+        all[..old].iter().try_for_each(|(_, path)| fs::remove_file(path))?;
+        Ok(old)
+    }
+
+    fn recorded(&self) -> Result<Option<Place>, FileError> {
+        Ok(read_file(&self.record)?.and_then(|text| serde_json::from_str(&text).ok()))
+    }
+
+    /// The time in the name of a backup of this member.
+    fn made_at(&self, file: &str) -> Option<Timestamp> {
+        time_in_name(file.strip_prefix(&self.member)?.strip_prefix('.')?.strip_suffix(SUFFIX)?)
+    }
+}
+
+impl Lineage {
+    fn includes(&self, backup: &BackupDescription, may_lack_owner: bool) -> bool {
+        match &backup.owner {
+            Some(_) => backup.owner == self.owner,
+            None => may_lack_owner && backup.cluster == self.certificate && backup.log_term >= self.first_term,
+        }
+    }
+}
+
+/// Parses a time such as `2026-12-23T164722Z`. It has no colons, because tar treats a name with a colon as a file on
+/// another machine.
+pub(super) fn time_in_name(text: &str) -> Option<Timestamp> {
+    let (hours, rest) = text.split_at_checked("2026-12-23T16".len())?;
+    let (minutes, seconds) = rest.split_at_checked(2)?;
+    format!("{hours}:{minutes}:{seconds}").parse().ok()
+}
+
+/// Whether a directory is on another file system than `/`. A missing directory counts as its parent.
+fn is_mounted(dir: &Path) -> io::Result<bool> {
+    let present = dir.ancestors().find_map(|dir| fs::metadata(dir).ok());
+    let system = fs::metadata("/")?.dev();
+    Ok(present.is_some_and(|present| present.dev() != system))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+pub(super) mod tests {
+    use super::*;
+    use crate::backup::archive;
+
+    const NOW: &str = "2026-01-04T00:00:00Z";
+
+    pub fn own(dir: &Path, member: &str) -> KeptFiles {
+        let lineage = Lineage { owner: Some("a/0".to_owned()), certificate: Fingerprint::of_der(b"a"), first_term: 0 };
+        KeptFiles::new(dir.join("backups"), member, dir.join("last_backup.json"), lineage)
+    }
+
+    /// Writes a backup of the cluster of `files`, and returns its path.
+    pub fn write(files: &KeptFiles, time: &str) -> PathBuf {
+        let (made_at, database) = (time.parse().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let mut backup =
+            BackupDescription::new(archive::FORMAT, made_at, "c1".parse().unwrap(), files.lineage.certificate);
+        backup.owner.clone_from(&files.lineage.owner);
+        let path = files.path(made_at);
+        archive::write(fs::File::create(&path).unwrap(), &backup, database.path()).unwrap();
+        path
+    }
+
+    fn times(files: &KeptFiles, now: &str) -> Vec<String> {
+        files.all(now.parse().unwrap()).unwrap().into_iter().map(|(made_at, _)| made_at.to_string()).collect()
+    }
+
+    #[test]
+    fn the_newest_backups_of_the_member_stay() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = own(dir.path(), "c1");
+        files.prepare().unwrap();
+        for day in 1..=3 {
+            for member in ["c1", "c1.a", "c2"] {
+                write(&own(dir.path(), member), &format!("2026-01-0{day}T01:02:03.5Z"));
+            }
+        }
+        for other in [".c1.2026-01-02T000000Z.tar.gz.new", ".c1.2026-01-02T000000Z.tar.gz.0badcafe.new"] {
+            fs::write(files.dir.join(other), "half").unwrap();
+        }
+        fs::write(files.dir.join("c1.notes.tar.gz"), "").unwrap();
+        files.tidy(2, NOW.parse().unwrap()).unwrap();
+        assert_eq!(times(&files, NOW), ["2026-01-02T01:02:03Z", "2026-01-03T01:02:03Z"]);
+        assert_eq!(fs::read_dir(&files.dir).unwrap().count(), 2 + 3 + 3 + 1, "other files stay");
+    }
+
+    #[test]
+    fn the_backups_of_another_cluster_are_not_counted_replaced_or_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = own(dir.path(), "c1");
+        files.prepare().unwrap();
+        let with_owner = |owner: Option<&str>| {
+            let lineage = Lineage { owner: owner.map(str::to_owned), ..files.lineage.clone() };
+            KeptFiles { lineage, ..files.clone() }
+        };
+        let foreign = [(Some("b/0"), "01"), (Some("a/1"), "02"), (None, "03")];
+        let foreign = foreign.map(|(owner, day)| write(&with_owner(owner), &format!("2026-01-{day}T00:00:00Z")));
+        assert_eq!((times(&files, NOW), files.count_foreign().unwrap()), (vec![], 3));
+        write(&files, "2026-01-01T00:00:00Z");
+        write(&files, NOW);
+        assert_eq!(times(&files, NOW), ["2026-01-01T00:00:01Z", NOW]);
+        files.tidy(1, NOW.parse().unwrap()).unwrap();
+        assert!(times(&files, NOW) == [NOW] && foreign.iter().all(|path| path.exists()));
+
+        // A member that was upgraded from 0.1.2 still rotates the backups from before, unless it was recovered since.
+        fs::write(&files.record, r#"{"dir": "", "is_mounted": false}"#).unwrap();
+        assert_eq!(times(&files, NOW), ["2026-01-03T00:00:00Z", NOW]);
+        let recovered = KeptFiles { lineage: Lineage { first_term: 1, ..files.lineage.clone() }, ..files };
+        assert_eq!(times(&recovered, NOW), [NOW]);
+    }
+
+    /// A member whose clock was years ahead, and one whose clock is years behind.
+    #[test]
+    fn backups_from_the_future_do_not_count() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = own(dir.path(), "c1");
+        files.prepare().unwrap();
+        for time in ["2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z", "2028-01-01T00:00:00Z"] {
+            write(&files, time);
+        }
+        files.tidy(2, NOW.parse().unwrap()).unwrap();
+        assert_eq!(times(&files, NOW), ["2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z"]);
+        assert_eq!(times(&files, "2024-01-01T00:00:00Z"), [""; 0]);
+        files.tidy(1, "2024-01-01T00:00:00Z".parse().unwrap()).unwrap();
+        assert_eq!(times(&files, "2028-01-01T00:00:00Z").len(), 3, "nothing is deleted");
+    }
+
+    #[test]
+    fn a_missing_disk_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = own(dir.path(), "c1");
+        files.prepare().unwrap();
+        files.tidy(7, NOW.parse().unwrap()).unwrap();
+        files.prepare().unwrap();
+        let is_mounted = is_mounted(&files.dir).unwrap();
+        let place = Place { dir: files.dir.clone(), is_mounted: true, always_names_owner: true };
+        fs::write(&files.record, serde_json::to_string(&place).unwrap()).unwrap();
+        let prepared = files.prepare();
+        assert_eq!(prepared.is_ok(), is_mounted, "{prepared:?}");
+        let moved = KeptFiles { dir: dir.path().join("elsewhere"), ..files };
+        moved.prepare().unwrap();
+    }
+}

@@ -1,0 +1,213 @@
+//! Uploads a full backup when one is due, and deletes what retention no longer keeps.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use microcluster_client::{Backoff, BackupGap, EventKind};
+
+use super::ownership_check::Books;
+use super::status::Work;
+use super::{RETRY_DELAY, ShipError, Shipper, object_format, sleep_unless_requested};
+use crate::backup::bucket::{Full, timestamp};
+use crate::backup::create::{TakeError, kinds, take};
+use crate::config::BackupSchedule;
+use crate::db::{self, Consistency, level};
+use crate::s3::{Rejection, S3Error};
+
+/// The longest time between two listings of the log.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(3600);
+/// The maximum is long, because each attempt can copy the whole database.
+const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, Duration::from_secs(600));
+/// A backup that is dated further in the future comes from a wrong clock, and does not count.
+const AHEAD_MAX_MS: i64 = 3_600_000;
+/// How many log segments are listed for deletion at a time, and how many are deleted concurrently.
+const DELETE_BATCH: usize = 1000;
+const DELETES_MAX: usize = 4;
+
+impl Shipper<'_> {
+    /// Makes the full backups of the run until it ends. A running upload finishes first, so that a bucket that is
+    /// slower than the writes still receives full backups.
+    pub(super) async fn keep_fulls(&self, mut books: Books) {
+        let (mut backoff, mut requests) = (BACKOFF, self.shipping.requests.subscribe());
+        loop {
+            let (level, request) = (self.level().await.ok(), *requests.borrow_and_update());
+            let made = self.make_due(&mut books).await;
+            self.save(&mut books).await;
+            self.shipping.note(Work::Full, request, made.as_ref().err());
+            let wait = made.as_ref().ok().copied();
+            tokio::select! {
+                biased;
+                () = self.ended.cancelled() => return,
+                () = sleep_unless_requested(backoff.next_delay(), &mut requests), if wait.is_none() => {}
+                () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {}
+                () = self.other_level(level), if wait.is_some() => {}
+                () = self.tampered(&books), if wait.is_some() => {}
+            }
+            if wait.is_some() {
+                backoff.reset();
+            }
+        }
+    }
+
+    /// Makes a full backup if the run has no recent one of the current level, or if the log after it has a gap.
+    /// Returns how long to wait.
+    async fn make_due(&self, books: &mut Books) -> Result<Duration, ShipError> {
+        let (db, schedule) = (&self.node.system_db, &self.shipping.schedule);
+        let Some(fulls) = self.own_fulls(books).await? else { return Ok(Duration::ZERO) };
+        self.check_fulls(books, &fulls);
+        let (old, kept) = fulls.split_at(expired(&fulls, schedule, db.now_ms()));
+        books.ledger.fulls = kept.iter().map(|full| full.object.name.clone()).collect();
+        self.save(books).await;
+        // Also before a backup, because the bucket may be full. That backup matters more than a failed deletion.
+        let deleted = self.apply_retention(old, kept).await;
+        let level = self.level().await?;
+        let newest = kept.last().filter(|full| full.run == Some(self.run));
+        if let Some(newest) = newest {
+            self.note_full(newest.made_at_ms);
+        }
+        let age_ms = newest.filter(|full| full.level == level).map(|full| db.now_ms() - full.made_at_ms);
+        let age = age_ms.filter(|age| *age > -AHEAD_MAX_MS).map(|age| Duration::from_millis(age.max(0).unsigned_abs()));
+        let gap_since = self.check_log(books, kept).await?;
+        let left = age.and_then(|age| schedule.interval.checked_sub(age)).filter(|left| !left.is_zero());
+        if let (Some(left), None) = (left, gap_since) {
+            return deleted.map(|()| left.min(AUDIT_INTERVAL));
+        }
+        // The listings above can take a while, and the backup starts by rewriting the owner record.
+        if !books.accepts(self.shipping.bucket.owner().await?.as_ref()) {
+            return Ok(RETRY_DELAY);
+        }
+        self.make(books).await?;
+        if let Some(since) = gap_since {
+            tracing::warn!(%since, "the bucket has lost a log segment; a full backup has ended the gap");
+            let gap = |until| BackupGap::new(since, until);
+            self.shipping.known.send_modify(|known| known.shared.gap = known.shared.newest_full.map(gap));
+        }
+        // The next call finds the backup in the bucket, and deletes the oldest one.
+        Ok(RETRY_DELAY)
+    }
+
+    async fn make(&self, books: &mut Books) -> Result<(), ShipError> {
+        let bucket = &self.shipping.bucket;
+        // The record must be at least as young as the backups, or a lifecycle rule would expire it first.
+        bucket.renew_owner(&books.owner).await?;
+        let taken = take(self.state, self.node, false).await.map_err(|error| match error {
+            TakeError::NoQuorum(error) => ShipError::Database(error),
+            error => ShipError::Take(error),
+        })?;
+        let description = &taken.description;
+        let (name, made_at, bytes) =
+            (Full::name(self.run, description), description.made_at, description.database_bytes);
+        let (pieces, written) = taken.pieces();
+        // An error of the writer is also the last item of the stream.
+        let (uploaded, _) = tokio::join!(bucket.upload(&name, object_format(self.node), bytes, pieces), written);
+        uploaded?;
+        tracing::info!(object = bucket.s3.address.url(&name), "made a backup");
+        books.ledger.fulls.push(name);
+        self.note_full((made_at.unix_seconds() + 1) * 1000);
+        self.node.events.record(EventKind::Backup, &made_at.to_string()).await;
+        Ok(())
+    }
+
+    async fn level(&self) -> Result<u64, db::Error> {
+        Ok(Full::level_of(&kinds(&self.node.system_db.read(Consistency::Local, level).await?)))
+    }
+
+    /// Returns when the level of the cluster changes. The watch also fires for other schema changes.
+    async fn other_level(&self, known: Option<u64>) {
+        let mut changes = self.node.system_db.watch(["core_schema"]);
+        while self.level().await.ok() == known {
+            if changes.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// Records the newest full backup of the run. The first one ends the gap before the run.
+    fn note_full(&self, made_at_ms: i64) {
+        let (made_at, is_first) = (timestamp(made_at_ms), !self.has_full.is_cancelled());
+        self.shipping.known.send_modify(|known| {
+            (known.shared.newest_full, known.has_full) = (Some(made_at), true);
+            if is_first {
+                known.shared.restorable_until = Some(made_at);
+                let gap = self.gap.filter(|(since, usual)| made_at.since(*since).is_some_and(|length| length > *usual));
+                known.shared.gap = gap.map(|(since, _)| BackupGap::new(since, made_at)).or(known.shared.gap.take());
+            }
+        });
+        self.has_full.cancel();
+    }
+
+    /// Deletes what is too old. Credentials or a lock that forbid this are no failure: all backups remain restorable.
+    async fn apply_retention(&self, old: &[Full], kept: &[Full]) -> Result<(), ShipError> {
+        let is_disputed = self.shipping.known.borrow().is_retention_disputed;
+        let obstacle = match is_disputed {
+            true => Some("the members differ in --backup-every or --backup-keep".to_owned()),
+            false => match self.delete(old, kept).await {
+                Ok(()) => None,
+                Err(error) if error.is(Rejection::Forbidden) => Some(error.to_string()),
+                Err(error) => return Err(error.into()),
+            },
+        };
+        if let Some(reason) = obstacle.as_ref().filter(|_| self.shipping.known.borrow().shared.deletion_error.is_none())
+        {
+            tracing::info!(reason, "old backups stay in the bucket");
+        }
+        self.shipping.known.send_modify(|known| known.shared.deletion_error = obstacle);
+        Ok(())
+    }
+
+    /// Deletes the old full backups, and the log before the oldest one that is kept.
+    async fn delete(&self, old: &[Full], kept: &[Full]) -> Result<(), S3Error> {
+        let bucket = &self.shipping.bucket;
+        let Some(Full { run: Some(run), index, .. }) = kept.first() else { return Ok(()) };
+        for full in old {
+            bucket.s3.delete(&full.object.name).await?;
+        }
+        let mut previous = None;
+        loop {
+            let parts = bucket.parts_before(*run, *index, DELETE_BATCH).await?;
+            // A server may acknowledge a deletion without carrying it out.
+            let first = parts.first().map(|part| part.object.name.clone());
+            let is_last = parts.len() < DELETE_BATCH || first == previous;
+            let parts = stream::iter(parts).map(Ok);
+            parts
+                .try_for_each_concurrent(DELETES_MAX, |part| async move { bucket.s3.delete(&part.object.name).await })
+                .await?;
+            if is_last {
+                return Ok(());
+            }
+            previous = first;
+        }
+    }
+}
+
+/// How many of the oldest full backups have expired.
+pub(super) fn expired(fulls: &[Full], schedule: &BackupSchedule, now_ms: i64) -> usize {
+    too_old(&fulls.iter().map(|full| full.made_at_ms).collect::<Vec<_>>(), schedule, now_ms)
+}
+
+/// Retention keeps the number of backups in the schedule, and also the time that this number covers: restores, upgrades
+/// and gaps cause extra backups, which must not shorten that time.
+fn too_old(times_ms: &[i64], schedule: &BackupSchedule, now_ms: i64) -> usize {
+    let covered = schedule.interval.saturating_mul(u32::try_from(schedule.kept - 1).unwrap_or(u32::MAX));
+    let since_ms = now_ms.saturating_sub(i64::try_from(covered.as_millis()).unwrap_or(i64::MAX));
+    let replaced = times_ms.iter().rposition(|time_ms| *time_ms <= since_ms).unwrap_or(0);
+    replaced.min(times_ms.len().saturating_sub(schedule.kept))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_keeps_both_the_number_and_the_time() {
+        let schedule = BackupSchedule::every(Duration::from_secs(10)).kept(3);
+        let too_old = |seconds: &[i64], now: i64| {
+            too_old(&seconds.iter().map(|second| second * 1000).collect::<Vec<_>>(), &schedule, now * 1000)
+        };
+        assert_eq!(too_old(&[], 30), 0);
+        assert_eq!(too_old(&[0, 10, 20, 30], 30), 1);
+        assert_eq!(too_old(&[0, 10, 20, 27, 28, 29, 30], 30), 1, "extra backups");
+        assert_eq!(too_old(&[0, 10, 20, 30], 9999), 1, "a clock that is far ahead");
+        assert_eq!(too_old(&[0, 9999, 20, 30, 40, 50], 50), 3, "a backup by such a clock");
+    }
+}

@@ -1,0 +1,96 @@
+//! Lists the members with their live status.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use microcluster_client::{MemberReport, MemberStatus, Name};
+
+use crate::cluster::fan_out;
+use crate::cluster::fleet::Marks;
+use crate::cluster::liveness::Liveness;
+use crate::cluster::local::LINEARIZE_TIMEOUT;
+use crate::cluster::members::{self, MemberRow};
+use crate::cluster::upgrade;
+use crate::db::{self, Consistency, NodeId, PingError, SilenceTimeout};
+
+/// Timeouts of a probe for the list of members. A silent member delays the first list by this.
+const PROBE: SilenceTimeout = SilenceTimeout { silence: Duration::from_millis(900), least: Duration::from_millis(500) };
+
+impl Liveness {
+    /// The members with their live status, by name. The rows are linearizable if a majority answers in time. Otherwise
+    /// they come from the local replica, because operators need the list most during an outage.
+    pub async fn members(&self) -> Result<Vec<MemberReport>, db::Error> {
+        self.members_among(|_| true).await
+    }
+
+    async fn members_among(&self, wanted: impl Fn(&MemberRow) -> bool) -> Result<Vec<MemberReport>, db::Error> {
+        let all = self.system_db.read(Consistency::Local, members::all).await?;
+        let known: Vec<MemberRow> = all.iter().filter(|row| wanted(row)).cloned().collect();
+        // All at the same time, so that the timeouts do not add up. Even the status of one member needs all clocks,
+        // because a clock is wrong only in comparison.
+        let ((), mut statuses, clocks) =
+            tokio::join!(self.catch_up(), self.probe_all(&known), self.clock_differences(&all, PROBE));
+        let mut rows = self.system_db.read(Consistency::Local, members::all).await?;
+        let highest = upgrade::highest(&rows);
+        rows.retain(wanted);
+        let new: Vec<MemberRow> = rows.iter().filter(|row| !statuses.contains_key(&row.id)).cloned().collect();
+        statuses.extend(self.probe_all(&new).await);
+        let (raft, cluster) = (self.system_db.status(), self.system_db.read(Consistency::Local, db::level).await?);
+        let hanging = self.stored_stalled().await?;
+        let members = rows.into_iter().map(|row| {
+            let status = match statuses.get(&row.id).copied().unwrap_or(MemberStatus::Unreachable) {
+                MemberStatus::Online => upgrade::shown(&row.level(), &highest, &cluster),
+                status => status,
+            };
+            let clock = clocks.get(&row.id).map(|difference| difference.ahead_ms);
+            let (row_id, Marks { labels, never_votes, .. }) = (row.id, row.marks.clone());
+            let host = row.host.clone();
+            let mut report = MemberReport::from(row.public(&raft, status));
+            report.host = host;
+            (report.clock_ahead_ms, report.labels, report.never_votes) = (clock, labels, never_votes);
+            report.disk_hangs = hanging.contains(report.member.name.as_str());
+            report.reaches_others = report.member.status == MemberStatus::Unreachable && self.has_heard_from(row_id);
+            report
+        });
+        Ok(members.collect())
+    }
+
+    /// One member with its live status.
+    pub async fn member(&self, name: &Name) -> Result<Option<MemberReport>, db::Error> {
+        Ok(self.members_among(|row| row.identity.name == *name).await?.pop())
+    }
+
+    /// Waits until this replica has all committed entries, if a majority answers in time.
+    async fn catch_up(&self) {
+        if self.system_db.status().has_quorum
+            && let Ok(Err(e)) = tokio::time::timeout(LINEARIZE_TIMEOUT, self.system_db.linearize()).await
+        {
+            tracing::debug!(error = %e, "listing the members from the local replica");
+        }
+    }
+
+    pub async fn probe_all(&self, rows: &[MemberRow]) -> BTreeMap<NodeId, MemberStatus> {
+        fan_out::each(rows, async |row| Some(self.probe(row).await)).await
+    }
+
+    async fn probe(&self, row: &MemberRow) -> MemberStatus {
+        if row.id == self.local.id {
+            return MemberStatus::Online;
+        }
+        match self.system_db.is_there(row.id, &row.identity.address.to_string(), PROBE).await {
+            // Another daemon may have the address now.
+            Ok(peer) if peer.node_id != row.id => MemberStatus::NotFound,
+            Ok(_) => MemberStatus::Online,
+            Err(e) => not_online(&e),
+        }
+    }
+}
+
+/// The status of a member that does not answer, or whose address another daemon has.
+fn not_online(error: &PingError) -> MemberStatus {
+    match error {
+        PingError::OtherNode { .. } => MemberStatus::NotFound,
+        PingError::NotTrusted { .. } => MemberStatus::NotTrusted,
+        _ => MemberStatus::Unreachable,
+    }
+}

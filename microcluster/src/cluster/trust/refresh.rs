@@ -1,0 +1,235 @@
+//! Keeps the set of trusted members in sync with the member table, and caches it on disk.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use http::Method;
+use microcluster_client::{Address, Client, Error, Fingerprint, Member, MemberLocal, Role};
+
+use crate::cluster::trust::TrustKeeper;
+use crate::db;
+use crate::error::Chain;
+use crate::tasks::blocking;
+use crate::trust_store::{TrustSet, TrustedAs, TrustedMember};
+
+/// Pause after a change, so that a busy database does not cause a read for every write.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Timeout of an attempt to catch up with the leader, and the pause before a retry.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(500);
+/// The shortest time between two questions to other members. Any client can show an unknown certificate.
+const ASK_INTERVAL: Duration = Duration::from_secs(2);
+/// Timeout for telling another member of a new one.
+const INTRODUCE_TIMEOUT: Duration = Duration::from_millis(300);
+/// Timeout for the list of members. The answering member may wait for one that is down.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Follows the member table until the tasks are stopped.
+///
+/// While a member was down, a new member may have joined and become the leader. The log would tell of that leader, but
+/// only the leader sends the log. So when a client shows an unknown certificate, this member asks the members that it
+/// knows for the list.
+pub(crate) async fn keep_trust(keeper: Arc<TrustKeeper>) {
+    let (mut changes, mut trusted) = (keeper.system_db.watch(["core_cluster_members"]), keeper.local.trust.watch());
+    // The members that are trusted at the start may not be on disk yet.
+    trusted.mark_changed();
+    loop {
+        let is_behind = !keeper.catch_up_with_table().await;
+        if let Err(e) = keeper.refresh().await {
+            tracing::warn!(error = %e, "cannot read the member table");
+        }
+        // Requests can change the trusted members too.
+        if trusted.has_changed().unwrap_or(false) {
+            trusted.mark_unchanged();
+            store(&keeper).await;
+        }
+        tokio::time::sleep(PAUSE).await;
+        tokio::select! {
+            () = tokio::time::sleep(CATCH_UP_PAUSE), if is_behind => {}
+            changed = changes.changed() => if changed.is_err() { return },
+            changed = trusted.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                store(&keeper).await;
+            }
+            () = keeper.stranger.notified() => {
+                keeper.fetch_members().await;
+                tokio::time::sleep(ASK_INTERVAL).await;
+            }
+        }
+    }
+}
+
+impl TrustKeeper {
+    /// Tells the other members of a new one, so that they trust it before it connects. A member that does not answer
+    /// finds it in the log, or asks when it sees the unknown certificate.
+    pub async fn introduce(&self, member: &MemberLocal) {
+        self.introduce_within(member, self.system_db.extend_timeout(INTRODUCE_TIMEOUT)).await;
+    }
+
+    pub async fn introduce_within(&self, member: &MemberLocal, timeout: Duration) {
+        let tell =
+            |client: Client| async move { client.query(Method::POST, "/core/internal/truststore", member).await };
+        self.local.notify_others("the certificate of a member", timeout, tell).await;
+    }
+
+    /// Reads the member table again, because a member has told of a joiner, or of its own new certificate.
+    pub async fn accept_introduction(&self, member: MemberLocal) -> Result<(), db::Error> {
+        let trusted_as = || self.local.trust.trusted_as(&Fingerprint::of_pem(&member.certificate).ok()?);
+        if trusted_as().is_none() {
+            self.system_db.linearize().await?;
+            self.refresh().await?;
+        }
+        match trusted_as() {
+            None => self.unknown_certificate_seen(),
+            // After a power failure the replica may lack the row, and the log would have to come from that member.
+            Some(TrustedAs::Member) => store(self).await,
+            Some(TrustedAs::Joiner) => {}
+        }
+        Ok(())
+    }
+
+    /// Clears `learned` as soon as the table has all committed entries; returns whether it is empty.
+    async fn catch_up_with_table(&self) -> bool {
+        let learned = self.learned.lock().clone();
+        if learned.is_empty() {
+            return true;
+        }
+        if !matches!(self.local.linearize_within(CATCH_UP_TIMEOUT).await, Ok(Ok(()))) {
+            return false;
+        }
+        let mut current = self.learned.lock();
+        // Members that were learned meanwhile stay, because they may be newer than the table.
+        if Arc::ptr_eq(&current, &learned) {
+            *current = Arc::default();
+        }
+        current.is_empty()
+    }
+
+    /// Asks the other members for the list of members, and trusts those too.
+    async fn fetch_members(&self) {
+        let known = self.local.trust.current();
+        let others = known.iter().filter(|member| member.name != self.local.name);
+        let addresses: Vec<Address> = others.map(|member| member.address).collect();
+        let cluster = self.local.cluster_certificate.current().fingerprint();
+        let by_certificate = |address| Some(self.local.peers.client(address));
+        let by_cluster = |address| self.local.peers.pinned_client(address, cluster).ok();
+        let Some(members) = first_answer(&addresses, by_certificate, by_cluster, ask).await else { return };
+        let known = self.local.trust.current();
+        let learned = members.into_iter().filter_map(|member| {
+            let Member { name, address, certificate, role, .. } = member;
+            let mut member = TrustedMember::new(MemberLocal { name, address, certificate }).ok()?;
+            if let Some(before) = known.get(&member.fingerprint) {
+                (member.id, member.host) = (before.id, before.host.clone());
+            }
+            Some(if role == Role::Pending { member.joiner() } else { member })
+        });
+        let all: TrustSet = known.certificates().cloned().chain(learned).collect();
+        *self.learned.lock() = Arc::new(all.clone());
+        self.local.trust.replace(all);
+    }
+}
+
+/// Why an address gave no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NoAnswer {
+    /// The server has an unexpected certificate.
+    OtherCertificate,
+    Failed,
+}
+
+/// The first answer from a server with the certificate of a trusted member. If there is none, the first answer from a
+/// server with the cluster's certificate, because a member that was removed and has joined again has a new certificate
+/// of its own. A removed member has the cluster's certificate too, so its answer counts only when no trusted member
+/// answers.
+async fn first_answer<C, A, F>(
+    addresses: &[Address],
+    by_certificate: impl Fn(Address) -> Option<C>,
+    by_cluster: impl Fn(Address) -> Option<C>,
+    ask: impl Fn(C) -> F,
+) -> Option<A>
+where
+    F: Future<Output = Result<A, NoAnswer>>,
+{
+    let questions = addresses.iter().filter_map(|address| Some((*address, ask(by_certificate(*address)?))));
+    // All at the same time, so that a silent member does not delay the answer.
+    let mut questions: FuturesUnordered<_> = questions.map(async |(address, answer)| (address, answer.await)).collect();
+    let mut others = Vec::new();
+    while let Some((address, answer)) = questions.next().await {
+        match answer {
+            Ok(answer) => return Some(answer),
+            Err(NoAnswer::OtherCertificate) => others.push(address),
+            Err(NoAnswer::Failed) => {}
+        }
+    }
+    let mut questions: FuturesUnordered<_> = others.into_iter().filter_map(by_cluster).map(ask).collect();
+    while let Some(answer) = questions.next().await {
+        if let Ok(answer) = answer {
+            return Some(answer);
+        }
+    }
+    None
+}
+
+async fn ask(client: Client) -> Result<Vec<Member>, NoAnswer> {
+    let client = client.timeout(ASK_TIMEOUT).notification();
+    let answer = client.query::<Vec<Member>>(Method::GET, "/core/1.0/cluster", ()).await;
+    answer.map_err(|e| if matches!(e, Error::Tls { .. }) { NoAnswer::OtherCertificate } else { NoAnswer::Failed })
+}
+
+/// Writes the cache. A failure is only logged, because the table is authoritative and the next change retries.
+async fn store(keeper: &TrustKeeper) {
+    let _storing = keeper.storing.lock().await;
+    let members = keeper.local.trust.current();
+    keeper.local.peers.retain(&members);
+    let path = keeper.local.dir.truststore();
+    let stored = blocking("trust store", move || members.store(&path)).await;
+    match stored {
+        Ok(Ok(())) => {}
+        Ok(Err(e)) => tracing::warn!(error = %Chain(&e), "cannot write the trust store"),
+        Err(e) => tracing::warn!(error = %e, "cannot write the trust store"),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    /// Asks at two addresses, where only the servers in `answering` answer. Returns the servers that were asked, and
+    /// the one whose answer counts.
+    async fn asked(answering: &[&str], no_answer: NoAnswer) -> (Vec<String>, Option<String>) {
+        let addresses: Vec<Address> = ["10.0.0.1:1", "10.0.0.2:1"].map(|text| text.parse().unwrap()).into();
+        let asked = RefCell::new(Vec::new());
+        let as_member = |address: Address| Some(format!("member {address}"));
+        let as_cluster = |address: Address| Some(format!("cluster {address}"));
+        let answer = first_answer(&addresses, as_member, as_cluster, |server: String| {
+            asked.borrow_mut().push(server.clone());
+            async move { if answering.contains(&server.as_str()) { Ok(server) } else { Err(no_answer) } }
+        });
+        let answer = answer.await;
+        (asked.into_inner(), answer)
+    }
+
+    /// A removed member still has the cluster's certificate, and answers at its old address.
+    #[tokio::test]
+    async fn the_answer_of_a_member_beats_that_of_a_server_with_the_cluster_certificate() {
+        let (asked, answer) = asked(&["cluster 10.0.0.1:1", "member 10.0.0.2:1"], NoAnswer::OtherCertificate).await;
+        assert_eq!(answer.as_deref(), Some("member 10.0.0.2:1"));
+        assert_eq!(asked, ["member 10.0.0.1:1", "member 10.0.0.2:1"]);
+    }
+
+    #[tokio::test]
+    async fn the_cluster_certificate_counts_when_no_member_answers() {
+        let (servers, answer) = asked(&["cluster 10.0.0.2:1"], NoAnswer::OtherCertificate).await;
+        assert_eq!(answer.as_deref(), Some("cluster 10.0.0.2:1"));
+        assert_eq!(servers.len(), 4);
+        let (servers, answer) = asked(&["cluster 10.0.0.2:1"], NoAnswer::Failed).await;
+        assert_eq!((servers.len(), answer), (2, None), "a silent server is not asked twice");
+    }
+}

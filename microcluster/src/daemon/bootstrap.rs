@@ -1,0 +1,238 @@
+//! Bootstrap, and the steps that it shares with a join: precondition checks, the response to the
+//! caller, and rollback.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use microcluster_client::{Address, CertificateName, MemberLocal, Timestamp};
+use tokio::net::TcpListener;
+use tokio::sync::oneshot;
+
+use super::CoreShared;
+use super::certificates::{check_server_can_carry, ensure_server_carries};
+use super::member::{Identity, versions};
+use super::servers::NotOpened;
+use crate::cluster::certificates::{self, CLUSTER, CertificateRow, cluster_pair};
+use crate::cluster::members::{self, NewMember, RowRole};
+use crate::cluster::settings;
+use crate::cluster::{Node, Owner};
+use crate::config::MemberConfig;
+use crate::db::{self, NodeId, Peer};
+use crate::error::Chain;
+use crate::hooks::Event;
+use crate::listener;
+use crate::state::{InitError, InitRequest, Lifecycle, NewIdentity};
+use crate::tasks::blocking;
+use crate::test_breakpoints;
+use crate::tls::{KeyPair, SharedPair, install};
+use crate::trust_store::{Trust, TrustedMember};
+
+/// The id of the member that begins a cluster.
+const FIRST_ID: NodeId = 1;
+/// How long the caller waits for a join, plus the time for hooks. The join itself goes on after that.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+/// How many hooks a join runs one after the other.
+const HOOKS_MAX: u32 = 4;
+
+impl CoreShared {
+    /// Bootstraps or joins, and answers. Afterwards the daemon is a member, a joiner or uninitialised.
+    pub(super) async fn initialise(
+        self: Arc<Self>,
+        request: InitRequest,
+        answer: oneshot::Sender<Result<(), InitError>>,
+    ) {
+        let hooks = self.state.settings().hook_timeout.saturating_mul(HOOKS_MAX);
+        let run = self.bootstrap_or_join(request);
+        let mut run = std::pin::pin!(run);
+        // If the daemon stops, it drops this task and with it `answer`, which tells the caller.
+        let ended = tokio::time::timeout(ANSWER_TIMEOUT.saturating_add(hooks), run.as_mut()).await;
+        match ended {
+            Ok(ended) => {
+                answer.send(ended).ok();
+            }
+            Err(_) => {
+                answer.send(Err(InitError::StillJoining)).ok();
+                if let Err(e) = run.await {
+                    tracing::error!(error = %Chain(&e), "the join failed");
+                }
+            }
+        }
+    }
+
+    pub(super) async fn bootstrap_or_join(&self, request: InitRequest) -> Result<(), InitError> {
+        let (tcp, server) = match self.begin_initialisation(&request).await {
+            Ok(begun) => begun,
+            Err(e) => {
+                self.become_uninitialised().await;
+                return Err(e);
+            }
+        };
+        if request.token.is_some() {
+            return self.join(request, tcp, server).await;
+        }
+        let begun = self.bootstrap(&request, tcp, &server).await;
+        if let Err(e) = begun {
+            tracing::warn!(error = %Chain(&e), "the bootstrap failed and is rolled back");
+            self.undo().await;
+            return Err(e);
+        }
+        Ok(())
+    }
+
+    /// The part of a bootstrap or a join on this machine alone. It comes first, so that the cluster gets only requests
+    /// that can succeed.
+    async fn begin_initialisation(&self, request: &InitRequest) -> Result<(TcpListener, KeyPair), InitError> {
+        let address = self.state.settings().listens_on(request.address);
+        self.check_address(address)?;
+        check_server_can_carry(&self.state, &request.name)?;
+        self.make_way_for(address).await;
+        let tcp =
+            listener::bind(address.socket_addr()).await.map_err(|source| InitError::Listen { address, source })?;
+        self.former_cluster.forget();
+        if request.is_unattended
+            && let Some(caller) = self.former_cluster.listen(&tcp).await
+        {
+            return Err(InitError::FormerCluster { name: request.name.clone(), caller });
+        }
+        // Before anything is changed, so that there is nothing to undo if a hook refuses.
+        self.run_pre_hooks(request).await?;
+        // Without a member the servers refuse requests. This only shows that they can be opened.
+        self.servers.open_all(&BTreeMap::new()).await?;
+        let server = ensure_server_carries(&self.state, &request.name).await?;
+        Ok((tcp, server))
+    }
+
+    /// Refuses a listen address that overlaps with a server of the product. The pre-init address may overlap, because
+    /// it is closed first.
+    fn check_address(&self, address: Address) -> Result<(), InitError> {
+        let mut servers = self.state.settings().servers.iter().filter_map(|(name, at)| Some((name, (*at)?)));
+        match servers.find(|(_, at)| at.overlaps(address)) {
+            Some((name, at)) => Err(InitError::AddressTaken {
+                address,
+                taken: format!("the server {name} is configured to listen on {at}"),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// Runs the hooks that can refuse a bootstrap or a join before it begins.
+    async fn run_pre_hooks(&self, request: &InitRequest) -> Result<(), InitError> {
+        let (bootstrap, config) = (request.token.is_none(), request.config.clone());
+        let member = NewIdentity { name: request.name.clone(), address: request.address };
+        self.run_hook(None, Event::PreInit { bootstrap, config: config.clone(), member: member.clone() }).await?;
+        if !bootstrap {
+            self.run_hook(None, Event::PreJoin { config, member }).await?;
+        }
+        Ok(())
+    }
+
+    /// Marks the end of a step of a bootstrap or a join, for tests.
+    pub(super) fn reached(&self, step: &str) {
+        test_breakpoints::reached(step, self.state.dir().path());
+    }
+
+    /// Runs a hook of a bootstrap or a join.
+    pub(super) async fn run_hook(&self, node: Option<&Arc<Node>>, event: Event) -> Result<(), InitError> {
+        self.product.hooks.run(&self.state, node.cloned(), event).await.map_err(InitError::Hook)
+    }
+
+    async fn bootstrap(&self, request: &InitRequest, tcp: TcpListener, server: &KeyPair) -> Result<(), InitError> {
+        let InitRequest { name, address, host, mut certificate_names, .. } = request.clone();
+        certificate_names.extend(host.as_ref().and_then(|host| host.host().parse::<CertificateName>().ok()));
+        let dir = self.state.dir().clone();
+        let cluster = blocking("cluster certificate", move || -> Result<KeyPair, InitError> {
+            let pair = cluster_pair([address], certificate_names)?;
+            install(&dir, CLUSTER, &SharedPair::own(pair.clone()), true)?;
+            Ok(pair)
+        })
+        .await??;
+        self.reached("certificate made");
+        let me = MemberLocal { name: name.clone(), address, certificate: server.certificate.pem.clone() };
+        let trusted = TrustedMember::new(me.clone()).map_err(|e| InitError::BadAnswer { reason: e.to_string() })?;
+        let trust = Trust::new([trusted].into_iter().collect());
+        let failure_domain = request.failure_domain.unwrap_or(self.product.failure_domain);
+        let config = MemberConfig { host, failure_domain, ..MemberConfig::new(FIRST_ID, name.clone(), address) };
+        let identity = Identity { config, is_member: false, trust, cluster };
+        let node = self.open_node(identity).await?;
+        self.reached("database opened");
+        self.serve(&node, tcp).await?;
+        node.system_db.initialise(Peer { name: name.to_string(), address: address.to_string() }).await?;
+        self.reached("Raft begun");
+        self.first_entries(&node, me, request.owner.clone()).await?;
+        self.reached("first entries");
+        if let Some(import) = &self.product.import {
+            let path = import.file.display().to_string();
+            let imported = Box::pin(import.run(&self.state, &node)).await;
+            imported.map_err(|e| InitError::Import { path, reason: Chain(&e).to_string() })?;
+            self.reached("imported");
+        }
+        // The cluster is complete, but the caller was not told yet, so the hook can still refuse it.
+        self.run_hook(Some(&node), Event::PostBootstrap { config: request.config.clone() }).await?;
+        node.config.store().await?;
+        self.reached("stored");
+        self.become_member(&node).await;
+        tracing::info!(member = %node.name, address = %node.address, "bootstrapped a cluster");
+        Ok(())
+    }
+
+    /// Writes the schema, the settings, the cluster's certificate and the row of the first member.
+    async fn first_entries(&self, node: &Node, me: MemberLocal, owner: Option<Owner>) -> Result<(), InitError> {
+        node.upgrades.apply_first_migrations().await?;
+        let first = NewMember {
+            id: Some(node.id),
+            identity: me,
+            role: RowRole::Voter,
+            versions: versions(&self.state),
+            sqlite_since: 0,
+            last_heartbeat: Timestamp::now(),
+            token_id: None,
+        };
+        let cluster = CertificateRow::new(CLUSTER, &SharedPair::own(node.cluster_certificate.current()));
+        let counts = self.state.settings().role_flags.counts();
+        let entry = node.system_db.transaction(move |tx| {
+            settings::set_first(tx, counts)?;
+            certificates::put(tx, &cluster)?;
+            owner.iter().try_for_each(|owner| owner.insert(tx))?;
+            members::insert(tx, &first)
+        });
+        entry.await?;
+        node.users.refresh().await?;
+        Ok(())
+    }
+
+    /// The last step of a bootstrap, a join and a start.
+    pub(super) async fn become_member(&self, node: &Arc<Node>) {
+        self.state.set_lifecycle(Lifecycle::Member(node.clone()));
+        node.certificates.back_up_own().await;
+        self.close_pre_init().await;
+        self.watch_membership(node).await;
+        node.wake_reconciler();
+        // A rebuild begins only on a member, so damage that was found before is reported again.
+        let damage = node.system_db.damage().borrow().clone();
+        if let Some(reason) = damage {
+            self.control.send(super::Internal::Rebuild(reason)).await.ok();
+        }
+    }
+
+    /// Removes everything that a failed bootstrap or join has made.
+    pub(super) async fn undo(&self) {
+        // Without a drain time, because the member did not serve clients yet.
+        self.stop_member(Duration::ZERO).await;
+        match self.forget().await {
+            Ok(()) => self.become_uninitialised().await,
+            Err(fatal) => self.give_up(fatal).await,
+        }
+    }
+}
+
+impl From<NotOpened> for InitError {
+    fn from(error: NotOpened) -> Self {
+        InitError::Server { is_taken: error.is_taken(), reason: error.to_string() }
+    }
+}
+
+/// Whether a retry may succeed after a database error.
+pub(super) fn is_passing(error: &db::Error) -> bool {
+    !matches!(error, db::Error::ShuttingDown | db::Error::Fatal(_))
+}

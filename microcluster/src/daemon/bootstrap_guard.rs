@@ -1,0 +1,105 @@
+//! Keeps a first member that has lost its state directory from serving as a second, empty cluster.
+//!
+//! Such a machine still has its bootstrap file, and the only evidence of its past is that the other members keep
+//! connecting to it for Raft. They reject its new certificate before they show theirs, so the evidence is
+//! unauthenticated. It therefore counts only before an unattended bootstrap, and in the process that performed one
+//! until a second member joins.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use rustls::server::{Acceptor, ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::LazyConfigAcceptor;
+
+use crate::error::Error;
+use crate::health::Check;
+use crate::tls::{ClusterResolver, MEMBER_SERVER_NAME};
+use crate::trust_store::Trust;
+
+/// How long a daemon listens before an unattended bootstrap. Members retry a lost peer at least once a second.
+const LISTEN_TIME: Duration = Duration::from_secs(3);
+/// Most connections that are read concurrently meanwhile.
+const CONNECTIONS_MAX: usize = 256;
+const CALLED: &str = "members of another cluster are calling this address, so this machine has probably lost its \
+                      state and bootstrapped a second cluster. Run `microctl reset --force` here, and join the \
+                      original again";
+
+/// What this process knows about a cluster that the machine may have belonged to.
+#[derive(Debug, Default)]
+pub(super) struct FormerCluster {
+    /// This process has bootstrapped unattended, and its cluster never had a second member.
+    is_possible: AtomicBool,
+    has_called: AtomicBool,
+}
+
+/// Presents the certificates of the cluster address, and reports Raft connections to the [`FormerCluster`].
+#[derive(Debug)]
+pub(super) struct WatchingResolver {
+    pub certificates: ClusterResolver,
+    pub trust: Trust,
+    pub former: Arc<FormerCluster>,
+}
+
+impl FormerCluster {
+    /// Listens for a while, and returns the address of a member that calls.
+    pub async fn listen(&self, tcp: &TcpListener) -> Option<IpAddr> {
+        let mut hellos = FuturesUnordered::new();
+        let caller = async {
+            loop {
+                tokio::select! {
+                    accepted = tcp.accept(), if hellos.len() < CONNECTIONS_MAX => match accepted {
+                        Ok((stream, peer)) => hellos.push(async move { opens_raft(stream).await.then_some(peer.ip()) }),
+                        Err(_) => tokio::task::yield_now().await,
+                    },
+                    Some(caller) = hellos.next() => if let Some(caller) = caller { break caller },
+                }
+            }
+        };
+        let caller = tokio::time::timeout(LISTEN_TIME, caller).await.ok();
+        self.is_possible.store(caller.is_none(), Ordering::Relaxed);
+        caller
+    }
+
+    /// Forgets the bootstrap, because an operator initialises the daemon.
+    pub fn forget(&self) {
+        self.is_possible.store(false, Ordering::Relaxed);
+        self.has_called.store(false, Ordering::Relaxed);
+    }
+
+    /// The readiness check that fails once the former cluster has called.
+    pub fn check(self: Arc<Self>) -> Check {
+        Check::new("unattended-bootstrap", move |_| {
+            let has_called = self.has_called.load(Ordering::Relaxed);
+            std::future::ready(if has_called { Err(Error::unavailable(CALLED)) } else { Ok(()) })
+        })
+    }
+}
+
+impl ResolvesServerCert for WatchingResolver {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        if self.former.is_possible.load(Ordering::Relaxed) && is_for_raft(&hello) {
+            if self.trust.current().iter().count() > 1 {
+                self.former.forget();
+            } else if !self.former.has_called.swap(true, Ordering::Relaxed) {
+                tracing::error!("{CALLED}");
+            }
+        }
+        self.certificates.resolve(hello)
+    }
+}
+
+async fn opens_raft(stream: TcpStream) -> bool {
+    LazyConfigAcceptor::new(Acceptor::default(), stream).await.is_ok_and(|start| is_for_raft(&start.client_hello()))
+}
+
+/// Members ask for a member's certificate without offering HTTP/2 only when they connect to a peer that they know.
+fn is_for_raft(hello: &ClientHello<'_>) -> bool {
+    hello.server_name() == Some(MEMBER_SERVER_NAME)
+        && hello.alpn().is_some_and(|offered| offered.eq([&b"http/1.1"[..]]))
+}

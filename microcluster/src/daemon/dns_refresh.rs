@@ -1,0 +1,72 @@
+//! Keeps the address of a member with a DNS name equal to what that name resolves to.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use microcluster_client::HostAddress;
+
+use super::StartError;
+use crate::cluster::Node;
+use crate::cluster::dns::{self, Advertised, HostError};
+use crate::config::MemberConfig;
+use crate::state::{InitError, OnRefusal, State};
+use crate::tasks::blocking;
+
+/// How long a member that cannot listen waits for its DNS record to catch up, before the start fails.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often the name is resolved while the member has no quorum, or cannot listen.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How often it is resolved otherwise.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// Updates the address in `config` before the member starts. A DNS outage stops the start only if the machine has lost
+/// the stored address too.
+pub(super) async fn resolve_at_start(state: &State, config: &mut MemberConfig) -> Result<(), StartError> {
+    let Some(name) = config.host.clone() else { return Ok(()) };
+    let (listen, before) = (state.settings().listen, config.address);
+    let (begun, mut has_warned) = (Instant::now(), false);
+    let address = loop {
+        let error = match dns::own_address(&name, listen, Some(before)).await {
+            Ok(address) if dns::should_move(before, address) => break address,
+            Ok(address) => HostError::Elsewhere { host: name.clone(), addresses: vec![address] },
+            Err(error) => error,
+        };
+        if listen.is_some() || dns::is_local(before) {
+            return Ok(());
+        }
+        if begun.elapsed() >= START_TIMEOUT {
+            return Err(StartError::Host { reason: error.to_string() });
+        }
+        if !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(%error, timeout = ?START_TIMEOUT, "waiting for this member's DNS name to resolve to it");
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    };
+    tracing::info!(host = %name, %before, %address, "this member's DNS name resolves to a new address");
+    config.address = address;
+    let (dir, stored) = (state.dir().clone(), config.clone());
+    Ok(blocking("daemon.yaml", move || dir.write_daemon_config(&stored)).await??)
+}
+
+/// Moves a running member whenever its name resolves to another address, until the tasks are stopped.
+pub(super) async fn follow_host(state: State, node: Arc<Node>) {
+    let Some(name) = node.config.current().host else { return };
+    let mut last_error = None;
+    loop {
+        let is_settled = node.system_db.status().has_quorum && node.announcer.check_recorded().await.is_ok();
+        tokio::time::sleep(if is_settled { INTERVAL } else { RETRY_INTERVAL }).await;
+        let error = move_if_changed(&state, &node, &name).await.err().map(|error| error.to_string());
+        if error.is_some() && error != last_error {
+            tracing::warn!(error, address = %node.address, "cannot follow this member's DNS name");
+        }
+        last_error = error;
+    }
+}
+
+async fn move_if_changed(state: &State, node: &Node, name: &HostAddress) -> Result<(), InitError> {
+    let address = dns::own_address(name, state.settings().listen, Some(node.address)).await?;
+    if !dns::should_move(node.address, address) {
+        return Ok(());
+    }
+    state.set_address(Advertised { address, host: Some(name.clone()) }, OnRefusal::Retry).await
+}

@@ -1,0 +1,218 @@
+//! Unattended initialisation without `microctl init`: the daemon registers with a ticket and waits for
+//! approval, or bootstraps a new cluster.
+//!
+//! Registration needs no state on disk. An interrupted machine asks again with the same key, and gets
+//! the same join token until it is a member. The join keeps its own record from its first step.
+
+mod bootstrap_file;
+mod machine_key;
+mod requests;
+
+use std::time::Duration;
+
+use microcluster_client::{Backoff, InitConfig, Ticket};
+
+use self::bootstrap_file::BootstrapFile;
+use self::requests::Requests;
+use super::StartError;
+use crate::cluster::dns::Advertised;
+use crate::cluster::fleet::registrations::Approved;
+use crate::config::Unattended;
+use crate::error::Chain;
+use crate::error::printable_path;
+use crate::join_token::{JoinToken, TokenError};
+use crate::state::{InitError, InitRequest, Lifecycle, State};
+use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
+use crate::tasks::{TaskLost, blocking};
+use crate::test_breakpoints;
+use crate::tls::KeyPairError;
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+/// Exists once this daemon has been a member. It must not begin a second cluster after its removal.
+const WAS_MEMBER: &str = "was-member";
+
+/// Why this daemon is no member yet.
+#[derive(Debug, thiserror::Error)]
+enum JoinError {
+    #[error("{path} cannot be used: {reason}")]
+    Content { path: String, reason: String },
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error("cannot generate the machine key: {0}")]
+    KeyPair(#[from] KeyPairError),
+    #[error(transparent)]
+    Request(#[from] requests::RequestError),
+    #[error("the cluster sent an invalid join token: {0}")]
+    Token(#[from] TokenError),
+    #[error(transparent)]
+    Init(#[from] InitError),
+    #[error(transparent)]
+    Lost(#[from] TaskLost),
+    #[error(transparent)]
+    Marker(#[from] StartError),
+}
+
+/// What a daemon without a cluster does.
+enum Plan {
+    Bootstrap(Box<BootstrapFile>),
+    Register(Ticket, u16),
+    Nothing,
+}
+
+/// Checks the files that a daemon without a cluster needs, so that a mistake is an error of the start.
+pub(super) async fn check(state: &State) -> Result<(), StartError> {
+    match plan(state).await {
+        Ok(_) => Ok(()),
+        Err(JoinError::File(e)) => Err(e.into()),
+        Err(JoinError::Content { path, reason }) => Err(StartError::Content { path: path.into(), reason }),
+        Err(e) => Err(StartError::Description { reason: e.to_string() }),
+    }
+}
+
+/// Makes this daemon a member whenever it belongs to no cluster.
+pub(super) async fn keep_member(state: State) {
+    let Unattended { register, bootstrap, .. } = &state.settings().unattended;
+    if register.is_some() || bootstrap.is_some() {
+        join_again_and_again(&state).await;
+    }
+}
+
+async fn join_again_and_again(state: &State) {
+    let (mut requests, mut backoff, mut last_report) = (Requests::default(), BACKOFF, String::new());
+    loop {
+        state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member(_))).await;
+        if let Lifecycle::Member(_) = state.lifecycle() {
+            if let Err(e) = note_member(state).await {
+                tracing::warn!(error = %Chain(&e), "cannot record that this daemon is a member");
+            }
+            (backoff, last_report) = (BACKOFF, String::new());
+            state.until(|now| !matches!(now, Lifecycle::Member(_))).await;
+            continue;
+        }
+        let joined = match plan(state).await {
+            Ok(Plan::Nothing) => return,
+            Ok(Plan::Bootstrap(file)) => bootstrap(state, *file).await,
+            Ok(Plan::Register(ticket, port)) => register(state, &mut requests, &ticket, port).await,
+            Err(e) => Err(e),
+        };
+        if let Err(e) = joined {
+            // The same failure again and again is one line in the log.
+            let reason = Chain(&e).to_string();
+            if last_report != reason {
+                tracing::warn!(error = %reason, "this daemon is not a member yet; retrying");
+                (last_report, backoff) = (reason, BACKOFF);
+            }
+            backoff.wait().await;
+        }
+    }
+}
+
+/// Reads what this daemon is to do. The files are read each time, because an operator may replace them.
+async fn plan(state: &State) -> Result<Plan, JoinError> {
+    let (unattended, marker) = (state.settings().unattended.clone(), state.state_dir().join(WAS_MEMBER));
+    let read = move || -> Result<Plan, JoinError> {
+        let text = |path: &std::path::Path| {
+            let missing = || JoinError::Content { path: printable_path(path), reason: "it is missing".into() };
+            // An error from reading would print the path, which may be the secret itself and too long for a file name.
+            if path.try_exists().is_err_and(|error| error.kind() == std::io::ErrorKind::InvalidFilename) {
+                return Err(missing());
+            }
+            read_file(path)?.ok_or_else(missing)
+        };
+        if let Some(path) = &unattended.bootstrap
+            && !marker.exists()
+        {
+            let file = BootstrapFile::parse(&text(path)?);
+            let wrong = |reason| JoinError::Content { path: path.display().to_string(), reason };
+            return Ok(Plan::Bootstrap(Box::new(file.map_err(wrong)?)));
+        }
+        let Some((path, port)) = &unattended.register else {
+            if unattended.bootstrap.is_some() {
+                tracing::warn!(
+                    marker = %marker.display(),
+                    "this daemon was a member before, so it does not bootstrap another cluster automatically; \
+                     delete the marker to allow that"
+                );
+            }
+            return Ok(Plan::Nothing);
+        };
+        let ticket = text(path)?.parse::<Ticket>();
+        let ticket =
+            ticket.map_err(|e| JoinError::Content { path: path.display().to_string(), reason: e.to_string() })?;
+        Ok(Plan::Register(ticket, *port))
+    };
+    blocking("ticket", read).await?
+}
+
+async fn bootstrap(state: &State, file: BootstrapFile) -> Result<(), JoinError> {
+    tracing::info!(name = %file.name, address = %file.address, "bootstrapping a new cluster");
+    let advertised = Advertised::of(&file.address, state.settings().listen, None).await.map_err(InitError::from)?;
+    let initialised = state.initialise(file.into_request(advertised)).await;
+    if let Err(error @ InitError::FormerCluster { .. }) = &initialised {
+        tracing::error!(%error, "not bootstrapping a second cluster");
+        // Permanently, because the calls stop when the operator removes the member, before it can join again.
+        return Ok(note_member(state).await?);
+    }
+    Ok(initialised?)
+}
+
+/// Asks the cluster until this machine is approved, and joins.
+async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port: u16) -> Result<(), JoinError> {
+    let dir = state.dir().clone();
+    let machine = blocking("key of the machine", move || machine_key::load_or_make(&dir)).await??;
+    reached(state, "machine key made");
+    let mut has_told = false;
+    loop {
+        let answer = requests.ask(ticket, &machine, port, state.version()).await?;
+        let Some(Approved { name, token }) = answer.approved else {
+            if !has_told {
+                has_told = true;
+                let fingerprint: String = machine.fingerprint().to_string().chars().take(12).collect();
+                tracing::info!(
+                    %fingerprint, ticket = %ticket.ticket,
+                    "registered; to admit this machine, run `microctl cluster approve {fingerprint}` on a member"
+                );
+                reached(state, "waiting");
+            }
+            tokio::select! {
+                () = tokio::time::sleep(Duration::from_millis(answer.pause_ms)) => continue,
+                // An operator has run `microctl init`.
+                () = state.until(|now| !matches!(now, Lifecycle::Uninitialised)) => return Ok(()),
+            }
+        };
+        reached(state, "approved");
+        tracing::info!(%name, "this machine was approved and is joining");
+        let request = InitRequest {
+            name,
+            address: requests.own_address(port)?,
+            host: None,
+            config: InitConfig::default(),
+            token: Some(JoinToken::decode(token.expose())?),
+            certificate_names: Vec::new(),
+            owner: None,
+            failure_domain: None,
+            is_unattended: false,
+        };
+        return Ok(state.initialise(request).await?);
+    }
+}
+
+/// Records that this daemon has been a member.
+pub(super) async fn note_member(state: &State) -> Result<(), StartError> {
+    let marker = state.state_dir().join(WAS_MEMBER);
+    if state.settings().unattended.may_bootstrap() {
+        blocking("marker", move || if marker.exists() { Ok(()) } else { write_file(&marker, b"", MODE_PUBLIC) })
+            .await??;
+    }
+    Ok(())
+}
+
+/// Whether this daemon has been a member.
+pub(super) async fn was_member(state: &State) -> Result<bool, TaskLost> {
+    let marker = state.state_dir().join(WAS_MEMBER);
+    blocking("marker", move || marker.exists()).await
+}
+
+fn reached(state: &State, step: &str) {
+    test_breakpoints::reached(step, state.state_dir());
+}

@@ -1,0 +1,78 @@
+//! The bootstrap file, which describes a new cluster.
+
+use microcluster_client::{CertificateName, HostAddress, InitConfig, Name};
+use serde::{Deserialize, Deserializer};
+
+use crate::cluster::Owner;
+use crate::cluster::dns::Advertised;
+use crate::state::InitRequest;
+use crate::yaml;
+
+/// What `microctl init --bootstrap` takes as arguments.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct BootstrapFile {
+    pub name: Name,
+    #[serde(deserialize_with = "cluster_address")]
+    pub address: HostAddress,
+    /// The certificate of the first admin, PEM.
+    #[serde(default)]
+    owner: Option<String>,
+    #[serde(default, deserialize_with = "yaml::or_empty")]
+    cert_names: Vec<CertificateName>,
+    #[serde(default)]
+    failure_domain: Option<u64>,
+    /// For the product's hooks.
+    #[serde(default, deserialize_with = "yaml::or_empty")]
+    config: InitConfig,
+    #[serde(skip)]
+    parsed_owner: Option<Owner>,
+}
+
+impl BootstrapFile {
+    /// Parses the YAML. The error says what is wrong.
+    pub fn parse(text: &str) -> Result<BootstrapFile, String> {
+        let mut file: BootstrapFile = yaml::from_str(text).map_err(|e| e.to_string())?;
+        file.parsed_owner = file.owner.as_deref().map(Owner::parse).transpose().map_err(|e| e.to_string())?;
+        Ok(file)
+    }
+
+    /// The request for a bootstrap, once the file's address is resolved.
+    pub fn into_request(self, Advertised { address, host }: Advertised) -> InitRequest {
+        let BootstrapFile { name, config, failure_domain, .. } = self;
+        let (certificate_names, owner) = (self.cert_names, self.parsed_owner);
+        let (token, is_unattended) = (None, true);
+        InitRequest { name, address, host, config, token, certificate_names, owner, failure_domain, is_unattended }
+    }
+}
+
+fn cluster_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<HostAddress, D::Error> {
+    HostAddress::cluster(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::tls::{Generate, KeyPair};
+
+    #[test]
+    fn the_file_has_the_arguments_of_init() {
+        let owner = KeyPair::generate(&Generate { name: "owner", addresses: &[] }).unwrap().certificate.pem;
+        let indented = owner.replace('\n', "\n  ");
+        let text = format!("name: c1\naddress: 10.0.0.1:9443\ncert-names: [db.example]\nowner: |\n  {indented}\n");
+        let file = BootstrapFile::parse(&text).unwrap();
+        let advertised = Advertised { address: file.address.address().unwrap(), host: None };
+        let request = file.into_request(advertised);
+        assert!(request.token.is_none() && request.owner.is_some() && request.certificate_names.len() == 1);
+        for (wrong, named) in [
+            ("address: 10.0.0.1:9443", "name"),
+            ("name: c1\naddress: 10.0.0.1:0", "port"),
+            ("name: c1\naddress: 10.0.0.1:9443\nadress: x", "adress"),
+            ("name: c1\naddress: 10.0.0.1:9443\nowner: x", "owner"),
+        ] {
+            let refused = BootstrapFile::parse(wrong).unwrap_err();
+            assert!(refused.contains(named), "{refused}");
+        }
+    }
+}

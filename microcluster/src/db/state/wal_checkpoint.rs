@@ -1,0 +1,299 @@
+//! Background checkpoints: a separate thread copies SQLite's write-ahead log (WAL) into the state file, so that writes
+//! do not wait for it.
+//!
+//! A snapshot transfer, a check or a long read can delay a checkpoint, which then has many pages to copy. This thread
+//! copies most of them while the writer thread continues. The writer thread copies only the last few, and SQLite then
+//! resets the WAL.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::thread::JoinHandle;
+
+use parking_lot::Mutex;
+use rusqlite::{Connection, OpenFlags};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::corruption::is_damage;
+use super::state_file;
+use super::writer::WriterError;
+use crate::error::chain;
+
+/// A checkpoint begins after this many new pages of 4 KiB.
+const PAGES_PER_CHECKPOINT: i32 = 4_000;
+/// The writer thread copies up to this many pages itself.
+const PAGES_LEFT_MAX: i32 = 500;
+/// With this many pages in the WAL, read transactions that span calls have to release it.
+const PAGES_PINNED_MAX: i32 = 16_000;
+const JOBS_MAX: usize = 4;
+
+enum Job {
+    Checkpoint { path: PathBuf },
+    Sync { path: PathBuf, done: oneshot::Sender<Result<(), WriterError>> },
+    Close,
+}
+
+/// The handle of the checkpoint thread. [`stop`](Self::stop) or dropping the handle ends and joins the thread.
+pub(super) struct Checkpointer {
+    running: Mutex<Option<(mpsc::Sender<Job>, JoinHandle<()>)>>,
+    progress: Arc<Progress>,
+}
+
+/// Shared by the writer thread and the checkpoint thread.
+#[derive(Default)]
+struct Progress {
+    /// The number of pages in the WAL after the last commit.
+    pages: AtomicI32,
+    /// The number of pages in the WAL when the last checkpoint began.
+    begun_at: AtomicI32,
+    is_running: AtomicBool,
+    /// Few pages are left, and the writer thread copies them.
+    is_nearly_done: AtomicBool,
+}
+
+impl Checkpointer {
+    /// Starts the thread, which reports a damaged file through `damage`.
+    pub fn start(damage: watch::Sender<Option<String>>) -> std::io::Result<Checkpointer> {
+        let (jobs, receiver) = mpsc::channel(JOBS_MAX);
+        let progress = Arc::new(Progress::default());
+        let thread = Thread { open: None, progress: Arc::clone(&progress), damage };
+        let thread =
+            std::thread::Builder::new().name("sqlite-checkpoint".to_owned()).spawn(move || thread.run(receiver))?;
+        Ok(Checkpointer { running: Mutex::new(Some((jobs, thread))), progress })
+    }
+
+    /// Replaces SQLite's automatic checkpoints on the writer thread's connection.
+    pub fn follow(&self, connection: &mut Connection) -> rusqlite::Result<()> {
+        let progress = Arc::clone(&self.progress);
+        progress.pages.store(0, Ordering::Relaxed);
+        progress.begun_at.store(0, Ordering::Relaxed);
+        connection.wal_hook(Some(move |_: &mut rusqlite::hooks::Wal, pages| {
+            progress.pages.store(pages, Ordering::Relaxed);
+            Ok(())
+        }))
+    }
+
+    /// Called by the writer thread after each transaction, with its connection.
+    pub fn after_commit(&self, connection: &Connection, path: &Path) -> rusqlite::Result<()> {
+        let progress = &*self.progress;
+        if progress.is_nearly_done.swap(false, Ordering::AcqRel) {
+            checkpoint(connection)?;
+            return Ok(());
+        }
+        let (pages, begun_at) = (progress.pages.load(Ordering::Relaxed), progress.begun_at.load(Ordering::Relaxed));
+        if pages < begun_at {
+            // The WAL has begun again from its start.
+            progress.begun_at.store(0, Ordering::Relaxed);
+        } else if pages >= begun_at.saturating_add(PAGES_PER_CHECKPOINT)
+            && !progress.is_running.swap(true, Ordering::AcqRel)
+        {
+            progress.begun_at.store(pages, Ordering::Relaxed);
+            // If the queue is full, the next attempt comes after the same number of pages.
+            if !self.try_send(Job::Checkpoint { path: path.to_owned() }) {
+                progress.is_running.store(false, Ordering::Release);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the WAL has grown far beyond the size at which a checkpoint begins.
+    pub fn is_overdue(&self) -> bool {
+        self.progress.pages.load(Ordering::Relaxed) >= PAGES_PINNED_MAX
+    }
+
+    /// Brings all committed transactions of the file at `path` onto stable storage.
+    pub async fn sync(&self, path: PathBuf) -> Result<(), WriterError> {
+        let (done, result) = oneshot::channel();
+        let jobs = self.running.lock().as_ref().map(|(jobs, _)| jobs.clone()).ok_or(WriterError::Ended)?;
+        jobs.send(Job::Sync { path, done }).await.map_err(|_| WriterError::Ended)?;
+        drop(jobs);
+        result.await.map_err(|_| WriterError::Ended)?
+    }
+
+    /// Makes the thread close a file that a snapshot has replaced.
+    pub fn close(&self) {
+        // If the queue is full, the next job closes the file.
+        self.try_send(Job::Close);
+    }
+
+    /// Ends the thread and joins it, so that its file is closed.
+    pub fn stop(&self) {
+        let Some((jobs, thread)) = self.running.lock().take() else { return };
+        // Closing the channel ends the thread after the waiting jobs.
+        drop(jobs);
+        if thread.join().is_err() {
+            tracing::error!("the checkpoint thread panicked");
+        }
+    }
+
+    fn try_send(&self, job: Job) -> bool {
+        self.running.lock().as_ref().is_some_and(|(jobs, _)| jobs.try_send(job).is_ok())
+    }
+}
+
+impl Drop for Checkpointer {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+struct Thread {
+    open: Option<Open>,
+    progress: Arc<Progress>,
+    damage: watch::Sender<Option<String>>,
+}
+
+/// The open state file.
+struct Open {
+    path: PathBuf,
+    connection: Connection,
+    /// For syncs. Stays open as long as the connection, because closing it drops SQLite's locks on the file.
+    file: Option<File>,
+}
+
+impl Thread {
+    fn run(mut self, mut jobs: mpsc::Receiver<Job>) {
+        while let Some(job) = jobs.blocking_recv() {
+            match job {
+                Job::Checkpoint { path } => {
+                    if let Err(error) = self.copy_most(&path).inspect_err(|e| self.note_damage(e)) {
+                        tracing::warn!(error = %chain(&error), "cannot copy the write-ahead log into the state file");
+                    }
+                    self.progress.is_running.store(false, Ordering::Release);
+                }
+                Job::Sync { path, done } => {
+                    let synced = self.sync(&path).inspect_err(|e| self.note_damage(e));
+                    // The receiver is gone if the caller was cancelled.
+                    drop(done.send(synced));
+                }
+                Job::Close => self.open = None,
+            }
+        }
+    }
+
+    fn copy_most(&mut self, path: &Path) -> Result<(), WriterError> {
+        let open = self.open(path)?;
+        let mut rest = i32::MAX;
+        loop {
+            let left = checkpoint(&open.connection)?;
+            if left >= rest {
+                // A read or a snapshot pins the WAL. A later checkpoint continues.
+                return Ok(());
+            }
+            rest = left;
+            if rest <= PAGES_LEFT_MAX {
+                break;
+            }
+        }
+        // SQLite syncs the file only with the last page. Without this sync, the writer thread would have to wait for
+        // all pages.
+        if let Some(file) = &open.file {
+            file.sync_data()?;
+        }
+        // Even if no page is left, because the writer thread may have added some since.
+        self.progress.is_nearly_done.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    fn sync(&mut self, path: &Path) -> Result<(), WriterError> {
+        checkpoint(&self.open(path)?.connection)?;
+        Ok(state_file::sync(path)?)
+    }
+
+    fn open(&mut self, path: &Path) -> Result<&Open, WriterError> {
+        if self.open.as_ref().is_none_or(|open| open.path != path) {
+            self.open = None;
+            let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+            let connection = Connection::open_with_flags(path, flags)?;
+            connection.execute_batch("PRAGMA synchronous = NORMAL; PRAGMA wal_autocheckpoint = 0")?;
+            // Without the file, SQLite's own sync does the work later.
+            let file = File::open(path).ok();
+            self.open = Some(Open { path: path.to_owned(), connection, file });
+        }
+        self.open.as_ref().ok_or(WriterError::Ended)
+    }
+
+    fn note_damage(&self, error: &WriterError) {
+        if is_damage(error) {
+            self.damage.send_replace(Some(chain(error)));
+        }
+    }
+}
+
+/// Copies the pages that no read needs in the WAL, and returns how many are left.
+fn checkpoint(connection: &Connection) -> rusqlite::Result<i32> {
+    connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |row| {
+        let (in_log, moved): (i32, i32) = (row.get(1)?, row.get(2)?);
+        Ok(in_log.saturating_sub(moved))
+    })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use crate::db::Consistency;
+    use crate::db::tests::harness::Cluster;
+
+    /// More than twice the pages of a checkpoint.
+    const ROWS: usize = 600;
+    const ROW_BYTES: u64 = 80_000;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_wal_stays_small_unless_a_read_pins_it() {
+        let cluster = Cluster::new(1).await;
+        let db = cluster.db(1);
+        let wal_bytes = || cluster.state_bytes(1, ".db-wal");
+        db.execute("CREATE TABLE t(a)", ()).await.unwrap();
+        let fill = async || {
+            for _ in 0..ROWS {
+                db.execute("INSERT INTO t VALUES (zeroblob(?1))", [ROW_BYTES.cast_signed()]).await.unwrap();
+            }
+        };
+        fill().await;
+        assert!(wal_bytes() < ROWS as u64 * ROW_BYTES * 3 / 4, "{} bytes", wal_bytes());
+        // A pinned view keeps all later pages in the WAL.
+        let pinned = super::super::state_machine::PinnedSnapshot::take(&db.inner.shared.readers).unwrap();
+        fill().await;
+        assert!(wal_bytes() > ROWS as u64 * ROW_BYTES, "{} bytes", wal_bytes());
+        drop(pinned);
+        // A snapshot that waits for a silent member pins nothing.
+        let _snapshot = db.inner.consensus.openraft().get_snapshot().await.unwrap().unwrap();
+        for _ in 0..4 {
+            fill().await;
+        }
+        let most = ROWS as u64 * ROW_BYTES * 5 / 2;
+        assert!(wal_bytes() < most, "{} bytes", wal_bytes());
+        let count = db.query_row(Consistency::Local, "SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0)).await;
+        assert_eq!(count.unwrap(), Some(6 * ROWS as i64));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn constant_reads_do_not_let_the_wal_grow() {
+        let cluster = Cluster::new(1).await;
+        let db = cluster.db(1);
+        db.execute("CREATE TABLE t(a)", ()).await.unwrap();
+        let done = AtomicBool::new(false);
+        let read = async || {
+            while !done.load(Ordering::Relaxed) {
+                let read = db
+                    .query_row(Consistency::Local, "SELECT max(rowid) FROM t", (), |row| row.get::<_, Option<i64>>(0));
+                read.await.unwrap();
+                tokio::task::yield_now().await;
+            }
+        };
+        let write = async {
+            for _ in 0..6 * ROWS {
+                db.execute("INSERT INTO t VALUES (zeroblob(?1))", [ROW_BYTES.cast_signed()]).await.unwrap();
+            }
+            done.store(true, Ordering::Relaxed);
+        };
+        tokio::join!(write, read(), read());
+        // A read at the wrong moment delays the new start of the WAL until the next checkpoint. A permanent view would
+        // always prevent it.
+        let (bytes, written) = (cluster.state_bytes(1, ".db-wal"), 6 * ROWS as u64 * ROW_BYTES);
+        assert!(bytes < written / 2, "{bytes} bytes");
+    }
+}

@@ -1,0 +1,277 @@
+//! Runs one job on the job runner: scheduling, timeouts and recording the outcome.
+
+use std::convert::Infallible;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt;
+use microcluster_client::{Backoff, Timestamp};
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+
+use super::description::{Job, Kind};
+use super::progress::Progress;
+use super::runner_election::{fence_of_job, fence_of_part};
+use crate::aligned_timers::due;
+use crate::cluster::Node;
+use crate::db::{Consistency, Database, Error, with_client};
+use crate::error::Chain;
+use crate::state::State;
+use crate::tasks::panic_message;
+
+/// How long a cancelled run may take to return before it is dropped. When the daemon stops, it has the drain timeout.
+pub(super) const GRACE: Duration = Duration::from_millis(500);
+/// The initial backoff, which doubles with each further failure, and its maximum.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// A job that is not periodic has recovered once it runs twice as long as its last failed run, within these bounds.
+const RECOVERY_MIN: Duration = Duration::from_secs(5);
+const RECOVERY_MAX: Duration = Duration::from_secs(60);
+/// The most bytes of an error that are kept.
+const ERROR_BYTES_MAX: usize = 1_000;
+
+/// One job on the job runner.
+pub(super) struct Runs {
+    pub job: Job,
+    pub state: State,
+    pub node: Arc<Node>,
+    pub generation: u64,
+    /// Cancelled when the member has to stop its jobs.
+    pub cancelled: CancellationToken,
+    pub progress: Arc<Progress>,
+}
+
+/// The outcome of a run.
+struct Ended {
+    /// Why it failed.
+    error: Option<String>,
+    /// It was dropped before it finished, so one of its writes may still be in flight.
+    is_cut_off: bool,
+}
+
+/// What the replicated state says of a job. It has no row before the first failure.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Record {
+    cut_off: u64,
+    failing_since: Option<Timestamp>,
+}
+
+impl Runs {
+    /// Runs the job until the member has to stop it.
+    pub async fn keep(self) {
+        let span = tracing::info_span!("job", job = &*self.job.name, member = self.node.name.as_str());
+        self.repeat().instrument(span).await;
+    }
+
+    /// Returns `None` when the member has to stop the job.
+    async fn repeat(&self) -> Option<()> {
+        let mut record = self.retry(|| Record::read(&self.node.system_db, &self.job.name)).await?;
+        let (mut failures, mut last_run) = (0, Duration::ZERO);
+        loop {
+            self.progress.change(&self.job.name, |job| {
+                (job.running_since, job.failing_since) = (Some(now()), record.failing_since);
+            });
+            let (started_at, cut_off) = (Instant::now(), record.cut_off);
+            let mut is_record_stale = false;
+            let Ended { error, is_cut_off } = tokio::select! {
+                ended = self.once(cut_off) => ended,
+                never = self.recover(&record, last_run, &mut is_record_stale) => match never {},
+            };
+            last_run = started_at.elapsed();
+            record.failing_since = record.failing_since.filter(|_| !is_record_stale);
+            if self.cancelled.is_cancelled() {
+                if is_cut_off {
+                    tracing::warn!(job = &*self.job.name, "job did not return after cancellation and was dropped");
+                }
+                return None;
+            }
+            failures = if error.is_some() { failures + 1 } else { 0 };
+            let ended_at = now();
+            let next = Record {
+                cut_off: record.cut_off + u64::from(is_cut_off),
+                failing_since: error.as_ref().map(|_| record.failing_since.unwrap_or(ended_at)),
+            };
+            self.progress.change(&self.job.name, |job| {
+                (job.running_since, job.ended_at) = (None, Some(ended_at));
+                (job.failing_since, job.error) = (next.failing_since, error.clone());
+            });
+            // Before the next run, which must not begin while a write of a dropped one can still be applied.
+            if next != record || is_record_stale {
+                self.retry(|| next.write(&self.node.system_db, self.generation, &self.job.name, error.as_deref()))
+                    .await?;
+            }
+            record = next;
+            if let Some(error) = error {
+                let pause = pause(self.interval(), failures);
+                tracing::warn!(job = &*self.job.name, error, failures, again_in = ?pause, "a job failed");
+                self.unless_cancelled(tokio::time::sleep(pause)).await?;
+            } else if let Kind::Interval(interval) = self.job.kind {
+                self.unless_cancelled(due(interval)).await?;
+            } else {
+                // The job has done its work until another member takes over.
+                self.unless_cancelled(std::future::pending::<()>()).await?;
+            }
+        }
+    }
+
+    /// Clears the failure of a job that keeps running, because such a run may never return. Sets `is_cleared` before it
+    /// writes, since the caller may drop it at any time.
+    async fn recover(&self, record: &Record, last_run: Duration, is_cleared: &mut bool) -> Infallible {
+        if record.failing_since.is_some() && !matches!(self.job.kind, Kind::Interval(_)) {
+            tokio::time::sleep(last_run.saturating_mul(2).clamp(RECOVERY_MIN, RECOVERY_MAX)).await;
+            *is_cleared = true;
+            self.progress.change(&self.job.name, |job| (job.failing_since, job.error) = (None, None));
+            tracing::info!(job = &*self.job.name, "a job has recovered");
+            self.retry(|| record.clear(&self.node.system_db, self.generation, &self.job.name)).await;
+        }
+        std::future::pending().await
+    }
+
+    /// Runs the job once.
+    async fn once(&self, cut_off: u64) -> Ended {
+        let cancelled = self.cancelled.child_token();
+        let fence = fence_of_job(self.generation, &self.job.name, cut_off);
+        let state = self.state.for_job(self.node.clone(), cancelled.clone(), fence);
+        // Unwind safe: the future is dropped after a panic. The product has to keep its shared values consistent.
+        let client = Arc::new(format!("job {}", self.job.name));
+        let run = AssertUnwindSafe(with_client(client, async { (self.job.work)(state).await })).catch_unwind();
+        let mut run = std::pin::pin!(run);
+        let limit = self.limit();
+        let ended = tokio::select! {
+            ended = &mut run => Some(ended),
+            () = tokio::time::sleep(limit.unwrap_or_default()), if limit.is_some() => None,
+            () = cancelled.cancelled() => None,
+        };
+        let (ended, too_long) = match ended {
+            Some(ended) => (Some(ended), None),
+            None => {
+                let too_long = limit.filter(|_| !cancelled.is_cancelled());
+                cancelled.cancel();
+                let returned = tokio::select! {
+                    biased;
+                    returned = run => Some(returned),
+                    () = self.grace() => None,
+                };
+                (returned, too_long)
+            }
+        };
+        let is_cut_off = !matches!(ended, Some(Ok(_)));
+        let error = match (too_long, ended) {
+            (Some(limit), _) => Some(format!("it was stopped, because it took longer than {limit:?}")),
+            (None, Some(Ok(Ok(())))) => None,
+            (None, Some(Ok(Err(error)))) => Some(Chain(&error).to_string()),
+            (None, Some(Err(panic))) => Some(format!("it panicked: {}", panic_message(&*panic))),
+            (None, None) => Some("it did not return after it was cancelled, and was dropped".to_owned()),
+        };
+        Ended { error: error.map(cut), is_cut_off }
+    }
+
+    /// Completes when a cancelled run has to return.
+    async fn grace(&self) {
+        if self.state.stopping().is_cancelled() {
+            // Without a quorum a write of the job would only wait.
+            let mut raft = self.node.system_db.status_watch();
+            let is_alone = raft.wait_for(|status| !status.has_quorum);
+            if tokio::time::timeout(self.state.settings().drain_timeout, is_alone).await.is_err() {
+                return;
+            }
+        }
+        tokio::time::sleep(GRACE).await;
+    }
+
+    /// How long a run may take.
+    fn limit(&self) -> Option<Duration> {
+        let at_least = self.state.settings().hook_timeout;
+        matches!(self.job.kind, Kind::Interval(_)).then(|| self.interval().max(at_least))
+    }
+
+    fn interval(&self) -> Duration {
+        match self.job.kind {
+            Kind::Interval(interval) => interval,
+            Kind::Continuous | Kind::Absence => Duration::ZERO,
+        }
+    }
+
+    /// Retries until it succeeds. Returns `None` when the member has to stop the job.
+    async fn retry<T, R: Future<Output = Result<T, Error>>>(&self, work: impl Fn() -> R) -> Option<T> {
+        loop {
+            match self.unless_cancelled(work()).await? {
+                Ok(done) => return Some(done),
+                Err(Error::Fenced { .. }) => return None,
+                Err(e) => tracing::debug!(error = %e, "cannot read or write the job's status record"),
+            }
+            self.unless_cancelled(tokio::time::sleep(PAUSE_MIN)).await?;
+        }
+    }
+
+    async fn unless_cancelled<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        self.cancelled.run_until_cancelled(work).await
+    }
+}
+
+impl Record {
+    async fn read(db: &Database, job: &str) -> Result<Record, Error> {
+        let sql = "SELECT cut_off, failing_since FROM core_cluster_jobs WHERE name = ?1";
+        // At least as new as the entry with which this member has taken the part.
+        let row = db.query_row(Consistency::AtLeast(db.seen_index()), sql, (job,), |row| {
+            let since: Option<String> = row.get(1)?;
+            let failing_since = since.and_then(|time| time.parse().ok());
+            Ok(Record { cut_off: row.get::<_, i64>(0)?.cast_unsigned(), failing_since })
+        });
+        Ok(row.await?.unwrap_or_default())
+    }
+
+    async fn write(&self, db: &Database, generation: u64, job: &str, error: Option<&str>) -> Result<(), Error> {
+        let sql = "INSERT INTO core_cluster_jobs (name, cut_off, failing_since, error) VALUES (?1, ?2, ?3, ?4)
+            ON CONFLICT (name) DO UPDATE
+            SET cut_off = excluded.cut_off, failing_since = excluded.failing_since, error = excluded.error";
+        let since = self.failing_since.map(|time| time.to_string());
+        let values = (job, self.cut_off.cast_signed(), since, error);
+        db.fenced(fence_of_part(generation)).execute(sql, values).await.map(drop)
+    }
+
+    /// Clears the failure, unless a later one was recorded first. It never lowers `cut_off`, which fences writes.
+    async fn clear(&self, db: &Database, generation: u64, job: &str) -> Result<(), Error> {
+        let sql =
+            "UPDATE core_cluster_jobs SET failing_since = NULL, error = NULL WHERE name = ?1 AND failing_since = ?2";
+        let since = self.failing_since.map(|time| time.to_string());
+        db.fenced(fence_of_part(generation)).execute(sql, (job, since)).await.map(drop)
+    }
+}
+
+/// The time in whole seconds, for people.
+fn now() -> Timestamp {
+    Timestamp::from_unix_seconds(Timestamp::now().unix_seconds()).unwrap_or_default()
+}
+
+/// The backoff after this many consecutive failures. Jitter does not shorten it below the first delay.
+fn pause(interval: Duration, failures: u32) -> Duration {
+    let first = interval.max(PAUSE_MIN);
+    let mut backoff = Backoff::new(first, PAUSE_MAX.max(interval));
+    (0..failures.min(16)).fold(first, |_, _| backoff.next_delay().max(first))
+}
+
+/// The error without what is over the limit.
+fn cut(mut error: String) -> String {
+    let end = (0..=ERROR_BYTES_MAX.min(error.len())).rev().find(|end| error.is_char_boundary(*end));
+    error.truncate(end.unwrap_or_default());
+    error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failing_job_pauses_twice_as_long_each_time() {
+        let seconds = |interval, failures| pause(Duration::from_secs_f64(interval), failures).as_secs();
+        for (failures, range) in [(1, 1..=1), (2, 1..=2), (3, 2..=4), (6, 16..=32), (7, 30..=60), (100, 30..=60)] {
+            assert!(range.contains(&seconds(0.1, failures)), "{failures}");
+        }
+        for (failures, range) in [(1, 20..=20), (2, 20..=40), (3, 30..=60)] {
+            assert!(range.contains(&seconds(20.0, failures)), "{failures}");
+        }
+        assert_eq!([1, 2, 3].map(|failures| seconds(3_600.0, failures)), [3_600; 3], "never less than its interval");
+    }
+}

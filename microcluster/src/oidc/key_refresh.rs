@@ -1,0 +1,125 @@
+//! Keeps one issuer's keys up to date. Requests use the cached keys, and wait for the issuer only if
+//! none matches.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use microcluster_client::{Fingerprint, Name};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::discovery::{self, Discovery, DiscoveryError};
+use super::jwks::{ALGORITHMS, Keys};
+use super::jwt::{Token, TokenError};
+use crate::error::Chain;
+use crate::http_client::Web;
+use crate::state_dir::{MODE_PUBLIC, write_file};
+use crate::tasks::blocking;
+
+/// A key that the issuer has withdrawn is refused after this time at the latest.
+const READ_INTERVAL: Duration = Duration::from_secs(300);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The shortest time between two attempts, because any client can cause one with a token that no key fits.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// How long a request waits for new keys.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct KeyKeeper {
+    name: Name,
+    url: String,
+    web: Web,
+    known: watch::Sender<Known>,
+    /// A request waits for new keys.
+    wanted: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    keys: Arc<Keys>,
+    /// When the last finished attempt began.
+    asked_at: Option<Instant>,
+    /// Why that attempt has failed.
+    failure: Option<String>,
+}
+
+impl KeyKeeper {
+    pub fn new(name: Name, url: String, web: Web) -> KeyKeeper {
+        KeyKeeper { name, url, web, known: watch::Sender::default(), wanted: Notify::new() }
+    }
+
+    pub fn failure(&self) -> Option<String> {
+        self.known.borrow().failure.clone()
+    }
+
+    /// Checks that the issuer has signed a token. If no known key fits, the issuer may have a new one.
+    pub async fn check_signature(&self, token: &Token<'_>) -> Result<(), TokenError> {
+        if !ALGORITHMS.contains(&token.algorithm()) {
+            return Err(TokenError::Algorithm);
+        }
+        if token.is_signed_by(&self.keys()) {
+            return Ok(());
+        }
+        let (now, mut known) = (Instant::now(), self.known.subscribe());
+        self.wanted.notify_one();
+        let attempt = timeout(WAIT_MAX, known.wait_for(|known| known.asked_at >= Some(now))).await;
+        let has_answered = matches!(attempt, Ok(Ok(known)) if known.failure.is_none());
+        match (token.is_signed_by(&self.keys()), has_answered) {
+            (true, _) => Ok(()),
+            (false, true) => Err(TokenError::Signature { issuer: self.name.clone() }),
+            (false, false) => Err(TokenError::NoKeys { issuer: self.name.clone() }),
+        }
+    }
+
+    /// Reads the keys again and again. Their copy in `dir` serves after a start while the issuer is down.
+    pub async fn keep(&self, dir: &Path) {
+        // By the URL, because the operator may give the name to another issuer.
+        let path = dir.join(format!("issuer.{:.16}.json", Fingerprint::of_der(self.url.as_bytes()).to_string()));
+        let mut stored = Bytes::from(tokio::fs::read(&path).await.unwrap_or_default());
+        self.known.send_modify(|known| known.keys = Arc::new(Keys::parse(&stored)));
+        loop {
+            let asked_at = Some(Instant::now());
+            let (keys, failure) = match self.read().await {
+                Ok((keys, document)) => {
+                    if document != stored && store(&path, document.clone()).await {
+                        stored = document;
+                    }
+                    (Arc::new(keys), None)
+                }
+                Err(error) => (self.keys(), Some(Chain(&error).to_string())),
+            };
+            let interval = if failure.is_some() { RETRY_INTERVAL } else { READ_INTERVAL };
+            match (self.failure(), &failure) {
+                (None, Some(error)) => tracing::warn!(issuer = %self.name, error, "cannot fetch the keys of an issuer"),
+                (Some(_), None) => tracing::info!(issuer = %self.name, "an issuer is responding again"),
+                _ => {}
+            }
+            self.known.send_replace(Known { keys, asked_at, failure });
+            sleep(PAUSE_MIN).await;
+            timeout(interval, self.wanted.notified()).await.ok();
+        }
+    }
+
+    fn keys(&self) -> Arc<Keys> {
+        self.known.borrow().keys.clone()
+    }
+
+    async fn read(&self) -> Result<(Keys, Bytes), DiscoveryError> {
+        let url = Discovery::of(&self.web, &self.url).await?.jwks_uri;
+        let document = discovery::read(&self.web, &url).await?;
+        let keys = Keys::parse(&document);
+        if keys.is_empty() { Err(DiscoveryError::NoKeys { url }) } else { Ok((keys, document)) }
+    }
+}
+
+/// Writes the copy of the keys, and returns whether that has worked.
+async fn store(path: &Path, document: Bytes) -> bool {
+    let path = path.to_owned();
+    let written = blocking("keys of an issuer", move || write_file(&path, &document, MODE_PUBLIC)).await;
+    if let Ok(Err(error)) = &written {
+        tracing::warn!(error = %Chain(error), "cannot cache the keys of an issuer on disk");
+    }
+    matches!(written, Ok(Ok(())))
+}

@@ -1,0 +1,23 @@
+//! Replaces `key_refresh` in a build without the `oidc` feature.
+
+use std::path::Path;
+
+use super::jwt::{Token, TokenError};
+
+/// Has no values, so the member behaves like any other that was started without issuers.
+#[derive(Debug)]
+pub(super) enum KeyKeeper {}
+
+impl KeyKeeper {
+    pub fn failure(&self) -> Option<String> {
+        match *self {}
+    }
+
+    pub async fn check_signature(&self, _: &Token<'_>) -> Result<(), TokenError> {
+        match *self {}
+    }
+
+    pub async fn keep(&self, _: &Path) {
+        match *self {}
+    }
+}

@@ -1,0 +1,202 @@
+//! Access control for the console: only the browser that opened the link is admitted.
+//!
+//! - **The link** works once and sets a session cookie.
+//! - **Other sites** cannot use the cookie. It is `SameSite=Strict`, and each request's `Origin` is checked (against
+//!   CSRF), as is its `Host` (against DNS rebinding).
+//! - **Other local users** can run servers on other loopback ports, and browsers send cookies regardless of the port.
+//!   The console is therefore served under a secret path, and the cookie is scoped to that path.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use microcluster::axum::extract::{ConnectInfo, Path, Request, State};
+use microcluster::axum::http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, COOKIE, HOST, ORIGIN, REFERRER_POLICY, SET_COOKIE, X_CONTENT_TYPE_OPTIONS,
+};
+use microcluster::axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use microcluster::axum::middleware::Next;
+use microcluster::axum::response::{Html, IntoResponse, Response};
+use microcluster_client::Secret;
+use parking_lot::Mutex;
+
+use crate::cli::program_name::named;
+
+use super::peer_user;
+
+/// Everything comes from this program, and nothing may frame the page or send it elsewhere.
+const POLICY: HeaderValue = HeaderValue::from_static(
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
+     form-action 'none'; frame-ancestors 'none'",
+);
+const COOKIE_NAME: &str = "console";
+
+/// The secrets of one console.
+pub(super) struct Door {
+    address: SocketAddr,
+    /// The path below which everything is, such as `/4f…`.
+    folder: String,
+    cookie: Secret,
+    keys: Mutex<Vec<Key>>,
+}
+
+/// What a link has in it, until it is used.
+struct Key {
+    text: Secret,
+    /// The only user whose processes may use it; `None` for all who know it.
+    user: Option<u32>,
+}
+
+impl Door {
+    pub fn new(address: SocketAddr) -> Door {
+        Door { address, folder: format!("/{}", secret()), cookie: secret().into(), keys: Mutex::default() }
+    }
+
+    /// A new link for whoever reads the terminal.
+    pub fn link(&self) -> String {
+        self.link_for(None)
+    }
+
+    /// A new link for browsers of this user; `None` where the system does not tell whose a connection is.
+    pub fn link_for_this_user(&self) -> Option<String> {
+        peer_user::can_tell().then(|| self.link_for(Some(peer_user::this_user())))
+    }
+
+    pub fn folder(&self) -> &str {
+        &self.folder
+    }
+
+    fn link_for(&self, user: Option<u32>) -> String {
+        let text = secret();
+        let link = format!("http://{}/open/{text}", self.address);
+        self.keys.lock().push(Key { text: text.into(), user });
+        link
+    }
+
+    /// Whether a link opens the door. It does so once.
+    fn take(&self, text: &str, client: SocketAddr) -> bool {
+        let text = Secret::from(text);
+        let mut keys = self.keys.lock();
+        let is_for = |key: &Key| key.user.is_none_or(|user| peer_user::user_of(client, self.address) == Some(user));
+        let position = keys.iter().position(|key| key.text == text && is_for(key));
+        position.map(|index| keys.swap_remove(index)).is_some()
+    }
+
+    fn knows(&self, headers: &HeaderMap) -> bool {
+        let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
+        let mut pairs = cookies.flat_map(|value| value.split(';')).filter_map(|pair| pair.trim().split_once('='));
+        pairs.any(|(name, value)| name == COOKIE_NAME && Secret::from(value) == self.cookie)
+    }
+}
+
+/// 256 random bits, as text for an address.
+fn secret() -> String {
+    let bytes: [u8; 32] = rand::random();
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// GET `/open/{key}`: trades the key of a link for a cookie.
+pub(super) async fn open(
+    State(door): State<Arc<Door>>,
+    ConnectInfo(client): ConnectInfo<SocketAddr>,
+    Path(key): Path<String>,
+) -> Response {
+    if !door.take(&key, client) {
+        return refuse("This link was already used, or belongs to another user.");
+    }
+    let folder = door.folder();
+    // The browser goes on by a page, not by a redirect: after a click on another site it would not send the cookie.
+    let page = Html(format!("<!doctype html><meta http-equiv=\"refresh\" content=\"0; url={folder}/\">"));
+    let cookie = format!("{COOKIE_NAME}={}; Path={folder}/; HttpOnly; SameSite=Strict", door.cookie.expose());
+    ([(SET_COOKIE, cookie)], page).into_response()
+}
+
+/// Lets a request into the folder if it has the cookie and comes from the page itself.
+pub(super) async fn check(State(door): State<Arc<Door>>, request: Request, next: Next) -> Response {
+    let headers = request.headers();
+    if !door.knows(headers) {
+        return refuse("This browser is not signed in.");
+    }
+    if !is_from_page(request.method(), headers) {
+        return refuse("Cross-origin requests are not allowed.");
+    }
+    next.run(request).await
+}
+
+/// Whether the browser says that the page itself sends a request, or its user, by hand. A change needs an origin.
+fn is_from_page(method: &Method, headers: &HeaderMap) -> bool {
+    let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
+    let expected = text(HOST.as_str()).map(|host| format!("http://{host}"));
+    let origin = match headers.get(ORIGIN) {
+        Some(_) => text(ORIGIN.as_str()) == expected.as_deref(),
+        None => *method == Method::GET,
+    };
+    origin && text("sec-fetch-site").is_none_or(|site| matches!(site, "same-origin" | "none"))
+}
+
+/// Refuses requests for other names than those of loopback, and gives each answer the headers that guard the page.
+pub(super) async fn check_host(request: Request, next: Next) -> Response {
+    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
+    let mut response = match host {
+        Some(host) if is_loopback(host) => next.run(request).await,
+        _ => refuse("The console accepts only loopback host names."),
+    };
+    let guards = [
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
+        (REFERRER_POLICY, HeaderValue::from_static("no-referrer")),
+        (CACHE_CONTROL, HeaderValue::from_static("no-store")),
+    ];
+    response.headers_mut().extend(guards);
+    response
+}
+
+/// Any port, because the port may be forwarded.
+fn is_loopback(host: &str) -> bool {
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
+        _ => host,
+    };
+    let name = name.trim_start_matches('[').trim_end_matches(']');
+    name == "localhost" || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// Every other path.
+pub(super) async fn closed() -> Response {
+    refuse("Page not found.")
+}
+
+fn refuse(reason: &str) -> Response {
+    let text = format!("{reason}\nRun `microctl console` to get a new single-use link.\n");
+    (StatusCode::FORBIDDEN, named(&text)).into_response()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_names_of_loopback_are_hosts() {
+        for host in ["127.0.0.1:8000", "localhost:1", "localhost", "[::1]:8000", "[::1]"] {
+            assert!(is_loopback(host), "{host}");
+        }
+        for host in ["example.com", "localhost.example.com:80", "10.0.0.1:8000", "", "127.0.0.1.example.com", "a:b"] {
+            assert!(!is_loopback(host), "{host}");
+        }
+    }
+
+    #[test]
+    fn other_sites_and_other_ports_are_not_the_page() {
+        let is_own = |method: &Method, more: &[(&'static str, &str)]| {
+            let all = [("host", "127.0.0.1:8000")].iter().chain(more);
+            let headers = all.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
+            is_from_page(method, &headers.collect())
+        };
+        assert!(is_own(&Method::GET, &[]));
+        assert!(is_own(&Method::POST, &[("origin", "http://127.0.0.1:8000"), ("sec-fetch-site", "same-origin")]));
+        assert!(!is_own(&Method::POST, &[]));
+        assert!(!is_own(&Method::DELETE, &[("origin", "http://127.0.0.1:9000")]));
+        assert!(!is_own(&Method::GET, &[("origin", "null")]));
+        assert!(!is_own(&Method::GET, &[("sec-fetch-site", "same-site")]));
+    }
+}

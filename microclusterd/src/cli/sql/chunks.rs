@@ -1,0 +1,204 @@
+//! Splits a script that is too large for one transaction into chunks, each of which runs as a transaction.
+
+use anyhow::bail;
+use microcluster_client::sql::{Span, Splitter};
+
+use super::classify::{Kind, Setting, kind, only_adds, refuse_invalid};
+
+/// A piece with this many bytes ends at the end of its last line. Other clients can write between two pieces.
+const PIECE_BYTES: usize = 1 << 20;
+/// The limit for a statement and for a piece. A request has at most 16 MiB, including the JSON around its text.
+pub(super) const REQUEST_BYTES_MAX: usize = (16 << 20) - 4096;
+
+/// Takes a text in parts and returns its pieces. Its memory does not grow with the text.
+#[derive(Debug)]
+pub(super) struct Pieces {
+    splitter: Splitter,
+    /// The part of the text that is still needed. It begins with the byte `offset` of the text.
+    text: Vec<u8>,
+    offset: usize,
+    is_ended: bool,
+    piece: Piece,
+    /// An earlier load has run the lines before this one.
+    from_line: usize,
+    /// Whether a piece can have settings. Otherwise foreign keys stay on.
+    has_settings: bool,
+    /// The present settings that differ from the defaults.
+    settings: Vec<Setting>,
+    /// Statements that write the schema directly. They come last, because SQLite refuses writes to the tables behind a
+    /// virtual table as soon as the virtual table exists.
+    schema: Piece,
+    foreign_keys_were_off: bool,
+}
+
+/// Statements that run as one transaction.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub(super) struct Piece {
+    pub text: String,
+    /// The lines on which the statements begin: in the piece, and in the whole text.
+    lines: Vec<(usize, usize)>,
+    /// How many lines the piece has.
+    length: usize,
+    /// The line on which the last statement ends, in the whole text.
+    last: usize,
+}
+
+impl Pieces {
+    const LATER: &str = "only when all members of the cluster run this version";
+
+    /// At the beginning of a text. The pieces leave out the statements before `from_line`.
+    pub fn new(from_line: usize, has_settings: bool) -> Self {
+        Pieces {
+            splitter: Splitter::new(),
+            text: Vec::new(),
+            offset: 0,
+            is_ended: false,
+            piece: Piece::default(),
+            from_line,
+            has_settings,
+            settings: Vec::new(),
+            schema: Piece::default(),
+            foreign_keys_were_off: false,
+        }
+    }
+
+    /// Takes the next bytes of the text.
+    pub fn push(&mut self, bytes: &[u8]) {
+        let needed = self.splitter.open_statement().map_or(self.splitter.position(), |(start, _)| start);
+        self.text.drain(..needed - self.offset);
+        self.offset = needed;
+        self.text.extend_from_slice(bytes);
+    }
+
+    /// Marks the end of the text.
+    pub fn end(&mut self) {
+        self.is_ended = true;
+    }
+
+    /// Whether the text has switched foreign keys off, so that rows may refer to missing rows.
+    pub fn foreign_keys_were_off(&self) -> bool {
+        self.foreign_keys_were_off
+    }
+
+    /// The next piece; `None` if that needs more text, and after the last piece.
+    pub fn next(&mut self) -> anyhow::Result<Option<Piece>> {
+        loop {
+            let boundary = self.splitter.read(&self.text[self.splitter.position() - self.offset..]);
+            let Some(span) = boundary.or_else(|| if self.is_ended { self.splitter.finish() } else { None }) else {
+                break;
+            };
+            if let Some(piece) = self.take(span)? {
+                return Ok(Some(piece));
+            }
+        }
+        if let Some((start, line)) = self.splitter.open_statement()
+            && self.splitter.position() - start > REQUEST_BYTES_MAX
+        {
+            bail!(
+                "line {line}: the statement that starts here is longer than 16 MiB; is a quote or a semicolon missing?"
+            );
+        }
+        if !self.is_ended {
+            return Ok(None);
+        }
+        let last = [std::mem::take(&mut self.piece), std::mem::take(&mut self.schema)];
+        let mut last = last.into_iter().filter(|piece| !piece.text.is_empty());
+        let next = last.next();
+        self.schema = last.next().unwrap_or_default();
+        Ok(next)
+    }
+
+    /// Adds a statement to the present piece. If that piece is already long enough, returns it and begins the next
+    /// piece with the statement.
+    fn take(&mut self, span: Span) -> anyhow::Result<Option<Piece>> {
+        let Span { start, end, line } = span;
+        let bytes = &self.text[start - self.offset..end - self.offset];
+        let text = std::str::from_utf8(bytes)?;
+        refuse_invalid(text, line)?;
+        match kind(text) {
+            // Left out, because each piece is a transaction of its own.
+            Kind::Transaction => return Ok(None),
+            Kind::Rollback => bail!(
+                "line {line}: the script ends with ROLLBACK, because the tool that wrote it hit an error; rows may be \
+                 missing"
+            ),
+            Kind::Schema if !self.has_settings => {
+                bail!("line {line}: virtual tables in a dump can be loaded {}", Self::LATER)
+            }
+            Kind::Schema => {
+                if self.schema.text.is_empty() {
+                    self.schema.text.push_str("PRAGMA writable_schema=ON;");
+                }
+                self.schema.add(text, line);
+                if self.schema.text.len() > REQUEST_BYTES_MAX {
+                    bail!("line {line}: more than 16 MiB of statements write directly to sqlite_schema");
+                }
+                return Ok(None);
+            }
+            Kind::Setting(setting) => {
+                self.settings.retain(|known| known.name != setting.name);
+                if !setting.is_default() {
+                    self.foreign_keys_were_off |= self.has_settings && setting.name == "foreign_keys";
+                    self.settings.push(setting);
+                }
+                // The next pieces begin with the present settings. This piece needs the change itself.
+                if self.has_settings && !self.piece.text.is_empty() {
+                    self.piece.add(text, line);
+                }
+                return Ok(None);
+            }
+            Kind::Other if line < self.from_line => return Ok(None),
+            Kind::Other => {}
+        }
+        // With foreign keys on, the statement could also delete the rows that refer to removed rows.
+        if !self.has_settings && !self.settings.is_empty() && !only_adds(text) {
+            bail!("line {line}: this statement can run without foreign keys {}", Self::LATER);
+        }
+        let length = self.piece.text.len();
+        let is_new_line = line > self.piece.last;
+        let is_too_long = length > 0 && length + text.len() > REQUEST_BYTES_MAX;
+        if is_too_long && !is_new_line {
+            bail!("line {line}: more than 16 MiB of statements on one line; put each on its own line");
+        }
+        let full = (is_too_long || length >= PIECE_BYTES && is_new_line).then(|| std::mem::take(&mut self.piece));
+        if self.piece.text.is_empty() && self.has_settings {
+            self.piece.text.extend(self.settings.iter().map(Setting::to_string));
+        }
+        self.piece.add(text, line);
+        Ok(full)
+    }
+}
+
+impl Piece {
+    /// The line in the whole text on which it begins.
+    pub fn first_line(&self) -> usize {
+        self.lines.first().map_or(1, |(_, line)| *line)
+    }
+
+    /// The line in the whole text on which it ends.
+    pub fn last_line(&self) -> usize {
+        self.last
+    }
+
+    /// The line in the whole text for a line of the piece.
+    pub fn line(&self, line: usize) -> usize {
+        let index = self.lines.partition_point(|(begin, _)| *begin <= line);
+        self.lines[..index].last().map_or(line, |(begin, original)| original + line - begin)
+    }
+
+    /// Adds a statement on a line of its own; the first one follows the settings on their line.
+    fn add(&mut self, text: &str, line: usize) {
+        if !self.lines.is_empty() {
+            self.text.push('\n');
+        }
+        self.length += 1;
+        self.lines.push((self.length, line));
+        self.text.push_str(text);
+        let breaks = text.matches('\n').count();
+        self.length += breaks;
+        self.last = line + breaks;
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,187 @@
+//! Reads a whole CSV file before anything is written: detects its layout, maps its columns, and checks every value.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+
+use anyhow::{anyhow, bail};
+
+use super::columns::{Column, Table};
+use super::records::{Dialect, Record, Records, SEPARATORS};
+use super::rows::{Layout, Rows};
+use super::type_inference::Profile;
+use super::values::{Change, Quoting, Rules};
+use super::{Csv, EmptyRows};
+use crate::cli::output::needs_quotes;
+use crate::cli::sql::export::is_ambiguous;
+
+/// How a valid file is imported.
+#[derive(Debug)]
+pub(super) struct Survey {
+    pub layout: Layout,
+    pub rules: Rules,
+    /// The column for each field; `None` for a field that is skipped.
+    pub columns: Vec<Option<Column>>,
+    /// Everything that the import skips or converts, for the user.
+    pub notes: Vec<String>,
+}
+
+impl Survey {
+    pub fn of(file: &File, options: &Csv, table: Table<'_>) -> anyhow::Result<Survey> {
+        let mut survey = match (options.no_header, table.columns) {
+            (false, _) => Survey::with_header(file, options, table)?,
+            (true, Some(columns)) => Survey::without_header(file, options, columns)?,
+            (true, None) => {
+                bail!("there is no table {}: create it first, because the file has no header row", table.name)
+            }
+        };
+        for column in &mut survey.columns {
+            if let Some(generated) = column.take_if(|column| column.is_generated) {
+                survey.notes.push(format!("Skipping the generated column {}", generated.name));
+            }
+        }
+        if survey.columns.iter().all(Option::is_none) {
+            bail!("the file has no column that can be written");
+        }
+        let dialect = survey.layout.dialect;
+        if dialect.is_padded {
+            survey.notes.push("Skipping the spaces after each separator".to_owned());
+        }
+        // `-f csv` writes a row of NULLs this way, but spreadsheets also pad their files with such rows.
+        let may_be_export = dialect.separator == b','
+            && dialect.has_line_feeds
+            && survey.rules.quoting == Quoting::Strings
+            && !survey.columns.iter().flatten().any(|column| column.is_required);
+        survey.layout.keeps_empty_rows = options.empty_rows.map_or(may_be_export, |rows| rows == EmptyRows::Keep);
+        survey.check_values(file)?;
+        Ok(survey)
+    }
+
+    fn with_header(file: &File, options: &Csv, table: Table<'_>) -> anyhow::Result<Survey> {
+        let dialect = Dialect::detect(file, options.separator, &[])?;
+        let mut records = Records::open(file, dialect)?;
+        let header = next_with_values(&mut records)?.ok_or_else(|| anyhow!("the file is empty"))?;
+        let width = header.cells.iter().rposition(|cell| !cell.text.trim().is_empty()).map_or(1, |last| last + 1);
+        if header.cells.len() == 1 && options.separator.is_none() {
+            reject_title(&header, &mut records)?;
+        }
+        let mut survey = Survey::new(file, options, dialect, header.line, width)?;
+        let mut profiles = vec![Profile::default(); width];
+        let mut rows = Rows::open(file, survey.layout)?;
+        while let Some(row) = rows.next()? {
+            for (cell, profile) in row.cells.iter().zip(&mut profiles) {
+                profile.add(cell, row.line, &survey.rules);
+            }
+        }
+        survey.columns = table.map_header(&header, &profiles, &mut survey.notes)?;
+        if table.columns.is_none() && !options.decimal_comma && !options.as_is {
+            survey.check_decimal_commas(&profiles)?;
+        }
+        Ok(survey)
+    }
+
+    /// The fields are all columns of the table, with or without the generated ones.
+    fn without_header(file: &File, options: &Csv, all: &[Column]) -> anyhow::Result<Survey> {
+        let writable: Vec<Column> = all.iter().filter(|column| !column.is_generated).cloned().collect();
+        let dialect = Dialect::detect(file, options.separator, &[writable.len(), all.len()])?;
+        let first = next_with_values(&mut Records::open(file, dialect)?)?;
+        let columns = if first.is_some_and(|first| first.cells.len() == all.len()) { all.to_vec() } else { writable };
+        let survey = Survey::new(file, options, dialect, 0, columns.len())?;
+        Ok(Survey { columns: columns.into_iter().map(Some).collect(), ..survey })
+    }
+
+    fn new(file: &File, options: &Csv, dialect: Dialect, header_line: usize, width: usize) -> anyhow::Result<Survey> {
+        let quoting = detect_quoting(Records::open(file, dialect)?)?;
+        Ok(Survey {
+            layout: Layout { dialect, quoting, header_line, width, keeps_empty_rows: false },
+            rules: Rules { quoting, options: options.clone() },
+            columns: Vec::new(),
+            notes: Vec::new(),
+        })
+    }
+
+    /// In a new table, a column of values such as `1,50` could hold numbers or strings.
+    fn check_decimal_commas(&mut self, profiles: &[Profile]) -> anyhow::Result<()> {
+        for (column, profile) in self.columns.iter().zip(profiles) {
+            let (Some(Column { name, .. }), Some((text, line))) = (column, profile.decimal_comma()) else { continue };
+            let ambiguity = format!("line {line}: {text:?} in column {name} could be a number or a string");
+            if self.layout.dialect.separator != b',' {
+                bail!("{ambiguity}; pass --decimal-comma for numbers, or --as-is for strings");
+            }
+            self.notes.push(format!("Warning: {ambiguity}; it stays a string without --decimal-comma"));
+        }
+        Ok(())
+    }
+
+    fn check_values(&mut self, file: &File) -> anyhow::Result<()> {
+        // For each column and change: the number of fields, and the first one.
+        let mut changes: BTreeMap<(&str, Change), (usize, String)> = BTreeMap::new();
+        let mut rows = Rows::open(file, self.layout)?;
+        while let Some(Record { line, cells }) = rows.next()? {
+            for (cell, column) in cells.iter().zip(&self.columns) {
+                let Some(Column { name, declared_type, kind, .. }) = column else { continue };
+                let shown = || format!("{:?}", cell.text.chars().take(60).collect::<String>());
+                let (_, change) = self.rules.convert(cell, *kind).map_err(|misfit| {
+                    anyhow!("line {line}: {} in the {declared_type} column {name} {}", shown(), misfit.explanation())
+                })?;
+                if let Some(change) = change {
+                    changes.entry((name, change)).or_insert_with(|| (0, format!("{} on line {line}", shown()))).0 += 1;
+                }
+            }
+        }
+        for ((name, change), (count, first)) in changes {
+            let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+            self.notes.push(format!("Column {name}: importing {first}{others} {}", change.explanation()));
+        }
+        let empty = format!("{} empty row{}", rows.empty_rows, if rows.empty_rows == 1 { "" } else { "s" });
+        match (rows.empty_rows, self.layout.keeps_empty_rows) {
+            (0, _) => {}
+            (_, true) => {
+                self.notes.push(format!("Importing {empty} as NULL values; `--empty-rows skip` omits such rows"))
+            }
+            (_, false) => self.notes.push(format!("Skipping {empty}; `--empty-rows keep` imports such rows")),
+        }
+        Ok(())
+    }
+}
+
+fn next_with_values(records: &mut Records) -> anyhow::Result<Option<Record>> {
+    while let Some(record) = records.next()? {
+        if !record.cells.iter().all(|cell| cell.is_blank()) {
+            return Ok(Some(record));
+        }
+    }
+    Ok(None)
+}
+
+/// A title has no separator, so each later line would be imported as one value.
+fn reject_title(first: &Record, records: &mut Records) -> anyhow::Result<()> {
+    let Some(Record { line, cells }) = next_with_values(records)? else { return Ok(()) };
+    let is_inside = |separator: &char| !cells[0].is_quoted && cells[0].text.contains(*separator);
+    if let Some(separator) = SEPARATORS.map(char::from).into_iter().find(is_inside) {
+        bail!(
+            "line {} has one field, but line {line} contains {separator:?}; remove lines that are not data, such as a \
+             title, or pass `--separator ,` to import one column",
+            first.line
+        );
+    }
+    Ok(())
+}
+
+/// Quotes mark strings, unless every value has them, including one that `-f csv` would not quote.
+fn detect_quoting(mut records: Records) -> anyhow::Result<Quoting> {
+    let (mut has_needless_quotes, mut has_blanks) = (false, false);
+    while let Some(record) = next_with_values(&mut records)? {
+        for cell in &record.cells {
+            if !cell.is_quoted && !cell.is_blank() {
+                return Ok(Quoting::Strings);
+            }
+            has_blanks |= !cell.is_quoted;
+            has_needless_quotes = has_needless_quotes || !needs_quotes(&cell.text) && !is_ambiguous(&cell.text, true);
+        }
+    }
+    Ok(match (has_needless_quotes, has_blanks) {
+        (false, _) => Quoting::Strings,
+        (true, true) => Quoting::AllValues,
+        (true, false) => Quoting::AllFields,
+    })
+}

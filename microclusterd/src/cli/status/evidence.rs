@@ -1,0 +1,151 @@
+//! Collects the evidence for a health report from all members, for `status`, `debug` and the console.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use microcluster_client::{Client, DaemonReport, MemberProbe, MemberReport, Name, ProbeResult, Timestamp, UserRecord};
+use tokio::task::JoinSet;
+
+use crate::cli::exit_code::one_line;
+use crate::cli::metrics_sample::{Sample, samples};
+
+/// A member limits its test write to 4 s.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(7);
+/// How long a request may take that only adds detail to a problem.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a member may take to ask the others whether they serve.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The cluster, as seen through one member.
+pub(in crate::cli) struct Survey {
+    /// The report of the contacted member.
+    pub report: DaemonReport,
+    /// Empty if the contacted member could not list them.
+    pub members: Vec<MemberReport>,
+    /// The metrics of the members that respond.
+    pub samples: BTreeMap<Name, Sample>,
+    /// The probes of the members that are online.
+    pub probes: BTreeMap<Name, MemberProbe>,
+    /// The users whose credentials expire soon, if the caller may list users.
+    pub ending: Vec<Name>,
+    /// Whether all members that respond are waiting for an upgrade.
+    pub none_serves: bool,
+}
+
+impl Survey {
+    /// Lists the members, and asks each of them.
+    pub async fn take(client: &Client, report: DaemonReport) -> Survey {
+        let mut survey = Survey::among(client, report, client.cluster_report().await.unwrap_or_default()).await;
+        survey.ending = ending(client, &survey.samples).await;
+        survey
+    }
+
+    /// Asks each of these members. Does not look up the names of users.
+    pub async fn among(client: &Client, mut report: DaemonReport, members: Vec<MemberReport>) -> Survey {
+        // Test writes would only queue behind a slow write, which is reported anyway and may have to be cancelled soon.
+        let probed = if report.slow_writes.is_empty() { &members[..] } else { &[] };
+        let (samples, probes, none_serves) =
+            tokio::join!(samples(client, &members), probes(client, probed), none_serves(client, &report));
+        // The cause may be a write that was not slow yet when the report was made.
+        if probes.values().any(|probe| probe.write.error.is_some())
+            && let Ok(later) = client.timeout(LOOKUP_TIMEOUT).daemon_report().await
+        {
+            report.slow_writes = later.slow_writes;
+        }
+        Survey { report, members, samples, probes, ending: Vec::new(), none_serves }
+    }
+}
+
+/// A round-trip time for people, or the failure.
+pub(in crate::cli) fn round_trip(result: &ProbeResult) -> Result<String, &str> {
+    match (&result.error, result.round_trip_us.map(|micros| Duration::from_micros(micros).as_secs_f64() * 1e3)) {
+        (Some(error), _) => Err(error),
+        (None, Some(ms)) if ms < 10.0 => Ok(format!("{ms:.1} ms")),
+        (None, Some(ms)) => Ok(format!("{ms:.0} ms")),
+        (None, None) => Ok("not measured before 0.1.4".to_owned()),
+    }
+}
+
+async fn probes(client: &Client, members: &[MemberReport]) -> BTreeMap<Name, MemberProbe> {
+    let mut calls = JoinSet::new();
+    for member in members.iter().filter(|member| member.member.status.is_online()) {
+        let name = member.member.name.clone();
+        let client = client.target(name.clone()).timeout(PROBE_TIMEOUT);
+        calls.spawn(async move { (name, probe(&client).await) });
+    }
+    calls.join_all().await.into_iter().collect()
+}
+
+async fn probe(client: &Client) -> MemberProbe {
+    let ready = match client.probe().await {
+        Ok(probe) => return probe,
+        // The best evidence before 0.1.4: a ready member has just completed a linearizable read through the leader.
+        Err(error) if error.code() == Some(404) => client.daemon_status().await.map(|status| status.ready),
+        Err(error) => Err(error),
+    };
+    let mut probe = MemberProbe::default();
+    probe.write.error = match ready {
+        Ok(true) => None,
+        Ok(false) => Some("it is not ready".to_owned()),
+        Err(error) => Some(one_line(&error.into())),
+    };
+    probe
+}
+
+/// The users whose access ends soon. None if the caller may not know the users.
+async fn ending(client: &Client, samples: &BTreeMap<Name, Sample>) -> Vec<Name> {
+    if !samples.values().any(|sample| sample.credentials_ending > 0.0) {
+        return Vec::new();
+    }
+    let users = client.timeout(LOOKUP_TIMEOUT).users().await.unwrap_or_default();
+    let now = Timestamp::now();
+    // Credentials that have ended are not in the list.
+    let ends = |user: &UserRecord| user.credentials.is_empty() || !user.ending(now).is_empty();
+    users.into_iter().filter(ends).map(|user| user.name).collect()
+}
+
+/// Whether this member waits for an upgrade, and so do all others that answer.
+async fn none_serves(client: &Client, report: &DaemonReport) -> bool {
+    if report.upgrade.is_none() || !report.status.quorum {
+        return false;
+    }
+    let upgrade = client.timeout(UPGRADE_TIMEOUT).upgrade_report().await;
+    upgrade.is_ok_and(|upgrade| upgrade.members.iter().all(|member| !member.serves))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+impl Survey {
+    /// What c1 finds in a cluster of voters `c1`, `c2`, … with these statuses. Each online member confirms its write,
+    /// and reaches the online members.
+    pub fn example(leader: &str, statuses: &[&str]) -> Survey {
+        use serde_json::{from_value, json};
+        let report = json!({
+            "name": "c1", "address": "10.0.0.1:9000", "version": "1.0.0", "ready": true, "role": "voter",
+            "leader": {"name": leader, "address": "10.0.0.1:9000"}, "quorum": true, "members": statuses.len(),
+            "database": {"state": "follower", "term": 1, "last_log_index": 1, "applied_index": 1},
+        });
+        let member = |(number, status): (u32, &&str)| {
+            json!({"name": format!("c{number}"), "address": "10.0.0.1:9000", "certificate": "", "role": "voter",
+                "status": status, "schema_internal_version": 1, "schema_external_version": 1,
+                "last_heartbeat": "2026-01-31T12:00:00Z"})
+        };
+        let members: Vec<MemberReport> = from_value((1..).zip(statuses).map(member).collect()).unwrap();
+        let all = || members.iter().map(|report| &report.member);
+        let result = |is_up| if is_up { ProbeResult::succeeded(Duration::ZERO) } else { ProbeResult::failed("down") };
+        let probes = all().filter(|member| member.status.is_online()).map(|member| {
+            let peers = all().filter(|peer| peer.name != member.name);
+            let mut probe = MemberProbe::default();
+            probe.write = result(true);
+            probe.links = peers.map(|peer| (peer.name.clone(), result(peer.status.is_online()))).collect();
+            (member.name.clone(), probe)
+        });
+        let (report, probes) = (from_value(report).unwrap(), probes.collect());
+        Survey { report, members, samples: BTreeMap::new(), probes, ending: Vec::new(), none_serves: false }
+    }
+
+    /// The probe of a member, to change it.
+    pub fn probe_mut(&mut self, member: &str) -> &mut MemberProbe {
+        self.probes.get_mut(&member.parse::<Name>().unwrap()).unwrap()
+    }
+}
