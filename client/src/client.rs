@@ -292,7 +292,7 @@ impl Client {
         Box::pin(async move {
             let (head, body) = self.send(method, path, body).await?.into_parts();
             let body = self.read(body).await?;
-            if head.status.is_success() { Ok(body) } else { Err(refusal(head.status, &head.headers, &body)) }
+            if head.status.is_success() { Ok(body) } else { Err(rejection(head.status, &head.headers, &body)) }
         })
     }
 
@@ -321,7 +321,7 @@ impl Client {
         Box::pin(async move {
             match &self.servers {
                 Some(servers) => self.ask_each(servers, request).await,
-                None => self.shared.http.request(request.map(Either::Left)).await.map_err(|e| self.no_answer(e)),
+                None => self.shared.http.request(request.map(Either::Left)).await.map_err(|e| self.no_response(e)),
             }
         })
     }
@@ -369,7 +369,7 @@ impl Client {
     }
 
     /// Turns an error of the HTTP library into that of the call.
-    fn no_answer(&self, error: legacy::Error) -> Error {
+    fn no_response(&self, error: legacy::Error) -> Error {
         let server = self.server().clone();
         let mut source = std::error::Error::source(&error);
         while let Some(cause) = source {
@@ -393,7 +393,7 @@ fn has_empty_metadata(body: &[u8]) -> bool {
 }
 
 /// Converts an error response. If the body has no message, the error names the HTTP status.
-fn refusal(status: http::StatusCode, headers: &HeaderMap, body: &[u8]) -> Error {
+fn rejection(status: http::StatusCode, headers: &HeaderMap, body: &[u8]) -> Error {
     #[derive(Deserialize)]
     struct Failure {
         error: String,

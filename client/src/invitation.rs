@@ -81,22 +81,22 @@ impl FromStr for Invitation {
     }
 }
 
-/// Decodes an invitation or a ticket from JSON in Base64, or fails with the error `damaged` or `join_token`.
+/// Decodes an invitation or a ticket from JSON in Base64, or fails with the error `corrupt` or `join_token`.
 pub(crate) fn decode<T: DeserializeOwned, E>(
     text: &str,
     is_complete: fn(&T) -> bool,
-    damaged: E,
+    corrupt: E,
     join_token: E,
 ) -> Result<T, E> {
     if text.len() > LENGTH_MAX {
-        return Err(damaged);
+        return Err(corrupt);
     }
     let json = STANDARD.decode(text).or_else(|_| STANDARD_NO_PAD.decode(text)).unwrap_or_default();
     // Without the text of the JSON parser, which may quote the secret.
     match serde_json::from_slice::<T>(&json) {
         Ok(decoded) if is_complete(&decoded) => Ok(decoded),
         _ if json.windows(JOIN_TOKEN.len()).any(|part| part == JOIN_TOKEN) => Err(join_token),
-        _ => Err(damaged),
+        _ => Err(corrupt),
     }
 }
 
@@ -124,11 +124,11 @@ mod tests {
 
     #[test]
     fn errors_tell_a_join_token_from_a_damaged_text() {
-        let refused = |text: &str| text.parse::<Invitation>().unwrap_err();
-        assert_eq!(refused(""), InvitationError::Damaged);
-        assert_eq!(refused(&invitation().encode().expose()[..40]), InvitationError::Damaged);
+        let rejected = |text: &str| text.parse::<Invitation>().unwrap_err();
+        assert_eq!(rejected(""), InvitationError::Damaged);
+        assert_eq!(rejected(&invitation().encode().expose()[..40]), InvitationError::Damaged);
         let token = STANDARD.encode(r#"{"secret":"ab","fingerprint":"cd","join_addresses":["10.0.0.1:9000"]}"#);
-        assert_eq!(refused(&token), InvitationError::JoinToken);
+        assert_eq!(rejected(&token), InvitationError::JoinToken);
     }
 
     proptest! {

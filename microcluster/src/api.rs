@@ -40,7 +40,7 @@ pub(crate) use context::RequestContext;
 pub(crate) use cors::{AllowedOrigin, OriginError};
 pub(crate) use custom_authenticator::Authenticator;
 pub(crate) use dispatch::Api;
-pub(crate) use envelope::Answer;
+pub(crate) use envelope::ApiResponse;
 pub(crate) use extract::parse_json;
 pub(crate) use handlers::metrics::metrics_show;
 pub(crate) use mounted_service::{FullUri, for_service, without_path};
@@ -57,6 +57,6 @@ pub(crate) use route::{
 };
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) use route_table::table;
-pub(crate) use server_sent_events::{ServerSent, answer_events, begins_after};
+pub(crate) use server_sent_events::{ServerSent, begins_after, stream_events};
 pub(crate) use streaming::ENDLESS;
 pub(crate) use websocket_close::{ByteStream, End, OwnedStream, StreamOwner};

@@ -18,7 +18,7 @@ use self::file::RotatedFile;
 /// Most lines that wait for the disk.
 const LINES_MAX: usize = 10_000;
 /// Most refused requests of unknown clients in a second that are written, so that they cannot push out other lines.
-const STRANGERS_MAX: u32 = 10;
+const UNAUTHENTICATED_CLIENTS_MAX: u32 = 10;
 
 /// The audit log of a daemon. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct AuditLog(Arc<Shared>);
 struct Shared {
     lines: SyncSender<Message>,
     thread: Mutex<Option<JoinHandle<()>>>,
-    strangers: Mutex<Strangers>,
+    unauthenticated_clients: Mutex<UnauthenticatedRequests>,
     /// Lines that were not written, because the disk was too slow.
     lost: AtomicU64,
 }
@@ -41,7 +41,7 @@ enum Message {
 
 /// The refused requests of unknown clients in the present second.
 #[derive(Debug)]
-struct Strangers {
+struct UnauthenticatedRequests {
     since: Instant,
     written: u32,
     left_out: u64,
@@ -53,9 +53,9 @@ impl AuditLog {
         let file = RotatedFile::open(path)?;
         let (lines, received) = sync_channel(LINES_MAX);
         let thread = thread::Builder::new().name("audit".to_owned()).spawn(move || write(file, &received))?;
-        let strangers = Strangers { since: Instant::now(), written: 0, left_out: 0 };
-        let (thread, strangers) = (Mutex::new(Some(thread)), Mutex::new(strangers));
-        Ok(AuditLog(Arc::new(Shared { lines, thread, strangers, lost: AtomicU64::new(0) })))
+        let unauthenticated_clients = UnauthenticatedRequests { since: Instant::now(), written: 0, left_out: 0 };
+        let (thread, unauthenticated_clients) = (Mutex::new(Some(thread)), Mutex::new(unauthenticated_clients));
+        Ok(AuditLog(Arc::new(Shared { lines, thread, unauthenticated_clients, lost: AtomicU64::new(0) })))
     }
 
     /// Writes a line. Does not wait for the disk.
@@ -76,17 +76,17 @@ impl AuditLog {
     }
 
     /// Whether a refused request of an unknown client is written. If so, returns how many were left out before it.
-    pub fn admit_stranger(&self) -> Option<u64> {
-        let mut strangers = self.0.strangers.lock();
-        if strangers.since.elapsed() >= Duration::from_secs(1) {
-            (strangers.since, strangers.written) = (Instant::now(), 0);
+    pub fn admit_unauthenticated(&self) -> Option<u64> {
+        let mut unauthenticated_clients = self.0.unauthenticated_clients.lock();
+        if unauthenticated_clients.since.elapsed() >= Duration::from_secs(1) {
+            (unauthenticated_clients.since, unauthenticated_clients.written) = (Instant::now(), 0);
         }
-        if strangers.written == STRANGERS_MAX {
-            strangers.left_out += 1;
+        if unauthenticated_clients.written == UNAUTHENTICATED_CLIENTS_MAX {
+            unauthenticated_clients.left_out += 1;
             return None;
         }
-        strangers.written += 1;
-        Some(std::mem::take(&mut strangers.left_out))
+        unauthenticated_clients.written += 1;
+        Some(std::mem::take(&mut unauthenticated_clients.left_out))
     }
 
     /// Writes all waiting lines, and closes the file. Blocks.
@@ -137,10 +137,10 @@ mod tests {
     fn unknown_clients_do_not_fill_the_log() {
         let dir = tempfile::tempdir().unwrap();
         let log = AuditLog::open(&dir.path().join("audit.log")).unwrap();
-        let written = (0..100).filter(|_| log.admit_stranger().is_some()).count();
+        let written = (0..100).filter(|_| log.admit_unauthenticated().is_some()).count();
         assert!((10..=30).contains(&written), "{written}");
-        log.0.strangers.lock().since -= Duration::from_secs(1);
-        assert!(log.admit_stranger().is_some_and(|left_out| left_out >= 70));
+        log.0.unauthenticated_clients.lock().since -= Duration::from_secs(1);
+        assert!(log.admit_unauthenticated().is_some_and(|left_out| left_out >= 70));
         log.close();
     }
 }

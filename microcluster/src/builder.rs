@@ -17,7 +17,7 @@ use tokio::signal::unix::SignalKind;
 use crate::backup::{BackupBucket, Shipping};
 use crate::changes::{Feed, History};
 use crate::config::{BackupSchedule, Settings};
-use crate::daemon::{self, Handle, Product, RunError, StartError};
+use crate::daemon::{self, Application, Handle, RunError, StartError};
 use crate::db::{Counter, SchemaUpdate};
 use crate::extension::Server;
 use crate::hooks::Hooks;
@@ -57,28 +57,28 @@ pub struct Daemon;
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Builder {
-    product: Product,
+    application: Application,
 }
 
 impl Daemon {
     /// Returns a builder for a daemon with this state directory. The directory is created at startup if it is missing.
     /// Only one daemon can use it at a time.
     pub fn builder(state_dir: impl Into<PathBuf>) -> Builder {
-        Builder { product: Product::new(Settings::new(state_dir.into())) }
+        Builder { application: Application::new(Settings::new(state_dir.into())) }
     }
 }
 
 impl Builder {
     /// Sets the application version that the API reports. Default: the version of this crate.
     pub fn version(mut self, version: impl Into<String>) -> Self {
-        self.product.settings.version = version.into();
+        self.application.settings.version = version.into();
         self
     }
 
     /// Sets how often the leader checks that the members are alive. Default: 10 s; minimum: 100 ms. This does not
     /// affect the failover time.
     pub fn heartbeat_interval(mut self, interval: Duration) -> Self {
-        self.product.settings.heartbeat_interval = interval.max(HEARTBEAT_INTERVAL_MIN);
+        self.application.settings.heartbeat_interval = interval.max(HEARTBEAT_INTERVAL_MIN);
         self
     }
 
@@ -86,7 +86,7 @@ impl Builder {
     /// a day; range: 1 s to a year. Every member reads its whole database for each comparison. The first comparison
     /// runs ten minutes after startup, or after one interval if that is shorter.
     pub fn verify_interval(mut self, interval: Duration) -> Self {
-        self.product.settings.verify_interval = interval.clamp(VERIFY_INTERVAL_MIN, VERIFY_INTERVAL_MAX);
+        self.application.settings.verify_interval = interval.clamp(VERIFY_INTERVAL_MIN, VERIFY_INTERVAL_MAX);
         self
     }
 
@@ -97,14 +97,14 @@ impl Builder {
     /// [`Client::change_cluster_settings`](microcluster_client::Client::change_cluster_settings) changes. A daemon
     /// started with a different number logs the mismatch.
     pub fn voters(mut self, count: usize) -> Self {
-        self.product.settings.role_flags.voters = Some(count);
+        self.application.settings.role_flags.voters = Some(count);
         self
     }
 
     /// Sets the number of stand-by members, which replace an unresponsive voter. Default: 3. Any further members are
     /// spares, which replace a voter if there is no stand-by. Like [`Builder::voters`], this applies only at bootstrap.
     pub fn stand_bys(mut self, count: usize) -> Self {
-        self.product.settings.role_flags.stand_bys = Some(count);
+        self.application.settings.role_flags.stand_bys = Some(count);
         self
     }
 
@@ -112,13 +112,13 @@ impl Builder {
     /// container with a published port. `0.0.0.0:9000` binds all interfaces. Default: the cluster address. Startup
     /// fails if the address is invalid.
     pub fn listen(mut self, address: impl Into<String>) -> Self {
-        self.product.listen = Some(address.into());
+        self.application.listen = Some(address.into());
         self
     }
 
     /// Sets the Unix group, by name or ID, that may use the control socket in addition to the daemon's own user.
     pub fn socket_group(mut self, group: impl Into<String>) -> Self {
-        self.product.settings.socket_group = Some(group.into());
+        self.application.settings.socket_group = Some(group.into());
         self
     }
 
@@ -127,7 +127,7 @@ impl Builder {
     /// ([`CoreApiServer::pre_init`](crate::CoreApiServer::pre_init)). Startup fails if the address is invalid or
     /// overlaps with a server's.
     pub fn pre_init_listen(mut self, address: impl Into<String>) -> Self {
-        self.product.pre_init_listen = Some(address.into());
+        self.application.pre_init_listen = Some(address.into());
         self
     }
 
@@ -135,7 +135,7 @@ impl Builder {
     /// loopback. Default: `false`. Leave this decision to the operator, because such traffic can be read and modified
     /// in transit: `microclusterd` and applications built on it have the option `--allow-plain-http`.
     pub fn allow_plain_http(mut self, allow: bool) -> Self {
-        self.product.settings.allow_plain_http = allow;
+        self.application.settings.allow_plain_http = allow;
         self
     }
 
@@ -151,9 +151,9 @@ impl Builder {
     /// second.
     #[doc(alias("migrations", "migrate"))]
     pub fn schema<S: Into<SchemaUpdate>>(mut self, updates: impl IntoIterator<Item = S>) -> Self {
-        self.product.note_list("schema");
-        self.product.schema = updates.into_iter().map(Into::into).collect();
-        self.product.settings.schema_external_version = self.product.schema.len() as u64;
+        self.application.note_list("schema");
+        self.application.schema = updates.into_iter().map(Into::into).collect();
+        self.application.settings.schema_external_version = self.application.schema.len() as u64;
         self
     }
 
@@ -161,8 +161,8 @@ impl Builder {
     /// schema, this is a single append-only list. A member with new entries serves requests immediately, but reports
     /// them ([`State::has_extension`](crate::State::has_extension)) only once all members have them.
     pub fn api_extensions<S: Into<String>>(mut self, extensions: impl IntoIterator<Item = S>) -> Self {
-        self.product.note_list("api_extensions");
-        self.product.settings.api_extensions = extensions.into_iter().map(Into::into).collect();
+        self.application.note_list("api_extensions");
+        self.application.settings.api_extensions = extensions.into_iter().map(Into::into).collect();
         self
     }
 
@@ -174,20 +174,20 @@ impl Builder {
     /// with the next schema migration.
     #[doc(alias("cdc", "change_data_capture"))]
     pub fn feed(mut self, name: impl Into<String>, feed: impl Into<Feed>) -> Self {
-        self.product.feeds.push((name.into(), feed.into()));
+        self.application.feeds.push((name.into(), feed.into()));
         self
     }
 
     /// Registers a sequence whose numbers must never be reused, even after a restore from a backup. See [`Counter`].
     /// Feeds and histories do not need this.
     pub fn counter(mut self, counter: Counter) -> Self {
-        self.product.counters.push(counter);
+        self.application.counters.push(counter);
         self
     }
 
     /// Enables scheduled backups of the cluster on this member. See [`BackupSchedule`]. Default: no backups.
     pub fn backups(mut self, schedule: BackupSchedule) -> Self {
-        self.product.settings.backups = Some(schedule);
+        self.application.settings.backups = Some(schedule);
         self
     }
 
@@ -211,35 +211,35 @@ impl Builder {
     /// Runs a [`History`]: a change log table that the application writes itself. Each member reads the changes for its
     /// subscribers, and the leader deletes old ones.
     pub fn history<T: Send + Sync + 'static>(mut self, history: &History<T>) -> Self {
-        self.product.histories.add(history);
-        self.product.counters.push(history.counter());
+        self.application.histories.add(history);
+        self.application.counters.push(history.counter());
         self
     }
 
     /// Sets how long in-flight requests may continue during a graceful shutdown. Default: 5 s.
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
-        self.product.settings.drain_timeout = timeout;
+        self.application.settings.drain_timeout = timeout;
         self
     }
 
     /// Adds lifecycle [`Hooks`], which run when the daemon or its cluster changes. If this is called several times, the
     /// hooks for an event run sequentially.
     pub fn hooks(mut self, hooks: impl Hooks) -> Self {
-        self.product.hooks.add(hooks);
+        self.application.hooks.add(hooks);
         self
     }
 
     /// Sets whether a removed member runs `on_stop` before it leaves the cluster and `on_start` afterwards, as if the
     /// daemon had restarted. Use this if the application starts its services in `on_start`. Default: `false`.
     pub fn restart_hooks(mut self, restart: bool) -> Self {
-        self.product.restart_hooks = restart;
+        self.application.restart_hooks = restart;
         self
     }
 
     /// Sets whether [`Hooks::on_daemon_config_update`] also runs on the other members when this member's configuration
     /// changes. The hook then has to compare `config.name` with its own member's name. Default: `false`.
     pub fn broadcast_config_updates(mut self, broadcast: bool) -> Self {
-        self.product.settings.broadcasts_config = broadcast;
+        self.application.settings.broadcasts_config = broadcast;
         self
     }
 
@@ -247,7 +247,7 @@ impl Builder {
     /// cluster spreads its voters across domains. This applies when the daemon bootstraps or joins, unless that request
     /// names another domain. Default: 0, no domain.
     pub fn failure_domain(mut self, domain: u64) -> Self {
-        self.product.failure_domain = domain;
+        self.application.failure_domain = domain;
         self
     }
 
@@ -264,7 +264,7 @@ impl Builder {
     /// A second signal, other than PWR, makes the process exit immediately. Startup fails if a signal cannot be
     /// handled, such as KILL.
     pub fn stop_signals(mut self, signals: impl IntoIterator<Item = SignalKind>) -> Self {
-        self.product.stop_signals = signals.into_iter().collect();
+        self.application.stop_signals = signals.into_iter().collect();
         self
     }
 
@@ -272,20 +272,20 @@ impl Builder {
     /// timeouts allow for this time. A client without its own timeout waits ten minutes for a bootstrap, join, removal
     /// or configuration change.
     pub fn hook_timeout(mut self, timeout: Duration) -> Self {
-        self.product.settings.hook_timeout = timeout.min(HOOK_TIMEOUT_MAX);
+        self.application.settings.hook_timeout = timeout.min(HOOK_TIMEOUT_MAX);
         self
     }
 
     /// Sets a separate timeout for [`Hooks::on_start`], for an application that takes long to start its services.
     /// `Duration::MAX` disables it. Default: the [timeout of all hooks](Builder::hook_timeout).
     pub fn on_start_timeout(mut self, timeout: Duration) -> Self {
-        self.product.settings.on_start_timeout = Some(timeout.min(HOOK_TIMEOUT_MAX));
+        self.application.settings.on_start_timeout = Some(timeout.min(HOOK_TIMEOUT_MAX));
         self
     }
 
     /// Sets the deadlines of the writes and transactions that start on this member.
     pub fn write_timeouts(mut self, timeouts: crate::db::WriteTimeouts) -> Self {
-        self.product.write_timeouts = timeouts;
+        self.application.write_timeouts = timeouts;
         self
     }
 
@@ -293,14 +293,14 @@ impl Builder {
     /// 60 s.
     #[cfg(feature = "test-util")]
     pub fn pending_timeout(mut self, timeout: Duration) -> Self {
-        self.product.settings.pending_timeout = timeout;
+        self.application.settings.pending_timeout = timeout;
         self
     }
 
     /// For tests: makes this daemon report a different SQLite version number.
     #[cfg(feature = "test-util")]
     pub fn sqlite_version(mut self, number: u64) -> Self {
-        self.product.settings.sqlite = number;
+        self.application.settings.sqlite = number;
         self
     }
 
@@ -308,7 +308,7 @@ impl Builder {
     /// [`Server::listen`](crate::Server::listen). Its name follows the rules for member names: dot-separated labels of
     /// letters, digits and hyphens. If servers conflict, startup fails before any listener opens.
     pub fn server(mut self, name: impl Into<String>, server: impl Into<Server>) -> Self {
-        self.product.servers.push((name.into(), server.into()));
+        self.application.servers.push((name.into(), server.into()));
         self
     }
 
@@ -316,14 +316,14 @@ impl Builder {
     /// [`State::shared`](crate::State::shared). Values are keyed by type, so a second value of the same type replaces
     /// the first.
     pub fn shared<T: Send + Sync + 'static>(mut self, value: Arc<T>) -> Self {
-        self.product.values.insert(value);
+        self.application.values.insert(value);
         self
     }
 
     /// Adds a [`Module`], typically provided by a library. The order of modules does not matter. Startup fails if two
     /// modules have the same name.
     pub fn module(mut self, module: impl Into<Module>) -> Self {
-        self.product.modules.push(module.into());
+        self.application.modules.push(module.into());
         self
     }
 
@@ -332,7 +332,7 @@ impl Builder {
     ///
     /// The tables remain until an application schema migration drops them. Keep this call in later releases.
     pub fn without_module(mut self, name: impl Into<String>) -> Self {
-        self.product.given_up.push(name.into());
+        self.application.given_up.push(name.into());
         self
     }
 
@@ -341,7 +341,7 @@ impl Builder {
     /// # Errors
     /// See [`StartError`].
     pub async fn start(self) -> Result<Handle, StartError> {
-        daemon::start(self.product).await
+        daemon::start(self.application).await
     }
 
     /// Runs the daemon until a [signal](Builder::stop_signals) or `/core/control/shutdown` stops it. A second TERM, INT
@@ -351,7 +351,7 @@ impl Builder {
     /// # Errors
     /// Fails if the daemon cannot start, or if a fatal error stops it.
     pub async fn run(self) -> Result<(), RunError> {
-        daemon::run(self.product).await
+        daemon::run(self.application).await
     }
 }
 
@@ -373,8 +373,8 @@ mod tests {
             ),
             (builder().module(Module::new("m").serves_schema_since(1)), "0 schema migrations of the module m"),
         ] {
-            let refused = twice.start().await.map(|_| ()).unwrap_err().to_string();
-            assert!(refused.contains(named), "{refused}");
+            let rejected = twice.start().await.map(|_| ()).unwrap_err().to_string();
+            assert!(rejected.contains(named), "{rejected}");
         }
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }

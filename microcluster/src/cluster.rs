@@ -29,10 +29,10 @@ pub(crate) use counters::{jump_ahead, keep_counters};
 pub(crate) use events::keep_events;
 pub(crate) use fleet::{MarkError, RegisterError, TicketError, keep_fleet};
 pub use hook_calls::RoleStatus;
-pub(crate) use hook_calls::{Confirmation, HookError, HookRefusal, NodeHooks, RoleChanges};
+pub(crate) use hook_calls::{Confirmation, HookError, HookRejection, NodeHooks, RoleChanges};
 pub(crate) use join::{AdmitError, ConfirmError, JoinerState};
 pub(crate) use leader_preference::{LeaderError, make_leader};
-pub(crate) use liveness::{HeartbeatError, keep_heartbeat, keep_room, keep_time};
+pub(crate) use liveness::{HeartbeatError, keep_heartbeat, keep_time, transfer_if_disk_full};
 pub(crate) use local::LocalMember;
 pub(crate) use member_config::{ConfigError, keep_own_row};
 pub(crate) use membership::{

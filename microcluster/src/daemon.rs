@@ -34,8 +34,8 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tracing::{Instrument, Span};
 
-use self::application_parts::ProductParts;
-use self::bootstrap_guard::FormerCluster;
+use self::application_parts::ApplicationParts;
+use self::bootstrap_guard::PreviousCluster;
 use self::member::Running;
 use self::servers::Servers;
 use self::signals::{SecondSignal, Signal, Signals};
@@ -49,7 +49,7 @@ use crate::runtimes::ReservedThreads;
 use crate::state::{Command, InitError, InitRequest, Lifecycle, State};
 use crate::tasks::{Tasks, blocking};
 
-pub(crate) use application::Product;
+pub(crate) use application::Application;
 pub use error::{RunError, StartError};
 
 /// How long a leader tries to hand over before it stops.
@@ -109,22 +109,22 @@ impl Handle {
 }
 
 /// Runs a daemon until a signal or its control API ends it.
-pub(crate) fn run(product: Product) -> BoxFuture<'static, Result<(), RunError>> {
-    Box::pin(run_until_ended(product))
+pub(crate) fn run(application: Application) -> BoxFuture<'static, Result<(), RunError>> {
+    Box::pin(run_until_ended(application))
 }
 
 /// Starts a daemon, and returns when it is up.
-pub(crate) fn start(product: Product) -> BoxFuture<'static, Result<Handle, StartError>> {
+pub(crate) fn start(application: Application) -> BoxFuture<'static, Result<Handle, StartError>> {
     // Boxed, like `run`: otherwise the crate of every product would compile the whole daemon again.
-    Box::pin(start::start(product))
+    Box::pin(start::start(application))
 }
 
-async fn run_until_ended(product: Product) -> Result<(), RunError> {
+async fn run_until_ended(application: Application) -> Result<(), RunError> {
     let failed = |source| StartError::File { action: "wait for", path: "signals".into(), source };
-    let mut signals = Signals::new(&product.stop_signals).map_err(failed)?;
-    let _second = SecondSignal::new(&product.stop_signals).map_err(failed)?;
+    let mut signals = Signals::new(&application.stop_signals).map_err(failed)?;
+    let _second = SecondSignal::new(&application.stop_signals).map_err(failed)?;
     let mut handle = tokio::select! {
-        started = start(product) => started?,
+        started = start(application) => started?,
         signal = signals.next_end() => {
             tracing::info!(signal, "stopped while starting");
             return Ok(());
@@ -185,8 +185,8 @@ struct CoreShared {
     servers: Arc<Servers>,
     /// Set during a rebuild: the database may stop then.
     is_rebuilding: AtomicBool,
-    former_cluster: Arc<FormerCluster>,
-    product: ProductParts,
+    previous_cluster: Arc<PreviousCluster>,
+    application: ApplicationParts,
     control: mpsc::Sender<Internal>,
 }
 
@@ -202,8 +202,8 @@ impl Core {
                         // Not in a task, so that no bootstrap or join begins with the old certificate.
                         answer.send(self.shared.set_server_certificate(new).await).ok();
                     }
-                    Command::SetAddress { to, on_refusal, span, answer } => {
-                        self.begin_readdress(to, on_refusal, span, answer).await;
+                    Command::SetAddress { to, on_rejection, span, answer } => {
+                        self.begin_readdress(to, on_rejection, span, answer).await;
                     }
                     Command::GoOnAlone { lost, span, answer } => self.begin_alone(lost, span, answer),
                     Command::Shutdown => break Ok(()),
@@ -237,22 +237,22 @@ impl Core {
         done.send(ended).ok();
     }
 
-    fn begin_initialise(&self, request: InitRequest, span: Span, answer: oneshot::Sender<Result<(), InitError>>) {
+    fn begin_initialise(&self, request: InitRequest, span: Span, response: oneshot::Sender<Result<(), InitError>>) {
         let shared = self.shared.clone();
         match shared.state.lifecycle() {
             Lifecycle::Uninitialised => {}
             Lifecycle::Member(node) => {
                 let (name, address) = (node.name.clone(), node.address);
-                answer.send(Err(InitError::AlreadyInitialised { name, address })).ok();
+                response.send(Err(InitError::AlreadyInitialised { name, address })).ok();
                 return;
             }
             other => {
-                answer.send(Err(other.not_now().into())).ok();
+                response.send(Err(other.not_now().into())).ok();
                 return;
             }
         }
         shared.state.set_lifecycle(Lifecycle::Initialising(None));
-        let initialise = async move { shared.initialise(request, answer).await };
+        let initialise = async move { shared.initialise(request, response).await };
         self.shared.changes.spawn("initialise", initialise.instrument(span));
     }
 
@@ -276,7 +276,7 @@ impl Core {
             if let Some(shipping) = &shipping {
                 shipping.flush_before_stop(&node).await;
             }
-            hand_over(&node).await;
+            transfer_leadership(&node).await;
         }
         // The drain time counts once for all listeners, not once for each.
         let deadline = Instant::now() + drain;
@@ -309,7 +309,7 @@ impl Core {
 }
 
 /// If this member leads, lets another voter take over before it stops.
-async fn hand_over(node: &Node) {
+async fn transfer_leadership(node: &Node) {
     let status = node.system_db.status();
     if !status.is_leader() || status.voters.len() < 2 {
         return;
@@ -332,7 +332,7 @@ impl CoreShared {
                 () = shared.state.stopping().cancelled() => return,
                 () = shared.state.has_settled() => {}
             }
-            match shared.product.hooks.run(&shared.state, None, Event::OnStart).await {
+            match shared.application.hooks.run(&shared.state, None, Event::OnStart).await {
                 Ok(()) => shared.state.set_started(),
                 Err(HookError::Stopped { .. }) => {}
                 Err(e) => shared.give_up(Fatal::new("the application's hook on_start failed").caused_by(e)).await,
@@ -351,7 +351,7 @@ impl CoreShared {
         if !self.state.is_started() {
             return;
         }
-        if let Err(e) = self.product.hooks.run_within(&self.state, None, Event::OnStop, limit).await {
+        if let Err(e) = self.application.hooks.run_within(&self.state, None, Event::OnStop, limit).await {
             tracing::error!(error = %Chain(&e), "a hook failed during shutdown");
         }
     }

@@ -26,7 +26,7 @@ pub mod bench;
 pub(crate) mod tests;
 
 pub(crate) use database::{
-    ClockOffset, CopyError, DatabaseCopy, DeclaredTypes, LogPiece, ModuleSchemas, PingError, RestoreError, Restored,
+    ClockOffset, CopyError, DatabaseCopy, DeclaredTypes, LogChunk, ModuleSchemas, PingError, RestoreError, Restored,
     SchemaCheck, SentKey, StateSize, Upgrade, WriteForm, WriteOptions, level_in, written_rows,
 };
 pub use database::{
@@ -36,10 +36,10 @@ pub use entry::{
     Column, Counter, Description, Error, Named, NodeId, Parameters, Params, Peer, QueryResult, Statement,
     StatementResult, Value,
 };
-pub(crate) use entry::{KeyReused, Permissions, Restoration};
+pub(crate) use entry::{KeyReused, Permissions, RestoreParameters};
 pub(crate) use raft::{
-    Attempt, LeaderCall, LogHold, NoAnswer, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
-    RecoveryGeneration, SilenceTimeout, Timings, Unfit, call_leader,
+    Attempt, LeaderCall, LogHold, NoResponse, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
+    RecoveryGeneration, ResponseTimeout, Timings, Unfit, call_leader,
 };
 pub use raft::{RaftState, Status, WriteTimeouts};
 pub(crate) use replay::{Replay, ReplayError};
@@ -54,8 +54,8 @@ pub(crate) use state::activity;
 pub(crate) use state::authorizer::is_reserved;
 pub(crate) use state::corruption::DIVERGENCE_NOTE;
 pub(crate) use state::operation::without_depth_limit;
-pub(crate) use state::restore::{PreparedFile, ProductFileError, SqlFileError, keep_product_tables, load_sql};
-pub(crate) use state::{Contents, DiskRoom, Level, ModuleVersions, SnapshotError, check_room, level};
+pub(crate) use state::restore::{ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, load_sql};
+pub(crate) use state::{Contents, DiskSpace, Level, ModuleVersions, SnapshotError, check_space, level};
 pub use write::{AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, Transaction};
 pub(crate) use write::{Fence, RevocableWrites, with_client};
 

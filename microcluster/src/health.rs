@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 
 use crate::error::{Error, Result};
 use crate::runtimes::run_on;
-use crate::state::{Lifecycle, NotNow, State};
+use crate::state::{Lifecycle, LifecycleError, State};
 use crate::tasks::panic_message;
 
 /// How long a check may take.
@@ -59,7 +59,7 @@ impl Check {
         let checked = AssertUnwindSafe(run_on(&app, async move { run(state).await })).catch_unwind();
         let failure = match tokio::time::timeout(TIMEOUT, checked).await {
             Ok(Ok(Some(Ok(())))) => None,
-            Ok(Ok(None)) => Some(NotNow::ShuttingDown.to_string()),
+            Ok(Ok(None)) => Some(LifecycleError::ShuttingDown.to_string()),
             Ok(Ok(Some(Err(error)))) => Some(error.message().to_owned()),
             Ok(Err(panic)) => Some(format!("the check panicked: {}", panic_message(&*panic))),
             Err(_) => Some(format!("the check took more than {TIMEOUT:?}")),
@@ -102,7 +102,7 @@ impl Health {
                 outcomes
             }
         };
-        let stops = state.stopping().is_cancelled().then(|| NotNow::ShuttingDown.to_string());
+        let stops = state.stopping().is_cancelled().then(|| LifecycleError::ShuttingDown.to_string());
         outcomes.insert(0, Outcome { name: OWN[0].to_owned(), failure: stops });
         outcomes
     }
@@ -123,7 +123,7 @@ async fn own(state: &State) -> Vec<Outcome> {
         Lifecycle::Member(node) => (node.upgrades.check_serving().map_err(Error::from), node.has_quorum().await),
         other => (Err(other.not_now().into()), false),
     };
-    let started = state.is_started().then_some(()).ok_or_else(|| NotNow::Starting.to_string());
+    let started = state.is_started().then_some(()).ok_or_else(|| LifecycleError::Starting.to_string());
     let quorum = has_quorum.then_some(()).ok_or_else(|| "too few members of the cluster can be reached".to_owned());
     let quorum = match state.node() {
         Ok(node) if has_quorum => node.announcer.check_recorded().await,
@@ -159,8 +159,8 @@ mod tests {
             (vec![check("a b")], "\"a b\" is not a valid"),
             (vec![check("")], "\"\" is not a valid"),
         ] {
-            let refused = Health::new(checks).unwrap_err();
-            assert!(refused.contains(expected), "{refused}");
+            let rejected = Health::new(checks).unwrap_err();
+            assert!(rejected.contains(expected), "{rejected}");
         }
     }
 

@@ -14,7 +14,7 @@ use crate::error::Result;
 use crate::state::State;
 
 pub(crate) use runner::Runner;
-pub(crate) use type_erased::{Event, ProductHooks};
+pub(crate) use type_erased::{ApplicationHooks, Event};
 
 /// Lifecycle callbacks that run when the daemon or its cluster changes. Every method does nothing by default. Implement
 /// them as `async fn`:

@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use proxy::Connector;
 
 /// How long a server may be silent, before its answer and within it.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The body of a request gets one more second for so many bytes.
 const BYTES_A_SECOND_MIN: usize = 64 << 10;
 /// Shorter than the time after which servers close an idle connection.
@@ -147,12 +147,12 @@ impl Web {
         let late = |after| WebError::Timeout { server: server.clone(), after };
         let broken = |reason| WebError::Connection { server: server.clone(), reason };
         let head_timeout = time_for(request.body().len());
-        let answer = timeout(head_timeout, self.start(request)).await;
-        let answer = answer.map_err(|_| late(head_timeout))?.map_err(|error| broken(reason(&error)))?;
-        let (head, mut body) = answer.into_parts();
+        let response = timeout(head_timeout, self.start(request)).await;
+        let response = response.map_err(|_| late(head_timeout))?.map_err(|error| broken(reason(&error)))?;
+        let (head, mut body) = response.into_parts();
         let read = async {
             let mut bytes = Vec::new();
-            while let Some(frame) = timeout(SILENCE_MAX, body.frame()).await.map_err(|_| late(SILENCE_MAX))? {
+            while let Some(frame) = timeout(IDLE_TIMEOUT, body.frame()).await.map_err(|_| late(IDLE_TIMEOUT))? {
                 let frame = frame.map_err(|error| broken(crate::error::chain(&error)))?;
                 bytes.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
                 if bytes.len() > bytes_max {
@@ -167,7 +167,7 @@ impl Web {
 
 /// How long the transfer of a body may take.
 fn time_for(bytes: usize) -> Duration {
-    SILENCE_MAX + Duration::from_secs((bytes / BYTES_A_SECOND_MIN) as u64)
+    IDLE_TIMEOUT + Duration::from_secs((bytes / BYTES_A_SECOND_MIN) as u64)
 }
 
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {

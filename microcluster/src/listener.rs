@@ -35,7 +35,7 @@ use crate::api::{Api, ListenerKind};
 use crate::tasks::Tasks;
 
 /// How long the answer to a cancelled request may take to reach the client.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// An open listener. Close it with [`Listener::close`].
 pub(crate) struct Listener {
@@ -75,7 +75,7 @@ impl Listener {
                 tracing::debug!(error = %e, "the control socket was already removed");
             }
         }
-        self.tasks.shutdown(drain.saturating_add(ANSWER_TIMEOUT)).await;
+        self.tasks.shutdown(drain.saturating_add(RESPONSE_TIMEOUT)).await;
     }
 
     fn unix_within(limits: Limits, path: PathBuf, group: Option<u32>, api: Api) -> io::Result<Listener> {

@@ -13,7 +13,7 @@ use crate::db::{Counter, SchemaUpdate};
 use crate::error::Result;
 use crate::extension::Server;
 use crate::health::Check;
-use crate::hooks::{Hooks, ProductHooks};
+use crate::hooks::{ApplicationHooks, Hooks};
 use crate::jobs::Job;
 use crate::metrics::Metrics;
 use crate::state::{Measurement, SharedValues, State, UserCleanup};
@@ -62,7 +62,7 @@ pub struct Module {
     pub(crate) servers: Vec<(String, Server)>,
     pub(crate) feeds: Vec<(String, Feed)>,
     pub(crate) histories: Histories,
-    pub(crate) hooks: ProductHooks,
+    pub(crate) hooks: ApplicationHooks,
     pub(crate) jobs: Vec<Job>,
     pub(crate) values: SharedValues,
     pub(crate) checks: Vec<Check>,
@@ -83,7 +83,7 @@ impl Module {
             servers: Vec::new(),
             feeds: Vec::new(),
             histories: Histories::default(),
-            hooks: ProductHooks::default(),
+            hooks: ApplicationHooks::default(),
             jobs: Vec::new(),
             values: SharedValues::default(),
             checks: Vec::new(),

@@ -24,9 +24,9 @@ use crate::http_client::Web;
 use crate::metrics::{Metrics, number};
 use jwt::Token;
 #[cfg(feature = "oidc")]
-use key_refresh::KeyKeeper;
+use key_refresh::KeyRefresher;
 #[cfg(not(feature = "oidc"))]
-use key_refresh_disabled::KeyKeeper;
+use key_refresh_disabled::KeyRefresher;
 use settings::IssuerSettings;
 
 #[cfg(feature = "oidc")]
@@ -51,7 +51,7 @@ pub struct Issuers(Vec<Issuer>);
 #[derive(Debug)]
 struct Issuer {
     settings: IssuerSettings,
-    keys: KeyKeeper,
+    keys: KeyRefresher,
 }
 
 impl Issuers {
@@ -65,7 +65,7 @@ impl Issuers {
         let path = path.as_ref();
         let issuer = |settings: IssuerSettings| {
             let web = Web::with_proxies(settings.ca_file.as_deref()).map_err(|error| IssuersError::new(path, error))?;
-            Ok(Issuer { keys: KeyKeeper::new(settings.name.clone(), settings.url.clone(), web), settings })
+            Ok(Issuer { keys: KeyRefresher::new(settings.name.clone(), settings.url.clone(), web), settings })
         };
         settings::read(path)?.into_iter().map(issuer).collect::<Result<_, _>>().map(Issuers)
     }

@@ -16,7 +16,7 @@ use crate::jobs::Job;
 use crate::state::State;
 
 use absence_detection::{Handler, watch};
-pub(crate) use heartbeats::{Memory, Question, Testimony};
+pub(crate) use heartbeats::{Memory, PresenceQuery, PresenceReport};
 
 /// The most names in a group.
 const NAMES_MAX: usize = 10_000;

@@ -29,8 +29,8 @@ use archive::Meta;
 use staging::Staging;
 
 pub use error::RecoverError;
-pub(crate) use import::{TakeError, take};
-pub(crate) use missing_files::{RestoreError, restore};
+pub(crate) use import::{ImportError, take};
+pub(crate) use missing_files::{RegenerateError, regenerate_missing_files};
 pub use offline_repair::{Forgotten, Readdressed};
 pub(crate) use offline_repair::{readdress, reset};
 pub(crate) use staging::finish;
@@ -124,7 +124,7 @@ impl PreparedRecovery {
         }
         let is_decided = dir.recovered().exists();
         finish(&dir).map_err(|e| if is_decided { unfinished(e) } else { e.into() })?;
-        restore(&dir)?;
+        regenerate_missing_files(&dir)?;
         let config = member_config(path)?;
         let staging = Staging::begin(&dir)?;
         let (draft, outline) = Draft::copy(&dir.database(), config.id, &staging.database())?;
@@ -259,13 +259,13 @@ fn own_fingerprint(dir: &StateDir) -> Result<Fingerprint, RecoverError> {
 mod tests {
     use super::*;
     use crate::db::Peer;
-    use crate::db::recovery::RecoveryMark;
+    use crate::db::recovery::RecoveryId;
 
     /// The warnings of member 1 whose log ends in term 3, at entry 20, with this vote.
     fn warned(voted: Option<(u64, u64, bool)>) -> Vec<String> {
         let config = MemberConfig::new(1, "c1".parse().unwrap(), "10.0.0.1:9000".parse().unwrap());
         let outline = Outline {
-            last: Some(RecoveryMark { term: 3, node: 2, index: 20, nonce: 0 }.into()),
+            last: Some(RecoveryId { term: 3, node: 2, index: 20, nonce: 0 }.into()),
             vote: voted.map(|(id, term, has_led)| Outline::vote_of(id, term, has_led)),
             voters: [1, 2].into(),
             nodes: [(2, Peer { name: "c2".to_owned(), address: "10.0.0.2:9000".to_owned() })].into(),

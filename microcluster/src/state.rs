@@ -34,12 +34,12 @@ use crate::state_dir::StateDir;
 use crate::tls::CertificateCell;
 use crate::trust_store::TrustedMember;
 
-pub(crate) use commands::{Command, InitError, InitRequest, NewIdentity, OnRefusal, SetServerError};
+pub(crate) use commands::{Command, InitError, InitRequest, NewIdentity, OnRejection, SetServerError};
 pub use connect::{Connect, MemberClient};
 pub(crate) use cpu_profiler::CpuProfiler;
 pub(crate) use lazy_database::DaemonSlot;
 pub use lazy_database::LazyDatabase;
-pub(crate) use lifecycle::{Lifecycle, NotNow};
+pub(crate) use lifecycle::{Lifecycle, LifecycleError};
 pub(crate) use log_levels::LogLevels;
 pub(crate) use metrics_collectors::{Measurement, Measurements};
 pub(crate) use shared_values::{PartError, SharedValues};
@@ -413,7 +413,7 @@ impl State {
     }
 
     /// This daemon as a member. Hooks also get it while the daemon joins or leaves.
-    pub(crate) fn node(&self) -> Result<Arc<Node>, NotNow> {
+    pub(crate) fn node(&self) -> Result<Arc<Node>, LifecycleError> {
         match (&*self.0.lifecycle.borrow(), &self.1) {
             (Lifecycle::Member(node), _) => Ok(node.clone()),
             (other, call) => call.as_ref().and_then(|call| call.node.clone()).ok_or_else(|| other.not_now()),

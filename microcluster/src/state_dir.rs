@@ -160,7 +160,7 @@ impl StateDir {
     }
 
     /// Where an archive is left that this member must not take.
-    pub fn refused_archive(&self) -> PathBuf {
+    pub fn rejected_archive(&self) -> PathBuf {
         self.path.join("recovery_db.refused.tar.gz")
     }
 
@@ -246,9 +246,9 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("state");
         let held = StateDir::open(&path).unwrap();
-        let refused = StateDir::open(&path).unwrap_err();
-        assert!(matches!(refused, OpenError::Held { .. }));
-        assert!(refused.to_string().contains("state"), "{refused}");
+        let rejected = StateDir::open(&path).unwrap_err();
+        assert!(matches!(rejected, OpenError::Held { .. }));
+        assert!(rejected.to_string().contains("state"), "{rejected}");
         drop(held);
         StateDir::open(&path).expect("the lock is gone with its holder");
     }

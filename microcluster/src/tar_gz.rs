@@ -19,7 +19,7 @@ pub(crate) const BUFFER_BYTES: usize = 256 << 10;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ArchiveError {
     #[error("it is corrupt or truncated: {reason}")]
-    Damaged { reason: String },
+    Corrupt { reason: String },
     #[error("it has format {found}, but this version reads {known}; use the version that wrote it, or a later one")]
     Format { found: u64, known: u32 },
     #[error("cannot write its database")]
@@ -31,27 +31,27 @@ pub(crate) struct Files<'a, R: Read>(tar::Entries<'a, R>);
 
 impl<'a, R: Read> Files<'a, R> {
     pub fn of(tar: &'a mut tar::Archive<R>) -> Result<Self, ArchiveError> {
-        tar.entries().map(Files).map_err(damaged)
+        tar.entries().map(Files).map_err(corrupt)
     }
 
     /// Reads the next file into memory.
     pub fn text(&mut self, name: &str) -> Result<Vec<u8>, ArchiveError> {
         let mut text = Vec::new();
-        self.open(name)?.take(TEXT_BYTES_MAX).read_to_end(&mut text).map_err(damaged)?;
+        self.open(name)?.take(TEXT_BYTES_MAX).read_to_end(&mut text).map_err(corrupt)?;
         Ok(text)
     }
 
     /// Opens the next file, whose size the description gives as `bytes`.
     pub fn sized(&mut self, name: &str, bytes: u64) -> Result<tar::Entry<'a, R>, ArchiveError> {
         let file = Some(self.open(name)?).filter(|file| file.size() == bytes);
-        file.ok_or_else(|| damaged(format!("the size of {name} differs from that in the description")))
+        file.ok_or_else(|| corrupt(format!("the size of {name} differs from that in the description")))
     }
 
     fn open(&mut self, name: &str) -> Result<tar::Entry<'a, R>, ArchiveError> {
-        let entry = self.0.next().transpose().map_err(damaged)?;
+        let entry = self.0.next().transpose().map_err(corrupt)?;
         let file = entry.filter(|entry| entry.header().entry_type().is_file());
         let file = file.filter(|file| file.path().is_ok_and(|path| path == Path::new(name)));
-        file.ok_or_else(|| damaged(format!("{name} is missing or out of order")))
+        file.ok_or_else(|| corrupt(format!("{name} is missing or out of order")))
     }
 }
 
@@ -69,13 +69,13 @@ pub(crate) fn read_all<R: Read, T, E: From<ArchiveError>>(
     let mut files = Files::of(&mut tar)?;
     let result = read(&mut files)?;
     if files.0.next().is_some() {
-        return Err(damaged("it has an unexpected file at its end").into());
+        return Err(corrupt("it has an unexpected file at its end").into());
     }
     // Read up to the gzip checksum, which is at the very end.
     let mut rest = tar.into_inner().take(PADDING_BYTES_MAX);
-    io::copy(&mut rest, &mut io::sink()).map_err(damaged)?;
+    io::copy(&mut rest, &mut io::sink()).map_err(corrupt)?;
     if rest.limit() == 0 {
-        return Err(damaged("unexpected data follows the archive").into());
+        return Err(corrupt("unexpected data follows the archive").into());
     }
     Ok(result)
 }
@@ -87,7 +87,7 @@ pub(crate) fn parse<T: DeserializeOwned>(name: &str, text: &[u8], known: u32) ->
     struct Version {
         format: u64,
     }
-    let malformed = |e: serde_json::Error| damaged(format!("{name}: {e}"));
+    let malformed = |e: serde_json::Error| corrupt(format!("{name}: {e}"));
     let Version { format } = serde_json::from_slice(text).map_err(malformed)?;
     if format != u64::from(known) {
         return Err(ArchiveError::Format { found: format, known });
@@ -99,13 +99,13 @@ pub(crate) fn parse<T: DeserializeOwned>(name: &str, text: &[u8], known: u32) ->
 pub(crate) fn copy(from: &mut dyn Read, to: &mut dyn Write) -> Result<(), ArchiveError> {
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
-        match from.read(&mut buffer).map_err(damaged)? {
+        match from.read(&mut buffer).map_err(corrupt)? {
             0 => return Ok(()),
             read => to.write_all(&buffer[..read]).map_err(ArchiveError::Write)?,
         }
     }
 }
 
-pub(crate) fn damaged(reason: impl ToString) -> ArchiveError {
-    ArchiveError::Damaged { reason: reason.to_string() }
+pub(crate) fn corrupt(reason: impl ToString) -> ArchiveError {
+    ArchiveError::Corrupt { reason: reason.to_string() }
 }

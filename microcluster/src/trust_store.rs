@@ -330,13 +330,13 @@ mod tests {
     fn a_file_with_invalid_utf_8_is_ignored_and_replaced() {
         let dir = tempfile::tempdir().unwrap();
         let (good, other) = (member("c1"), member("c2"));
-        let mut damaged = yaml::to_string(&other.public()).unwrap().into_bytes();
-        damaged[0] = 0xff;
+        let mut corrupt = yaml::to_string(&other.public()).unwrap().into_bytes();
+        corrupt[0] = 0xff;
         let path = dir.path().join("c2.yaml");
-        fs::write(&path, &damaged).unwrap();
+        fs::write(&path, &corrupt).unwrap();
         [good.clone()].into_iter().collect::<TrustSet>().store(dir.path()).unwrap();
         assert!(!path.exists(), "the files of untrusted members are removed");
-        fs::write(&path, &damaged).unwrap();
+        fs::write(&path, &corrupt).unwrap();
         assert_eq!(TrustSet::load(dir.path()).unwrap(), [good.clone()].into_iter().collect());
         let both: TrustSet = [good, other].into_iter().collect();
         both.store(dir.path()).unwrap();
@@ -349,7 +349,7 @@ mod tests {
         /// A damaged file must not hide the others.
         #[test]
         fn any_file_is_a_member_or_is_ignored(
-            damaged in prop_oneof![
+            corrupt in prop_oneof![
                 almost(Just(yaml::to_string(&member("c2").public()).unwrap().into_bytes())),
                 proptest::collection::vec(any::<u8>(), 0..200),
                 "[a-z:{}\\[\\]&*!|>'\" \n-]{0,80}".prop_map(String::into_bytes),
@@ -358,7 +358,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let good = member("c1");
             [good.clone()].into_iter().collect::<TrustSet>().store(dir.path()).unwrap();
-            fs::write(dir.path().join("c2.yaml"), damaged).unwrap();
+            fs::write(dir.path().join("c2.yaml"), corrupt).unwrap();
             let loaded = TrustSet::load(dir.path()).unwrap();
             prop_assert_eq!(loaded.get(&good.fingerprint), Some(&good));
             prop_assert!(loaded.iter().count() <= 2);

@@ -13,12 +13,12 @@ use hyper::body::{Body, Frame, Incoming};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::sql::next_chunk;
-use super::{Client, ORDINARY_USER_AGENT, refusal};
+use super::{Client, ORDINARY_USER_AGENT, rejection};
 use crate::{BucketStatus, Error, RestoreReport};
 
 /// The default timeout of a restore. Distributing a large file to all members is slow.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 impl Client {
     /// Streams a backup of the cluster that includes every write acknowledged before this call. The
@@ -38,7 +38,7 @@ impl Client {
             return Ok(BackupStream { client, body });
         }
         let body = client.within_timeout(client.read(body)).await?;
-        Err(refusal(head.status, &head.headers, &body))
+        Err(rejection(head.status, &head.headers, &body))
     }
 
     /// Atomically replaces the application's tables on all members with those in `file`: a backup, an
@@ -105,13 +105,13 @@ impl Client {
             .body(Either::Right(Upload { file: Box::pin(file) }.boxed_unsync()))
             .map_err(|e| Error::Request { path: path.into(), source: e.into() })?;
         client.put_headers(request.headers_mut());
-        let answer = async {
-            let answer = shared.http.request(request).await.map_err(|e| client.no_answer(e))?;
-            let (head, body) = answer.into_parts();
+        let response = async {
+            let response = shared.http.request(request).await.map_err(|e| client.no_response(e))?;
+            let (head, body) = response.into_parts();
             let body = client.read(body).await?;
-            if head.status.is_success() { Ok(body) } else { Err(refusal(head.status, &head.headers, &body)) }
+            if head.status.is_success() { Ok(body) } else { Err(rejection(head.status, &head.headers, &body)) }
         };
-        let body = client.within_timeout(answer).await?;
+        let body = client.within_timeout(response).await?;
         client.metadata(path, &body)
     }
 }
@@ -146,11 +146,11 @@ impl<R: AsyncRead> Body for Upload<R> {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
-        let mut piece = vec![0; PIECE_BYTES];
-        let mut buffer = ReadBuf::new(&mut piece);
+        let mut chunk = vec![0; CHUNK_BYTES];
+        let mut buffer = ReadBuf::new(&mut chunk);
         ready!(self.file.as_mut().poll_read(context, &mut buffer))?;
         let length = buffer.filled().len();
-        piece.truncate(length);
-        Poll::Ready((length > 0).then(|| Ok(Frame::data(piece.into()))))
+        chunk.truncate(length);
+        Poll::Ready((length > 0).then(|| Ok(Frame::data(chunk.into()))))
     }
 }

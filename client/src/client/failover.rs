@@ -148,7 +148,7 @@ impl Client {
         let path = request.uri().path_and_query().map_or("/", PathAndQuery::as_str).to_owned();
         let uri = format!("{}{path}", self.shared.origin).parse();
         *request.uri_mut() = uri.map_err(|e: http::uri::InvalidUri| Error::Request { path, source: e.into() })?;
-        self.shared.http.request(request.map(Either::Left)).await.map_err(|e| self.no_answer(e))
+        self.shared.http.request(request.map(Either::Left)).await.map_err(|e| self.no_response(e))
     }
 
     fn no_server(&self) -> Error {

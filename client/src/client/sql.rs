@@ -10,7 +10,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
 use super::core_api::DUMP_BYTES_MAX;
-use super::{Client, refusal};
+use super::{Client, rejection};
 use crate::{Empty, Error, RunningStatement, SqlBatch, SqlDump, SqlResults, SqlStatement};
 
 const ACTIVITY: &str = "/core/1.0/database/activity";
@@ -73,9 +73,9 @@ impl Client {
     /// As for [`Client::sql`]; also 400 while any member runs an earlier version.
     #[doc(alias = "sql_chunk")]
     pub async fn sql_piece(&self, text: &str) -> Result<SqlResults, Error> {
-        let mut piece = SqlBatch::new(vec![SqlStatement::new(text)]);
-        piece.piece = true;
-        self.sql_batch(&piece).await
+        let mut chunk = SqlBatch::new(vec![SqlStatement::new(text)]);
+        chunk.piece = true;
+        self.sql_batch(&chunk).await
     }
 
     /// Streams a database of any size as an SQL script for `sqlite3` or another cluster. The cluster's
@@ -93,7 +93,7 @@ impl Client {
         let client = self.response_limit(DUMP_BYTES_MAX);
         let body = client.within_timeout(client.read(body)).await?;
         if !head.status.is_success() {
-            return Err(refusal(head.status, &head.headers, &body));
+            return Err(rejection(head.status, &head.headers, &body));
         }
         let dump: SqlDump = client.metadata(PATH, &body)?;
         Ok(SqlDumpStream { client, source: Source::Whole(Some(dump.text.into())) })

@@ -11,13 +11,13 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 
-use super::{Client, refusal};
+use super::{Client, rejection};
 use crate::{Backoff, Error};
 
 /// The sequence number of the last event that the client received. Also a response header.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// The daemon sends a keepalive every 15 s. After this long without data, the connection is considered dead.
-const SILENCE_MAX: Duration = Duration::from_secs(45);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// An event subscription that reconnects automatically. See [`Client::follow`].
@@ -113,7 +113,7 @@ impl<T: DeserializeOwned> Follow<T> {
 
     /// The next chunk from the connection; `None` once it has closed.
     async fn read(&mut self) -> Option<Bytes> {
-        let frame = tokio::time::timeout(SILENCE_MAX, self.body.as_mut()?.frame()).await;
+        let frame = tokio::time::timeout(IDLE_TIMEOUT, self.body.as_mut()?.frame()).await;
         // A frame that is not data holds the trailers, which end the response.
         let bytes = frame.ok().flatten().and_then(Result::ok).and_then(|frame| frame.into_data().ok());
         if bytes.is_none() {
@@ -143,7 +143,7 @@ impl<T: DeserializeOwned> Follow<T> {
         let (head, body) = client.query_raw(Method::GET, &self.path, Bytes::new()).await?.into_parts();
         if !head.status.is_success() {
             let body = client.within_timeout(client.read(body)).await?;
-            return Err(refusal(head.status, &head.headers, &body));
+            return Err(rejection(head.status, &head.headers, &body));
         }
         let begins_after = head.headers.get(LAST_EVENT_ID).and_then(|number| number.to_str().ok()?.parse().ok());
         self.number = self.number.or(begins_after);
@@ -214,8 +214,8 @@ mod tests {
         let text = b"id: 7\n\n:\n\nid: 8\r\nevent: x\r\ndata: {\"a\":\r\ndata:1}\r\n\r\ndata: \xff\n\ndata: rest";
         for size in 1..text.len() {
             let (mut received, mut events) = (Received::default(), Vec::new());
-            for piece in text.chunks(size) {
-                received.bytes.extend_from_slice(piece);
+            for chunk in text.chunks(size) {
+                received.bytes.extend_from_slice(chunk);
                 events.extend(std::iter::from_fn(|| received.take()).map(|event| (event.number, event.data)));
             }
             let expected = [(Some(7), ""), (None, ""), (Some(8), "{\"a\":\n1}"), (None, "\u{fffd}")];

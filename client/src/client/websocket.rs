@@ -9,7 +9,7 @@ pub use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
 use super::transport::Stream;
-use super::{Client, NOTIFICATION_USER_AGENT, ORDINARY_USER_AGENT, refusal};
+use super::{Client, NOTIFICATION_USER_AGENT, ORDINARY_USER_AGENT, rejection};
 use crate::{Error, Server};
 
 /// An open websocket.
@@ -47,7 +47,7 @@ impl Client {
                 Ok((stream, _)) => Ok(WebSocket { stream, server: server.clone() }),
                 Err(tungstenite::Error::Http(response)) => {
                     let (head, body) = response.into_parts();
-                    Err(refusal(head.status, &head.headers, &body.unwrap_or_default()))
+                    Err(rejection(head.status, &head.headers, &body.unwrap_or_default()))
                 }
                 Err(e) => Err(interrupted(&server, e)),
             }

@@ -196,19 +196,19 @@ mod tests {
 
     #[test]
     fn refusals_name_the_mistake() {
-        let refused = |text: &str| text.parse::<Address>().unwrap_err();
-        assert_eq!(refused(""), AddressError::Empty);
+        let rejected = |text: &str| text.parse::<Address>().unwrap_err();
+        assert_eq!(rejected(""), AddressError::Empty);
         for text in ["10.0.0.1", "nope", "10.0.0.1:", "[::1]"] {
-            assert!(matches!(refused(text), AddressError::PortMissing { .. }), "{text}");
+            assert!(matches!(rejected(text), AddressError::PortMissing { .. }), "{text}");
         }
         for text in ["10.0.0.1:99999", "10.0.0.1:http", "10.0.0.1:-1", "[::1]:x"] {
-            assert!(matches!(refused(text), AddressError::Port { .. }), "{text}");
+            assert!(matches!(rejected(text), AddressError::Port { .. }), "{text}");
         }
         for text in ["::1:9000", "fd00::1"] {
-            assert!(matches!(refused(text), AddressError::Brackets { .. }), "{text}");
+            assert!(matches!(rejected(text), AddressError::Brackets { .. }), "{text}");
         }
         for text in ["localhost:9000", "300.0.0.1:9000", ":9000", "[nope]:1", "a:b:c"] {
-            assert!(matches!(refused(text), AddressError::Ip { .. }), "{text}");
+            assert!(matches!(rejected(text), AddressError::Ip { .. }), "{text}");
         }
     }
 

@@ -130,8 +130,8 @@ mod tests {
             "-a",
             "é.example",
         ] {
-            let refused = text.parse::<CertificateName>().unwrap_err();
-            assert!(refused.to_string().contains(&format!("{text:?}")), "{refused}");
+            let rejected = text.parse::<CertificateName>().unwrap_err();
+            assert!(rejected.to_string().contains(&format!("{text:?}")), "{rejected}");
         }
     }
 }

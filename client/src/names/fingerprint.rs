@@ -114,9 +114,9 @@ mod tests {
 
     #[test]
     fn refusals_name_the_mistake() {
-        let refused = |text: &str| text.parse::<Fingerprint>().unwrap_err();
-        assert_eq!(refused("abc"), FingerprintError::Length { length: 3 });
-        assert_eq!(refused(&ABC.replace('b', "x")), FingerprintError::Character { character: 'x' });
+        let rejected = |text: &str| text.parse::<Fingerprint>().unwrap_err();
+        assert_eq!(rejected("abc"), FingerprintError::Length { length: 3 });
+        assert_eq!(rejected(&ABC.replace('b', "x")), FingerprintError::Character { character: 'x' });
         assert!(matches!(Fingerprint::of_pem("nope"), Err(FingerprintError::Pem { .. })));
     }
 }

@@ -161,18 +161,18 @@ mod tests {
 
     #[test]
     fn refusals_name_the_mistake() {
-        let refused = |text: &str| text.parse::<Name>().unwrap_err();
-        assert_eq!(refused(""), NameError::Empty);
-        assert_eq!(refused(&"a.".repeat(128)), NameError::TooLong { length: 256 });
-        assert!(matches!(refused(&"a".repeat(64)), NameError::LabelTooLong { length: 64, .. }));
+        let rejected = |text: &str| text.parse::<Name>().unwrap_err();
+        assert_eq!(rejected(""), NameError::Empty);
+        assert_eq!(rejected(&"a.".repeat(128)), NameError::TooLong { length: 256 });
+        assert!(matches!(rejected(&"a".repeat(64)), NameError::LabelTooLong { length: 64, .. }));
         for text in [".a", "a.", "a..b", "."] {
-            assert!(matches!(refused(text), NameError::EmptyLabel { .. }), "{text}");
+            assert!(matches!(rejected(text), NameError::EmptyLabel { .. }), "{text}");
         }
         for text in ["-a", "a-", "a.-b", "-"] {
-            assert!(matches!(refused(text), NameError::OuterHyphen { .. }), "{text}");
+            assert!(matches!(rejected(text), NameError::OuterHyphen { .. }), "{text}");
         }
         for (text, bad) in [("a_b", '_'), ("a b", ' '), ("a/b", '/'), ("näme", 'ä'), ("a\n", '\n')] {
-            assert!(matches!(refused(text), NameError::Character { character, .. } if character == bad), "{text}");
+            assert!(matches!(rejected(text), NameError::Character { character, .. } if character == bad), "{text}");
         }
     }
 

@@ -257,11 +257,11 @@ mod tests {
 
     #[test]
     fn errors_name_the_setting() {
-        let refused = |name, text| config(&[(name, text)]).decode::<Settings>().unwrap_err().to_string();
+        let rejected = |name, text| config(&[(name, text)]).decode::<Settings>().unwrap_err().to_string();
         for (name, text) in
             [("count", "-1"), ("on", "yes"), ("mode", "slow"), ("port", "70000"), ("list", "1,2"), ("list", "{}")]
         {
-            let message = refused(name, text);
+            let message = rejected(name, text);
             assert!(message.contains(name), "{name} = {text}: {message}");
         }
         let empty = InitConfig::default().decode::<Settings>().unwrap_err().to_string();

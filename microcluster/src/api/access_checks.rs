@@ -17,7 +17,7 @@ use super::route::{Access, AccessCheck, Head, ListenerKind, Phase, Route, WhileS
 use super::{authentication, sql_access};
 use crate::cluster::{Peers, schema};
 use crate::error::Error;
-use crate::state::{Lifecycle, NotNow, State};
+use crate::state::{Lifecycle, LifecycleError, State};
 use crate::tasks::panic_message;
 use crate::trust_store::TrustedAs;
 
@@ -42,7 +42,7 @@ pub(super) async fn find_caller(route: &Route, context: &RequestContext, headers
             || node.trust.trusted_as(&certificate) == Some(TrustedAs::Joiner))
     {
         // Updates the trust store, because the member may be new. After an error the certificate stays unknown.
-        Box::pin(node.trust_keeper.trusted_as(&certificate)).await.ok();
+        Box::pin(node.trust_refresher.trusted_as(&certificate)).await.ok();
     }
     Some(match (context.connected(), forwarded_for) {
         (Caller::Member(_), Some(caller)) => caller,
@@ -68,7 +68,7 @@ pub(super) async fn check(route: &Route, context: &RequestContext, head: Head<'_
         Phase::Member | Phase::Repair | Phase::Current => Some(context.state.node()),
     };
     match node {
-        Some(Err(NotNow::ShuttingDown)) if route.stop == WhileStopping::Allowed => {}
+        Some(Err(LifecycleError::ShuttingDown)) if route.stop == WhileStopping::Allowed => {}
         Some(Ok(node)) if route.phase == Phase::Current => node.upgrades.check_serving()?,
         Some(Ok(node)) if route.phase == Phase::Repair => match node.upgrades.check_serving() {
             Err(waits) if waits.error.is_none() => return Err(waits.into()),
@@ -151,13 +151,13 @@ async fn check_access(route: &Route, context: &RequestContext, headers: &HeaderM
                 return Ok(());
             }
             // The member may be new, so the member table decides.
-            match Box::pin(node.trust_keeper.trusted_as(&certificate)).await? {
+            match Box::pin(node.trust_refresher.trusted_as(&certificate)).await? {
                 Some(trusted) if may(trusted) => Ok(()),
                 Some(_) => {
                     Err(Error::forbidden("only members of the cluster may do this: your join is not confirmed yet"))
                 }
                 None => {
-                    node.trust_keeper.unknown_certificate_seen();
+                    node.trust_refresher.unknown_certificate_seen();
                     Err(authentication::unknown(&route.users, headers, Some(certificate)))
                 }
             }

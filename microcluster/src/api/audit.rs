@@ -29,7 +29,7 @@ pub(super) struct Audited {
     line: Line,
     /// Whether the request has a line even if it is not rejected.
     is_sensitive: bool,
-    is_stranger: bool,
+    is_unauthenticated: bool,
     begun: Instant,
     is_written: bool,
 }
@@ -86,7 +86,7 @@ impl Audited {
             Peer::Network(address) => (None, None, Some(address.to_string())),
             Peer::Unknown => (None, None, None),
         };
-        let is_stranger = matches!(caller, Caller::Certificate(_) | Caller::Anonymous);
+        let is_unauthenticated = matches!(caller, Caller::Certificate(_) | Caller::Anonymous);
         let (caller, name) = match caller {
             Caller::Socket => ("socket", None),
             Caller::Member(name) => ("member", Some(name.to_string())),
@@ -112,7 +112,14 @@ impl Audited {
             left_out: 0,
         };
         let is_sensitive = route.has_secrets || !matches!(*request.method(), Method::GET | Method::HEAD);
-        Some(Box::new(Audited { log, line, is_sensitive, is_stranger, begun: Instant::now(), is_written: false }))
+        Some(Box::new(Audited {
+            log,
+            line,
+            is_sensitive,
+            is_unauthenticated,
+            begun: Instant::now(),
+            is_written: false,
+        }))
     }
 
     /// Writes the line, if the request is sensitive or was rejected.
@@ -126,12 +133,12 @@ impl Audited {
 
     fn write(&mut self) {
         self.is_written = true;
-        let is_refused = matches!(self.line.status, Some(401 | 403));
-        if !self.is_sensitive && !is_refused {
+        let is_rejected = matches!(self.line.status, Some(401 | 403));
+        if !self.is_sensitive && !is_rejected {
             return;
         }
-        if self.is_stranger && self.line.status.is_none_or(|status| status >= 400) {
-            let Some(left_out) = self.log.admit_stranger() else { return };
+        if self.is_unauthenticated && self.line.status.is_none_or(|status| status >= 400) {
+            let Some(left_out) = self.log.admit_unauthenticated() else { return };
             self.line.left_out = left_out;
         }
         self.line.took_ms = u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX);

@@ -16,7 +16,7 @@ use super::route::{ListenerKind, Route};
 use crate::cluster::{Credential, TOKEN_PREFIX};
 use crate::error::Error;
 use crate::oidc::is_jwt;
-use crate::state::NotNow;
+use crate::state::LifecycleError;
 
 /// The name of the cookie. The prefix has browsers accept it only from this host, over TLS, and for all paths.
 pub(super) const SESSION_COOKIE: &str = "__Host-microcluster";
@@ -55,7 +55,7 @@ impl fmt::Debug for ConnectionUser {
 type Shown = [Option<(CredentialKind, Fingerprint)>; 2];
 
 /// What the memory of this member says about the user of a request.
-pub(super) enum SignIn {
+pub(super) enum Authentication {
     /// The credential is valid.
     User(Arc<Credential>),
     /// The request shows no credential, or its client is a member or on the control socket.
@@ -67,39 +67,39 @@ pub(super) enum SignIn {
 }
 
 /// Finds the user of a request in memory.
-pub(super) fn user_of(context: &RequestContext, request: &Request) -> SignIn {
+pub(super) fn user_of(context: &RequestContext, request: &Request) -> Authentication {
     let connection = &context.connection;
     if let Some(token) = issued_token(request)
         && context.state.has_issuers()
         && matches!(Caller::of(&context.state, connection), Caller::Anonymous | Caller::Certificate(_))
     {
-        return SignIn::Issued(token.into());
+        return Authentication::Issued(token.into());
     }
     user_of_cluster(context, request)
 }
 
 /// The same for the credentials that the cluster has made.
-pub(super) fn user_of_cluster(context: &RequestContext, request: &Request) -> SignIn {
+pub(super) fn user_of_cluster(context: &RequestContext, request: &Request) -> Authentication {
     let connection = &context.connection;
     let shown = match connection.listener {
         ListenerKind::Unix => [None; 2],
         _ => shown(connection.certificate, request),
     };
     if shown == [None; 2] {
-        return SignIn::NoUser;
+        return Authentication::NoUser;
     }
-    let Ok(node) = context.state.joined_node() else { return SignIn::Unknown(shown) };
+    let Ok(node) = context.state.joined_node() else { return Authentication::Unknown(shown) };
     if connection.certificate.is_some_and(|certificate| node.trust.is_trusted(&certificate)) {
-        return SignIn::NoUser;
+        return Authentication::NoUser;
     }
     if node.users.cache.is_empty() {
-        return SignIn::Unknown(shown);
+        return Authentication::Unknown(shown);
     }
     let now = node.now();
     let found = shown.iter().flatten().find_map(|(kind, fingerprint)| node.users.cache.find(*kind, fingerprint, now));
-    found.map_or(SignIn::Unknown(shown), |credential| {
+    found.map_or(Authentication::Unknown(shown), |credential| {
         connection.user.note(&credential);
-        SignIn::User(credential)
+        Authentication::User(credential)
     })
 }
 
@@ -120,7 +120,7 @@ pub(super) async fn look_up(context: &RequestContext, shown: Shown) -> Result<Op
     let node = match context.state.joined_node() {
         Ok(node) => node,
         // Without a cluster there are no users.
-        Err(NotNow::Uninitialised) => return Ok(None),
+        Err(LifecycleError::Uninitialised) => return Ok(None),
         Err(not_now) => return Err(not_now.into()),
     };
     for (kind, fingerprint) in shown.into_iter().flatten() {

@@ -25,8 +25,8 @@ use tracing::{Instrument, Span, field};
 use super::access_checks::{check, find_caller, is_on_socket, repeat_check};
 use super::admission_control::{self, Admitted};
 use super::audit::Audited;
-use super::authentication::{self, SignIn};
-use super::body_limits::{self, bound, drain_refused};
+use super::authentication::{self, Authentication};
+use super::body_limits::{self, bound, drain_rejected};
 use super::context::{RequestContext, RequestId, SqlClient};
 use super::cors::{self, AllowedOrigin};
 use super::custom_authenticator::Authenticator;
@@ -44,7 +44,7 @@ use crate::error::Error;
 use crate::fair_share::ClientKey;
 use crate::metrics::Gauge;
 use crate::runtimes::Runtimes;
-use crate::state::{NotNow, State};
+use crate::state::{LifecycleError, State};
 use crate::tasks::{Tasks, panic_message};
 
 /// Most requests with a token that are handled at the same time, because any client may send them.
@@ -87,8 +87,8 @@ struct PathRoutes {
 impl Api {
     /// The Core API and the product's routes beside it, as far as this listener serves them. `tasks` own the requests
     /// that continue without their client.
-    pub fn core(listener: ListenerKind, product: &[Route], state: &State, tasks: &Tasks) -> Api {
-        let routes = table().into_iter().chain(product.iter().cloned());
+    pub fn core(listener: ListenerKind, application: &[Route], state: &State, tasks: &Tasks) -> Api {
+        let routes = table().into_iter().chain(application.iter().cloned());
         Api::of(routes.filter(|route| route.listeners.contains(&listener)), state, tasks)
     }
 
@@ -251,26 +251,26 @@ impl PathRoutes {
     async fn check_and_run(&self, route: &Route, context: &mut RequestContext, request: &mut Request) -> Response {
         let mut unsure = None;
         let mut signed_in = authentication::user_of(context, request);
-        if let SignIn::Issued(token) = signed_in {
+        if let Authentication::Issued(token) = signed_in {
             signed_in = match Box::pin(authentication::verify(context, token)).await {
-                Ok(Some(credential)) => SignIn::User(credential),
+                Ok(Some(credential)) => Authentication::User(credential),
                 Ok(None) => authentication::user_of_cluster(context, request),
                 Err(e) => {
                     unsure = Some(e);
-                    SignIn::NoUser
+                    Authentication::NoUser
                 }
             };
         }
         match signed_in {
-            SignIn::User(credential) => context.user = Some(credential),
-            SignIn::Unknown(shown) if let Some(shown) = authentication::to_look_up(route, shown) => {
+            Authentication::User(credential) => context.user = Some(credential),
+            Authentication::Unknown(shown) if let Some(shown) = authentication::to_look_up(route, shown) => {
                 // Boxed, because few requests need it, and it would make the future of every request larger.
                 match Box::pin(authentication::look_up(context, shown)).await {
                     Ok(user) => context.user = user,
                     Err(e) => unsure = Some(e),
                 }
             }
-            SignIn::Unknown(_) | SignIn::Issued(_) | SignIn::NoUser => {}
+            Authentication::Unknown(_) | Authentication::Issued(_) | Authentication::NoUser => {}
         }
         let mut user_check = None;
         if let Some(authenticator) = Authenticator::of(route, context) {
@@ -283,7 +283,7 @@ impl PathRoutes {
         context.caller = find_caller(route, context, request.headers_mut()).await;
         let audited = Audited::begin(route, context, request);
         let warning = context.user.as_ref().and_then(|credential| credential.warning);
-        let mut response = self.check_and_answer(route, context, request, unsure, user_check).await;
+        let mut response = self.check_and_respond(route, context, request, unsure, user_check).await;
         if let Some(warning) = warning {
             authentication::add_warning(response.headers_mut(), warning);
         }
@@ -295,7 +295,7 @@ impl PathRoutes {
 
     /// `unsure` is why this member cannot tell which user has sent the request, or why it refuses an issuer's token.
     /// `user_check` repeats the application's own authentication.
-    async fn check_and_answer(
+    async fn check_and_respond(
         &self,
         route: &Route,
         context: &mut RequestContext,
@@ -308,16 +308,16 @@ impl PathRoutes {
             false => match admission_control::on_connection(context).await {
                 Ok(permit) => permit,
                 Err(e) => {
-                    drain_refused(request, false).await;
+                    drain_rejected(request, false).await;
                     return e.into_response();
                 }
             },
         };
         let is_unsure = unsure.is_some();
-        let is_stopped = route.stop == WhileStopping::Refused && context.state.stopping().is_cancelled();
+        let is_stopped = route.stop == WhileStopping::Rejected && context.state.stopping().is_cancelled();
         // A stopping leader still serves forwarded requests, because there is no other leader yet.
         let checked = if is_stopped && !(route.leader && leader_forwarding::is_forwarded(request)) {
-            Err(NotNow::ShuttingDown.into())
+            Err(LifecycleError::ShuttingDown.into())
         } else {
             let checked = check(route, context, Head::of(request)).await;
             // The product's check may have let the client through to a handler that refuses it.
@@ -325,7 +325,7 @@ impl PathRoutes {
         };
         if let Err(e) = checked {
             let is_unknown = is_unsure || matches!(e.status(), StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED);
-            drain_refused(request, !is_unknown).await;
+            drain_rejected(request, !is_unknown).await;
             return e.into_response();
         }
         let changes = *request.method() != Method::GET && *request.method() != Method::HEAD;
@@ -394,7 +394,7 @@ impl PathRoutes {
 
     /// Answers a method that has no route: OPTIONS with the methods of the path, all others with an error.
     async fn other_method(&self, context: &RequestContext, request: &mut Request) -> Response {
-        drain_refused(request, is_on_socket(context)).await;
+        drain_rejected(request, is_on_socket(context)).await;
         let mut response = if request.method() == Method::OPTIONS {
             StatusCode::NO_CONTENT.into_response()
         } else {
@@ -505,7 +505,7 @@ async fn within(timeout: Option<Duration>, run: impl Future<Output = Response>) 
 async fn unknown_path(meter: Arc<Meter>, mut request: Request) -> Response {
     let begun = Instant::now();
     let is_known = RequestContext::of(request.extensions()).is_ok_and(is_on_socket);
-    drain_refused(&mut request, is_known).await;
+    drain_rejected(&mut request, is_known).await;
     let response = Error::not_found(format!("no route matches {}", request.uri().path())).into_response();
     meter.note(request.method(), response.status(), begun);
     response
@@ -576,10 +576,10 @@ mod tests {
         let route = Route::new(Method::POST, "/member", async || StatusCode::OK).access(Access::Open);
         let api = Api::of([route], &open.state, &open.tasks);
         api.state.set_lifecycle(Lifecycle::Starting);
-        let mut answer = std::pin::pin!(api.router.clone().call(request(&api, "/member", Body::empty())));
-        assert!(answer.as_mut().now_or_never().is_none());
+        let mut response = std::pin::pin!(api.router.clone().call(request(&api, "/member", Body::empty())));
+        assert!(response.as_mut().now_or_never().is_none());
         api.state.set_lifecycle(Lifecycle::Uninitialised);
-        let error = answer.await.unwrap().extensions_mut().remove::<Arc<Error>>().unwrap();
+        let error = response.await.unwrap().extensions_mut().remove::<Arc<Error>>().unwrap();
         assert_eq!(error.to_string(), microcluster_client::NOT_INITIALIZED);
     }
 
@@ -591,24 +591,24 @@ mod tests {
             let (mut router, request) = (api.router.clone(), request(&api, "/token", body));
             tokio::spawn(async move { router.call(request).await.unwrap() })
         };
-        let silent = || Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
-        let slow: Vec<_> = (0..2 * TOKEN_REQUESTS_MAX).map(|_| send(silent())).collect();
+        let unresponsive = || Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
+        let slow: Vec<_> = (0..2 * TOKEN_REQUESTS_MAX).map(|_| send(unresponsive())).collect();
         let good: Vec<_> = (0..TOKEN_REQUESTS_MAX).map(|_| send(Body::from("{}"))).collect();
         let begun = Instant::now();
         while waiting.load(Ordering::SeqCst) < TOKEN_REQUESTS_MAX as u64 {
             assert!(begun.elapsed() < DEADLINE, "only {waiting:?} handlers run");
             tokio::task::yield_now().await;
         }
-        let refused = send(Body::from("{}")).await.unwrap();
-        assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
-        assert!(refused.headers().contains_key(http::header::RETRY_AFTER));
+        let rejected = send(Body::from("{}")).await.unwrap();
+        assert_eq!(rejected.status(), StatusCode::SERVICE_UNAVAILABLE);
+        assert!(rejected.headers().contains_key(http::header::RETRY_AFTER));
         gate.close();
-        for answer in join_all(good).await {
-            assert_eq!(answer.unwrap().status(), StatusCode::OK);
+        for response in join_all(good).await {
+            assert_eq!(response.unwrap().status(), StatusCode::OK);
         }
         assert_eq!(send(Body::from("{}")).await.unwrap().status(), StatusCode::OK, "the slots are free again");
-        for answer in join_all(slow).await {
-            assert_eq!(answer.unwrap().status(), StatusCode::REQUEST_TIMEOUT);
+        for response in join_all(slow).await {
+            assert_eq!(response.unwrap().status(), StatusCode::REQUEST_TIMEOUT);
         }
         let large = send(Body::from("x".repeat(101))).await.unwrap();
         assert_eq!(large.status(), StatusCode::PAYLOAD_TOO_LARGE);

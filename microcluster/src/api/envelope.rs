@@ -12,12 +12,12 @@ use serde::Serialize;
 use crate::error::{Chain, Error};
 
 /// A result in its envelope.
-pub(crate) struct Answer<T>(pub T);
+pub(crate) struct ApiResponse<T>(pub T);
 
 /// An answer without content.
-pub(super) const EMPTY: Answer<Empty> = Answer(Empty {});
+pub(super) const EMPTY: ApiResponse<Empty> = ApiResponse(Empty {});
 
-impl<T: Serialize> IntoResponse for Answer<T> {
+impl<T: Serialize> IntoResponse for ApiResponse<T> {
     fn into_response(self) -> Response {
         match serde_json::to_vec(&Envelope::success(self.0)) {
             Ok(json) => json_response(StatusCode::OK, json),

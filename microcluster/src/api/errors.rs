@@ -8,7 +8,7 @@ use microcluster_client as client;
 use crate::changes::FollowError;
 use crate::cluster::certificates::RenewError;
 use crate::cluster::fleet::filter::FilterError;
-use crate::cluster::join::Refusal;
+use crate::cluster::join::Rejection;
 use crate::cluster::join::rebuild::ReadmitError;
 use crate::cluster::join::tokens::{AddError, RevokeError};
 use crate::cluster::settings::SettingsError;
@@ -90,16 +90,16 @@ impl From<AdmitError> for Error {
             AdmitError::Address(_)
             | AdmitError::Certificate(_)
             | AdmitError::CertificateName { .. }
-            | AdmitError::NoWayBack { .. } => Error::bad_request(message),
+            | AdmitError::Unreachable { .. } => Error::bad_request(message),
             AdmitError::Clock { refused, .. } => Error::new(Error::from(*refused).status(), message),
-            AdmitError::Refused(Refusal::TokenUnknown { .. }) => Error::not_found(message),
-            AdmitError::Refused(Refusal::TokenExpired { .. } | Refusal::TokenForOther { .. }) => {
+            AdmitError::Rejected(Rejection::TokenUnknown { .. }) => Error::not_found(message),
+            AdmitError::Rejected(Rejection::TokenExpired { .. } | Rejection::TokenForOther { .. }) => {
                 Error::forbidden(message)
             }
-            AdmitError::InProgress { .. } | AdmitError::Refused(Refusal::Upgrading) => {
+            AdmitError::InProgress { .. } | AdmitError::Rejected(Rejection::Upgrading) => {
                 Error::unavailable(message).retry_after(10)
             }
-            AdmitError::Refused(_) | AdmitError::AlreadyVotes { .. } => Error::conflict(message),
+            AdmitError::Rejected(_) | AdmitError::AlreadyVotes { .. } => Error::conflict(message),
             AdmitError::Database { source, .. } => source.into(),
         }
     }
@@ -188,7 +188,7 @@ impl From<RegisterError> for Error {
             RegisterError::NoCertificate
             | RegisterError::UnknownTicket
             | RegisterError::ClosedTicket { .. }
-            | RegisterError::Refused { .. } => Error::forbidden(message),
+            | RegisterError::Rejected { .. } => Error::forbidden(message),
             RegisterError::IsMember { .. }
             | RegisterError::Twins
             | RegisterError::HasJoined { .. }
@@ -218,7 +218,7 @@ impl From<LeaveOutError> for Error {
     fn from(error: LeaveOutError) -> Error {
         match error {
             LeaveOutError::NotFound { .. } => Error::not_found(error.to_string()),
-            LeaveOutError::NotBehind { .. } | LeaveOutError::Answers { .. } => Error::conflict(error.to_string()),
+            LeaveOutError::NotBehind { .. } | LeaveOutError::Responsive { .. } => Error::conflict(error.to_string()),
             LeaveOutError::Upgrading => Error::unavailable(error.to_string()),
             LeaveOutError::Database(source) => source.into(),
         }
@@ -380,7 +380,7 @@ impl From<InitError> for Error {
         match error {
             InitError::AlreadyInitialised { .. }
             | InitError::AddressTaken { .. }
-            | InitError::FormerCluster { .. }
+            | InitError::PreviousCluster { .. }
             | InitError::Gone => Error::conflict(message),
             InitError::NotNow(reason) => reason.into(),
             InitError::Server { is_taken: true, .. } => Error::conflict(message),
@@ -397,7 +397,7 @@ impl From<InitError> for Error {
             | InitError::CertificateDates { .. } => Error::bad_request(message),
             InitError::OtherCluster { .. } => Error::forbidden(message),
             InitError::Unreachable { .. } => Error::unavailable(message),
-            InitError::Refused { code, retry_after, .. } => relayed(code, message, retry_after),
+            InitError::Rejected { code, retry_after, .. } => relayed(code, message, retry_after),
             InitError::StillJoining => Error::timeout(message),
             InitError::Database(source) => source.into(),
             InitError::Hook(hook) => hook.into(),
@@ -407,7 +407,7 @@ impl From<InitError> for Error {
             | InitError::KeyPair(_)
             | InitError::File(_)
             | InitError::Tls(_)
-            | InitError::BadAnswer { .. }
+            | InitError::BadResponse { .. }
             | InitError::Lost(_) => Error::internal(message).caused_by(error),
         }
     }
@@ -525,9 +525,9 @@ mod tests {
     #[test]
     fn only_the_author_of_the_sql_sees_the_text_of_sqlite() {
         let mistake = || db::Error::Sql { message: "no such column: secret".into() };
-        let of_the_product = Error::from(mistake());
-        assert!(!of_the_product.message().contains("secret"), "{of_the_product}");
-        assert!(Chain(&of_the_product).to_string().contains("secret"), "the log has it");
+        let of_the_application = Error::from(mistake());
+        assert!(!of_the_application.message().contains("secret"), "{of_the_application}");
+        assert!(Chain(&of_the_application).to_string().contains("secret"), "the log has it");
         let given = of_given_sql(mistake());
         assert_eq!((given.status().as_u16(), given.message()), (400, "no such column: secret"));
     }

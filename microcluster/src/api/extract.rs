@@ -286,7 +286,7 @@ mod tests {
         r#"{"metrics":{"address":"127.0.0.1:9443"}}"#,
     ];
 
-    fn parsed_or_refused<T: DeserializeOwned>(body: &[u8]) -> Result<(), TestCaseError> {
+    fn parsed_or_rejected<T: DeserializeOwned>(body: &[u8]) -> Result<(), TestCaseError> {
         if let Err(e) = parse_object::<T>(body) {
             prop_assert_eq!(e.status(), StatusCode::BAD_REQUEST);
             prop_assert!(!e.message().is_empty());
@@ -295,17 +295,17 @@ mod tests {
     }
 
     fn parse_as_every_type(body: &[u8]) -> Result<(), TestCaseError> {
-        parsed_or_refused::<ControlRequest>(body)?;
-        parsed_or_refused::<TokenRequest>(body)?;
-        parsed_or_refused::<JoinRequest>(body)?;
-        parsed_or_refused::<KeyPair>(body)?;
-        parsed_or_refused::<DaemonConfigUpdate>(body)?;
-        parsed_or_refused::<SqlRequest>(body)?;
-        parsed_or_refused::<HeartbeatInfo>(body)?;
-        parsed_or_refused::<Claim>(body)?;
-        parsed_or_refused::<RebuildRequest>(body)?;
-        parsed_or_refused::<MemberLocal>(body)?;
-        parsed_or_refused::<BTreeMap<Name, ServerConfig>>(body)
+        parsed_or_rejected::<ControlRequest>(body)?;
+        parsed_or_rejected::<TokenRequest>(body)?;
+        parsed_or_rejected::<JoinRequest>(body)?;
+        parsed_or_rejected::<KeyPair>(body)?;
+        parsed_or_rejected::<DaemonConfigUpdate>(body)?;
+        parsed_or_rejected::<SqlRequest>(body)?;
+        parsed_or_rejected::<HeartbeatInfo>(body)?;
+        parsed_or_rejected::<Claim>(body)?;
+        parsed_or_rejected::<RebuildRequest>(body)?;
+        parsed_or_rejected::<MemberLocal>(body)?;
+        parsed_or_rejected::<BTreeMap<Name, ServerConfig>>(body)
     }
 
     proptest! {

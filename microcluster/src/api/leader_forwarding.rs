@@ -19,7 +19,7 @@ use super::context::RequestContext;
 use super::revocation::name_credential;
 use super::route::Route;
 use crate::cluster::Node;
-use crate::db::{self, Attempt, LeaderCall, NoAnswer, NodeId, Status, call_leader};
+use crate::db::{self, Attempt, LeaderCall, NoResponse, NodeId, Status, call_leader};
 use crate::error::Error;
 use crate::state::State;
 
@@ -44,8 +44,8 @@ const UNKNOWN_MAX: u32 = 2;
 /// How long a former leader may take to answer that it does not lead.
 const GRACE: Duration = Duration::from_secs(1);
 /// When a former leader that does not answer counts as lost.
-const LOST: db::SilenceTimeout =
-    db::SilenceTimeout { silence: Duration::from_millis(300), least: Duration::from_millis(100) };
+const LOST: db::ResponseTimeout =
+    db::ResponseTimeout { silence: Duration::from_millis(300), least: Duration::from_millis(100) };
 
 /// The path of a member is this and its name.
 const MEMBER_PATH: &str = "/core/1.0/cluster/";
@@ -142,10 +142,10 @@ async fn to_accepted_leader(
     let retries = if is_repeatable { UNKNOWN_MAX } else { 0 };
     let forwarded = Forwarded { node, accepted, head, body, timeout, begun: Instant::now(), retries };
     let outcome = match call_leader(forwarded, node.system_db.status_watch(), deadline).await {
-        Ok(answer) => answer,
-        Err(NoAnswer::Late { maybe_done: true, .. } | NoAnswer::ShutDown { maybe_done: true }) => Err(unknown()),
-        Err(NoAnswer::Late { error, .. }) => Err(error.unwrap_or_else(no_leader)),
-        Err(NoAnswer::ShutDown { .. }) => Err(no_leader()),
+        Ok(response) => response,
+        Err(NoResponse::Late { maybe_done: true, .. } | NoResponse::ShutDown { maybe_done: true }) => Err(unknown()),
+        Err(NoResponse::Late { error, .. }) => Err(error.unwrap_or_else(no_leader)),
+        Err(NoResponse::ShutDown { .. }) => Err(no_leader()),
     };
     match (outcome, local_request) {
         (Err(_), Some(request)) => Ok(Outcome::Here(request)),
@@ -170,7 +170,7 @@ struct Forwarded<'a, F> {
 
 impl<F: Fn(NodeId) -> bool> LeaderCall for Forwarded<'_, F> {
     type Leader = Status;
-    type Answer = Result<Outcome, Error>;
+    type Response = Result<Outcome, Error>;
     type Error = Error;
 
     const PAUSE: Duration = Duration::from_millis(50);
@@ -184,7 +184,7 @@ impl<F: Fn(NodeId) -> bool> LeaderCall for Forwarded<'_, F> {
         leader: Status,
         status: &mut watch::Receiver<Status>,
         maybe_done: bool,
-    ) -> Attempt<Self::Answer, Error> {
+    ) -> Attempt<Self::Response, Error> {
         let request = http::Request::from_parts(self.head.clone(), self.body.clone());
         if leader.is_leader() {
             return Attempt::Answered(Ok(Outcome::Here(request.map(Body::from))));
@@ -343,7 +343,7 @@ mod tests {
         for route in table().iter().filter(|route| route.leader || route.target) {
             let of_route = timeout(route, hook_timeout);
             assert!(of_route > HOOKS_MAX * hook_timeout, "{}: {of_route:?}", route.path);
-            let action = |timeout| Route { owner: Owner::Product, timeout, ..route.clone() };
+            let action = |timeout| Route { owner: Owner::Application, timeout, ..route.clone() };
             let limit = Duration::from_secs(3600);
             assert!(timeout(&action(Some(limit)), hook_timeout) > limit);
             assert_eq!(timeout(&action(None), hook_timeout), ACTION_TIMEOUT);

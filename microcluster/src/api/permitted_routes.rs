@@ -3,14 +3,14 @@
 use axum::Extension;
 
 use super::context::RequestContext;
-use super::envelope::Answer;
+use super::envelope::ApiResponse;
 use super::rbac::Users;
 use super::route::{Access, Route};
 use super::route_table::table;
 use super::{authentication, sql_access};
 
 /// GET `/core/1.0/whoami/routes`
-pub(super) async fn routes_list(Extension(context): Extension<RequestContext>) -> Answer<Vec<String>> {
+pub(super) async fn routes_list(Extension(context): Extension<RequestContext>) -> ApiResponse<Vec<String>> {
     let has_sql = match context.user.as_ref().filter(|credential| !credential.user.is_admin()) {
         Some(credential) => sql_access::granted(&context.state, &credential.user).await.is_ok(),
         None => true,
@@ -24,5 +24,5 @@ pub(super) async fn routes_list(Extension(context): Extension<RequestContext>) -
     };
     let documented = table().into_iter().filter(|route| route.operation.is_some());
     let routes = documented.filter(is_permitted).filter_map(|route| Some(format!("{} {}", route.method?, route.path)));
-    Answer(routes.collect())
+    ApiResponse(routes.collect())
 }

@@ -123,7 +123,7 @@ pub(crate) enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
     CoreApi,
-    Product,
+    Application,
 }
 
 /// How long a route is served when the daemon stops.
@@ -132,7 +132,7 @@ pub(crate) enum WhileStopping {
     /// Until the member is closed. For the Core API, because the stop itself needs it.
     UntilClosed,
     /// Until the stop begins.
-    Refused,
+    Rejected,
     /// Until the listener is closed.
     Allowed,
 }

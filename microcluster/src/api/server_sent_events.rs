@@ -35,12 +35,12 @@ pub(crate) fn begins_after(headers: &HeaderMap, after: Option<u64>) -> Result<Op
         return Ok(after.map(|after| i64::try_from(after).unwrap_or(i64::MAX)));
     };
     let parsed = number.to_str().ok().and_then(|number| number.parse().ok()).filter(|number| *number >= 0);
-    let refused = || Error::bad_request(format!("Last-Event-ID must be an event number, not {number:?}"));
-    parsed.map(Some).ok_or_else(refused)
+    let rejected = || Error::bad_request(format!("Last-Event-ID must be an event number, not {number:?}"));
+    parsed.map(Some).ok_or_else(rejected)
 }
 
 /// A response that streams until the client or the daemon closes it.
-pub(crate) fn answer_events<T: ServerSent>(follower: Follower<T>) -> Response {
+pub(crate) fn stream_events<T: ServerSent>(follower: Follower<T>) -> Response {
     let begin = follower.number();
     // The number comes first, so that a client that loses the connection before the first change goes on from here.
     let first = Bytes::from(format!("id: {begin}\n\n"));

@@ -19,14 +19,14 @@ use super::context::RequestContext;
 use super::leader_forwarding::{self, Outcome};
 use super::websocket_close::{End, StreamOwner};
 use crate::cluster::Node;
-use crate::db::SilenceTimeout;
+use crate::db::ResponseTimeout;
 use crate::error::Error;
 use crate::state::State;
 use crate::tasks::Tasks;
 
 /// When an unresponsive member counts as lost. A request may take longer, as long as the member responds to pings.
-const LOST: SilenceTimeout =
-    SilenceTimeout { silence: Duration::from_millis(1_000), least: Duration::from_millis(500) };
+const LOST: ResponseTimeout =
+    ResponseTimeout { silence: Duration::from_millis(1_000), least: Duration::from_millis(500) };
 
 /// Forwards a request to its target, if that is another member.
 pub(super) async fn to_target(state: &State, request: Request) -> Result<Outcome, Error> {
@@ -80,12 +80,12 @@ async fn to_member(node: &Arc<Node>, name: &Name, request: Request) -> Result<Re
     let method = request.method().clone();
     tokio::select! {
         biased;
-        answer = pass_on(node, name, address, request) => answer,
+        response = pass_on(node, name, address, request) => response,
         () = gone(node, name, address) => {
-            let silent = format!("the member {name} does not respond");
+            let unresponsive = format!("the member {name} does not respond");
             Err(match method.is_safe() {
-                true => Error::unavailable(silent).retry_after(1),
-                false => Error::timeout(format!("{silent}; the outcome of the request is unknown")),
+                true => Error::unavailable(unresponsive).retry_after(1),
+                false => Error::timeout(format!("{unresponsive}; the outcome of the request is unknown")),
             })
         }
     }
@@ -131,7 +131,7 @@ async fn address(node: &Arc<Node>, name: &Name) -> Result<Address, Error> {
     }
     // The member may be new.
     node.system_db.linearize().await?;
-    node.trust_keeper.refresh().await?;
+    node.trust_refresher.refresh().await?;
     let unknown = || format!("there is no member named {name}; see `microctl cluster list`");
     find().ok_or_else(|| Error::not_found(unknown()))
 }
@@ -240,14 +240,14 @@ mod tests {
     type Answered = Result<hyper::Response<Body>, Infallible>;
 
     /// Serves HTTP/1.1 on one end of a pipe and returns the other.
-    fn server<F, R>(tasks: &Tasks, answer: F) -> DuplexStream
+    fn server<F, R>(tasks: &Tasks, response: F) -> DuplexStream
     where
         F: Fn(hyper::Request<Incoming>) -> R + Send + 'static,
         R: Future<Output = Answered> + Send + 'static,
     {
         let (near, far) = duplex(1 << 10);
         let serving = hyper::server::conn::http1::Builder::new()
-            .serve_connection(TokioIo::new(far), service_fn(answer))
+            .serve_connection(TokioIo::new(far), service_fn(response))
             .with_upgrades();
         tasks.spawn("server", async move { drop(serving.await) });
         near

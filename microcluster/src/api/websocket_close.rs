@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use super::websocket_frames::{Frames, close_frame, ends_with_close_frame};
 
 /// How long the stream may take to return, and then the client to answer the close frame.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The two directions of a connection.
 pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -108,7 +108,7 @@ impl Closing {
     /// Sends a close frame, unless the handler has sent one, and waits briefly for the answer of the client. Does
     /// nothing if a task of the handler still uses the websocket.
     pub async fn end(self, end: End) {
-        let Ok(Ok(Returned { mut stream, frames })) = tokio::time::timeout(ANSWER_TIMEOUT, self.0).await else {
+        let Ok(Ok(Returned { mut stream, frames })) = tokio::time::timeout(RESPONSE_TIMEOUT, self.0).await else {
             return;
         };
         let close = async {
@@ -126,7 +126,7 @@ impl Closing {
             stream.shutdown().await?;
             read_to_close_frame(&mut stream).await
         };
-        match tokio::time::timeout(ANSWER_TIMEOUT, close).await {
+        match tokio::time::timeout(RESPONSE_TIMEOUT, close).await {
             Ok(Ok(())) => {}
             Ok(Err(e)) => tracing::debug!(error = %e, "WebSocket closed without a close frame"),
             Err(_) => tracing::debug!("WebSocket client did not respond to the close frame"),

@@ -101,13 +101,13 @@ mod tests {
         #[test]
         fn a_close_frame_fits_only_behind_a_complete_frame(
             lengths in proptest::collection::vec(prop_oneof![0_usize..130, 65_530_usize..65_540], 1..4),
-            pieces in proptest::collection::vec(1_usize..40_000, 1..8),
+            chunks in proptest::collection::vec(1_usize..40_000, 1..8),
         ) {
             let frames: Vec<_> = lengths.iter().map(|length| frame(2, *length)).collect();
             let ends: Vec<_> = frames.iter().scan(0, |end, frame| { *end += frame.len(); Some(*end) }).collect();
             let (bytes, mut noted, mut written) = (frames.concat(), Frames::default(), 0);
-            for piece in pieces.iter().cycle() {
-                let next = (written + piece).min(bytes.len());
+            for chunk in chunks.iter().cycle() {
+                let next = (written + chunk).min(bytes.len());
                 noted.written(&bytes[written..next]);
                 written = next;
                 prop_assert_eq!(noted.can_close(), ends.contains(&written), "{} of {:?}", written, ends);

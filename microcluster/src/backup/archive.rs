@@ -12,7 +12,7 @@ use microcluster_client::BackupDescription;
 use sha2::{Digest, Sha256};
 
 use crate::tar_gz::{self, BUFFER_BYTES};
-pub(super) use crate::tar_gz::{ArchiveError, damaged, unzipped};
+pub(super) use crate::tar_gz::{ArchiveError, corrupt, unzipped};
 
 /// The version of the format. Other versions are rejected.
 pub(super) const FORMAT: u32 = 1;
@@ -56,7 +56,7 @@ pub(super) fn read<E: From<ArchiveError>>(
         tar_gz::copy(&mut content, state)?;
         let sums = format!("{}  {DESCRIPTION}\n{}  {STATE}\n", hex(Sha256::new_with_prefix(&text)), hex(content.hash));
         if files.text(SUMS)? != sums.as_bytes() {
-            return Err(damaged(format!("a file does not match its checksum in {SUMS}")).into());
+            return Err(corrupt(format!("a file does not match its checksum in {SUMS}")).into());
         }
         Ok(description)
     })

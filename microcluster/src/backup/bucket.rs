@@ -85,7 +85,7 @@ pub(super) enum BucketError {
     #[error("{address} is a single backup, not a range of time; pass the prefix of a cluster")]
     OneFile { address: String },
     #[error("{address} does not cover {at}: {nearest}; `microctl backup list {address}` shows the recoverable ranges")]
-    NoMoment { address: String, at: Timestamp, nearest: String },
+    NotCovered { address: String, at: Timestamp, nearest: String },
     #[error(
         "{address} lacks the log segment with entry {index}; the last recoverable time before it is --at {reached}"
     )]
@@ -171,5 +171,5 @@ impl From<BucketError> for BackupError {
 }
 
 fn no_backup() -> SourceError {
-    ArchiveError::Damaged { reason: "it is not a backup of a cluster".to_owned() }.into()
+    ArchiveError::Corrupt { reason: "it is not a backup of a cluster".to_owned() }.into()
 }

@@ -19,19 +19,19 @@ use crate::state::State;
 use crate::tasks::blocking;
 
 /// How many chunks of a backup may wait for their reader, and the approximate size of each.
-const PIECES_MAX: usize = 4;
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNKS_MAX: usize = 4;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// A copy of the database with its description.
 #[derive(Debug)]
-pub(crate) struct Taken {
+pub(crate) struct CreatedBackup {
     pub description: BackupDescription,
     copy: DatabaseCopy,
 }
 
 /// Why a backup failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TakeError {
+pub(crate) enum CreateError {
     #[error("{0}; without a quorum, this member may lack the newest writes: `--local` backs up its own replica")]
     NoQuorum(#[source] db::Error),
     #[error("cannot copy the database")]
@@ -41,9 +41,9 @@ pub(crate) enum TakeError {
 }
 
 /// Copies the database with all writes that the cluster has acknowledged, or this member's replica if `is_local`.
-pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<Taken, TakeError> {
+pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<CreatedBackup, CreateError> {
     if !is_local {
-        node.system_db.linearize().await.map_err(TakeError::NoQuorum)?;
+        node.system_db.linearize().await.map_err(CreateError::NoQuorum)?;
     }
     // A cluster that cannot write, for example with a full disk, still needs its backup.
     let identity = match Identity::local(node).await {
@@ -57,7 +57,7 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<T
     description.owner = identity.map(|identity| identity.to_string());
     (description.log_term, description.log_index) = copy.log;
     describe_state(&mut description, rows, &level, copy.path())?;
-    Ok(Taken { description, copy })
+    Ok(CreatedBackup { description, copy })
 }
 
 /// Puts the members, the level and the size of a database into the description of its backup.
@@ -74,16 +74,16 @@ pub(super) fn describe_state(
     Ok(())
 }
 
-impl Taken {
+impl CreatedBackup {
     /// Writes the backup. Blocks.
     pub fn write<W: Write>(&self, to: W) -> io::Result<W> {
         archive::write(to, &self.description, self.copy.path())
     }
 
     /// Returns the backup as a stream, and the task that feeds it. An incomplete stream ends with an error.
-    pub fn pieces(self) -> (impl Stream<Item = io::Result<Bytes>>, impl Future<Output = io::Result<()>>) {
-        let (sender, pieces) = mpsc::channel(PIECES_MAX);
-        let pipe = BufWriter::with_capacity(PIECE_BYTES, Pipe(sender.clone()));
+    pub fn chunks(self) -> (impl Stream<Item = io::Result<Bytes>>, impl Future<Output = io::Result<()>>) {
+        let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
+        let pipe = BufWriter::with_capacity(CHUNK_BYTES, Pipe(sender.clone()));
         let write = async move {
             let written = blocking("backup", move || self.write(pipe).and_then(|mut pipe| pipe.flush())).await;
             written.map_err(io::Error::other)??;
@@ -92,14 +92,14 @@ impl Taken {
             Ok(())
         };
         // A channel that closes without the end marker has lost its writer.
-        let next = |pieces: Option<mpsc::Receiver<Option<Bytes>>>| async {
-            let mut pieces = pieces?;
-            match pieces.recv().await {
-                Some(piece) => Some((Ok(piece?), Some(pieces))),
+        let next = |chunks: Option<mpsc::Receiver<Option<Bytes>>>| async {
+            let mut chunks = chunks?;
+            match chunks.recv().await {
+                Some(chunk) => Some((Ok(chunk?), Some(chunks))),
                 None => Some((Err(io::Error::other("cannot read the copy of the database")), None)),
             }
         };
-        (stream::unfold(Some(pieces), next), write)
+        (stream::unfold(Some(chunks), next), write)
     }
 }
 
@@ -123,12 +123,12 @@ pub(super) fn kinds(level: &Level) -> std::collections::BTreeMap<String, u64> {
     level.all_kinds().collect()
 }
 
-impl From<TakeError> for Error {
-    fn from(error: TakeError) -> Error {
+impl From<CreateError> for Error {
+    fn from(error: CreateError) -> Error {
         let message = Chain(&error).to_string();
         match &error {
-            TakeError::NoQuorum(_) => Error::unavailable(error.to_string()).retry_after(1),
-            TakeError::Copy(CopyError::Snapshot(SnapshotError::NoRoom { .. })) => {
+            CreateError::NoQuorum(_) => Error::unavailable(error.to_string()).retry_after(1),
+            CreateError::Copy(CopyError::Snapshot(SnapshotError::DiskFull { .. })) => {
                 Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
             }
             _ => Error::internal("the backup failed; the daemon's log says why").caused_by(error),

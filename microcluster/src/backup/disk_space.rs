@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use crate::db::check_room;
+use crate::db::check_space;
 
 /// Free space is checked after every this many bytes.
 const CHECKED_BYTES: u64 = 8 << 20;
@@ -33,8 +33,8 @@ impl<W> Bounded<W> {
 impl<W: Write> Write for Bounded<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if let Some(dir) = self.dir.as_ref().filter(|_| self.unchecked >= CHECKED_BYTES) {
-            let room = check_room(dir, SPARE_BYTES);
-            room.map_err(|e| io::Error::new(io::ErrorKind::StorageFull, e.to_string()))?;
+            let space = check_space(dir, SPARE_BYTES);
+            space.map_err(|e| io::Error::new(io::ErrorKind::StorageFull, e.to_string()))?;
             self.unchecked = 0;
         }
         let written = self.file.write(bytes)?;

@@ -20,8 +20,8 @@ use super::schema_inference::{Found, Objects, SchemaError, Versions};
 use super::schema_version::{FileVersion, RestoredFileVersion};
 use crate::cluster::{Node, schema};
 use crate::db::{
-    self, Consistency, Counter, Level, ModuleVersions, PreparedFile, ProductFileError, Restoration, SnapshotError,
-    SqlFileError, Statement, Value, keep_product_tables, level, without_depth_limit,
+    self, ApplicationFileError, Consistency, Counter, Level, ModuleVersions, PreparedFile, RestoreParameters,
+    SnapshotError, SqlFileError, Statement, Value, keep_application_tables, level, without_depth_limit,
 };
 use crate::error::{Chain, Error};
 use crate::state::State;
@@ -66,7 +66,7 @@ pub(crate) enum RestoreError {
     #[error("the file cannot be restored: {}", Chain(.0))]
     Source(#[from] SourceError),
     #[error("the file cannot be restored: {}", Chain(.0))]
-    Product(#[from] ProductFileError),
+    Application(#[from] ApplicationFileError),
     #[error(transparent)]
     Schema(#[from] SchemaError),
     #[error("cannot read the file: {0}")]
@@ -193,11 +193,11 @@ pub(crate) async fn restore_replaced(state: &State, node: &Node) -> Result<Resto
 
 /// Runs every check of an SQLite file that needs no cluster, and reduces the file to the application's tables. With
 /// `with_users`, also returns the access of the users in it.
-pub(super) fn prepare(file: &Path, with_users: bool) -> Result<(PreparedFile, Access), ProductFileError> {
+pub(super) fn prepare(file: &Path, with_users: bool) -> Result<(PreparedFile, Access), ApplicationFileError> {
     let (kept, queries) = if with_users { (USERS, USER_ACCESS) } else { (&[][..], &[][..]) };
     // The preparation drops these tables, and has the better error message for a corrupt file.
     let users = Access::read(&Connection::open(file)?, queries);
-    Ok((keep_product_tables(file, kept, schema::INTERNAL)?, users?))
+    Ok((keep_application_tables(file, kept, schema::INTERNAL)?, users?))
 }
 
 /// Replaces the application's tables with those of the SQLite file that `fill` writes.
@@ -258,9 +258,9 @@ pub(super) async fn restore_file(
         }
         node.reached(step);
     };
-    let restoration = Restoration { file: 0, schema, counters, then };
+    let restore_parameters = RestoreParameters { file: 0, schema, counters, then };
     let db::Restored { index, without_file } =
-        node.system_db.restore(file, restoration, reached).await.inspect_err(|_| {
+        node.system_db.restore(file, restore_parameters, reached).await.inspect_err(|_| {
             // Otherwise the next start removes it.
             let _ = node.system_db.forget_unreplaced();
         })?;
@@ -288,8 +288,8 @@ fn schema_versions(level: Level, cluster: Level) -> Result<(Vec<(String, u64)>, 
     if cluster.is_behind(&level) {
         return Err(RestoreError::TooNew { found: level, cluster });
     }
-    let is_of_product = |kind: &str| kind == "external" || ModuleVersions::is_kind(kind);
-    Ok((level.all_kinds().filter(|(kind, _)| is_of_product(kind)).collect(), !cluster.is_same(&level)))
+    let is_of_application = |kind: &str| kind == "external" || ModuleVersions::is_kind(kind);
+    Ok((level.all_kinds().filter(|(kind, _)| is_of_application(kind)).collect(), !cluster.is_same(&level)))
 }
 
 /// Writes the cluster's current credentials into the file. Also returns the access that the file then grants, and the
@@ -317,7 +317,7 @@ async fn keep_credentials(
         Ok((tables.iter().map(|table| Rows::read(db, table)).collect::<Result<Vec<_>, _>>()?, access))
     });
     let (rows, current) = read.await?;
-    let replace = move || -> Result<_, ProductFileError> {
+    let replace = move || -> Result<_, ApplicationFileError> {
         Ok((replace_rows(&file, &rows)?, Access::read(&Connection::open(&file)?, &credentials.access_queries)?))
     };
     let (replaced, granted) = blocking("credentials", replace).await??;
@@ -327,7 +327,7 @@ async fn keep_credentials(
 /// Statements that advance the counters far beyond the backup, because the clients of a lost cluster continue here and
 /// may know later numbers.
 async fn jump_far(file: PathBuf, counters: Vec<Counter>) -> Result<Vec<Statement>, RestoreError> {
-    let jumps = move || -> Result<_, ProductFileError> {
+    let jumps = move || -> Result<_, ApplicationFileError> {
         let tables = Connection::open(file)?;
         Ok(counters.iter().map(|counter| counter.jump_far(&tables)).collect::<Result<Vec<_>, _>>()?.concat())
     };
@@ -359,8 +359,8 @@ async fn level_of_tables(
     let (schema, module_schemas) = (node.upgrades.external_schema.clone(), node.upgrades.module_schemas.clone());
     let compare = move || -> Result<_, RestoreError> {
         let file =
-            Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(ProductFileError::from)?;
-        let (objects, versions) = (Objects::of(&file).map_err(ProductFileError::from)?, Versions::of(&schema));
+            Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(ApplicationFileError::from)?;
+        let (objects, versions) = (Objects::of(&file).map_err(ApplicationFileError::from)?, Versions::of(&schema));
         let stated = version.map_or(Ok(None), |version| version.read(&file));
         let found = match stated.map_err(|e| SchemaError::Unreadable { reason: e.to_string() })? {
             Some(version) => versions.check(&objects, version)?,
@@ -402,12 +402,12 @@ impl From<RestoreError> for Error {
                 Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
             }
             RestoreError::Source(_)
-            | RestoreError::Product(_)
+            | RestoreError::Application(_)
             | RestoreError::Schema(_)
             | RestoreError::Migration { .. } => Error::bad_request(message),
             RestoreError::TooNew { .. } | RestoreError::Module { .. } => Error::conflict(message),
             RestoreError::NothingReplaced { .. } => Error::not_found(message),
-            RestoreError::Replaced(SnapshotError::NoRoom { .. }) => {
+            RestoreError::Replaced(SnapshotError::DiskFull { .. }) => {
                 Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
             }
             RestoreError::Cluster(db::RestoreError::Members { .. }) => Error::unavailable(message),
@@ -419,7 +419,7 @@ impl From<RestoreError> for Error {
 
 pub(super) fn is_disk_full(error: &SourceError) -> bool {
     match error {
-        SourceError::Room(SnapshotError::NoRoom { .. }) | SourceError::Sql(SqlFileError::Room(_)) => true,
+        SourceError::Space(SnapshotError::DiskFull { .. }) | SourceError::Sql(SqlFileError::Space(_)) => true,
         SourceError::Copy(error) | SourceError::Archive(ArchiveError::Write(error)) => {
             error.kind() == io::ErrorKind::StorageFull
         }

@@ -9,7 +9,7 @@ use microcluster_client::BackupDescription;
 
 use super::archive::{self, ArchiveError};
 use super::disk_space::Bounded;
-use crate::db::{SnapshotError, SqlFileError, check_room, load_sql};
+use crate::db::{SnapshotError, SqlFileError, check_space, load_sql};
 
 const GZIP: &[u8] = &[0x1f, 0x8b];
 const SQLITE: &[u8] = b"SQLite format 3\0";
@@ -25,7 +25,7 @@ pub(crate) enum SourceError {
     #[error(transparent)]
     Sql(#[from] SqlFileError),
     #[error(transparent)]
-    Room(#[from] SnapshotError),
+    Space(#[from] SnapshotError),
     #[error("it is empty")]
     Empty,
     #[error("cannot read or write it")]
@@ -49,7 +49,7 @@ impl<'a> Kind<'a> {
         if !begin.starts_with(GZIP) {
             return Ok(Kind::plain(&begin, source));
         }
-        let (begin, unzipped) = begun(archive::unzipped(source)).map_err(archive::damaged)?;
+        let (begin, unzipped) = begun(archive::unzipped(source)).map_err(archive::corrupt)?;
         match begin.get(TAR.0..).is_some_and(|rest| rest.starts_with(TAR.1)) {
             true => Ok(Kind::Backup(unzipped)),
             false => Ok(Kind::plain(&begin, unzipped)),
@@ -73,7 +73,7 @@ pub(super) fn unpack_kind(source: Kind<'_>, to: &Path) -> Result<Option<BackupDe
     match source {
         Kind::Empty => Err(SourceError::Empty),
         Kind::Backup(unzipped) => {
-            let may_write = |description: &BackupDescription| Ok(check_room(&dir, description.database_bytes)?);
+            let may_write = |description: &BackupDescription| Ok(check_space(&dir, description.database_bytes)?);
             archive::read::<SourceError>(unzipped, &mut file()?, may_write).map(Some)
         }
         Kind::Sqlite(mut source) => {

@@ -19,7 +19,7 @@ const AHEAD_MAX: Duration = Duration::from_secs(3600);
 
 /// The backups of one member.
 #[derive(Clone, Debug)]
-pub(super) struct KeptFiles {
+pub(super) struct BackupFiles {
     pub dir: PathBuf,
     member: String,
     /// The file that records where the last backup was written.
@@ -62,9 +62,9 @@ pub(super) enum FolderError {
     File(#[from] FileError),
 }
 
-impl KeptFiles {
-    pub fn new(dir: PathBuf, member: &str, record: PathBuf, lineage: Lineage) -> KeptFiles {
-        KeptFiles { dir, member: member.to_owned(), record, lineage }
+impl BackupFiles {
+    pub fn new(dir: PathBuf, member: &str, record: PathBuf, lineage: Lineage) -> BackupFiles {
+        BackupFiles { dir, member: member.to_owned(), record, lineage }
     }
 
     /// The file for a backup of this time, or of the next second whose name is not taken by another cluster.
@@ -191,13 +191,13 @@ pub(super) mod tests {
 
     const NOW: &str = "2026-01-04T00:00:00Z";
 
-    pub fn own(dir: &Path, member: &str) -> KeptFiles {
+    pub fn own(dir: &Path, member: &str) -> BackupFiles {
         let lineage = Lineage { owner: Some("a/0".to_owned()), certificate: Fingerprint::of_der(b"a"), first_term: 0 };
-        KeptFiles::new(dir.join("backups"), member, dir.join("last_backup.json"), lineage)
+        BackupFiles::new(dir.join("backups"), member, dir.join("last_backup.json"), lineage)
     }
 
     /// Writes a backup of the cluster of `files`, and returns its path.
-    pub fn write(files: &KeptFiles, time: &str) -> PathBuf {
+    pub fn write(files: &BackupFiles, time: &str) -> PathBuf {
         let (made_at, database) = (time.parse().unwrap(), tempfile::NamedTempFile::new().unwrap());
         let mut backup =
             BackupDescription::new(archive::FORMAT, made_at, "c1".parse().unwrap(), files.lineage.certificate);
@@ -207,7 +207,7 @@ pub(super) mod tests {
         path
     }
 
-    fn times(files: &KeptFiles, now: &str) -> Vec<String> {
+    fn times(files: &BackupFiles, now: &str) -> Vec<String> {
         files.all(now.parse().unwrap()).unwrap().into_iter().map(|(made_at, _)| made_at.to_string()).collect()
     }
 
@@ -237,7 +237,7 @@ pub(super) mod tests {
         files.prepare().unwrap();
         let with_owner = |owner: Option<&str>| {
             let lineage = Lineage { owner: owner.map(str::to_owned), ..files.lineage.clone() };
-            KeptFiles { lineage, ..files.clone() }
+            BackupFiles { lineage, ..files.clone() }
         };
         let foreign = [(Some("b/0"), "01"), (Some("a/1"), "02"), (None, "03")];
         let foreign = foreign.map(|(owner, day)| write(&with_owner(owner), &format!("2026-01-{day}T00:00:00Z")));
@@ -251,7 +251,7 @@ pub(super) mod tests {
         // A member that was upgraded from 0.1.2 still rotates the backups from before, unless it was recovered since.
         fs::write(&files.record, r#"{"dir": "", "is_mounted": false}"#).unwrap();
         assert_eq!(times(&files, NOW), ["2026-01-03T00:00:00Z", NOW]);
-        let recovered = KeptFiles { lineage: Lineage { first_term: 1, ..files.lineage.clone() }, ..files };
+        let recovered = BackupFiles { lineage: Lineage { first_term: 1, ..files.lineage.clone() }, ..files };
         assert_eq!(times(&recovered, NOW), [NOW]);
     }
 
@@ -283,7 +283,7 @@ pub(super) mod tests {
         fs::write(&files.record, serde_json::to_string(&place).unwrap()).unwrap();
         let prepared = files.prepare();
         assert_eq!(prepared.is_ok(), is_mounted, "{prepared:?}");
-        let moved = KeptFiles { dir: dir.path().join("elsewhere"), ..files };
+        let moved = BackupFiles { dir: dir.path().join("elsewhere"), ..files };
         moved.prepare().unwrap();
     }
 }

@@ -11,14 +11,14 @@ use parking_lot::Mutex;
 
 use super::Shipping;
 use super::atomic_file::NewFile;
-use super::create::{TakeError, take};
+use super::create::{CreateError, take};
 use super::disk_space::Bounded;
 use super::identity::{Identity, first_term};
-use super::retention::{FolderError, KeptFiles, Lineage};
-use super::schedule_lock::{Phase, Turn};
+use super::retention::{BackupFiles, FolderError, Lineage};
+use super::schedule_lock::{LockOutcome, Phase};
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
-use crate::db::{self, DiskRoom, SnapshotError, check_room};
+use crate::db::{self, DiskSpace, SnapshotError, check_space};
 use crate::error::Chain;
 use crate::metrics::{Metrics, number};
 use crate::state::State;
@@ -34,7 +34,7 @@ const RECORD: &str = "last_backup.json";
 /// The state of this member's scheduled backups.
 #[derive(Debug)]
 pub(crate) struct Backups {
-    turn: Turn,
+    turn: LockOutcome,
     begun: Instant,
     last: Mutex<LastTry>,
 }
@@ -54,11 +54,11 @@ enum MakeError {
     #[error(transparent)]
     Folder(#[from] FolderError),
     #[error(transparent)]
-    Room(#[from] SnapshotError),
+    Space(#[from] SnapshotError),
     #[error("cannot read the newest writes")]
     NoQuorum(#[source] db::Error),
     #[error(transparent)]
-    Take(TakeError),
+    Take(CreateError),
     #[error("cannot write {}", .path.display())]
     Write { path: PathBuf, source: io::Error },
     #[error("cannot read the size of the database")]
@@ -69,7 +69,7 @@ enum MakeError {
 
 impl Default for Backups {
     fn default() -> Backups {
-        Backups { turn: Turn::default(), begun: Instant::now(), last: Mutex::default() }
+        Backups { turn: LockOutcome::default(), begun: Instant::now(), last: Mutex::default() }
     }
 }
 
@@ -117,7 +117,7 @@ pub(crate) async fn keep_backups(state: State, node: Arc<Node>) {
     node.upgrades.wait_until_usable().await;
     tokio::select! {
         () = make_all(&state, &node) => {}
-        () = give_room(&node) => {}
+        () = release_space(&node) => {}
         () = ship(&state, &node) => {}
     }
 }
@@ -149,11 +149,11 @@ async fn make_all(state: &State, node: &Node) {
 }
 
 /// Removes the tables that a restore has replaced as soon as writes need their disk space.
-async fn give_room(node: &Node) {
-    let mut room = node.system_db.room();
+async fn release_space(node: &Node) {
+    let mut space = node.system_db.space();
     loop {
         // The sender lives as long as the database.
-        if room.wait_for(|room| *room < DiskRoom::Enough).await.is_err() {
+        if space.wait_for(|space| *space < DiskSpace::Enough).await.is_err() {
             return std::future::pending().await;
         }
         forget_replaced(node);
@@ -184,7 +184,7 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
         certificate: node.cluster_certificate.current().fingerprint(),
         first_term: first_term(node),
     };
-    let files = KeptFiles::new(dir, node.name.as_str(), state.state_dir().join(RECORD), lineage);
+    let files = BackupFiles::new(dir, node.name.as_str(), state.state_dir().join(RECORD), lineage);
     let (scanned, now) = (files.clone(), node.now());
     // An unreadable directory fails below, with the reason.
     let scan = move || Some((scanned.all(now).ok()?.last().map(|newest| newest.0), scanned.count_foreign().ok()?));
@@ -221,22 +221,22 @@ async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups
 async fn make(
     state: &State,
     node: &Node,
-    mut files: KeptFiles,
+    mut files: BackupFiles,
     kept: usize,
 ) -> Result<(PathBuf, Timestamp), MakeError> {
     let (database, now) = (state.dir().database().join("state"), node.now());
     let bytes = node.system_db.state_size().await?.bytes;
     let folder = files.clone();
-    let has_room = move || -> Result<Option<PathBuf>, MakeError> {
+    let has_space = move || -> Result<Option<PathBuf>, MakeError> {
         folder.prepare()?;
-        make_room(&folder, &database, bytes, kept, now)
+        ensure_space(&folder, &database, bytes, kept, now)
     };
-    let beside = match blocking("space for a backup", has_room.clone()).await? {
-        Err(MakeError::Room(_)) if forget_replaced(node) => blocking("space for a backup", has_room).await??,
+    let beside = match blocking("space for a backup", has_space.clone()).await? {
+        Err(MakeError::Space(_)) if forget_replaced(node) => blocking("space for a backup", has_space).await??,
         beside => beside?,
     };
     let taken = take(state, node, false).await.map_err(|error| match error {
-        TakeError::NoQuorum(error) => MakeError::NoQuorum(error),
+        CreateError::NoQuorum(error) => MakeError::NoQuorum(error),
         error => MakeError::Take(error),
     })?;
     let made_at = taken.description.made_at;
@@ -258,8 +258,8 @@ async fn make(
 
 /// Checks the free space for a copy of the database and for the compressed file. If it is short, deletes the oldest
 /// backup now instead of afterwards. Returns the directory of the database if the backups are on the same disk.
-fn make_room(
-    files: &KeptFiles,
+fn ensure_space(
+    files: &BackupFiles,
     database: &Path,
     copy_bytes: u64,
     kept: usize,
@@ -273,11 +273,11 @@ fn make_room(
     let archive_bytes = last.and_then(|(_, path)| Some(path.metadata().ok()?.len())).unwrap_or(copy_bytes);
     let needed = if is_beside { copy_bytes.saturating_add(archive_bytes) } else { archive_bytes };
     let place = if is_beside { database } else { &files.dir };
-    if kept > 1 && check_room(place, needed).is_err() {
+    if kept > 1 && check_space(place, needed).is_err() {
         files.remove_oldest(kept - 1, now).map_err(io_error)?;
     }
     if is_beside {
-        check_room(database, needed)?;
+        check_space(database, needed)?;
     }
     Ok(is_beside.then(|| database.to_owned()))
 }
@@ -315,10 +315,10 @@ mod tests {
         let count = || files.all(now).unwrap().len();
         let check = |free: u64, kept| {
             fs::write(dir.path().join("database/free-bytes"), (RESERVE + free).to_string()).unwrap();
-            make_room(&files, &database, 1000, kept, now).map(|beside| beside.is_some())
+            ensure_space(&files, &database, 1000, kept, now).map(|beside| beside.is_some())
         };
         assert!(check(2000, 7).unwrap());
-        assert!(matches!(check(1999, 7), Err(MakeError::Room(_))), "the size of the first one is not known");
+        assert!(matches!(check(1999, 7), Err(MakeError::Space(_))), "the size of the first one is not known");
         let [.., newest] = [1, 2, 3].map(|day| write(&files, &format!("2026-01-0{day}T00:00:00Z")));
         let needed = 1000 + newest.metadata().unwrap().len();
         assert!(check(needed, 3).unwrap());

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::bucket::{BackupBucket, BucketError, Format, Run};
-use super::create::TakeError;
+use super::create::CreateError;
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
 use crate::db::{self, Level};
@@ -87,7 +87,7 @@ enum ShipError {
     #[error("cannot use the database")]
     Database(#[from] db::Error),
     #[error(transparent)]
-    Take(TakeError),
+    Take(CreateError),
     #[error("cannot compress the log")]
     Compress(#[from] io::Error),
     #[error(transparent)]

@@ -19,7 +19,7 @@ impl Builder {
     /// connection pool.
     #[must_use]
     pub fn lazy_database(&self) -> LazyDatabase {
-        self.product.slot.lazy_database()
+        self.application.slot.lazy_database()
     }
 
     /// Serves an [`axum::Router`] over plain HTTP at this address (`ip:port`), in place of `axum::serve`. The router
@@ -53,7 +53,7 @@ impl Builder {
     /// back. If the file does not exist, the cluster starts empty. A daemon that joins, or is already a member, does
     /// not read the file.
     pub fn import(mut self, file: impl Into<PathBuf>, version: impl Into<FileVersion>) -> Self {
-        self.product.import = Some(Import { file: file.into(), version: version.into() });
+        self.application.import = Some(Import { file: file.into(), version: version.into() });
         self
     }
 

@@ -109,7 +109,7 @@ impl Builder {
     }
 
     fn add_job(mut self, job: Job) -> Self {
-        self.product.jobs.push(job);
+        self.application.jobs.push(job);
         self
     }
 }

@@ -34,7 +34,7 @@ impl Builder {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.product.checks.push(Check::new(name, check));
+        self.application.checks.push(Check::new(name, check));
         self
     }
 
@@ -65,7 +65,7 @@ impl Builder {
         F: Fn(State, Metrics) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        self.product.measurements.push(Measurement::new(measure));
+        self.application.measurements.push(Measurement::new(measure));
         self
     }
 
@@ -73,7 +73,7 @@ impl Builder {
     /// open for the daemon's whole lifetime and need not be a loopback address. Startup fails if the address is
     /// invalid.
     pub fn health_listen(mut self, address: impl Into<String>) -> Self {
-        self.product.health_listen = Some(address.into());
+        self.application.health_listen = Some(address.into());
         self
     }
 
@@ -81,7 +81,7 @@ impl Builder {
     /// a JSON line to this file with the time, caller, request and outcome. The file is rotated at 16 MiB, and four old
     /// files are kept. Default: no audit log.
     pub fn audit_log(mut self, path: impl Into<PathBuf>) -> Self {
-        self.product.audit_log = Some(path.into());
+        self.application.audit_log = Some(path.into());
         self
     }
 
@@ -89,7 +89,7 @@ impl Builder {
     /// log and [`ClientAddress`](crate::ClientAddress) then have the address of the proxy's client. The proxy must send
     /// the header on every connection, or its clients can forge one. Call this once for each proxy. Default: none.
     pub fn proxy_protocol_from(mut self, proxy: impl Into<String>) -> Self {
-        self.product.settings.proxies.push(proxy.into());
+        self.application.settings.proxies.push(proxy.into());
         self
     }
 
@@ -99,7 +99,7 @@ impl Builder {
         mut self,
         change: impl Fn(Option<&str>) -> std::result::Result<String, String> + Send + Sync + 'static,
     ) -> Self {
-        self.product.values.insert(Arc::new(LogLevels(Arc::new(change))));
+        self.application.values.insert(Arc::new(LogLevels(Arc::new(change))));
         self
     }
 
@@ -110,7 +110,7 @@ impl Builder {
         mut self,
         sample: impl Fn(Duration) -> std::result::Result<String, String> + Send + Sync + 'static,
     ) -> Self {
-        self.product.values.insert(Arc::new(CpuProfiler { sample: Box::new(sample), turn: Arc::default() }));
+        self.application.values.insert(Arc::new(CpuProfiler { sample: Box::new(sample), turn: Arc::default() }));
         self
     }
 
@@ -123,7 +123,7 @@ impl Builder {
     /// Members that do not declare the setting are not compared, so a release can add one. Viewers see the value: pass
     /// a digest of a secret, never the secret.
     pub fn uniform_setting(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
-        self.product.settings.uniform.insert(name.into(), value.into());
+        self.application.settings.uniform.insert(name.into(), value.into());
         self
     }
 
@@ -132,7 +132,7 @@ impl Builder {
     /// their response starts.
     #[doc(alias = "concurrency_limit")]
     pub fn requests_max(mut self, count: usize) -> Self {
-        self.product.settings.requests_max = count.clamp(1, Semaphore::MAX_PERMITS);
+        self.application.settings.requests_max = count.clamp(1, Semaphore::MAX_PERMITS);
         self
     }
 
@@ -140,7 +140,7 @@ impl Builder {
     /// [timeout](crate::Action::timeout). On timeout, the handler is cancelled and the client receives a 504. Default:
     /// no limit.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
-        self.product.settings.request_timeout = Some(timeout);
+        self.application.settings.request_timeout = Some(timeout);
         self
     }
 }

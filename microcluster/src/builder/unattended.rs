@@ -27,20 +27,21 @@ impl Builder {
     /// lost its state directory.
     #[doc(alias("standalone", "single_node"))]
     pub fn auto_init(mut self, address: impl Into<String>) -> Self {
-        self.product.settings.unattended.address = Some(address.into());
+        self.application.settings.unattended.address = Some(address.into());
         self
     }
 
     /// Makes [`Builder::auto_init`] join the cluster that issued this token, instead of bootstrapping. Create the token
     /// for this [member's name](Builder::member_name) with `microctl tokens add NAME`. An empty token counts as none.
     pub fn join_token(mut self, token: Option<String>) -> Self {
-        self.product.settings.unattended.join_token = token.filter(|token| !token.trim().is_empty()).map(Secret::new);
+        self.application.settings.unattended.join_token =
+            token.filter(|token| !token.trim().is_empty()).map(Secret::new);
         self
     }
 
     /// Sets the name under which [`Builder::auto_init`] bootstraps or joins. Default: the host name.
     pub fn member_name(mut self, name: impl Into<String>) -> Self {
-        self.product.settings.unattended.name = Some(name.into());
+        self.application.settings.unattended.name = Some(name.into());
         self
     }
 
@@ -49,7 +50,7 @@ impl Builder {
     ///
     /// The cluster address is the local IP address from which the machine reaches the cluster, with the given port.
     pub fn register(mut self, ticket: impl Into<PathBuf>, port: u16) -> Self {
-        self.product.settings.unattended.register = Some((ticket.into(), port));
+        self.application.settings.unattended.register = Some((ticket.into(), port));
         self
     }
 
@@ -57,7 +58,7 @@ impl Builder {
     /// admin's certificate, in PEM), `cert-names` and `config`. Use this only on the first machine. A daemon that has
     /// ever been a member ignores it, so that a removed member does not bootstrap a second cluster.
     pub fn bootstrap(mut self, file: impl Into<PathBuf>) -> Self {
-        self.product.settings.unattended.bootstrap = Some(file.into());
+        self.application.settings.unattended.bootstrap = Some(file.into());
         self
     }
 }

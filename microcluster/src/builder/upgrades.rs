@@ -29,7 +29,7 @@ impl Builder {
     /// statements, so SQL written for the older schema must also work with the newer one. Startup fails if `version`
     /// exceeds the number of migrations.
     pub fn serves_schema_since(mut self, version: u64) -> Self {
-        self.product.settings.serves_since.schema = Some(version);
+        self.application.settings.serves_since.schema = Some(version);
         self
     }
 
@@ -40,7 +40,7 @@ impl Builder {
     /// The members still compare their replicas before the cluster changes its version, and those that differ are
     /// rebuilt.
     pub fn serves_sqlite_since(mut self, number: u64) -> Self {
-        self.product.settings.serves_since.sqlite = Some(number);
+        self.application.settings.serves_since.sqlite = Some(number);
         self
     }
 }

@@ -21,10 +21,10 @@ const PAGE_BEHIND: PageSize = PageSize { changes: 100, bytes: 64 << 10, skips_ga
 /// Followers that read pages at the same time.
 const PAGES_MAX: usize = 4;
 /// Followers of a history on one member.
-const FOLLOWERS_MAX: usize = 1 << 16;
+const SUBSCRIBERS_MAX: usize = 1 << 16;
 /// Pause after a read for each follower that it has woken: about twice as long as it takes to wake one. So many
 /// followers take up to a third of a processor.
-const FOLLOWER_PAUSE: Duration = Duration::from_micros(10);
+const SUBSCRIBER_DELAY: Duration = Duration::from_micros(10);
 /// Shorter pauses are left out.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Pause after a read that failed.
@@ -188,7 +188,7 @@ impl<T: Send + Sync + 'static> History<T> {
             ring: Ring::default(),
             wanted: Notify::new(),
             pages: Semaphore::new(PAGES_MAX),
-            followers: Arc::new(Semaphore::new(FOLLOWERS_MAX)),
+            followers: Arc::new(Semaphore::new(SUBSCRIBERS_MAX)),
             read: AtomicU64::new(0),
         }))
     }
@@ -301,7 +301,7 @@ impl<T: Send + Sync + 'static> History<T> {
     #[doc(alias = "subscribers")]
     #[must_use]
     pub fn followers(&self) -> usize {
-        FOLLOWERS_MAX - self.0.followers.available_permits()
+        SUBSCRIBERS_MAX - self.0.followers.available_permits()
     }
 
     /// Changes for a follower that is behind what is in memory.
@@ -322,7 +322,7 @@ impl<T: Send + Sync + 'static> Inner<T> {
             match self.read_page(database, after).await {
                 Ok(Reading { end, is_full, woken }) => {
                     after = Some(end);
-                    let pause = FOLLOWER_PAUSE * u32::try_from(woken).unwrap_or(u32::MAX);
+                    let pause = SUBSCRIBER_DELAY * u32::try_from(woken).unwrap_or(u32::MAX);
                     if pause >= PAUSE_MIN {
                         tokio::time::sleep(pause).await;
                     }

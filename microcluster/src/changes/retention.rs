@@ -10,11 +10,11 @@ use super::history::{Inner, Kept};
 use crate::db::{Consistency, Database, Error};
 
 /// The maximum number of changes in a chunk.
-const PIECE_CHANGES_MAX: u64 = 1000;
+const CHUNK_CHANGES_MAX: u64 = 1000;
 /// The maximum size of a chunk in bytes, unless a single change is larger.
-const PIECE_BYTES_MAX: u64 = 1 << 20;
+const CHUNK_BYTES_MAX: u64 = 1 << 20;
 /// A chunk is at most this fraction of the retention limits, so that they are exceeded only slightly.
-const PIECES_MIN: u64 = 20;
+const CHUNKS_MIN: u64 = 20;
 /// Pause between two looks at a busy history.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Pause after an error.
@@ -28,14 +28,14 @@ pub(super) async fn shorten<T>(history: &Inner<T>, database: &Database) -> Resul
     let mut watch = database.watch([&history.table]);
     loop {
         status.wait_for(|status| status.is_leader()).await.map_err(|_| Error::ShuttingDown)?;
-        let mut pieces = Pieces::new(history.kept);
+        let mut chunks = Chunks::new(history.kept);
         while database.status().is_leader() {
-            let wait = match shorten_now(history, database, &mut pieces).await {
-                Ok(()) => pieces.due_in(database.now_ms()).clamp(PAUSE, AGE_WAIT_MAX),
+            let wait = match shorten_now(history, database, &mut chunks).await {
+                Ok(()) => chunks.due_in(database.now_ms()).clamp(PAUSE, AGE_WAIT_MAX),
                 Err(Error::ShuttingDown) => return Err(Error::ShuttingDown),
                 Err(error) => {
                     tracing::debug!(table = history.table, %error, "cannot trim the history");
-                    pieces = Pieces::new(history.kept);
+                    chunks = Chunks::new(history.kept);
                     RETRY_PAUSE
                 }
             };
@@ -51,17 +51,17 @@ pub(super) async fn shorten<T>(history: &Inner<T>, database: &Database) -> Resul
     }
 }
 
-async fn shorten_now<T>(history: &Inner<T>, database: &Database, pieces: &mut Pieces) -> Result<(), Error> {
+async fn shorten_now<T>(history: &Inner<T>, database: &Database, chunks: &mut Chunks) -> Result<(), Error> {
     loop {
         let size = |row: &rusqlite::Row<'_>| {
             let (number, time_ms, bytes): (i64, i64, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
             Ok(Change { number, time_ms, bytes: bytes.unsigned_abs() })
         };
-        let parameters = (pieces.newest, PIECE_CHANGES_MAX as i64);
+        let parameters = (chunks.newest, CHUNK_CHANGES_MAX as i64);
         let changes = database.query(Consistency::Local, &history.sizes_sql, parameters, size).await?;
-        let is_all = changes.len() < PIECE_CHANGES_MAX as usize;
-        changes.into_iter().for_each(|change| pieces.add(change));
-        while let Some(last) = pieces.take_due(database.now_ms()) {
+        let is_all = changes.len() < CHUNK_CHANGES_MAX as usize;
+        changes.into_iter().for_each(|change| chunks.add(change));
+        while let Some(last) = chunks.take_due(database.now_ms()) {
             database.execute(&history.removal_sql, (last,)).await?;
         }
         if is_all {
@@ -77,9 +77,9 @@ struct Change {
 }
 
 /// The changes of a history, as sums.
-struct Pieces {
+struct Chunks {
     kept: Kept,
-    pieces: VecDeque<Piece>,
+    chunks: VecDeque<Chunk>,
     /// The totals of all chunks.
     changes: u64,
     bytes: u64,
@@ -88,7 +88,7 @@ struct Pieces {
 }
 
 #[derive(Clone, Copy)]
-struct Piece {
+struct Chunk {
     /// The number of its last change.
     last: i64,
     changes: u64,
@@ -97,21 +97,21 @@ struct Piece {
     time_ms: i64,
 }
 
-impl Pieces {
-    fn new(kept: Kept) -> Pieces {
-        Pieces { kept, pieces: VecDeque::new(), changes: 0, bytes: 0, newest: i64::MIN }
+impl Chunks {
+    fn new(kept: Kept) -> Chunks {
+        Chunks { kept, chunks: VecDeque::new(), changes: 0, bytes: 0, newest: i64::MIN }
     }
 
     fn add(&mut self, Change { number, time_ms, bytes }: Change) {
-        let changes_max = (self.kept.changes / PIECES_MIN).clamp(1, PIECE_CHANGES_MAX);
-        let bytes_max = (self.kept.bytes / PIECES_MIN).min(PIECE_BYTES_MAX);
-        let has_room = |piece: &&mut Piece| piece.changes < changes_max && piece.bytes + bytes <= bytes_max;
-        match self.pieces.back_mut().filter(has_room) {
-            Some(piece) => {
-                (piece.last, piece.time_ms) = (number, piece.time_ms.max(time_ms));
-                (piece.changes, piece.bytes) = (piece.changes + 1, piece.bytes + bytes);
+        let changes_max = (self.kept.changes / CHUNKS_MIN).clamp(1, CHUNK_CHANGES_MAX);
+        let bytes_max = (self.kept.bytes / CHUNKS_MIN).min(CHUNK_BYTES_MAX);
+        let has_space = |chunk: &&mut Chunk| chunk.changes < changes_max && chunk.bytes + bytes <= bytes_max;
+        match self.chunks.back_mut().filter(has_space) {
+            Some(chunk) => {
+                (chunk.last, chunk.time_ms) = (number, chunk.time_ms.max(time_ms));
+                (chunk.changes, chunk.bytes) = (chunk.changes + 1, chunk.bytes + bytes);
             }
-            None => self.pieces.push_back(Piece { last: number, changes: 1, bytes, time_ms }),
+            None => self.chunks.push_back(Chunk { last: number, changes: 1, bytes, time_ms }),
         }
         (self.changes, self.bytes, self.newest) = (self.changes + 1, self.bytes + bytes, number);
     }
@@ -119,28 +119,28 @@ impl Pieces {
     /// Removes the oldest chunk if it exceeds the retention limits, and returns the number of the last change to
     /// delete. The newest change is always kept, because the next number is derived from it.
     fn take_due(&mut self, now_ms: i64) -> Option<i64> {
-        let oldest = *self.pieces.front()?;
+        let oldest = *self.chunks.front()?;
         let is_old = oldest.time_ms.saturating_add(age_ms(self.kept)) <= now_ms;
         let is_over = self.changes > self.kept.changes || self.bytes > self.kept.bytes;
-        if oldest.changes == 1 && self.pieces.len() == 1 || !is_old && !is_over {
+        if oldest.changes == 1 && self.chunks.len() == 1 || !is_old && !is_over {
             return None;
         }
-        self.pieces.pop_front();
+        self.chunks.pop_front();
         (self.changes, self.bytes) = (self.changes - oldest.changes, self.bytes - oldest.bytes);
-        if !self.pieces.is_empty() {
+        if !self.chunks.is_empty() {
             return Some(oldest.last);
         }
         // The size of the newest change alone is not known, and does not matter.
-        let newest = Piece { changes: 1, bytes: 0, ..oldest };
+        let newest = Chunk { changes: 1, bytes: 0, ..oldest };
         self.changes = 1;
-        self.pieces.push_back(newest);
+        self.chunks.push_back(newest);
         Some(oldest.last - 1)
     }
 
     /// The time until the oldest chunk expires.
     fn due_in(&self, now_ms: i64) -> Duration {
-        match self.pieces.front() {
-            Some(oldest) if self.pieces.len() > 1 || oldest.changes > 1 => {
+        match self.chunks.front() {
+            Some(oldest) if self.chunks.len() > 1 || oldest.changes > 1 => {
                 let due = oldest.time_ms.saturating_add(age_ms(self.kept)).saturating_sub(now_ms);
                 Duration::from_millis(u64::try_from(due).unwrap_or(0))
             }
@@ -157,23 +157,23 @@ fn age_ms(kept: Kept) -> i64 {
 mod tests {
     use super::*;
 
-    fn pieces(kept: Kept, count: i64, bytes: u64) -> Pieces {
-        let mut pieces = Pieces::new(kept);
-        (1..=count).for_each(|number| pieces.add(Change { number, time_ms: number * 1000, bytes }));
-        pieces
+    fn chunks(kept: Kept, count: i64, bytes: u64) -> Chunks {
+        let mut chunks = Chunks::new(kept);
+        (1..=count).for_each(|number| chunks.add(Change { number, time_ms: number * 1000, bytes }));
+        chunks
     }
 
-    fn removed(pieces: &mut Pieces, now_ms: i64) -> Option<i64> {
-        std::iter::from_fn(|| pieces.take_due(now_ms)).last()
+    fn removed(chunks: &mut Chunks, now_ms: i64) -> Option<i64> {
+        std::iter::from_fn(|| chunks.take_due(now_ms)).last()
     }
 
     #[test]
     fn each_bound_removes_the_oldest_changes() {
         let none = Kept { age: Duration::MAX, changes: u64::MAX, bytes: u64::MAX };
-        assert_eq!(removed(&mut pieces(none, 5000, 1 << 20), 0), None);
-        assert_eq!(removed(&mut pieces(Kept { changes: 100, ..none }, 1000, 1), 0), Some(900));
-        assert_eq!(removed(&mut pieces(Kept { bytes: 1000, ..none }, 1000, 10), 0), Some(900));
-        let mut aged = pieces(Kept { age: Duration::from_secs(60), changes: 1000, ..none }, 1000, 1);
+        assert_eq!(removed(&mut chunks(none, 5000, 1 << 20), 0), None);
+        assert_eq!(removed(&mut chunks(Kept { changes: 100, ..none }, 1000, 1), 0), Some(900));
+        assert_eq!(removed(&mut chunks(Kept { bytes: 1000, ..none }, 1000, 10), 0), Some(900));
+        let mut aged = chunks(Kept { age: Duration::from_secs(60), changes: 1000, ..none }, 1000, 1);
         assert_eq!(removed(&mut aged, 500_000), Some(400), "a piece has 50 changes, and goes when all of them are old");
         assert_eq!(aged.due_in(500_000), Duration::from_secs(10));
     }
@@ -181,11 +181,11 @@ mod tests {
     #[test]
     fn the_newest_change_stays() {
         let kept = Kept { age: Duration::from_secs(1), ..Kept::default() };
-        let mut all = pieces(kept, 10, 1);
+        let mut all = chunks(kept, 10, 1);
         assert_eq!(removed(&mut all, i64::MAX), Some(9));
         assert_eq!(all.due_in(i64::MAX), Duration::MAX);
         all.add(Change { number: 11, time_ms: 11_000, bytes: 1 });
         assert_eq!(removed(&mut all, i64::MAX), Some(10));
-        assert_eq!(removed(&mut pieces(Kept { bytes: 1, ..kept }, 1, 100), 0), None);
+        assert_eq!(removed(&mut chunks(Kept { bytes: 1, ..kept }, 1, 100), 0), None);
     }
 }

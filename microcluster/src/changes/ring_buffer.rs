@@ -114,7 +114,7 @@ impl<T> Ring<T> {
         let (end, sleeping) = (content.end, content.topics.take_changed());
         drop(content);
         self.head.send_replace(Head::At(end));
-        sleeping.iter().for_each(|follower| follower.notify_one());
+        sleeping.iter().for_each(|subscriber| subscriber.notify_one());
         sleeping.len() + self.head.receiver_count()
     }
 
@@ -136,7 +136,7 @@ impl<T> Ring<T> {
     fn tell_all(&self, head: Head) {
         self.head.send_replace(head);
         let sleeping = self.content.lock().topics.all();
-        sleeping.iter().for_each(|follower| follower.notify_one());
+        sleeping.iter().for_each(|subscriber| subscriber.notify_one());
     }
 
     pub fn subscribe(&self) -> watch::Receiver<Head> {
@@ -148,14 +148,14 @@ impl<T> Ring<T> {
     }
 
     /// Adds a follower of some topics, and returns what wakes it.
-    pub fn add_follower(&self, topics: &[String]) -> (u64, Arc<Notify>) {
+    pub fn add_subscriber(&self, topics: &[String]) -> (u64, Arc<Notify>) {
         let mut content = self.content.lock();
         let end = content.end;
         content.topics.add(topics, end)
     }
 
-    pub fn remove_follower(&self, topics: &[String], follower: u64) {
-        self.content.lock().topics.remove(topics, follower);
+    pub fn remove_subscriber(&self, topics: &[String], subscriber: u64) {
+        self.content.lock().topics.remove(topics, subscriber);
     }
 
     /// What follows the change with a number. A follower of topics is not shown most of the changes of others.

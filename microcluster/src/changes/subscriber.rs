@@ -88,9 +88,9 @@ impl<T: Send + Sync + 'static> Follower<T> {
             Some(topics) => Alarm::Topics(Subscription::new(history.clone(), topics)),
         };
         let next = VecDeque::new();
-        let mut follower = Follower { history, database, after, alarm, next, is_given: false, _place: place };
-        follower.find().await?;
-        Ok(follower)
+        let mut subscriber = Follower { history, database, after, alarm, next, is_given: false, _place: place };
+        subscriber.find().await?;
+        Ok(subscriber)
     }
 
     /// Waits for the next change. This method is cancel safe: dropping the future loses no change.
@@ -123,10 +123,10 @@ impl<T: Send + Sync + 'static> Follower<T> {
 
     /// Converts the subscriber into a stream, which terminates after the first error.
     pub fn into_stream(self) -> impl Stream<Item = Result<Arc<T>, FollowError>> + Send {
-        stream::unfold(Some(self), |follower| async {
-            let mut follower = follower?;
-            match follower.next().await {
-                Ok(change) => Some((Ok(change), Some(follower))),
+        stream::unfold(Some(self), |subscriber| async {
+            let mut subscriber = subscriber?;
+            match subscriber.next().await {
+                Ok(change) => Some((Ok(change), Some(subscriber))),
                 Err(error) => Some((Err(error), None)),
             }
         })

@@ -46,11 +46,11 @@ async fn write(database: &Database, texts: std::ops::Range<i64>) {
 }
 
 /// The next texts, each the number of its change.
-async fn expect(follower: &mut Follower<String>, numbers: std::ops::Range<i64>) {
+async fn expect(subscriber: &mut Follower<String>, numbers: std::ops::Range<i64>) {
     for number in numbers {
-        let change = tokio::time::timeout(Duration::from_secs(60), follower.next()).await;
+        let change = tokio::time::timeout(Duration::from_secs(60), subscriber.next()).await;
         let change = change.unwrap_or_else(|_| panic!("{number} does not come")).unwrap();
-        assert_eq!((change.as_str(), follower.number()), (number.to_string().as_str(), number));
+        assert_eq!((change.as_str(), subscriber.number()), (number.to_string().as_str(), number));
     }
 }
 
@@ -69,8 +69,8 @@ async fn ten_thousand_followers_cost_one_read_of_each_change() {
         subscribed.push(events.follow(0).await.unwrap());
     }
     // Only now, so that subscribing does not count towards the deadline of the first change.
-    for mut follower in subscribed {
-        following.spawn(async move { expect(&mut follower, 1..changes + 1).await });
+    for mut subscriber in subscribed {
+        following.spawn(async move { expect(&mut subscriber, 1..changes + 1).await });
     }
     let begin = begun.elapsed();
     assert_eq!(events.history.followers(), followers);
@@ -148,10 +148,10 @@ async fn a_follower_goes_on_from_its_number_on_any_member() {
     write(&cluster.db(2), 1..8000).await;
     let mut number = 0;
     for (turn, member) in members.iter().cycle().take(9).enumerate() {
-        let mut follower = member.follow(number).await.unwrap();
+        let mut subscriber = member.follow(number).await.unwrap();
         // From behind the changes in memory to their end, and past it.
-        expect(&mut follower, number + 1..number + 880).await;
-        number = follower.number();
+        expect(&mut subscriber, number + 1..number + 880).await;
+        number = subscriber.number();
         write(&cluster.db(turn as u64 % 3 + 1), 8000 + turn as i64 * 10..8010 + turn as i64 * 10).await;
     }
     let mut last = members[0].follow(number).await.unwrap();
@@ -171,7 +171,7 @@ async fn a_follower_learns_which_changes_are_gone_and_which_never_were() {
 
     events.history.jump(&database, 1000).await.unwrap();
     write(&database, 1001..1003).await;
-    let gone = |follower: Result<_, FollowError>| match follower {
+    let gone = |subscriber: Result<_, FollowError>| match subscriber {
         Err(FollowError::TooLate { after, oldest }) => (after, oldest),
         other => panic!("{other:?}"),
     };
@@ -184,7 +184,7 @@ async fn a_follower_learns_which_changes_are_gone_and_which_never_were() {
     database.execute("DELETE FROM events WHERE number > 0", ()).await.unwrap();
     let told = match events.follow(1002).await {
         // The reader has not found that out yet.
-        Ok(mut follower) => follower.next().await.map(|_| ()),
+        Ok(mut subscriber) => subscriber.next().await.map(|_| ()),
         Err(error) => Err(error),
     };
     assert!(matches!(told, Err(FollowError::NeverGiven { after: 1002, newest: 0 })), "{told:?}");

@@ -51,10 +51,10 @@ impl Topics {
         (self.followers, wake)
     }
 
-    pub fn remove(&mut self, names: &[String], follower: u64) {
+    pub fn remove(&mut self, names: &[String], subscriber: u64) {
         for name in names {
             let Some(topic) = self.topics.get_mut(name) else { continue };
-            topic.followers.remove(&follower);
+            topic.followers.remove(&subscriber);
             if topic.followers.is_empty() {
                 self.topics.remove(name);
             }
@@ -130,20 +130,20 @@ pub(super) struct Unknown;
 pub(super) struct Subscription<T> {
     history: History<T>,
     pub topics: Vec<String>,
-    follower: u64,
+    subscriber: u64,
     pub wake: Arc<Notify>,
 }
 
 impl<T> Subscription<T> {
     pub fn new(history: History<T>, topics: Vec<String>) -> Subscription<T> {
-        let (follower, wake) = history.inner().ring.add_follower(&topics);
-        Subscription { history, topics, follower, wake }
+        let (subscriber, wake) = history.inner().ring.add_subscriber(&topics);
+        Subscription { history, topics, subscriber, wake }
     }
 }
 
 impl<T> Drop for Subscription<T> {
     fn drop(&mut self) {
-        self.history.inner().ring.remove_follower(&self.topics, self.follower);
+        self.history.inner().ring.remove_subscriber(&self.topics, self.subscriber);
     }
 }
 

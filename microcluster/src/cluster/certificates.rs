@@ -17,7 +17,7 @@ pub(crate) use self::install::keep_certificates;
 pub(crate) use self::renewal::{RenewalError, SERVER, keep_own_certificate};
 use crate::cluster::local::LocalMember;
 use crate::cluster::members;
-use crate::cluster::trust::TrustKeeper;
+use crate::cluster::trust::TrustRefresher;
 use crate::db::{self, Consistency, Database, Transaction};
 use crate::state_dir::{FileError, StateDir, read_file};
 use crate::tasks::{TaskLost, blocking};
@@ -35,7 +35,7 @@ const TELL_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Certificates {
     local: Arc<LocalMember>,
     system_db: Database,
-    trust_keeper: Arc<TrustKeeper>,
+    trust_refresher: Arc<TrustRefresher>,
     /// This member's own.
     server: CertificateCell,
     /// Held while this member renews its own certificate.
@@ -151,11 +151,11 @@ pub(crate) fn put(tx: &Transaction<'_>, row: &CertificateRow) -> Result<(), db::
 }
 
 impl Certificates {
-    pub fn new(local: Arc<LocalMember>, trust_keeper: Arc<TrustKeeper>, server: CertificateCell) -> Certificates {
+    pub fn new(local: Arc<LocalMember>, trust_refresher: Arc<TrustRefresher>, server: CertificateCell) -> Certificates {
         Certificates {
             system_db: local.system_db.clone(),
             local,
-            trust_keeper,
+            trust_refresher,
             server,
             renewing: tokio::sync::Mutex::default(),
             renewal_error: parking_lot::Mutex::default(),

@@ -10,15 +10,15 @@ use microcluster_client::{ClusterEvent, EventKind};
 use crate::changes::{FollowError, Follower, History};
 use crate::cluster::local::LocalMember;
 use crate::cluster::schema;
-use crate::db::{self, Consistency, Database, PingError, SilenceTimeout};
+use crate::db::{self, Consistency, Database, PingError, ResponseTimeout};
 use crate::error::Error;
 use crate::events::{self, StoredEvent, TABLE};
 
 /// Most events of a list.
 const LIST_MAX: u64 = 1_000;
 /// How long the last leader may take to answer its successor.
-const LAST_LEADER_TIMEOUT: SilenceTimeout =
-    SilenceTimeout { silence: Duration::from_secs(1), least: Duration::from_secs(1) };
+const LAST_LEADER_TIMEOUT: ResponseTimeout =
+    ResponseTimeout { silence: Duration::from_secs(1), least: Duration::from_secs(1) };
 /// The time of the log entry, in milliseconds since 1970.
 const NOW: &str = "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)";
 

@@ -9,7 +9,7 @@ use microcluster_client::{Client, Empty, Error};
 use super::liveness::{ALIVE, NEWS};
 use super::members::{self, MemberRow};
 use crate::cluster::local::LocalMember;
-use crate::db::{Consistency, NodeId, SilenceTimeout};
+use crate::db::{Consistency, NodeId, ResponseTimeout};
 use crate::error::Chain;
 
 /// Calls each of these members and returns the responses that arrive.
@@ -21,8 +21,8 @@ where
     F: Future<Output = Option<T>>,
 {
     let questions = members.into_iter().map(|row| {
-        let answer = ask(row);
-        async move { Some((row.id, answer.await?)) }
+        let response = ask(row);
+        async move { Some((row.id, response.await?)) }
     });
     join_all(questions).await.into_iter().flatten().collect()
 }
@@ -59,7 +59,7 @@ impl LocalMember {
     pub async fn while_responsive<T>(
         &self,
         row: &MemberRow,
-        patience: SilenceTimeout,
+        patience: ResponseTimeout,
         work: impl Future<Output = T>,
     ) -> Option<T> {
         let address = row.identity.address.to_string();

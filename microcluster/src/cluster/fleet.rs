@@ -9,7 +9,7 @@ mod tickets;
 use std::sync::Arc;
 
 pub(crate) use self::labels::{MarkError, Marks};
-use self::registrations::Heard;
+use self::registrations::Polls;
 pub(crate) use self::registrations::{RegisterError, keep_fleet};
 pub(crate) use self::tickets::TicketError;
 use crate::cluster::join::tokens::JoinTokens;
@@ -23,7 +23,7 @@ pub(crate) struct Fleet {
     system_db: Database,
     tokens: Arc<JoinTokens>,
     /// The machines that wait for their approval, while this member leads.
-    heard: Heard,
+    heard: Polls,
     /// The certificate that machines with a ticket see on the cluster address.
     pub ticket_key: TicketKey,
 }
@@ -34,7 +34,7 @@ impl Fleet {
             system_db: local.system_db.clone(),
             local,
             tokens,
-            heard: Heard::default(),
+            heard: Polls::default(),
             ticket_key: TicketKey::default(),
         }
     }

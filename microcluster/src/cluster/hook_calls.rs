@@ -11,15 +11,16 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::liveness::Liveness;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow};
-use crate::db::{Database, SilenceTimeout};
+use crate::db::{Database, ResponseTimeout};
 use crate::error::Error;
 
 /// Timeouts for a member that stops answering while it runs a hook.
-const SILENT: SilenceTimeout = SilenceTimeout { silence: Duration::from_secs(1), least: Duration::from_millis(250) };
+const HOOK_TIMEOUT: ResponseTimeout =
+    ResponseTimeout { silence: Duration::from_secs(1), least: Duration::from_millis(250) };
 /// Timeout of a request for the status of a member.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an answer may take in addition to the hook.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to wait for a member that is starting, and the pause between two checks.
 const UP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -74,12 +75,12 @@ pub(crate) enum HookError {
 pub(crate) struct Confirmation {
     /// The hook that failed. The joiner has to undo its join.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refused: Option<HookRefusal>,
+    pub refused: Option<HookRejection>,
 }
 
 /// The failure of a hook in an answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct HookRefusal {
+pub(crate) struct HookRejection {
     pub code: u16,
     pub message: String,
 }
@@ -154,7 +155,7 @@ impl HookCalls {
         if !self.liveness.is_alive(row).await {
             return Ok(skipped(row, hook));
         }
-        self.local.while_responsive(row, SILENT, self.call(row, hook)).await.unwrap_or_else(|| {
+        self.local.while_responsive(row, HOOK_TIMEOUT, self.call(row, hook)).await.unwrap_or_else(|| {
             let (member, hook) = (&row.identity.name, hook.name());
             tracing::warn!(%member, hook, "a member stopped responding while it ran a hook; the outcome is unknown");
             Ok(HookCall::Skipped)
@@ -163,7 +164,7 @@ impl HookCalls {
 
     async fn call(&self, row: &MemberRow, hook: &Hook) -> Result<HookCall, HookError> {
         let client = self.local.peers.client_of(&row.identity.name, row.identity.address);
-        let client = client.timeout(self.runner.timeout() + ANSWER_TIMEOUT).notification();
+        let client = client.timeout(self.runner.timeout() + RESPONSE_TIMEOUT).notification();
         let (begun, mut was_up) = (Instant::now(), false);
         loop {
             match client.run_hook(hook, Some(&row.identity.name)).await {

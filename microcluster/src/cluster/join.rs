@@ -118,7 +118,7 @@ pub(crate) enum Outcome {
     /// The leader says that this daemon is not joining.
     Gone,
     /// A hook of the product has failed.
-    Refused,
+    Rejected,
     /// The step has failed, or its outcome is still unknown after the timeout.
     Failed,
 }
@@ -126,7 +126,7 @@ pub(crate) enum Outcome {
 impl Step {
     /// The step that follows.
     pub fn next(self, outcome: Outcome) -> Step {
-        use Outcome::{Done, Failed, Gone, Refused};
+        use Outcome::{Done, Failed, Gone, Rejected};
         match (self, outcome) {
             (step @ (Step::Joined | Step::NotJoined | Step::Suspended), _) => step,
             (Step::Record, Done) => Step::Open,
@@ -134,14 +134,14 @@ impl Step {
             (Step::Confirm, Done) => Step::Await,
             (Step::Await, Done) => Step::Commit,
             (Step::Commit, Done) => Step::Joined,
-            (Step::Commit, Refused) => Step::Withdraw,
+            (Step::Commit, Rejected) => Step::Withdraw,
             (Step::Withdraw, Done) => Step::Undo,
             (Step::Undo, Done) => Step::NotJoined,
             // The joiner cannot vote yet. If the leader cannot be told, it drops the row after its timeout.
-            (Step::Record | Step::Open, Failed | Refused) => Step::Undo,
+            (Step::Record | Step::Open, Failed | Rejected) => Step::Undo,
             // The joiner may vote already; only the leader knows.
             (Step::Reopen | Step::Confirm | Step::Await | Step::Commit | Step::Withdraw | Step::Undo, Failed)
-            | (Step::Reopen | Step::Confirm | Step::Await | Step::Withdraw | Step::Undo, Refused) => Step::Suspended,
+            | (Step::Reopen | Step::Confirm | Step::Await | Step::Withdraw | Step::Undo, Rejected) => Step::Suspended,
             (Step::Undo, Gone) => Step::NotJoined,
             (_, Gone) => Step::Undo,
         }
@@ -234,7 +234,7 @@ pub(crate) enum Earlier {
 
 /// Why the leader does not admit a joiner.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum Rejection {
     #[error(
         "unknown join token: it was used, revoked, or created before the cluster was recovered; create a new one \
          with `microctl tokens add {name}` on a member"
@@ -272,28 +272,28 @@ pub(crate) enum Refusal {
 }
 
 /// Decides whether a joiner is admitted.
-pub(crate) fn admit(situation: &Situation<'_>, joiner: &Joiner) -> Result<Admission, Refusal> {
+pub(crate) fn admit(situation: &Situation<'_>, joiner: &Joiner) -> Result<Admission, Rejection> {
     let Situation { members, now, .. } = *situation;
     let MemberLocal { name, address, .. } = &joiner.identity;
     let token = tokens::find(situation.tokens, &joiner.secret);
-    let token = token.ok_or_else(|| Refusal::TokenUnknown { name: name.clone() })?;
+    let token = token.ok_or_else(|| Rejection::TokenUnknown { name: name.clone() })?;
     if token.name != *name {
-        return Err(Refusal::TokenForOther { name: name.clone(), token_name: token.name.clone() });
+        return Err(Rejection::TokenForOther { name: name.clone(), token_name: token.name.clone() });
     }
     if token.is_expired(now) {
-        return Err(Refusal::TokenExpired { name: name.clone(), at: token.expires_at, now });
+        return Err(Rejection::TokenExpired { name: name.clone(), at: token.expires_at, now });
     }
     let is_earlier_try = |row: &&MemberRow| row.role == RowRole::Pending && row.token_id == Some(token.id);
     for row in members.iter().filter(|row| !is_earlier_try(row)) {
         let member = &row.identity;
         if member.name == *name {
-            return Err(Refusal::NameTaken { name: name.clone() });
+            return Err(Rejection::NameTaken { name: name.clone() });
         }
         if member.address == *address {
-            return Err(Refusal::AddressTaken { address: *address, member: member.name.clone() });
+            return Err(Rejection::AddressTaken { address: *address, member: member.name.clone() });
         }
         if row.has_certificate(joiner.fingerprint) {
-            return Err(Refusal::CertificateTaken { member: member.name.clone() });
+            return Err(Rejection::CertificateTaken { member: member.name.clone() });
         }
     }
     versions::check(situation, joiner)?;
@@ -351,7 +351,7 @@ mod tests {
     }
 
     impl Fixture {
-        fn admit(&self) -> Result<Admission, Refusal> {
+        fn admit(&self) -> Result<Admission, Rejection> {
             let Fixture { tokens, members, leader, cluster, joiner } = self;
             admit(&Situation { tokens, members, leader, cluster: cluster.clone(), now: Timestamp::now() }, joiner)
         }
@@ -372,7 +372,7 @@ mod tests {
         f.members[1].identity.address = "127.0.0.1:9009".parse().unwrap();
         assert_eq!(f.admit(), Ok(Admission { token_id: 1, earlier: Some(Earlier::Other(7)) }), "another address");
         f.members[1].role = RowRole::Voter;
-        assert!(matches!(f.admit(), Err(Refusal::NameTaken { .. })));
+        assert!(matches!(f.admit(), Err(Rejection::NameTaken { .. })));
     }
 
     #[test]
@@ -382,38 +382,41 @@ mod tests {
             change(&mut f);
             f.admit().unwrap_err()
         };
-        assert!(matches!(refused(&|f| f.joiner.secret = new_secret()), Refusal::TokenUnknown { .. }));
-        assert!(matches!(refused(&|f| f.joiner.secret = "".into()), Refusal::TokenUnknown { .. }));
+        assert!(matches!(refused(&|f| f.joiner.secret = new_secret()), Rejection::TokenUnknown { .. }));
+        assert!(matches!(refused(&|f| f.joiner.secret = "".into()), Rejection::TokenUnknown { .. }));
         assert!(matches!(
             refused(&|f| f.joiner.secret = f.tokens[1].secret.clone()),
-            Refusal::TokenForOther { token_name, .. } if token_name == "c3"
+            Rejection::TokenForOther { token_name, .. } if token_name == "c3"
         ));
         assert!(matches!(
             refused(&|f| f.tokens[0].expires_at = "2020-01-01T00:00:00Z".parse().unwrap()),
-            Refusal::TokenExpired { .. }
+            Rejection::TokenExpired { .. }
         ));
-        assert!(matches!(refused(&|f| f.members[0].identity.name = "c2".parse().unwrap()), Refusal::NameTaken { .. }));
+        assert!(matches!(
+            refused(&|f| f.members[0].identity.name = "c2".parse().unwrap()),
+            Rejection::NameTaken { .. }
+        ));
         assert!(matches!(
             refused(&|f| f.joiner.identity.address = f.members[0].identity.address),
-            Refusal::AddressTaken { member, .. } if member == "c1"
+            Rejection::AddressTaken { member, .. } if member == "c1"
         ));
         assert!(matches!(
             refused(&|f| f.joiner.fingerprint = Fingerprint::of_pem(&f.members[0].identity.certificate).unwrap()),
-            Refusal::CertificateTaken { member } if member == "c1"
+            Rejection::CertificateTaken { member } if member == "c1"
         ));
-        assert!(matches!(refused(&|f| f.cluster.internal = 0), Refusal::Upgrading));
+        assert!(matches!(refused(&|f| f.cluster.internal = 0), Rejection::Upgrading));
         assert!(matches!(
             refused(&|f| f.joiner.versions.schema_internal = 2),
-            Refusal::VersionDiffers { joiner, cluster, .. } if joiner == "2" && cluster == "1"
+            Rejection::VersionDiffers { joiner, cluster, .. } if joiner == "2" && cluster == "1"
         ));
         assert!(matches!(
             refused(&|f| f.joiner.versions.extensions.clear()),
-            Refusal::VersionDiffers { joiner, cluster, .. } if joiner == "[]" && cluster == "[a]"
+            Rejection::VersionDiffers { joiner, cluster, .. } if joiner == "[]" && cluster == "[a]"
         ));
         let modules = |version| std::collections::BTreeMap::from([("inventory".to_owned(), version)]).into();
         assert!(matches!(
             refused(&|f| f.joiner.versions.modules = modules(Some(2))),
-            Refusal::VersionDiffers { joiner, cluster, .. } if joiner == "[module inventory 2]" && cluster == "[]"
+            Rejection::VersionDiffers { joiner, cluster, .. } if joiner == "[module inventory 2]" && cluster == "[]"
         ));
         let mut f = fixture();
         f.joiner.versions.modules = modules(None);
@@ -426,13 +429,13 @@ mod tests {
         f.members[0].versions.schema_external = 1;
         assert!(f.admit().is_ok(), "the old version");
         f.joiner.versions.schema_external = 1;
-        assert_eq!(f.admit(), Err(Refusal::Upgrading));
+        assert_eq!(f.admit(), Err(Rejection::Upgrading));
         f.joiner.serves_since = Some(f.joiner.versions.level());
-        assert_eq!(f.admit(), Err(Refusal::Upgrading));
+        assert_eq!(f.admit(), Err(Rejection::Upgrading));
         f.joiner.serves_since = Some(f.cluster.clone());
         assert!(f.admit().is_ok(), "the new version");
         f.joiner.versions.schema_external = 2;
-        assert!(matches!(f.admit(), Err(Refusal::VersionDiffers { .. })), "a join begins no upgrade");
+        assert!(matches!(f.admit(), Err(Rejection::VersionDiffers { .. })), "a join begins no upgrade");
     }
 
     #[test]
@@ -451,7 +454,7 @@ mod tests {
         for step in [Step::Reopen, Step::Confirm, Step::Await, Step::Commit, Step::Withdraw] {
             assert_eq!(step.next(Outcome::Failed), Step::Suspended, "{step:?}");
         }
-        assert_eq!(Step::Commit.next(Outcome::Refused), Step::Withdraw, "the leader has to remove the member first");
+        assert_eq!(Step::Commit.next(Outcome::Rejected), Step::Withdraw, "the leader has to remove the member first");
         assert_eq!(Step::Withdraw.next(Outcome::Done), Step::Undo);
         for step in [Step::Record, Step::Open, Step::Confirm, Step::Await, Step::Withdraw] {
             assert_eq!(step.next(Outcome::Gone), Step::Undo, "{step:?}");

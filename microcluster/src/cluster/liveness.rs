@@ -18,21 +18,21 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub(crate) use self::clock_skew::{ClockDifference, keep_time};
-use self::failure_detector::SilentMembers;
-pub(crate) use self::full_disk::keep_room;
+use self::failure_detector::FailureDetector;
+pub(crate) use self::full_disk::transfer_if_disk_full;
 pub(crate) use self::heartbeat::{HeartbeatError, keep_heartbeat};
 pub(crate) use self::probe::HealthProbe;
-use self::stalled_disk::{Hanging, Progress};
+use self::stalled_disk::{Progress, StalledDisks};
 use super::members::MemberRow;
 use crate::cluster::local::LocalMember;
-use crate::db::{Database, NodeId, SilenceTimeout};
+use crate::db::{Database, NodeId, ResponseTimeout};
 
 /// Timeouts of a ping when the next step depends on the answer.
-pub const ALIVE: SilenceTimeout =
-    SilenceTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(250) };
+pub const ALIVE: ResponseTimeout =
+    ResponseTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(250) };
 /// Timeouts for telling a member what it finds in the log soon anyway.
-pub const NEWS: SilenceTimeout =
-    SilenceTimeout { silence: Duration::from_millis(250), least: Duration::from_millis(100) };
+pub const NEWS: ResponseTimeout =
+    ResponseTimeout { silence: Duration::from_millis(250), least: Duration::from_millis(100) };
 /// A silent member that has asked something within this time reaches this one.
 const HEARD_TIME: Duration = Duration::from_secs(30);
 
@@ -41,9 +41,9 @@ pub(crate) struct Liveness {
     local: Arc<LocalMember>,
     system_db: Database,
     /// Which members answer the heartbeats while this member leads.
-    silent: Mutex<SilentMembers>,
+    unresponsive: Mutex<FailureDetector>,
     /// Which of them store nothing.
-    hanging: Mutex<Hanging>,
+    stalled: Mutex<StalledDisks>,
     /// When members have asked this one whether they are members: they reach it.
     heard_from: Mutex<HashMap<NodeId, Instant>>,
     /// The members that answer this one, and do not reach it.
@@ -61,8 +61,8 @@ impl Liveness {
         Liveness {
             system_db: local.system_db.clone(),
             local,
-            silent: Mutex::default(),
-            hanging: Mutex::default(),
+            unresponsive: Mutex::default(),
+            stalled: Mutex::default(),
             heard_from: Mutex::default(),
             not_reached_by: Mutex::default(),
             wrong_clocks: Mutex::default(),
@@ -74,7 +74,7 @@ impl Liveness {
     /// Records which members have answered a heartbeat. The reconciler may replace members that are silent for long.
     pub fn record_pings(&self, pinged: &[NodeId], alive: &[NodeId]) {
         let term = self.system_db.status().term;
-        if self.silent.lock().note(term, pinged, alive, Instant::now()) {
+        if self.unresponsive.lock().note(term, pinged, alive, Instant::now()) {
             tracing::info!(unreachable = ?self.unreachable(), "the set of unreachable members has changed");
             self.local.wake_reconciler();
         }
@@ -83,18 +83,18 @@ impl Liveness {
     /// Counts a member as unreachable at once, without further heartbeats.
     pub fn mark_unreachable(&self, id: NodeId) {
         let term = self.system_db.status().term;
-        self.silent.lock().note_silent(term, id, Instant::now());
+        self.unresponsive.lock().note_unresponsive(term, id, Instant::now());
     }
 
     /// Members that have been silent for long while this member leads.
     pub fn unreachable(&self) -> BTreeSet<NodeId> {
-        self.silent.lock().unreachable(self.system_db.status().term)
+        self.unresponsive.lock().unreachable(self.system_db.status().term)
     }
 
     /// Records how far the members are that have answered a heartbeat.
     pub fn record_progress(&self, last: u64, answers: &BTreeMap<NodeId, Progress>) {
         let (term, before) = (self.system_db.status().term, self.stalled());
-        self.hanging.lock().note(term, last, answers, Instant::now());
+        self.stalled.lock().note(term, last, answers, Instant::now());
         let now = self.stalled();
         if now != before {
             tracing::warn!(members = ?now, "the set of members with stalled disks has changed");
@@ -104,7 +104,7 @@ impl Liveness {
 
     /// Members that answer, and store nothing.
     pub fn stalled(&self) -> BTreeSet<NodeId> {
-        self.hanging.lock().members(self.system_db.status().term)
+        self.stalled.lock().members(self.system_db.status().term)
     }
 
     /// Members that cannot do the work of a voter.
@@ -145,7 +145,7 @@ impl Liveness {
     pub async fn is_alive(&self, row: &MemberRow) -> bool {
         let address = row.identity.address.to_string();
         // It has missed several heartbeats, and all of Raft's requests since.
-        if self.unreachable().contains(&row.id) && self.system_db.is_silent(row.id, &address, ALIVE.silence) {
+        if self.unreachable().contains(&row.id) && self.system_db.is_unresponsive(row.id, &address, ALIVE.silence) {
             return false;
         }
         self.local.responds(row).await

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::hook_calls::{HookCalls, HookError};
 use crate::cluster::local::LocalMember;
 use crate::cluster::members;
-use crate::cluster::membership::NotTold;
+use crate::cluster::membership::AnnounceError;
 use crate::config::{MemberConfig, Settings};
 use crate::db::{self, Consistency};
 use crate::state_dir::{FileError, StateDir};
@@ -38,7 +38,7 @@ pub(crate) struct CurrentConfig {
     /// The result of the last change of the servers.
     opened: watch::Sender<Option<Opened>>,
     /// Whether the cluster has this member's address; `None` until that is known.
-    address: watch::Sender<Option<Result<(), NotTold>>>,
+    address: watch::Sender<Option<Result<(), AnnounceError>>>,
     /// Held during a change.
     changing: Mutex<()>,
     /// Held while the file is written.
@@ -132,7 +132,7 @@ impl CurrentConfig {
     }
 
     /// Records why the cluster does not have this member's address; returns whether the reason is new.
-    pub fn address_not_told(&self, not_told: &NotTold) -> bool {
+    pub fn address_not_told(&self, not_told: &AnnounceError) -> bool {
         let now = Some(Err(not_told.clone()));
         self.address.send_if_modified(|before| {
             let is_new = *before != now;
@@ -149,8 +149,8 @@ impl CurrentConfig {
     /// Waits for up to `limit` until the cluster has this member's address or refuses it. The error is the reason.
     pub async fn has_told_address(&self, limit: Duration) -> Result<(), String> {
         let mut address = self.address.subscribe();
-        let is_decided = |outcome: &Option<Result<(), NotTold>>| match outcome {
-            Some(Err(not_told)) => not_told.is_refused,
+        let is_decided = |outcome: &Option<Result<(), AnnounceError>>| match outcome {
+            Some(Err(not_told)) => not_told.is_rejected,
             Some(Ok(())) => true,
             None => false,
         };
@@ -252,13 +252,13 @@ impl CurrentConfig {
             },
             Err(e) => Err(e),
         };
-        let Err(refused) = in_force else {
+        let Err(rejected) = in_force else {
             return Ok(());
         };
-        tracing::warn!(error = %refused, "undoing the change of the configuration");
+        tracing::warn!(error = %rejected, "undoing the change of the configuration");
         self.current.send_replace(present.clone());
         self.write(present).await?;
-        Err(refused)
+        Err(rejected)
     }
 
     async fn write(&self, config: MemberConfig) -> Result<(), ConfigError> {
@@ -522,9 +522,12 @@ mod tests {
         };
         // The hook does not run for a change that is not in force.
         let agreed = |_| async { Err(HookError::Stopped { hook: "on_daemon_config_update" }) };
-        let ((), refused) = tokio::join!(open, config.change(update, Missing::Keep, &known, agreed));
-        let refused = refused.unwrap_err();
-        assert!(matches!(&refused, ConfigError::NotOpened { reason } if reason == "the address is gone"), "{refused}");
+        let ((), rejected) = tokio::join!(open, config.change(update, Missing::Keep, &known, agreed));
+        let rejected = rejected.unwrap_err();
+        assert!(
+            matches!(&rejected, ConfigError::NotOpened { reason } if reason == "the address is gone"),
+            "{rejected}"
+        );
         assert_eq!(config.current(), present());
         let text = std::fs::read_to_string(dir.daemon_config()).unwrap();
         assert_eq!(crate::yaml::from_str::<MemberConfig>(&text).unwrap(), present());
@@ -557,16 +560,16 @@ mod tests {
         let moves_gateway = json!({"servers": {"gateway": {"address": "127.0.0.1:9446"}, "metrics": metrics}});
         let changed = change_while(&both[1..], moves_gateway.clone()).await.unwrap();
         assert_eq!(changed.servers, servers(moves_gateway["servers"].clone()));
-        let refused = change_while(&both, moves_gateway).await.unwrap_err();
-        assert!(matches!(&refused, ConfigError::NotOpened { reason } if reason == "one reason"), "{refused}");
+        let rejected = change_while(&both, moves_gateway).await.unwrap_err();
+        assert!(matches!(&rejected, ConfigError::NotOpened { reason } if reason == "one reason"), "{rejected}");
         // The usual address, given explicitly, is no change.
         let usual = json!({"servers": {"gateway": {"address": "127.0.0.1:9445"}, "metrics": metrics}});
         change_while(&both, usual).await.unwrap();
         // The error has all reasons.
         let moves_both =
             json!({"servers": {"gateway": {"address": "127.0.0.1:9446"}, "metrics": {"address": "127.0.0.1:9447"}}});
-        let refused = change_while(&both, moves_both).await.unwrap_err().to_string();
-        assert!(refused.contains("one reason; another reason"), "{refused}");
+        let rejected = change_while(&both, moves_both).await.unwrap_err().to_string();
+        assert!(rejected.contains("one reason; another reason"), "{rejected}");
         // The way back to the usual address is a change.
         let mut config = present();
         config.servers = servers(json!({"metrics": {"address": "127.0.0.1:9999"}}));
@@ -584,9 +587,9 @@ mod tests {
         let [(one, _held), (other, _held_too)] = &addresses;
         let mut config = present();
         config.servers = servers(json!({"gateway": {"address": one}, "metrics": {"address": other}}));
-        let refused = try_to_listen(&present(), &config, &known()).await.unwrap_err().to_string();
+        let rejected = try_to_listen(&present(), &config, &known()).await.unwrap_err().to_string();
         for named in ["gateway", "metrics", one, other] {
-            assert!(refused.contains(named), "{refused}");
+            assert!(rejected.contains(named), "{rejected}");
         }
     }
 }

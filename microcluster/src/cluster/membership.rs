@@ -15,7 +15,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 pub(crate) use self::address_change::{DUPLICATE, Move, MoveError, Moved, already_running};
-pub(crate) use self::announce::{Announcer, NotTold, keep_address};
+pub(crate) use self::announce::{AnnounceError, Announcer, keep_address};
 pub(crate) use self::reconcile::keep_reconciled;
 pub(crate) use self::removal::{Removal, RemoveError};
 use crate::cluster::hook_calls::HookCalls;
@@ -25,7 +25,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow, RowRole};
 use crate::cluster::membership::roles::{Candidate, Candidates, FullRole};
 use crate::cluster::settings::SettingsStore;
-use crate::cluster::trust::TrustKeeper;
+use crate::cluster::trust::TrustRefresher;
 use crate::db::{self, Database, NodeId};
 
 /// Adds, moves and removes members and assigns their roles, on the leader.
@@ -33,7 +33,7 @@ pub(crate) struct MembershipChanges {
     local: Arc<LocalMember>,
     system_db: Database,
     liveness: Arc<Liveness>,
-    trust_keeper: Arc<TrustKeeper>,
+    trust_refresher: Arc<TrustRefresher>,
     settings: Arc<SettingsStore>,
     hooks: Arc<HookCalls>,
     /// Held during a change. Only the leader makes changes, so a lock in the process is enough.
@@ -48,7 +48,7 @@ impl MembershipChanges {
     pub fn new(
         local: Arc<LocalMember>,
         liveness: Arc<Liveness>,
-        trust_keeper: Arc<TrustKeeper>,
+        trust_refresher: Arc<TrustRefresher>,
         settings: Arc<SettingsStore>,
         hooks: Arc<HookCalls>,
         pending_timeout: Duration,
@@ -57,7 +57,7 @@ impl MembershipChanges {
             system_db: local.system_db.clone(),
             local,
             liveness,
-            trust_keeper,
+            trust_refresher,
             settings,
             hooks,
             turn: tokio::sync::Mutex::new(()),
@@ -115,7 +115,7 @@ impl MembershipChanges {
             })
             .await?;
         self.local.reached("taken in");
-        self.trust_keeper.refresh().await?;
+        self.trust_refresher.refresh().await?;
         self.local.wake_reconciler();
         Ok(())
     }
@@ -131,7 +131,7 @@ impl MembershipChanges {
         if dropped && self.system_db.status().learners.contains(&id) {
             self.system_db.remove_node(id).await?;
         }
-        self.trust_keeper.refresh().await?;
+        self.trust_refresher.refresh().await?;
         Ok(dropped)
     }
 }

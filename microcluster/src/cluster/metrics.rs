@@ -8,7 +8,7 @@ use crate::cluster::certificates::Validity;
 use crate::cluster::join::tokens;
 use crate::cluster::members;
 use crate::cluster::node::Node;
-use crate::db::{self, Consistency, Database, DiskRoom, Status};
+use crate::db::{self, Consistency, Database, DiskSpace, Status};
 use crate::metrics::{Metrics, number};
 
 /// Adds what this member knows, without asking another one.
@@ -24,7 +24,7 @@ pub async fn measure(node: &Node, into: &Metrics) {
 }
 
 async fn measure_database(system_db: &Database, status: &Status, into: &Metrics) {
-    let figures = system_db.figures().await;
+    let stats = system_db.stats().await;
     let gauge = |name: &str, help: &str, value: u64| into.gauge(name, help).set(number(value));
     gauge("microcluster_raft_term", "Current Raft term, which increases with each election", status.term);
     gauge("microcluster_raft_is_leader", "1 if this member is the leader", status.is_leader().into());
@@ -39,10 +39,10 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
         "Index of the last log entry applied to the database",
         status.applied_index,
     );
-    if let Some(index) = figures.commit_index {
+    if let Some(index) = stats.commit_index {
         gauge("microcluster_raft_commit_index", "Index of the last log entry known to be committed", index);
     }
-    for (id, lag) in &figures.lag {
+    for (id, lag) in &stats.lag {
         if let Some(peer) = status.nodes.get(id) {
             let lags = into.gauge(
                 "microcluster_raft_follower_lag_entries",
@@ -52,7 +52,7 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
         }
     }
     let elections = into.counter("microcluster_raft_elections_total", "Elections started by this member");
-    elections.add(number(figures.candidacies));
+    elections.add(number(stats.candidacies));
     let help = "How long the current write or transaction on this member has been running";
     into.gauge("microcluster_write_running_seconds", help).set(system_db.running_write().as_secs_f64());
     let help = "Writes and transactions on this member that ran for more than two seconds";
@@ -60,19 +60,19 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     into.show_histogram(
         "microcluster_log_sync_seconds",
         "Time to sync log entries to stable storage",
-        &figures.sync_times,
+        &stats.sync_times,
     );
-    gauge("microcluster_log_bytes", "Size of the Raft log", figures.log_bytes);
-    gauge("microcluster_state_bytes", "Size of the database file and its write-ahead log", figures.disk.state_bytes);
-    gauge("microcluster_disk_free_bytes", "Free disk space available to the daemon", figures.disk.free_bytes);
-    let full = match *system_db.room().borrow() {
-        DiskRoom::Enough => 0,
-        DiskRoom::Reserve => 1,
-        DiskRoom::None => 2,
+    gauge("microcluster_log_bytes", "Size of the Raft log", stats.log_bytes);
+    gauge("microcluster_state_bytes", "Size of the database file and its write-ahead log", stats.disk.state_bytes);
+    gauge("microcluster_disk_free_bytes", "Free disk space available to the daemon", stats.disk.free_bytes);
+    let full = match *system_db.space().borrow() {
+        DiskSpace::Enough => 0,
+        DiskSpace::Reserve => 1,
+        DiskSpace::None => 2,
     };
     let help = "1 if the disk is too full for client writes, 2 if it is also too full for log entries";
     gauge("microcluster_disk_full", help, full);
-    gauge("microcluster_disk_size_bytes", "Size of the file system that holds the database", figures.disk.size_bytes);
+    gauge("microcluster_disk_size_bytes", "Size of the file system that holds the database", stats.disk.size_bytes);
 }
 
 async fn measure_tables(node: &Node, status: &Status, into: &Metrics) -> Result<(), db::Error> {
@@ -86,8 +86,8 @@ async fn measure_tables(node: &Node, status: &Status, into: &Metrics) -> Result<
         into.gauge("microcluster_members", "Members by role").with("role", role).set(number(count));
     }
     if status.is_leader() {
-        let silent = into.gauge("microcluster_members_unreachable", "Members that do not respond to this leader");
-        silent.set(number(node.liveness.unreachable().len() as u64));
+        let unresponsive = into.gauge("microcluster_members_unreachable", "Members that do not respond to this leader");
+        unresponsive.set(number(node.liveness.unreachable().len() as u64));
         let help = "Members that respond to this leader but whose disk is stalled";
         into.gauge("microcluster_members_hanging", help).set(number(node.liveness.stalled().len() as u64));
     }

@@ -15,7 +15,7 @@ use super::local::LocalMember;
 use super::member_config::CurrentConfig;
 use super::membership::{Announcer, MembershipChanges};
 use super::settings::SettingsStore;
-use super::trust::TrustKeeper;
+use super::trust::TrustRefresher;
 use super::upgrade::Upgrades;
 use super::users::Users;
 use crate::changes::Feeds;
@@ -37,7 +37,7 @@ pub(crate) struct Node {
     pub health_probe: HealthProbe,
     pub hooks: Arc<HookCalls>,
     pub events: Arc<Events>,
-    pub trust_keeper: Arc<TrustKeeper>,
+    pub trust_refresher: Arc<TrustRefresher>,
     pub settings: Arc<SettingsStore>,
     pub membership: Arc<MembershipChanges>,
     pub announcer: Arc<Announcer>,
@@ -73,11 +73,11 @@ impl Node {
         let tokens = Arc::new(JoinTokens::new(local.clone()));
         let settings = Arc::new(SettingsStore::new(local.clone(), parts.role_flags));
         let hooks = Arc::new(HookCalls::new(local.clone(), liveness.clone(), parts.hooks.clone()));
-        let trust_keeper = Arc::new(TrustKeeper::new(local.clone(), liveness.clone()));
+        let trust_refresher = Arc::new(TrustRefresher::new(local.clone(), liveness.clone()));
         let membership = Arc::new(MembershipChanges::new(
             local.clone(),
             liveness.clone(),
-            trust_keeper.clone(),
+            trust_refresher.clone(),
             settings.clone(),
             hooks.clone(),
             parts.pending_timeout,
@@ -85,9 +85,10 @@ impl Node {
         let announcer = Arc::new(Announcer::new(local.clone(), config.clone(), membership.clone()));
         let upgrades =
             Arc::new(Upgrades::new(local.clone(), liveness.clone(), membership.clone(), announcer.clone(), &parts));
-        let certificates = Arc::new(Certificates::new(local.clone(), trust_keeper.clone(), parts.server_certificate));
+        let certificates =
+            Arc::new(Certificates::new(local.clone(), trust_refresher.clone(), parts.server_certificate));
         let joins =
-            Joins::new(local.clone(), membership.clone(), trust_keeper.clone(), certificates.clone(), hooks.clone());
+            Joins::new(local.clone(), membership.clone(), trust_refresher.clone(), certificates.clone(), hooks.clone());
         Node {
             health_probe: HealthProbe::new(local.clone(), parts.app_db.clone(), upgrades.clone()),
             events: Arc::new(Events::new(local.clone())),
@@ -102,7 +103,7 @@ impl Node {
             tokens,
             settings,
             hooks,
-            trust_keeper,
+            trust_refresher,
             membership,
             announcer,
             upgrades,

@@ -23,7 +23,7 @@ use crate::db::{self, Consistency, Database};
 use crate::trust_store::{TrustSet, TrustedAs};
 
 /// Keeps the set of trusted members current.
-pub(crate) struct TrustKeeper {
+pub(crate) struct TrustRefresher {
     local: Arc<LocalMember>,
     system_db: Database,
     liveness: Arc<Liveness>,
@@ -31,27 +31,27 @@ pub(crate) struct TrustKeeper {
     /// to a joiner, and from other members.
     learned: Mutex<Arc<TrustSet>>,
     /// Wakes the keeper after a client has shown an unknown certificate.
-    stranger: Notify,
+    unauthenticated: Notify,
     /// Held while the cache on disk is written.
     storing: tokio::sync::Mutex<()>,
 }
 
-impl TrustKeeper {
-    pub fn new(local: Arc<LocalMember>, liveness: Arc<Liveness>) -> TrustKeeper {
+impl TrustRefresher {
+    pub fn new(local: Arc<LocalMember>, liveness: Arc<Liveness>) -> TrustRefresher {
         let learned = Mutex::new(local.trust.current());
-        TrustKeeper {
+        TrustRefresher {
             system_db: local.system_db.clone(),
             local,
             liveness,
             learned,
-            stranger: Notify::new(),
+            unauthenticated: Notify::new(),
             storing: tokio::sync::Mutex::new(()),
         }
     }
 
     /// A client has shown an unknown certificate. It may belong to a new member.
     pub fn unknown_certificate_seen(&self) {
-        self.stranger.notify_one();
+        self.unauthenticated.notify_one();
     }
 
     /// Trusts the members in the local replica's table, and those in `learned`. Returns whether that is a change.

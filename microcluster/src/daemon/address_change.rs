@@ -12,15 +12,15 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tracing::{Instrument, Span};
 
-use super::rebuild::Damaged;
+use super::rebuild::CorruptMember;
 use super::start::StoredMember;
-use super::{Core, CoreShared, StartError, hand_over};
+use super::{Core, CoreShared, StartError, transfer_leadership};
 use crate::cluster::dns::Advertised;
 use crate::cluster::{Node, was_removed};
 use crate::config::MemberConfig;
 use crate::error::{Chain, Fatal};
 use crate::listener;
-use crate::state::{InitError, Lifecycle, OnRefusal};
+use crate::state::{InitError, Lifecycle, OnRejection};
 use crate::tasks::blocking;
 
 /// How long the cluster may take to store the new address of a member. After that the member goes back.
@@ -33,19 +33,19 @@ impl Core {
     pub(super) async fn begin_readdress(
         &self,
         to: Advertised,
-        on_refusal: OnRefusal,
+        on_rejection: OnRejection,
         span: Span,
-        answer: oneshot::Sender<Result<(), InitError>>,
+        response: oneshot::Sender<Result<(), InitError>>,
     ) {
         let shared = self.shared.clone();
         let (node, tcp) = match shared.begin_address(&to).await {
             Ok(Some(begun)) => begun,
-            Ok(None) => return drop(answer.send(Ok(()))),
-            Err(e) => return drop(answer.send(Err(e))),
+            Ok(None) => return drop(response.send(Ok(()))),
+            Err(e) => return drop(response.send(Err(e))),
         };
         // Not in the task, so that no removal and no rebuild begins at the same time.
         shared.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
-        let readdress = async move { drop(answer.send(shared.readdress(&node, to, on_refusal, tcp).await)) };
+        let readdress = async move { drop(response.send(shared.readdress(&node, to, on_rejection, tcp).await)) };
         self.shared.changes.spawn("readdress", readdress.instrument(span));
     }
 }
@@ -55,7 +55,7 @@ impl CoreShared {
     /// meanwhile, it forgets the cluster instead, and can join again.
     pub(super) async fn cannot_listen(
         &self,
-        member: &Damaged,
+        member: &CorruptMember,
         address: SocketAddr,
         source: io::Error,
     ) -> Result<(), StartError> {
@@ -103,25 +103,25 @@ impl CoreShared {
         self: &Arc<Self>,
         node: &Arc<Node>,
         to: Advertised,
-        on_refusal: OnRefusal,
+        on_rejection: OnRejection,
         tcp: Option<TcpListener>,
     ) -> Result<(), InitError> {
         let (before, address) = (node.address, to.address);
         tracing::info!(%before, %address, "moving this member to another address");
-        let refused = match self.go_on_at(node, to, tcp).await {
-            Ok(_) if on_refusal == OnRefusal::Retry => return Ok(()),
+        let rejected = match self.go_on_at(node, to, tcp).await {
+            Ok(_) if on_rejection == OnRejection::Retry => return Ok(()),
             Ok(node) => match node.config.has_told_address(TELL_TIMEOUT).await {
                 Ok(()) => return Ok(()),
                 Err(reason) => reason,
             },
             Err(e) => Chain(&e).to_string(),
         };
-        tracing::warn!(%before, %address, reason = refused, "reverting this member to its old address");
+        tracing::warn!(%before, %address, reason = rejected, "reverting this member to its old address");
         if let Err(e) = self.go_on_at(node, advertised(node), None).await {
             self.give_up(Fatal::new("cannot revert this member to its old address").caused_by(e)).await;
         }
-        let message = format!("the member keeps its address {before} and cannot move to {address}: {refused}");
-        Err(InitError::Refused { code: CONFLICT, message, retry_after: None })
+        let message = format!("the member keeps its address {before} and cannot move to {address}: {rejected}");
+        Err(InitError::Rejected { code: CONFLICT, message, retry_after: None })
     }
 
     /// Stops the running parts of this member, and starts them again at an address.
@@ -135,7 +135,7 @@ impl CoreShared {
         let (cluster, trusted) = (node.cluster_certificate.current(), (*node.trust.current()).clone());
         let running = self.running.lock().await.as_ref().map(|running| running.node.clone());
         if let Some(running) = running {
-            hand_over(&running).await;
+            transfer_leadership(&running).await;
         }
         self.state.set_lifecycle(Lifecycle::Initialising(None));
         self.stop_member(self.state.settings().drain_timeout).await;

@@ -11,14 +11,14 @@ use crate::config::Settings;
 use crate::db::{Counter, ModuleSchemas, SchemaUpdate};
 use crate::extension::Server;
 use crate::health::Check;
-use crate::hooks::ProductHooks;
+use crate::hooks::ApplicationHooks;
 use crate::jobs::Job;
 use crate::module::Module;
 use crate::state::{DaemonSlot, Measurement, SharedValues};
 
 /// What a product has set with the builder.
 #[derive(Clone, Debug)]
-pub(crate) struct Product {
+pub(crate) struct Application {
     pub settings: Settings,
     pub write_timeouts: crate::db::WriteTimeouts,
     /// The address that is open until bootstrap or join; the start parses it.
@@ -29,7 +29,7 @@ pub(crate) struct Product {
     pub values: SharedValues,
     /// The servers, by name.
     pub servers: Vec<(String, Server)>,
-    pub hooks: ProductHooks,
+    pub hooks: ApplicationHooks,
     /// A member that is removed runs `on_stop` and `on_start`.
     pub restart_hooks: bool,
     /// The failure domain of a member whose bootstrap or join names no other one.
@@ -70,16 +70,16 @@ pub(crate) struct Product {
     lists: Vec<&'static str>,
 }
 
-impl Product {
+impl Application {
     pub fn new(settings: Settings) -> Self {
-        Product {
+        Application {
             settings,
             write_timeouts: Default::default(),
             pre_init_listen: None,
             listen: None,
             values: SharedValues::default(),
             servers: Vec::new(),
-            hooks: ProductHooks::default(),
+            hooks: ApplicationHooks::default(),
             restart_hooks: false,
             failure_domain: 0,
             stop_signals: signals::usual_ends(),

@@ -8,7 +8,7 @@ use crate::hooks::Runner;
 use crate::jobs::Job;
 
 /// The parts of the product and of its modules.
-pub(super) struct ProductParts {
+pub(super) struct ApplicationParts {
     /// The routes beside the Core API.
     pub routes: Vec<Route>,
     pub hooks: Runner,

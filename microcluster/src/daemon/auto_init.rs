@@ -46,7 +46,7 @@ impl CoreShared {
         match self.initialise_as(name.clone(), &address).await {
             Ok(()) => Ok(true),
             // The daemon keeps running, so that the operator can join it again.
-            Err(error @ InitError::FormerCluster { .. }) => {
+            Err(error @ InitError::PreviousCluster { .. }) => {
                 tracing::error!(%error, "not bootstrapping a second cluster");
                 registration::note_member(&self.state).await?;
                 Ok(false)

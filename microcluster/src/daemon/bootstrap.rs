@@ -31,7 +31,7 @@ use crate::trust_store::{Trust, TrustedMember};
 /// The id of the member that begins a cluster.
 const FIRST_ID: NodeId = 1;
 /// How long the caller waits for a join, plus the time for hooks. The join itself goes on after that.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How many hooks a join runs one after the other.
 const HOOKS_MAX: u32 = 4;
 
@@ -40,19 +40,19 @@ impl CoreShared {
     pub(super) async fn initialise(
         self: Arc<Self>,
         request: InitRequest,
-        answer: oneshot::Sender<Result<(), InitError>>,
+        response: oneshot::Sender<Result<(), InitError>>,
     ) {
         let hooks = self.state.settings().hook_timeout.saturating_mul(HOOKS_MAX);
         let run = self.bootstrap_or_join(request);
         let mut run = std::pin::pin!(run);
         // If the daemon stops, it drops this task and with it `answer`, which tells the caller.
-        let ended = tokio::time::timeout(ANSWER_TIMEOUT.saturating_add(hooks), run.as_mut()).await;
+        let ended = tokio::time::timeout(RESPONSE_TIMEOUT.saturating_add(hooks), run.as_mut()).await;
         match ended {
             Ok(ended) => {
-                answer.send(ended).ok();
+                response.send(ended).ok();
             }
             Err(_) => {
-                answer.send(Err(InitError::StillJoining)).ok();
+                response.send(Err(InitError::StillJoining)).ok();
                 if let Err(e) = run.await {
                     tracing::error!(error = %Chain(&e), "the join failed");
                 }
@@ -89,11 +89,11 @@ impl CoreShared {
         self.make_way_for(address).await;
         let tcp =
             listener::bind(address.socket_addr()).await.map_err(|source| InitError::Listen { address, source })?;
-        self.former_cluster.forget();
+        self.previous_cluster.forget();
         if request.is_unattended
-            && let Some(caller) = self.former_cluster.listen(&tcp).await
+            && let Some(caller) = self.previous_cluster.listen(&tcp).await
         {
-            return Err(InitError::FormerCluster { name: request.name.clone(), caller });
+            return Err(InitError::PreviousCluster { name: request.name.clone(), caller });
         }
         // Before anything is changed, so that there is nothing to undo if a hook refuses.
         self.run_pre_hooks(request).await?;
@@ -134,7 +134,7 @@ impl CoreShared {
 
     /// Runs a hook of a bootstrap or a join.
     pub(super) async fn run_hook(&self, node: Option<&Arc<Node>>, event: Event) -> Result<(), InitError> {
-        self.product.hooks.run(&self.state, node.cloned(), event).await.map_err(InitError::Hook)
+        self.application.hooks.run(&self.state, node.cloned(), event).await.map_err(InitError::Hook)
     }
 
     async fn bootstrap(&self, request: &InitRequest, tcp: TcpListener, server: &KeyPair) -> Result<(), InitError> {
@@ -149,9 +149,9 @@ impl CoreShared {
         .await??;
         self.reached("certificate made");
         let me = MemberLocal { name: name.clone(), address, certificate: server.certificate.pem.clone() };
-        let trusted = TrustedMember::new(me.clone()).map_err(|e| InitError::BadAnswer { reason: e.to_string() })?;
+        let trusted = TrustedMember::new(me.clone()).map_err(|e| InitError::BadResponse { reason: e.to_string() })?;
         let trust = Trust::new([trusted].into_iter().collect());
-        let failure_domain = request.failure_domain.unwrap_or(self.product.failure_domain);
+        let failure_domain = request.failure_domain.unwrap_or(self.application.failure_domain);
         let config = MemberConfig { host, failure_domain, ..MemberConfig::new(FIRST_ID, name.clone(), address) };
         let identity = Identity { config, is_member: false, trust, cluster };
         let node = self.open_node(identity).await?;
@@ -161,7 +161,7 @@ impl CoreShared {
         self.reached("Raft begun");
         self.first_entries(&node, me, request.owner.clone()).await?;
         self.reached("first entries");
-        if let Some(import) = &self.product.import {
+        if let Some(import) = &self.application.import {
             let path = import.file.display().to_string();
             let imported = Box::pin(import.run(&self.state, &node)).await;
             imported.map_err(|e| InitError::Import { path, reason: Chain(&e).to_string() })?;
@@ -209,8 +209,8 @@ impl CoreShared {
         self.watch_membership(node).await;
         node.wake_reconciler();
         // A rebuild begins only on a member, so damage that was found before is reported again.
-        let damage = node.system_db.damage().borrow().clone();
-        if let Some(reason) = damage {
+        let corruption = node.system_db.corruption().borrow().clone();
+        if let Some(reason) = corruption {
             self.control.send(super::Internal::Rebuild(reason)).await.ok();
         }
     }

@@ -32,21 +32,21 @@ const CALLED: &str = "members of another cluster are calling this address, so th
 
 /// What this process knows about a cluster that the machine may have belonged to.
 #[derive(Debug, Default)]
-pub(super) struct FormerCluster {
+pub(super) struct PreviousCluster {
     /// This process has bootstrapped unattended, and its cluster never had a second member.
     is_possible: AtomicBool,
     has_called: AtomicBool,
 }
 
-/// Presents the certificates of the cluster address, and reports Raft connections to the [`FormerCluster`].
+/// Presents the certificates of the cluster address, and reports Raft connections to the [`PreviousCluster`].
 #[derive(Debug)]
 pub(super) struct WatchingResolver {
     pub certificates: ClusterResolver,
     pub trust: Trust,
-    pub former: Arc<FormerCluster>,
+    pub previous: Arc<PreviousCluster>,
 }
 
-impl FormerCluster {
+impl PreviousCluster {
     /// Listens for a while, and returns the address of a member that calls.
     pub async fn listen(&self, tcp: &TcpListener) -> Option<IpAddr> {
         let mut hellos = FuturesUnordered::new();
@@ -83,10 +83,10 @@ impl FormerCluster {
 
 impl ResolvesServerCert for WatchingResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        if self.former.is_possible.load(Ordering::Relaxed) && is_for_raft(&hello) {
+        if self.previous.is_possible.load(Ordering::Relaxed) && is_for_raft(&hello) {
             if self.trust.current().iter().count() > 1 {
-                self.former.forget();
-            } else if !self.former.has_called.swap(true, Ordering::Relaxed) {
+                self.previous.forget();
+            } else if !self.previous.has_called.swap(true, Ordering::Relaxed) {
                 tracing::error!("{CALLED}");
             }
         }

@@ -9,7 +9,7 @@ use super::StartError;
 use crate::cluster::Node;
 use crate::cluster::dns::{self, Advertised, HostError};
 use crate::config::MemberConfig;
-use crate::state::{InitError, OnRefusal, State};
+use crate::state::{InitError, OnRejection, State};
 use crate::tasks::blocking;
 
 /// How long a member that cannot listen waits for its DNS record to catch up, before the start fails.
@@ -68,5 +68,5 @@ async fn move_if_changed(state: &State, node: &Node, name: &HostAddress) -> Resu
     if !dns::should_move(node.address, address) {
         return Ok(());
     }
-    state.set_address(Advertised { address, host: Some(name.clone()) }, OnRefusal::Retry).await
+    state.set_address(Advertised { address, host: Some(name.clone()) }, OnRejection::Retry).await
 }

@@ -36,7 +36,7 @@ impl<T, F: Future> HedgedCalls<T, F> {
             }
             tokio::select! {
                 biased;
-                Some(answer) = self.running.next() => return Some(answer),
+                Some(response) = self.running.next() => return Some(response),
                 () = tokio::time::sleep_until(self.next_at), if !self.waiting.is_empty() => {}
                 else => return None,
             }

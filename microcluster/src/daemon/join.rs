@@ -27,7 +27,7 @@ use crate::db::Consistency;
 use crate::error::Chain;
 use crate::hooks::Event;
 use crate::listener;
-use crate::state::{InitError, InitRequest, Lifecycle, NotNow};
+use crate::state::{InitError, InitRequest, Lifecycle, LifecycleError};
 use crate::state_dir::{FileError, MODE_SECRET, read_file, remove_file, sync_directory, write_file};
 use crate::tasks::blocking;
 use crate::tls::{KeyPair, SharedPair, install};
@@ -97,20 +97,20 @@ impl CoreShared {
         };
         let further = JoinerVersions { modules, serves_since: Some(super::member::serves_since(&self.state)) };
         let joiner = Presented { request: joiner, further };
-        let answer = request_admission(token, &server.identity(), &joiner, sqlite).await?;
+        let response = request_admission(token, &server.identity(), &joiner, sqlite).await?;
         Ok(JoinRecord {
-            id: answer.member_id,
+            id: response.member_id,
             name: request.name.clone(),
             address: request.address,
             host: request.host.clone(),
             config: request.config.clone(),
             secret: token.secret.clone(),
-            cluster_cert: answer.cluster_cert,
-            cluster_key: answer.cluster_key,
-            members: answer.cluster_members,
+            cluster_cert: response.cluster_cert,
+            cluster_key: response.cluster_key,
+            members: response.cluster_members,
             is_rebuild: false,
             is_agreed: false,
-            failure_domain: request.failure_domain.unwrap_or(self.product.failure_domain),
+            failure_domain: request.failure_domain.unwrap_or(self.application.failure_domain),
         })
     }
 
@@ -141,7 +141,7 @@ impl CoreShared {
         match (step, joining.cause) {
             (Step::Joined, _) => Ok(()),
             (_, Some(cause)) => Err(cause),
-            (_, None) => Err(InitError::NotNow(NotNow::ShuttingDown)),
+            (_, None) => Err(InitError::NotNow(LifecycleError::ShuttingDown)),
         }
     }
 
@@ -179,7 +179,7 @@ impl Joining<'_> {
                 let outcome = match e {
                     InitError::Gone | InitError::NotTakenIn { .. } => Outcome::Gone,
                     InitError::Hook(HookError::Stopped { .. }) => Outcome::Failed,
-                    InitError::Hook(_) => Outcome::Refused,
+                    InitError::Hook(_) => Outcome::Rejected,
                     _ => Outcome::Failed,
                 };
                 // An error of the withdrawal does not replace its cause.
@@ -267,7 +267,7 @@ impl Joining<'_> {
                 return Ok(());
             }
             if self.core.changes.is_stopping() {
-                return Err(InitError::NotNow(NotNow::ShuttingDown));
+                return Err(InitError::NotNow(LifecycleError::ShuttingDown));
             }
             if begun.elapsed() > AWAIT_TIMEOUT {
                 return Err(InitError::StillJoining);
@@ -284,7 +284,7 @@ impl Joining<'_> {
         if !self.record.is_agreed && !self.record.is_rebuild {
             // The hook needs a database with the product's schema.
             tokio::select! {
-                () = self.core.changes.stopping() => return Err(InitError::NotNow(NotNow::ShuttingDown)),
+                () = self.core.changes.stopping() => return Err(InitError::NotNow(LifecycleError::ShuttingDown)),
                 // The database of a node that was removed meanwhile never becomes usable.
                 () = tokio::time::sleep(AWAIT_TIMEOUT) => return Err(InitError::StillJoining),
                 () = node.upgrades.wait_until_usable() => {}
@@ -325,12 +325,14 @@ impl Joining<'_> {
             }
             let mut calls = HedgedCalls::new(&self.record.members);
             let ask = |member| ask_to_drop(&node, member, &path, timeout, self.claim());
-            while let Some((member, answer)) = calls.next(ask).await {
-                match answer {
+            while let Some((member, response)) = calls.next(ask).await {
+                match response {
                     // This node deletes its log after this answer, so it counts only from a member of this cluster.
-                    Ok(Empty {}) if node.trust_keeper.is_of_this_cluster(member.address).await => return Ok(()),
+                    Ok(Empty {}) if node.trust_refresher.is_of_this_cluster(member.address).await => return Ok(()),
                     // The cluster does not know this node's certificate any more, because it has removed the node.
-                    Err(e) if e.code() == Some(403) && node.trust_keeper.is_of_this_cluster(member.address).await => {
+                    Err(e)
+                        if e.code() == Some(403) && node.trust_refresher.is_of_this_cluster(member.address).await =>
+                    {
                         return Ok(());
                     }
                     // The token is spent or revoked, so the join cannot be undone. It goes on without the hook.
@@ -345,7 +347,7 @@ impl Joining<'_> {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        Err(InitError::NotNow(NotNow::ShuttingDown))
+        Err(InitError::NotNow(LifecycleError::ShuttingDown))
     }
 
     /// Asks the members to drop this joiner, unless the cluster has done so already, and removes what the join has made
@@ -357,8 +359,8 @@ impl Joining<'_> {
             let path = format!("/core/internal/cluster/{}/drop", self.record.name);
             let mut calls = HedgedCalls::new(&self.record.members);
             let ask = |member| ask_to_drop(node, member, &path, DROP_TIMEOUT, self.claim());
-            while let Some((_, answer)) = calls.next(ask).await {
-                if answer.is_ok() {
+            while let Some((_, response)) = calls.next(ask).await {
+                if response.is_ok() {
                     break;
                 }
             }
@@ -371,7 +373,7 @@ impl Joining<'_> {
     }
 
     fn node(&self) -> Result<Arc<Node>, InitError> {
-        self.node.clone().ok_or(InitError::NotNow(NotNow::Starting))
+        self.node.clone().ok_or(InitError::NotNow(LifecycleError::Starting))
     }
 
     /// The members from the admission, and this node.
@@ -382,7 +384,7 @@ impl Joining<'_> {
             certificate: self.core.state.server_certificate().current().certificate.pem,
         };
         let all = self.record.members.iter().cloned().chain([local]);
-        all.map(|member| TrustedMember::new(member).map_err(|e| InitError::BadAnswer { reason: e.to_string() }))
+        all.map(|member| TrustedMember::new(member).map_err(|e| InitError::BadResponse { reason: e.to_string() }))
             .collect()
     }
 }

@@ -18,8 +18,8 @@ use crate::changes::{Feeds, Histories};
 use crate::cluster::join::rebuild::keep_verified;
 use crate::cluster::{
     LocalMember, Node, NodeParts, Peers, Versions, keep_address, keep_certificates, keep_counters, keep_events,
-    keep_feeds, keep_fleet, keep_heartbeat, keep_own_certificate, keep_own_row, keep_reconciled, keep_room,
-    keep_searching, keep_small, keep_time, keep_trust, keep_upgraded, keep_users, removal_found, schema,
+    keep_feeds, keep_fleet, keep_heartbeat, keep_own_certificate, keep_own_row, keep_reconciled, keep_searching,
+    keep_small, keep_time, keep_trust, keep_upgraded, keep_users, removal_found, schema, transfer_if_disk_full,
 };
 use crate::config::MemberConfig;
 use crate::db::{Database, Level, Options, RaftState, Timings};
@@ -103,14 +103,14 @@ impl CoreShared {
             is_member,
             connector: Arc::new(peers.clone()),
             internal_schema: schema::INTERNAL.to_vec(),
-            timings: Timings { writes: self.product.write_timeouts, ..Timings::default() },
+            timings: Timings { writes: self.application.write_timeouts, ..Timings::default() },
             runtime: state.runtimes().raft,
         };
         // In a task of its own, because Raft keeps the span in which it is opened, and outlives the request that opens
         // it.
         let db = self.changes.detached("database", Database::open(options)).await??;
         peers.stem_from(db.era());
-        let feeds = Feeds::new(&self.product.feeds);
+        let feeds = Feeds::new(&self.application.feeds);
         feeds.protect(&db);
         let local = Arc::new(LocalMember {
             id: config.id,
@@ -131,14 +131,14 @@ impl CoreShared {
             serves_since: serves_since(state),
             role_flags: state.settings().role_flags,
             pending_timeout: state.settings().pending_timeout,
-            external_schema: self.product.schema.clone(),
+            external_schema: self.application.schema.clone(),
             feeds: Arc::new(feeds),
-            module_schemas: self.product.module_schemas.clone(),
+            module_schemas: self.application.module_schemas.clone(),
             app_db: db,
             server_certificate: state.server_certificate().clone(),
             hooks,
         };
-        Ok(Arc::new_cyclic(|node| Node::new(parts(self.product.hooks.of_node(state, node.clone())))))
+        Ok(Arc::new_cyclic(|node| Node::new(parts(self.application.hooks.of_node(state, node.clone())))))
     }
 
     /// Serves the cluster address, and starts the background tasks.
@@ -147,15 +147,15 @@ impl CoreShared {
         let (cluster, tickets) = (node.cluster_certificate.clone(), node.fleet.ticket_key.clone());
         let certificates = ClusterResolver { tickets, cluster, member };
         let resolver =
-            WatchingResolver { certificates, trust: node.trust.clone(), former: self.former_cluster.clone() };
+            WatchingResolver { certificates, trust: node.trust.clone(), previous: self.previous_cluster.clone() };
         let config = tls::server_config(resolver).map_err(|e| InitError::Tls(e.into()))?;
-        let api = Api::core(ListenerKind::Tls, &self.product.routes, &self.state, &self.requests);
+        let api = Api::core(ListenerKind::Tls, &self.application.routes, &self.state, &self.requests);
         let listener = Listener::tls(tcp, config, ListenerKind::Tls, api);
         let tasks = Tasks::new("keepers");
         let settings = self.state.settings();
         let (interval, verify_interval) = (settings.heartbeat_interval, settings.verify_interval);
-        tasks.spawn_until_stop("trust", keep_trust(node.trust_keeper.clone()));
-        tasks.spawn_until_stop("search for members", keep_searching(node.trust_keeper.clone()));
+        tasks.spawn_until_stop("trust", keep_trust(node.trust_refresher.clone()));
+        tasks.spawn_until_stop("search for members", keep_searching(node.trust_refresher.clone()));
         tasks.spawn("time", keep_time(node.liveness.clone(), tasks.clone()));
         tasks.spawn_until_stop("users", keep_users(node.users.clone(), node.liveness.clone()));
         if let Some(issuers) = self.state.shared::<Issuers>() {
@@ -182,19 +182,19 @@ impl CoreShared {
             keep_verified(node.local.clone(), node.upgrades.clone(), verify_interval, tasks.clone()),
         );
         tasks.spawn("upgrade", report_if_too_old(node.clone(), self.control.clone(), tasks.clone()));
-        if !self.product.jobs.is_empty() {
-            let (jobs, state) = (self.product.jobs.clone(), self.state.clone());
+        if !self.application.jobs.is_empty() {
+            let (jobs, state) = (self.application.jobs.clone(), self.state.clone());
             tasks.spawn("jobs", keep_jobs(jobs, state, node.clone(), tasks.clone()));
         }
         tasks.spawn_until_stop("feeds", keep_feeds(node.upgrades.clone()));
         tasks.spawn_until_stop("events", keep_events(node.events.clone()));
-        tasks.spawn_until_stop("disk space", keep_room(node.local.clone()));
+        tasks.spawn_until_stop("disk space", transfer_if_disk_full(node.local.clone()));
         tasks.spawn("size of the database", keep_small(node.system_db.clone(), node.id, tasks.clone()));
         let mut counters = self.state.shared::<Restores>().map_or_else(Vec::new, |restores| restores.counters());
         counters.extend(node.feeds.counters().into_iter().chain([node.events.history.counter()]));
         tasks.spawn_until_stop("counters", keep_counters(node.system_db.clone(), node.upgrades.clone(), counters));
         tasks.spawn_until_stop("backups", keep_backups(self.state.clone(), node.clone()));
-        tasks.spawn_until_stop("histories", run_histories(self.product.histories.clone(), node.clone()));
+        tasks.spawn_until_stop("histories", run_histories(self.application.histories.clone(), node.clone()));
         let watch = watch_database(node.system_db.clone(), self.control.clone(), tasks.clone());
         tasks.spawn("database watch", watch);
         *self.running.lock().await = Some(Running { node: node.clone(), listener, tasks });
@@ -211,10 +211,10 @@ impl CoreShared {
                     control.send(Internal::Fatal(fatal)).await.ok();
                 }
             });
-            let (hooks, state) = (self.product.hooks.clone(), self.state.clone());
+            let (hooks, state) = (self.application.hooks.clone(), self.state.clone());
             running.tasks.spawn_until_stop("newer members", watch_versions(hooks, state, node.clone()));
             running.tasks.spawn_until_stop("DNS name", follow_host(self.state.clone(), node.clone()));
-            let (keeper, control, tasks) = (node.trust_keeper.clone(), self.control.clone(), running.tasks.clone());
+            let (keeper, control, tasks) = (node.trust_refresher.clone(), self.control.clone(), running.tasks.clone());
             running.tasks.spawn("membership", async move {
                 if removal_found(keeper, tasks).await {
                     control.send(Internal::Removed).await.ok();
@@ -252,9 +252,9 @@ async fn report_if_too_old(node: Arc<Node>, control: mpsc::Sender<Internal>, tas
 
 /// Has the member rebuilt if its database is damaged, and stops the daemon if the database fails.
 async fn watch_database(db: Database, control: mpsc::Sender<Internal>, tasks: Tasks) {
-    let (mut status, mut damage) = (db.status_watch(), db.damage());
-    let damaged = async {
-        let reason = damage.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+    let (mut status, mut corruption) = (db.status_watch(), db.corruption());
+    let corrupt = async {
+        let reason = corruption.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
         reason.unwrap_or_default()
     };
     let failed = async {
@@ -265,7 +265,7 @@ async fn watch_database(db: Database, control: mpsc::Sender<Internal>, tasks: Ta
         // Damage first, because it can be the reason for the failure.
         biased;
         () = tasks.stopping() => return,
-        reason = damaged => {
+        reason = corrupt => {
             control.send(Internal::Rebuild(reason)).await.ok();
             // If the member cannot be rebuilt, the daemon still has to stop when the database does.
             tokio::select! {

@@ -2,7 +2,7 @@
 
 use microcluster_client::Name;
 
-use super::{Product, StartError};
+use super::{Application, StartError};
 use crate::db::SchemaUpdate;
 use crate::module::Module;
 use crate::state::PartError;
@@ -33,9 +33,9 @@ enum ModuleError {
     Part(#[from] PartError),
 }
 
-impl Product {
+impl Application {
     /// Adds the modules in the order of their names, so that the order of the calls does not matter.
-    pub(super) fn with_modules(mut self) -> Result<Product, StartError> {
+    pub(super) fn with_modules(mut self) -> Result<Application, StartError> {
         let wrong = |e: ModuleError| StartError::Description { reason: e.to_string() };
         let given_up = std::mem::take(&mut self.given_up);
         for name in &given_up {

@@ -27,6 +27,6 @@ impl CoreShared {
     pub(super) fn wait_for_new_version(&self, node: &Node, too_old: &TooOld) {
         tracing::error!("the cluster was upgraded without this member, which is now waiting: {too_old}");
         self.state.set_lifecycle(Lifecycle::LeftBehind { name: node.name.clone(), address: node.address });
-        self.changes.spawn("upgrade needed", while_left_behind(self.product.hooks.clone(), self.state.clone()));
+        self.changes.spawn("upgrade needed", while_left_behind(self.application.hooks.clone(), self.state.clone()));
     }
 }

@@ -17,10 +17,10 @@ use super::{Core, CoreShared};
 use crate::cluster::join::rebuild::{Readmission, RebuildRequest};
 use crate::cluster::join::{JoinRecord, Step};
 use crate::cluster::{Node, Peers, was_removed};
-use crate::db::recovery::RecoveryMark;
+use crate::db::recovery::RecoveryId;
 use crate::db::{NodeId, RecoveryGeneration};
 use crate::error::{Chain, Fatal};
-use crate::state::{InitError, Lifecycle, NotNow};
+use crate::state::{InitError, Lifecycle, LifecycleError};
 use crate::state_dir::read_file;
 use crate::tasks::blocking;
 
@@ -32,7 +32,7 @@ const REACH_TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// This member with its damaged files, and how it reaches the others.
-pub(super) struct Damaged {
+pub(super) struct CorruptMember {
     pub id: NodeId,
     pub name: Name,
     pub address: Address,
@@ -51,8 +51,8 @@ impl Core {
         let Lifecycle::Member(node) = shared.state.lifecycle() else {
             return;
         };
-        let damaged = Damaged::running(&node);
-        if damaged.others.is_empty() {
+        let corrupt = CorruptMember::running(&node);
+        if corrupt.others.is_empty() {
             tracing::error!(reason, "the database is corrupt, and there is no other member to rebuild it from");
             return;
         }
@@ -64,27 +64,27 @@ impl Core {
         self.shared.changes.spawn("rebuild", async move {
             // On disk before the others are asked, because this id is invalid as soon as they agree.
             node.system_db.condemn_own(reason).await;
-            shared.rebuild(damaged).await;
+            shared.rebuild(corrupt).await;
         });
     }
 }
 
 impl CoreShared {
     /// Rebuilds this member. Afterwards it is a member again, it has forgotten its cluster, or the daemon stops.
-    pub(super) async fn rebuild(&self, damaged: Damaged) {
+    pub(super) async fn rebuild(&self, corrupt: CorruptMember) {
         self.is_rebuilding.store(true, Ordering::Relaxed);
-        if damaged.node.is_none()
+        if corrupt.node.is_none()
             && let Some(recovery) = self.last_recovery().await
         {
             // So that members of another recovery refuse this one.
-            damaged.peers.stem_from(Arc::new(RecoveryGeneration::noted(recovery)));
+            corrupt.peers.stem_from(Arc::new(RecoveryGeneration::noted(recovery)));
         }
-        let rebuilt = match damaged.ask(self).await {
-            Ok(readmission) => self.join_again(damaged, readmission).await,
+        let rebuilt = match corrupt.ask(self).await {
+            Ok(readmission) => self.join_again(corrupt, readmission).await,
             Err(InitError::Gone) => {
                 self.is_rebuilding.store(false, Ordering::Relaxed);
                 tracing::error!(
-                    member = %damaged.name,
+                    member = %corrupt.name,
                     "this member was removed from its cluster and is resetting; its data is in database.removed"
                 );
                 match self.mark_reset_keeping_database().await {
@@ -97,7 +97,7 @@ impl CoreShared {
         };
         match rebuilt {
             Ok(()) => tracing::info!("this member was rebuilt"),
-            Err(InitError::NotNow(NotNow::ShuttingDown)) => {}
+            Err(InitError::NotNow(LifecycleError::ShuttingDown)) => {}
             // This node is no longer a member and not yet a joiner.
             Err(e) if self.is_rebuilding.load(Ordering::Relaxed) => {
                 self.give_up(Fatal::new("the rebuild cannot continue until the next start").caused_by(e)).await;
@@ -107,24 +107,24 @@ impl CoreShared {
     }
 
     /// The recovery that the lost database came from, if there is a note of it beside the database.
-    async fn last_recovery(&self) -> Option<RecoveryMark> {
+    async fn last_recovery(&self) -> Option<RecoveryId> {
         let path = self.state.dir().last_recovery();
         let text = blocking("last recovery", move || read_file(&path)).await.ok()?.ok()??;
         serde_json::from_str(&text).ok()
     }
 
     /// Moves the damaged files aside, and joins under the new id.
-    async fn join_again(&self, damaged: Damaged, readmission: Readmission) -> Result<(), InitError> {
+    async fn join_again(&self, corrupt: CorruptMember, readmission: Readmission) -> Result<(), InitError> {
         self.state.set_lifecycle(Lifecycle::Initialising(None));
         self.stop_member(Duration::ZERO).await;
         let dir = self.state.dir().clone();
         // Before the join record is written, because files of the old id must not be opened under the new one.
-        blocking("damaged database", move || dir.set_aside_damaged_database()).await??;
+        blocking("damaged database", move || dir.set_aside_corrupt_database()).await??;
         let Readmission { welcome, secret } = readmission;
         let record = JoinRecord {
             id: welcome.member_id,
-            name: damaged.name,
-            address: damaged.address,
+            name: corrupt.name,
+            address: corrupt.address,
             // The present one stays.
             host: None,
             config: Default::default(),
@@ -143,11 +143,11 @@ impl CoreShared {
     }
 }
 
-impl Damaged {
-    fn running(node: &Arc<Node>) -> Damaged {
+impl CorruptMember {
+    fn running(node: &Arc<Node>) -> CorruptMember {
         let trusted = node.trust.current();
         let others = trusted.iter().filter(|member| member.name != node.name).map(|member| member.address).collect();
-        Damaged {
+        CorruptMember {
             id: node.id,
             name: node.name.clone(),
             address: node.address,
@@ -159,7 +159,7 @@ impl Damaged {
     }
 
     /// Lets another member lead, because a leader cannot admit itself again.
-    async fn hand_over(&self) {
+    async fn transfer_leadership(&self) {
         if let Some(node) = &self.node
             && node.system_db.status().is_leader()
             && let Err(e) = node.system_db.transfer_leadership().await
@@ -186,12 +186,12 @@ impl Damaged {
         let path = format!("/core/internal/cluster/{}/rebuild", self.name);
         let mut backoff = BACKOFF;
         while !core.changes.is_stopping() {
-            self.hand_over().await;
+            self.transfer_leadership().await;
             let mut is_unknown = false;
             // Members that are asked at the same time give the same answer.
             let mut calls = HedgedCalls::new(self.others.iter().copied());
-            while let Some((address, answer)) = calls.next(|address| self.ask_one(address, &path)).await {
-                match answer {
+            while let Some((address, response)) = calls.next(|address| self.ask_one(address, &path)).await {
+                match response {
                     Ok(readmission) => return Ok(readmission),
                     Err(e) => {
                         is_unknown |= matches!(e.code(), Some(403 | 404));
@@ -204,6 +204,6 @@ impl Damaged {
             }
             tokio::join!(backoff.wait(), self.peers.search_others(&self.name));
         }
-        Err(InitError::NotNow(NotNow::ShuttingDown))
+        Err(InitError::NotNow(LifecycleError::ShuttingDown))
     }
 }

@@ -148,7 +148,7 @@ async fn bootstrap(state: &State, file: BootstrapFile) -> Result<(), JoinError> 
     tracing::info!(name = %file.name, address = %file.address, "bootstrapping a new cluster");
     let advertised = Advertised::of(&file.address, state.settings().listen, None).await.map_err(InitError::from)?;
     let initialised = state.initialise(file.into_request(advertised)).await;
-    if let Err(error @ InitError::FormerCluster { .. }) = &initialised {
+    if let Err(error @ InitError::PreviousCluster { .. }) = &initialised {
         tracing::error!(%error, "not bootstrapping a second cluster");
         // Permanently, because the calls stop when the operator removes the member, before it can join again.
         return Ok(note_member(state).await?);
@@ -163,8 +163,8 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
     reached(state, "machine key made");
     let mut has_told = false;
     loop {
-        let answer = requests.ask(ticket, &machine, port, state.version()).await?;
-        let Some(Approved { name, token }) = answer.approved else {
+        let response = requests.ask(ticket, &machine, port, state.version()).await?;
+        let Some(Approved { name, token }) = response.approved else {
             if !has_told {
                 has_told = true;
                 let fingerprint: String = machine.fingerprint().to_string().chars().take(12).collect();
@@ -175,7 +175,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
                 reached(state, "waiting");
             }
             tokio::select! {
-                () = tokio::time::sleep(Duration::from_millis(answer.pause_ms)) => continue,
+                () = tokio::time::sleep(Duration::from_millis(response.pause_ms)) => continue,
                 // An operator has run `microctl init`.
                 () = state.until(|now| !matches!(now, Lifecycle::Uninitialised)) => return Ok(()),
             }

@@ -9,22 +9,22 @@ use super::{Core, CoreShared};
 use crate::cluster::HookError;
 use crate::error::{Chain, Fatal};
 use crate::hooks::Event;
-use crate::state::{Lifecycle, NotNow};
+use crate::state::{Lifecycle, LifecycleError};
 use crate::tasks::blocking;
 
 impl Core {
     /// Forgets the cluster on request of the API.
-    pub(super) fn begin_reset(&self, force: bool, span: &Span, answer: oneshot::Sender<Result<(), NotNow>>) {
+    pub(super) fn begin_reset(&self, force: bool, span: &Span, response: oneshot::Sender<Result<(), LifecycleError>>) {
         let shared = self.shared.clone();
         match shared.state.lifecycle() {
             Lifecycle::Member(_) => {}
             other => {
-                answer.send(Err(other.not_now())).ok();
+                response.send(Err(other.not_now())).ok();
                 return;
             }
         }
         shared.state.set_lifecycle(Lifecycle::Resetting);
-        answer.send(Ok(())).ok();
+        response.send(Ok(())).ok();
         span.in_scope(|| tracing::warn!("this member was removed from its cluster and is resetting"));
         let reset = async move {
             if let Err(fatal) = shared.reset(force).await {
@@ -71,24 +71,24 @@ impl CoreShared {
     /// Stops what runs for the member, and forgets its cluster.
     pub(super) async fn reset(&self, force: bool) -> Result<(), Fatal> {
         // Before `on_start` is done, it has yet to run anyway.
-        let restarts_hooks = self.product.restart_hooks && self.state.is_started();
+        let restarts_hooks = self.application.restart_hooks && self.state.is_started();
         if restarts_hooks {
             let node = self.running.lock().await.as_ref().map(|running| running.node.clone());
-            if let Err(e) = self.product.hooks.run(&self.state, node, Event::OnStop).await {
+            if let Err(e) = self.application.hooks.run(&self.state, node, Event::OnStop).await {
                 tracing::error!(error = %Chain(&e), "a hook failed before this member's reset");
             }
         }
         self.stop_member(self.state.settings().drain_timeout).await;
         self.forget().await?;
         // Before the daemon can join again.
-        if let Err(e) = self.product.hooks.run(&self.state, None, Event::PostRemove { force }).await {
+        if let Err(e) = self.application.hooks.run(&self.state, None, Event::PostRemove { force }).await {
             tracing::error!(error = %Chain(&e), "a hook failed after this member's reset");
         }
         self.become_uninitialised().await;
         if !restarts_hooks {
             return Ok(());
         }
-        match self.product.hooks.run(&self.state, None, Event::OnStart).await {
+        match self.application.hooks.run(&self.state, None, Event::OnStart).await {
             Ok(()) | Err(HookError::Stopped { .. }) => Ok(()),
             Err(e) => Err(Fatal::new("the application's hook on_start failed after the removal").caused_by(e)),
         }

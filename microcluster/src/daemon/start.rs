@@ -9,14 +9,15 @@ use microcluster_client::Address;
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-use super::application_parts::ProductParts;
-use super::bootstrap_guard::FormerCluster;
+use super::application_parts::ApplicationParts;
+use super::bootstrap_guard::PreviousCluster;
 use super::certificates::load_or_make_server;
 use super::member::Identity;
-use super::rebuild::Damaged;
+use super::rebuild::CorruptMember;
 use super::servers::{Servers, check_plain_http, keep_certificates};
 use super::{
-    COMMANDS_MAX, Core, CoreShared, Handle, Product, StartError, auto_init, dns_refresh, identity_check, registration,
+    Application, COMMANDS_MAX, Core, CoreShared, Handle, StartError, auto_init, dns_refresh, identity_check,
+    registration,
 };
 use crate::api::{Api, Description, ListenerKind};
 use crate::audit::AuditLog;
@@ -34,7 +35,7 @@ use crate::jobs::{self, Job, Progress};
 use crate::listener::{self, Listener, Proxies, group_id, raise_files_max};
 use crate::memory_release::give_back_after_work;
 use crate::presence::Memory;
-use crate::recovery::{self, RestoreError, TakeError};
+use crate::recovery::{self, ImportError, RegenerateError};
 use crate::runtimes::Runtimes;
 use crate::state::{InitError, Lifecycle, Measurements, State, machine_name};
 use crate::state_dir::{FileError, StateDir, read_file};
@@ -58,15 +59,15 @@ pub(super) struct StoredMember {
 }
 
 /// Starts a daemon, and returns when it is up.
-pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
+pub(super) async fn start(application: Application) -> Result<Handle, StartError> {
     raise_files_max();
-    product.check_lists()?;
-    auto_init::cluster_address(&product.settings.unattended)?;
-    let product = product.with_modules()?;
-    jobs::check(&product.jobs).map_err(|reason| StartError::Description { reason })?;
-    let checked = Feeds::check(&product.feeds, &product.all_updates());
+    application.check_lists()?;
+    auto_init::cluster_address(&application.settings.unattended)?;
+    let application = application.with_modules()?;
+    jobs::check(&application.jobs).map_err(|reason| StartError::Description { reason })?;
+    let checked = Feeds::check(&application.feeds, &application.all_updates());
     checked.map_err(|e| StartError::Description { reason: e.to_string() })?;
-    let Product {
+    let Application {
         settings,
         pre_init_listen,
         listen,
@@ -90,7 +91,7 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
         import,
         slot,
         ..
-    } = product;
+    } = application;
     values.insert(Arc::new(ModuleTables::new(settings.modules.keys(), &module_schemas, &credentials.tables)));
     values.insert(Arc::new(Restores::new(counters, credentials)));
     let no_threads = |source| StartError::File { action: "start", path: "threads".into(), source };
@@ -101,8 +102,8 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
     let presence_groups = jobs.iter().filter_map(Job::presence_group).map(str::to_owned);
     values.insert(Arc::new(Memory::new(presence_groups)));
     values.insert(Arc::new(Proxies::parse(&settings.proxies).map_err(|reason| StartError::Description { reason })?));
-    let former_cluster = Arc::new(FormerCluster::default());
-    checks.extend(settings.unattended.may_bootstrap().then(|| former_cluster.clone().check()));
+    let previous_cluster = Arc::new(PreviousCluster::default());
+    checks.extend(settings.unattended.may_bootstrap().then(|| previous_cluster.clone().check()));
     values.insert(Arc::new(Health::new(checks).map_err(|reason| StartError::Description { reason })?));
     values.insert(Arc::new(Measurements(measurements)));
     let described = extension::check(&servers, pre_init_listen.as_deref());
@@ -136,8 +137,8 @@ pub(super) async fn start(product: Product) -> Result<Handle, StartError> {
         running: Mutex::new(None),
         pre_init: Mutex::new(None),
         is_rebuilding: AtomicBool::new(false),
-        former_cluster,
-        product: ProductParts {
+        previous_cluster,
+        application: ApplicationParts {
             routes,
             hooks: Runner::new(hooks, state.settings().hook_timeout),
             restart_hooks,
@@ -258,14 +259,14 @@ impl CoreShared {
         let peers = Peers::new(&certificate, trust.clone()).map_err(|e| StartError::Tls { reason: e.to_string() })?;
         let cluster_fingerprint = cluster.fingerprint();
         // For the case that the member cannot listen, or its database is damaged.
-        let damaged =
-            Damaged { id, name: name.clone(), address, peers, cluster: cluster_fingerprint, others, node: None };
+        let corrupt =
+            CorruptMember { id, name: name.clone(), address, peers, cluster: cluster_fingerprint, others, node: None };
         let socket = self.state.settings().listens_on(address).socket_addr();
         let tcp = match tcp {
             Some(tcp) => tcp,
             None => match listener::bind(socket).await {
                 Ok(tcp) => tcp,
-                Err(source) => return self.cannot_listen(&damaged, socket, source).await,
+                Err(source) => return self.cannot_listen(&corrupt, socket, source).await,
             },
         };
         let identity = Identity { config, is_member: true, trust, cluster };
@@ -275,12 +276,12 @@ impl CoreShared {
             other => StartError::Tls { reason: other.to_string() },
         };
         let node = match self.open_node(identity).await {
-            Err(InitError::Open(e @ db::OpenError::Damaged { .. })) if !damaged.others.is_empty() => {
+            Err(InitError::Open(e @ db::OpenError::Damaged { .. })) if !corrupt.others.is_empty() => {
                 tracing::error!(error = %e, "rebuilding this member from the others");
                 drop(tcp);
                 self.state.set_lifecycle(Lifecycle::Initialising(None));
                 let shared = self.clone();
-                self.changes.spawn("rebuild", async move { shared.rebuild(damaged).await });
+                self.changes.spawn("rebuild", async move { shared.rebuild(corrupt).await });
                 return Ok(());
             }
             opened => opened.map_err(failed)?,
@@ -322,13 +323,13 @@ fn load(path: &Path) -> Result<(StateDir, KeyPair, Stored), StartError> {
     }
     recovery::finish(&dir)?;
     tls::finish_installs(&dir)?;
-    recovery::restore(&dir).map_err(|e| match e {
-        RestoreError::File(e) => e.into(),
+    recovery::regenerate_missing_files(&dir).map_err(|e| match e {
+        RegenerateError::File(e) => e.into(),
         other => StartError::Content { path: dir.daemon_config(), reason: other.to_string() },
     })?;
     let archive = dir.recovery_archive();
     recovery::take(&dir).map_err(|e| match e {
-        TakeError::File(e) | TakeError::Unfinished(e) => e.into(),
+        ImportError::File(e) | ImportError::Unfinished(e) => e.into(),
         other => StartError::Content { path: archive, reason: other.to_string() },
     })?;
     let machine = machine_name();
@@ -455,8 +456,8 @@ mod tests {
         let dir = load_as("member");
         write_file(&dir.daemon_config(), b"id: x", MODE_PUBLIC).unwrap();
         drop(dir);
-        let refused = load(parent.path()).map(|_| ()).unwrap_err();
-        assert!(matches!(refused, StartError::Content { .. }), "{refused}");
+        let rejected = load(parent.path()).map(|_| ()).unwrap_err();
+        assert!(matches!(rejected, StartError::Content { .. }), "{rejected}");
     }
 
     #[test]

@@ -23,15 +23,15 @@ const FAILED: u16 = 500;
 
 impl Core {
     /// Recovers the cluster without the member `lost`.
-    pub(super) fn begin_alone(&self, lost: NodeId, span: Span, answer: oneshot::Sender<Result<(), InitError>>) {
+    pub(super) fn begin_alone(&self, lost: NodeId, span: Span, response: oneshot::Sender<Result<(), InitError>>) {
         let shared = self.shared.clone();
         let Lifecycle::Member(node) = shared.state.lifecycle() else {
-            answer.send(Err(shared.state.lifecycle().not_now().into())).ok();
+            response.send(Err(shared.state.lifecycle().not_now().into())).ok();
             return;
         };
         // Not in the task, so that no removal and no rebuild begins at the same time.
         shared.state.set_lifecycle(Lifecycle::Initialising(None));
-        let alone = async move { drop(answer.send(shared.go_on_alone(&node, lost).await)) };
+        let alone = async move { drop(response.send(shared.go_on_alone(&node, lost).await)) };
         self.shared.changes.spawn("recovery", alone.instrument(span));
     }
 }
@@ -54,7 +54,7 @@ impl CoreShared {
         }
         recovered.map_err(|e| {
             let message = format!("this member cannot continue without the other one: {}", Chain(&e));
-            InitError::Refused { code: FAILED, message, retry_after: None }
+            InitError::Rejected { code: FAILED, message, retry_after: None }
         })
     }
 }

@@ -32,24 +32,24 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::entry::{Error, NodeId, Parameters, QueryResult, RecoveryMark, Scope, Statement};
+use super::entry::{Error, NodeId, Parameters, QueryResult, RecoveryId, Scope, Statement};
 use super::log::LogStore;
 use super::raft::{
-    AtAddress, Call, CallError, Consensus, PeerStream, Pong, RecoveryGeneration, Reply, SilenceTimeout, Status,
+    AtAddress, Call, CallError, Consensus, PeerStream, Pong, RecoveryGeneration, Reply, ResponseTimeout, Status,
     Timings, WriteTimeouts,
 };
 use super::rpc_server::{self, Service};
 use super::sql::prepare_one;
 use super::state::activity::Kind;
 use super::state::operation::Operation;
-use super::state::{Digest, DiskRoom, Level, ReadScheduler, Reader, Readers, Shared, Watch, Writer, level};
+use super::state::{Digest, DiskSpace, Level, ReadScheduler, Reader, Readers, Shared, Watch, Writer, level};
 use super::write::{Caller, Fence, Forwarder, Transactions, client};
 use crate::tasks;
 
 pub(crate) use clock_offset::ClockOffset;
 pub(crate) use declared_types::DeclaredTypes;
 pub use deserialize::from_row;
-pub(crate) use log_chunk::LogPiece;
+pub(crate) use log_chunk::LogChunk;
 pub use migrations::SchemaUpdate;
 pub(crate) use migrations::{ModuleSchemas, Upgrade, level_in};
 pub(crate) use online_backup::{CopyError, DatabaseCopy};
@@ -361,13 +361,13 @@ impl Database {
     }
 
     /// Whether this member has enough free disk space for writes.
-    pub(crate) fn room(&self) -> watch::Receiver<DiskRoom> {
-        self.inner.shared.room.subscribe()
+    pub(crate) fn space(&self) -> watch::Receiver<DiskSpace> {
+        self.inner.shared.space.subscribe()
     }
 
     /// Set to the reason when this member's files are corrupt and the member must be rebuilt from its peers.
-    pub(crate) fn damage(&self) -> watch::Receiver<Option<String>> {
-        self.inner.shared.damage.subscribe()
+    pub(crate) fn corruption(&self) -> watch::Receiver<Option<String>> {
+        self.inner.shared.corruption.subscribe()
     }
 
     /// Marks this member for a rebuild: persists the reason and disables elections.
@@ -396,7 +396,7 @@ impl Database {
         &self,
         id: NodeId,
         address: &str,
-        patience: SilenceTimeout,
+        patience: ResponseTimeout,
     ) -> Result<Pong, PingError> {
         if id == self.inner.service.node_id {
             return Ok(Pong { node_id: id, applied_index: *self.inner.shared.applied.borrow() });
@@ -420,8 +420,8 @@ impl Database {
 
     /// Whether node `id` responds within `timeout` and has disk space for writes. Members of earlier versions do not
     /// report disk space, so for them a successful ping is enough.
-    pub(crate) async fn has_room(&self, id: NodeId, address: &str, timeout: Duration) -> bool {
-        let call = if self.has_version(Level::BOUNDED) { Call::Room } else { Call::Ping };
+    pub(crate) async fn has_space(&self, id: NodeId, address: &str, timeout: Duration) -> bool {
+        let call = if self.has_version(Level::BOUNDED) { Call::Space } else { Call::Ping };
         let reply = tokio::time::timeout(timeout, self.inner.consensus.peers.call(id, address, call)).await;
         matches!(reply, Ok(Ok(Reply::HasRoom(true) | Reply::Pong(_))))
     }
@@ -433,13 +433,13 @@ impl Database {
 
     /// Whether this database belongs to the recovery generation `other` of a request's sender. If not, and the sender
     /// `is_member`, logs once how to resolve the mismatch.
-    pub(crate) fn stems_from(&self, other: RecoveryMark, is_member: bool) -> bool {
+    pub(crate) fn stems_from(&self, other: RecoveryId, is_member: bool) -> bool {
         let generation = &self.inner.consensus.generation;
         if is_member { generation.check(Some(other)).is_ok() } else { generation.is_same(Some(other)) }
     }
 
     /// Keeps pinging a member, and returns when it stops responding.
-    pub(crate) async fn gone(&self, id: NodeId, address: &str, patience: SilenceTimeout) {
+    pub(crate) async fn gone(&self, id: NodeId, address: &str, patience: ResponseTimeout) {
         if id == self.inner.service.node_id {
             return std::future::pending().await;
         }
@@ -447,8 +447,8 @@ impl Database {
     }
 
     /// Whether a call to a member has been waiting for a response for at least `limit`.
-    pub(crate) fn is_silent(&self, id: NodeId, address: &str, limit: Duration) -> bool {
-        id != self.inner.service.node_id && self.inner.consensus.peers.is_silent(id, address, limit)
+    pub(crate) fn is_unresponsive(&self, id: NodeId, address: &str, limit: Duration) -> bool {
+        id != self.inner.service.node_id && self.inner.consensus.peers.is_unresponsive(id, address, limit)
     }
 
     /// The index of the last entry that log compaction has purged.

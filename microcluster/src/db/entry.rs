@@ -21,7 +21,7 @@ mod submission;
 mod value;
 mod write_lock;
 
-pub(crate) use accessed_tables::Touched;
+pub(crate) use accessed_tables::AccessedTables;
 pub(crate) use binding::{Borrowed, RawText};
 pub(crate) use client_write::{ClientWrite, IdempotencyKey, KeyReused, Permissions, TableAccess};
 pub(crate) use cluster_time::ClusterClock;
@@ -37,16 +37,16 @@ pub(crate) use raft_types::{
     StorageIOError, StoredMembership, TypeConfig, Vote,
 };
 pub use raft_types::{NodeId, Peer};
-pub(crate) use recovery_id::RecoveryMark;
+pub(crate) use recovery_id::RecoveryId;
 pub(crate) use request::{
-    Batch, Body, DecodeError, Failure, NO_ROOM, Outcome, Request, RequestId, Scope, is_mark, is_restore, now_ms,
+    Batch, Body, DecodeError, Failure, NO_SPACE, Outcome, Request, RequestId, Scope, is_mark, is_restore, now_ms,
 };
 pub use request::{QueryResult, Statement};
 pub use restore::Counter;
-pub(crate) use restore::Restoration;
+pub(crate) use restore::RestoreParameters;
 pub(crate) use snapshot::{IncomingSnapshot, SnapshotSource};
 pub use statement_result::{Column, Description, StatementResult};
-pub(crate) use submission::{Answer, Answered, Seen, Submission, SubmitError};
+pub(crate) use submission::{CompletedWrite, Seen, Submission, SubmitError, WriteResponse};
 pub(crate) use value::VALUE_BYTES_MAX;
 pub use value::Value;
 pub(crate) use write_lock::{Grant, LockCall, LockReply, Outcomes, Terms, TransactionGroup};

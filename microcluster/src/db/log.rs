@@ -167,7 +167,7 @@ impl LogStore {
     ///
     /// # Errors
     ///
-    /// [`LogError::Damaged`] if acknowledged changes are missing or damaged, [`LogError::UnknownVersion`] if another
+    /// [`LogError::Corrupt`] if acknowledged changes are missing or damaged, [`LogError::UnknownVersion`] if another
     /// build wrote the log, [`LogError::Io`] if the directory cannot be read or written.
     pub(crate) fn open(dir: &Path, options: LogOptions) -> Result<Self, LogError> {
         let storage = Directory::open(dir).map_err(LogError::io("create", dir))?;
@@ -178,8 +178,8 @@ impl LogStore {
         // Offsets in a segment have 32 bits, and the last group may exceed the limit.
         let segment_bytes = options.segment_bytes.min(1 << 30);
         let options = LogOptions { segment_bytes, ..options };
-        let recovered = startup_scan::recover(&*storage)?;
-        let shared = Arc::new(Shared::new(storage, recovered.index, options.cache_bytes));
+        let scanned = startup_scan::scan_log(&*storage)?;
+        let shared = Arc::new(Shared::new(storage, scanned.index, options.cache_bytes));
         let reader = LogReader { shared: Arc::clone(&shared), read_bytes_max: options.read_bytes };
         let newest = {
             let state = shared.lock();
@@ -188,7 +188,7 @@ impl LogStore {
         let newest = newest.read()?;
         shared.lock().warm(newest);
         let dir = shared.storage().path("");
-        let (requests, thread) = writer::spawn(shared, options, recovered.tail, recovered.last_group)
+        let (requests, thread) = writer::spawn(shared, options, scanned.tail, scanned.last_group)
             .map_err(LogError::io("start the writer thread for", dir))?;
         let owner = Owner { requests, thread: Mutex::new(thread) };
         Ok(Self { applied: Arc::default(), owner: Arc::new(owner), reader })

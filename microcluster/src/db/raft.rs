@@ -26,7 +26,7 @@ mod timeouts;
 pub(crate) use consensus::APPEND_ENTRIES_MAX;
 pub(crate) use consensus::{Consensus, Start};
 pub(crate) use group_commit::GroupCommit;
-pub(crate) use leader_call::{Attempt, LeaderCall, NoAnswer, call_leader};
+pub(crate) use leader_call::{Attempt, LeaderCall, NoResponse, call_leader};
 pub(crate) use leadership_transfer::{Successor, Unfit};
 pub(crate) use log_compaction::LogHold;
 #[cfg(test)]
@@ -35,7 +35,7 @@ pub(crate) use network::BACKLOG_ENTRIES_MAX;
 pub(crate) use network::put_call;
 pub(crate) use network::{
     AtAddress, Call, CallError, CallSlot, Follower, NotTrusted, PROTOCOL, PeerConnector, PeerStream, Peers, Pong,
-    RecoveryGeneration, Reply, Route, SilenceTimeout,
+    RecoveryGeneration, Reply, ResponseTimeout, Route,
 };
 pub use options::WriteTimeouts;
 pub(crate) use options::{Options, Timings};

@@ -23,7 +23,7 @@ use super::state::{
     read_position, recovery_history, restore, state_file,
 };
 
-pub(crate) use super::entry::RecoveryMark;
+pub(crate) use super::entry::RecoveryId;
 pub(crate) use super::state::recovery_history::recoveries;
 
 /// About how many bytes of entries are applied at once.
@@ -41,15 +41,15 @@ pub(crate) enum OfflineError {
     #[error("cannot copy the state in {}", .dir.display())]
     Copy { dir: PathBuf, source: SnapshotError },
     #[error("the database in {} is corrupt: {reason}", .dir.display())]
-    Damaged { dir: PathBuf, reason: String },
+    Corrupt { dir: PathBuf, reason: String },
 }
 
 impl OfflineError {
     /// Whether files are missing or damaged. A failing disk or another version's format does not count.
-    pub fn is_damage(&self) -> bool {
+    pub fn means_corruption(&self) -> bool {
         let is_missing = |kind| matches!(kind, io::ErrorKind::NotFound | io::ErrorKind::InvalidData);
         match self {
-            OfflineError::Damaged { .. } | OfflineError::Log { source: LogError::Damaged { .. }, .. } => true,
+            OfflineError::Corrupt { .. } | OfflineError::Log { source: LogError::Corrupt { .. }, .. } => true,
             OfflineError::File { source, .. } | OfflineError::Log { source: LogError::Io { source, .. }, .. } => {
                 is_missing(source.kind())
             }
@@ -61,14 +61,14 @@ impl OfflineError {
             {
                 true
             }
-            OfflineError::State { source, .. } => corruption::is_damage(source),
-            OfflineError::Copy { source, .. } => corruption::is_damage(source),
+            OfflineError::State { source, .. } => corruption::means_corruption(source),
+            OfflineError::Copy { source, .. } => corruption::means_corruption(source),
             OfflineError::Log { .. } => false,
         }
     }
 
     /// Whether the disk is full.
-    pub fn is_no_room(&self) -> bool {
+    pub fn is_disk_full(&self) -> bool {
         let mut next: Option<&(dyn std::error::Error + 'static)> = Some(self);
         while let Some(error) = next {
             let by_system =
@@ -76,7 +76,7 @@ impl OfflineError {
             let by_sqlite = |e: &rusqlite::Error| e.sqlite_error_code() == Some(rusqlite::ErrorCode::DiskFull);
             if error.downcast_ref().is_some_and(by_system)
                 || error.downcast_ref().is_some_and(by_sqlite)
-                || matches!(error.downcast_ref(), Some(SnapshotError::NoRoom { .. }))
+                || matches!(error.downcast_ref(), Some(SnapshotError::DiskFull { .. }))
             {
                 return true;
             }
@@ -148,10 +148,10 @@ impl Draft {
     /// A copy of the database in `from` with its whole log applied, also the uncommitted entries.
     pub fn copy(from: &Path, node_id: NodeId, dir: &Path) -> Result<(Draft, Outline), OfflineError> {
         let log = open_log(from)?;
-        let damaged = |reason| OfflineError::Damaged { dir: from.to_owned(), reason };
+        let corrupt = |reason| OfflineError::Corrupt { dir: from.to_owned(), reason };
         let condemned = corruption::condemned(from, node_id).map_err(file_error("check for corruption in", from))?;
         if let Some(reason) = condemned {
-            return Err(damaged(reason));
+            return Err(corrupt(reason));
         }
         let state_dir = create_state_dir(dir)?;
         let copy = |source| OfflineError::Copy { dir: from.join("state"), source };
@@ -165,13 +165,13 @@ impl Draft {
         let snapshot = state_file::snapshot_index(&from.join("state")).map_err(file_error("read", from))?;
         let (purged, last) = log.ends();
         let applied = position.last_applied;
-        corruption::Standing { vote: log.vote(), purged, last, applied, snapshot }.check().map_err(damaged)?;
+        corruption::Standing { vote: log.vote(), purged, last, applied, snapshot }.check().map_err(corrupt)?;
         let outline = outline(from, &log, &position)?;
         let mut next = applied.map_or(0, |applied| applied.index + 1);
         while last.is_some_and(|last| next <= last.index) {
             let entries = log.entries(next..u64::MAX, APPLY_BYTES).map_err(log_error(from))?;
             let Some(newest) = entries.last() else {
-                return Err(damaged(format!("the log has no entry {next}")));
+                return Err(corrupt(format!("the log has no entry {next}")));
             };
             next = newest.log_id.index + 1;
             for group in entries.chunk_by(|one, next| !is_restore(one) && !is_restore(next)) {
@@ -216,7 +216,7 @@ impl Draft {
     }
 
     /// Whether the state is the direct result of a recovery.
-    pub fn is_at(&self, recovery: RecoveryMark) -> Result<bool, OfflineError> {
+    pub fn is_at(&self, recovery: RecoveryId) -> Result<bool, OfflineError> {
         let state = self.state_error();
         let connection = open_read_only(self.path()).map_err(|e| state(e.into()))?;
         Ok(read_position(&connection).map_err(state)?.last_applied == Some(recovery.into()))
@@ -231,11 +231,11 @@ impl Draft {
         voters: BTreeSet<NodeId>,
         nodes: BTreeMap<NodeId, Peer>,
         rows: impl FnOnce(&Connection) -> rusqlite::Result<()>,
-    ) -> Result<RecoveryMark, OfflineError> {
+    ) -> Result<RecoveryId, OfflineError> {
         let term = outline.last.map(|last| last.leader_id.term).max(outline.vote.map(|vote| vote.leader_id.term));
         let era = term.unwrap_or(0) / ERA_TERMS + 1;
         let index = outline.last.map_or(0, |last| last.index) + 1;
-        let mark = RecoveryMark { term: era * ERA_TERMS, node: node_id, index, nonce: rand::random() };
+        let mark = RecoveryId { term: era * ERA_TERMS, node: node_id, index, nonce: rand::random() };
         let log_id = LogId::from(mark);
         let membership = StoredMembership::new(Some(log_id), Membership::new(vec![voters], nodes));
         let write = || -> Result<(), ApplyError> {
@@ -260,7 +260,7 @@ impl Draft {
 
     /// Makes a database that begins after a recovery, for a member with the former vote `vote`. Needs a thread of a
     /// runtime that may block.
-    pub fn finish(self, recovery: RecoveryMark, vote: Option<Vote>) -> Result<(), OfflineError> {
+    pub fn finish(self, recovery: RecoveryId, vote: Option<Vote>) -> Result<(), OfflineError> {
         let Draft { dir, file } = self;
         let log_id = LogId::from(recovery);
         let state_dir = dir.join("state");

@@ -17,12 +17,12 @@ use tokio::sync::Semaphore;
 use tokio_util::codec::FramedRead;
 use tokio_util::sync::CancellationToken;
 
-use super::entry::{Answer, NodeId, Submission, SubmitError, Terms, Vote, now_ms};
+use super::entry::{NodeId, Submission, SubmitError, Terms, Vote, WriteResponse, now_ms};
 use super::log::LogStore;
 use super::raft::network::connection::{batch_delay, next_frame};
 use super::raft::network::message::{self, Call, Frame, Hello, Pong, Reply, VERSION, Welcome, kind};
 use super::raft::{Consensus, PeerStream, Route};
-use super::state::{DiskRoom, Level, Shared, corruption};
+use super::state::{DiskSpace, Level, Shared, corruption};
 use super::write::{IN_FLIGHT_MAX, Sequencer};
 
 /// How many calls of one connection run at once. Further ones wait unread. A member seldom has more in flight,
@@ -54,7 +54,7 @@ impl Service {
             // The member is rebuilt anyway, unless the daemon stops before.
             tracing::error!(%error, "cannot record that the database is corrupt");
         }
-        self.shared.damage.send_replace(Some(reason.to_owned()));
+        self.shared.corruption.send_replace(Some(reason.to_owned()));
     }
 }
 
@@ -113,11 +113,11 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
                 if frame.kind == kind::SNAPSHOT {
                     let number = frame.number;
                     let reply = receive_snapshot::receive(service, frame, &mut frames).await?;
-                    is_urgent |= put_reply(&mut buffer, &Answered { number, reply, is_urgent: true, bytes: 0 })?;
+                    is_urgent |= put_reply(&mut buffer, &CompletedCall { number, reply, is_urgent: true, bytes: 0 })?;
                 } else if frame.kind == kind::RESTORE_FILE {
                     let number = frame.number;
                     let reply = restore::receive_file(service, frame, &mut frames).await?;
-                    is_urgent |= put_reply(&mut buffer, &Answered { number, reply, is_urgent: true, bytes: 0 })?;
+                    is_urgent |= put_reply(&mut buffer, &CompletedCall { number, reply, is_urgent: true, bytes: 0 })?;
                 } else if frame.kind == kind::STATE {
                     restore::send_state(service, &frame, &mut writer).await?;
                 } else {
@@ -154,7 +154,7 @@ struct Caller {
 }
 
 /// A finished call.
-struct Answered {
+struct CompletedCall {
     number: u64,
     reply: Reply,
     /// Whether the caller waits for the reply.
@@ -164,7 +164,7 @@ struct Answered {
 }
 
 /// Adds a reply to the buffer, and returns whether it is urgent.
-fn put_reply(buffer: &mut Vec<u8>, answered: &Answered) -> io::Result<bool> {
+fn put_reply(buffer: &mut Vec<u8>, answered: &CompletedCall) -> io::Result<bool> {
     message::put_frame(buffer, kind::REPLY, answered.number, &answered.reply).map_err(io::Error::other)?;
     Ok(answered.is_urgent)
 }
@@ -176,7 +176,7 @@ async fn answer(
     followed: &Mutex<Option<Vote>>,
     frame: Frame,
     has_next: bool,
-) -> Answered {
+) -> CompletedCall {
     let (number, is_urgent, bytes) = (frame.number, frame.kind != kind::COMMIT_INDEX, frame.body.len());
     // The connection for large calls also ends when it is idle, so its end says nothing about the leader.
     let followed = Some(followed).filter(|_| Route::of(frame.body.len()) == Route::Prompt);
@@ -184,7 +184,7 @@ async fn answer(
         Ok(call) => run(service, caller, followed, call, has_next).await,
         Err(error) => Reply::Failed(error.to_string()),
     };
-    Answered { number, reply, is_urgent, bytes }
+    CompletedCall { number, reply, is_urgent, bytes }
 }
 
 async fn run(
@@ -229,14 +229,14 @@ async fn run(
         }
         Call::Ping => Reply::Pong(Pong { node_id: service.node_id, applied_index: *service.shared.applied.borrow() }),
         Call::Probe => Reply::Probe(service.consensus.link_report()),
-        Call::Room => Reply::HasRoom(*service.shared.room.borrow() == DiskRoom::Enough),
+        Call::Space => Reply::HasRoom(*service.shared.space.borrow() == DiskSpace::Enough),
         Call::Clock => Reply::Clock(now_ms()),
         Call::Digest(index) => Reply::Digest(service.shared.digest(index)),
         Call::Condemn(reason) => {
             service.condemn(&reason);
             Reply::Condemned
         }
-        Call::Campaign if service.shared.damage.borrow().is_some() => {
+        Call::Campaign if service.shared.corruption.borrow().is_some() => {
             Reply::Failed("the state of this member is corrupt".to_owned())
         }
         Call::Campaign => {
@@ -251,7 +251,9 @@ async fn submit(service: &Service, caller: &Caller, submission: Submission, term
     // The semaphore is never closed.
     let _place = caller.submits.acquire().await;
     Reply::Submit(match service.sequencer.submit(submission, terms).await {
-        Err(SubmitError::NoRoom) if !service.shared.has_version(Level::BOUNDED) => Ok(Answer::no_room_for_8040838()),
+        Err(SubmitError::NoRoom) if !service.shared.has_version(Level::BOUNDED) => {
+            Ok(WriteResponse::disk_full_for_0_1_1())
+        }
         answer => answer,
     })
 }

@@ -34,7 +34,7 @@ pub(crate) use apply::{
     Applier, ApplyError, Candidate, Position, put_position, read_applied_index, read_position, rules,
 };
 pub(crate) use authorizer::SEQUENCES;
-pub(crate) use corruption::{Standing, is_damage};
+pub(crate) use corruption::{Standing, means_corruption};
 pub(crate) use deduplication::NumberedWrite;
 pub(crate) use determinism::can_read_schema;
 pub(crate) use digest::Digest;
@@ -48,8 +48,8 @@ pub(crate) use read_scheduler::ReadScheduler;
 pub(crate) use readers::{ReadTransaction, Reader, Readers, open_read_only};
 pub(crate) use schema_copy::SchemaCopy;
 pub(crate) use state_machine::{
-    DiskRoom, OwnState, PinnedSnapshot, SnapshotError, StateMachine, check_room, free_bytes, watch_room,
+    DiskSpace, OwnState, PinnedSnapshot, SnapshotError, StateMachine, check_space, free_bytes, watch_space,
 };
-pub(crate) use waiters::AnswerSender;
+pub(crate) use waiters::ResponseSender;
 pub use watch::Watch;
 pub(crate) use writer::{Shared, Writer, WriterError};

@@ -95,9 +95,9 @@ async fn a_strict_table_can_have_more_columns() {
     db.transaction(|tx| tx.execute("ALTER TABLE t ADD COLUMN d REAL", ())).await.unwrap();
     let wrong = db.execute("ALTER TABLE t ADD COLUMN e INTEGER NOT NULL DEFAULT 'text'", ()).await.unwrap_err();
     assert!(matches!(wrong, Error::Sql { .. } | Error::Constraint { .. }), "{wrong:?}");
-    for refused in ["PRAGMA quick_check(t)", "PRAGMA quick_check"] {
-        let error = db.execute(refused, ()).await.unwrap_err();
-        assert!(matches!(error, Error::Refused { .. }), "{refused}: {error:?}");
+    for rejected in ["PRAGMA quick_check(t)", "PRAGMA quick_check"] {
+        let error = db.execute(rejected, ()).await.unwrap_err();
+        assert!(matches!(error, Error::Refused { .. }), "{rejected}: {error:?}");
     }
     for id in 1..=3 {
         let sql = "SELECT sum(c), count(*) FROM t WHERE d IS NULL";
@@ -153,7 +153,7 @@ async fn scripts_are_atomic_and_split_by_sqlite() {
     run("INSERT INTO t VALUES ('x'); INSERT INTO nope VALUES (1)").await.unwrap_err();
     assert_eq!(count(&cluster, 1, "t").await, 2);
     assert_eq!(run(" ; ; -- nothing\n").await.unwrap(), []);
-    for refused in [
+    for rejected in [
         "BEGIN; INSERT INTO t VALUES (1)",
         "ATTACH 'x' AS y",
         "VACUUM",
@@ -164,8 +164,8 @@ async fn scripts_are_atomic_and_split_by_sqlite() {
         "DROP TABLE microcluster_sessions",
         "SELECT load_extension('x')",
     ] {
-        let error = run(refused).await.unwrap_err();
-        assert!(matches!(error, Error::Refused { .. }), "{refused}: {error:?}");
+        let error = run(rejected).await.unwrap_err();
+        assert!(matches!(error, Error::Refused { .. }), "{rejected}: {error:?}");
     }
     let results =
         run("INSERT INTO t VALUES ('r') RETURNING a; WITH x(n) AS (VALUES (1)) SELECT n FROM x; PRAGMA table_info(t)");

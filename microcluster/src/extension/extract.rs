@@ -8,7 +8,7 @@ use http::request::Parts;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::api::{Answer, RequestContext, parse_json, read_body};
+use crate::api::{ApiResponse, RequestContext, parse_json, read_body};
 use crate::error::Error;
 
 /// A JSON value. As an extractor, it parses the request body regardless of its content type. As a response, it wraps
@@ -38,7 +38,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
-        Answer(self.0).into_response()
+        ApiResponse(self.0).into_response()
     }
 }
 

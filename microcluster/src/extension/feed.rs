@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::action::{Action, action};
 use super::extract::Query;
 use super::response::Response;
-use crate::api::{Operation, ServerSent, Success, answer_events, begins_after};
+use crate::api::{Operation, ServerSent, Success, begins_after, stream_events};
 use crate::changes::FeedChange;
 use crate::error::Error;
 use crate::state::State;
@@ -51,7 +51,7 @@ pub fn feed(name: impl Into<String>) -> Action {
                 Some(after) => state.feed_after(&name, after).await?,
                 None => state.feed(&name).await?,
             };
-            Ok::<_, Error>(Response::from(answer_events(follower)))
+            Ok::<_, Error>(Response::from(stream_events(follower)))
         }
     });
     follow.described(operation)

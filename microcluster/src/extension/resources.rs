@@ -310,8 +310,8 @@ fn options<'a>(methods: impl Iterator<Item = &'a Method>) -> Action {
     }
     all.push("OPTIONS");
     let all = all.join(", ");
-    let answer = move || std::future::ready((StatusCode::NO_CONTENT, [(ALLOW, all.clone())]));
-    action(answer).access(Access::Open).allowed_before_init().allowed_during_shutdown()
+    let response = move || std::future::ready((StatusCode::NO_CONTENT, [(ALLOW, all.clone())]));
+    action(response).access(Access::Open).allowed_before_init().allowed_during_shutdown()
 }
 
 /// Joins prefix and path, with one slash before each.

@@ -12,7 +12,7 @@ use microcluster_client::Empty;
 use serde::Serialize;
 use tokio_util::io::ReaderStream;
 
-use crate::api::{Answer, ENDLESS};
+use crate::api::{ApiResponse, ENDLESS};
 use crate::error::{Error, Result};
 
 /// A handler's response: JSON in the envelope, a stream, a file, or any axum response. A handler can also return
@@ -37,13 +37,13 @@ impl Response {
     /// Returns a successful response with an empty envelope.
     #[must_use]
     pub fn empty() -> Response {
-        Response(Answer(Empty {}).into_response())
+        Response(ApiResponse(Empty {}).into_response())
     }
 
     /// Returns a successful response with `metadata` in the envelope.
     #[must_use]
     pub fn json(metadata: impl Serialize) -> Response {
-        Response(Answer(metadata).into_response())
+        Response(ApiResponse(metadata).into_response())
     }
 
     /// Returns an axum response as is, without the envelope.

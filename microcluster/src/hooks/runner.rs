@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::type_erased::{Event, ProductHooks};
+use super::type_erased::{ApplicationHooks, Event};
 use crate::cluster::{HookError, Node, NodeHooks, RoleChanges};
 use crate::state::State;
 use crate::tasks::panic_message;
@@ -24,7 +24,7 @@ const GRACE: Duration = Duration::from_millis(500);
 pub(crate) struct Runner(Arc<Shared>);
 
 struct Shared {
-    hooks: ProductHooks,
+    hooks: ApplicationHooks,
     timeout: Duration,
     /// Held by the running hook.
     turn: tokio::sync::Mutex<()>,
@@ -33,7 +33,7 @@ struct Shared {
 }
 
 impl Runner {
-    pub fn new(hooks: ProductHooks, timeout: Duration) -> Self {
+    pub fn new(hooks: ApplicationHooks, timeout: Duration) -> Self {
         Runner(Arc::new(Shared { hooks, timeout, turn: tokio::sync::Mutex::default(), running: Mutex::default() }))
     }
 
@@ -192,13 +192,13 @@ mod tests {
         Counts,
     }
 
-    struct Product {
+    struct Application {
         kind: Kind,
         running: AtomicUsize,
         most: Arc<AtomicUsize>,
     }
 
-    impl Hooks for Product {
+    impl Hooks for Application {
         async fn on_start(&self, state: &State) -> Done<()> {
             match self.kind {
                 Kind::Fails => Err(Error::conflict("no more zones")),
@@ -221,8 +221,8 @@ mod tests {
 
     fn runner(kind: Kind) -> (Runner, Arc<AtomicUsize>) {
         let most = Arc::new(AtomicUsize::new(0));
-        let product = Product { kind, running: AtomicUsize::new(0), most: most.clone() };
-        (Runner::new(ProductHooks::new(product), TIMEOUT), most)
+        let application = Application { kind, running: AtomicUsize::new(0), most: most.clone() };
+        (Runner::new(ApplicationHooks::new(application), TIMEOUT), most)
     }
 
     async fn started(kind: Kind) -> (Result<(), HookError>, Runner, State, tempfile::TempDir) {
@@ -256,7 +256,7 @@ mod tests {
     async fn the_stop_of_the_daemon_cancels_all_hooks_except_on_stop() {
         let dir = tempfile::tempdir().unwrap();
         let state = State::for_test(dir.path());
-        let hooks = ProductHooks::new(Product {
+        let hooks = ApplicationHooks::new(Application {
             kind: Kind::Hangs,
             running: AtomicUsize::new(0),
             most: Arc::new(AtomicUsize::new(0)),

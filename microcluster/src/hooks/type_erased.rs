@@ -90,12 +90,12 @@ impl TryFrom<Hook> for Event {
 
 /// A product's hooks in the order in which they were added. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct ProductHooks(Vec<Arc<dyn ErasedHooks>>);
+pub(crate) struct ApplicationHooks(Vec<Arc<dyn ErasedHooks>>);
 
-impl ProductHooks {
+impl ApplicationHooks {
     #[cfg(test)]
     pub fn new(hooks: impl Hooks) -> Self {
-        let mut all = ProductHooks::default();
+        let mut all = ApplicationHooks::default();
         all.add(hooks);
         all
     }
@@ -106,7 +106,7 @@ impl ProductHooks {
     }
 
     /// Adds the hooks of a module after the present ones.
-    pub fn append(&mut self, mut others: ProductHooks) {
+    pub fn append(&mut self, mut others: ApplicationHooks) {
         self.0.append(&mut others.0);
     }
 
@@ -132,7 +132,7 @@ impl ProductHooks {
     }
 }
 
-impl fmt::Debug for ProductHooks {
+impl fmt::Debug for ApplicationHooks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Hooks")
     }
@@ -198,7 +198,7 @@ mod tests {
     async fn hooks_run_in_order_and_the_first_failure_counts() {
         let dir = tempfile::tempdir().unwrap();
         let (state, ran) = (State::for_test(dir.path()), Arc::<Mutex<Vec<_>>>::default());
-        let mut hooks = ProductHooks::default();
+        let mut hooks = ApplicationHooks::default();
         hooks.call(&state, &Event::OnStart).await.unwrap();
         hooks.add(Failing("one", ran.clone()));
         hooks.add(Failing("two", ran.clone()));

@@ -127,8 +127,8 @@ mod tests {
             (vec![job("a", Kind::Interval(Duration::ZERO))], "interval of 0ns; use 10ms to 365 days"),
             (vec![job("a", Kind::Interval(Duration::MAX))], "to 365 days"),
         ] {
-            let refused = check(&jobs).unwrap_err();
-            assert!(refused.contains(expected), "{refused}");
+            let rejected = check(&jobs).unwrap_err();
+            assert!(rejected.contains(expected), "{rejected}");
         }
         let many: Vec<Job> = (0..257).map(|number| job(&number.to_string(), second)).collect();
         assert!(check(&many).unwrap_err().contains("257 jobs"));

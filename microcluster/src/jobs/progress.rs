@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::cluster::Node;
-use crate::db::{Consistency, Database, Error, NodeId, SilenceTimeout};
+use crate::db::{Consistency, Database, Error, NodeId, ResponseTimeout};
 
 /// The route at which members ask each other.
 const ROUTE: &str = "/core/internal/jobs";
 /// How long a member may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a member that does not answer Raft either is waited for.
-const SILENCE: SilenceTimeout =
-    SilenceTimeout { silence: Duration::from_millis(250), least: Duration::from_millis(100) };
+const UNRESPONSIVE_TIMEOUT: ResponseTimeout =
+    ResponseTimeout { silence: Duration::from_millis(250), least: Duration::from_millis(100) };
 
 /// The jobs that run on one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,10 +70,10 @@ impl Progress {
 pub(super) async fn ask(node: &Node, member: NodeId) -> Option<Running> {
     let status = node.system_db.status();
     let peer = status.nodes.get(&member)?;
-    let client = node.peers.client_of_peer(peer)?.timeout(ANSWER_TIMEOUT).notification();
+    let client = node.peers.client_of_peer(peer)?.timeout(RESPONSE_TIMEOUT).notification();
     tokio::select! {
-        answer = client.query::<Running>(Method::GET, ROUTE, ()) => answer.ok(),
-        () = node.system_db.gone(member, &peer.address, SILENCE) => None,
+        response = client.query::<Running>(Method::GET, ROUTE, ()) => response.ok(),
+        () = node.system_db.gone(member, &peer.address, UNRESPONSIVE_TIMEOUT) => None,
     }
 }
 
@@ -83,7 +83,7 @@ pub(crate) async fn report(node: &Node, progress: &Progress) -> Result<BTreeMap<
         // The tables may be missing until the upgrade.
         return Ok(BTreeMap::new());
     }
-    let part = super::runner_election::Part::read(&node.system_db).await?;
+    let part = super::runner_election::RunnerLease::read(&node.system_db).await?;
     if part.generation == 0 {
         return Ok(BTreeMap::new());
     }

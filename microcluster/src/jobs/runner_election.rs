@@ -9,7 +9,7 @@ pub(super) const ABSENCE_PREFIX: &str = "on_absent ";
 
 /// The row that says which member runs the jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Part {
+pub(super) struct RunnerLease {
     /// The most recent job runner; 0 before the first one.
     pub member: NodeId,
     /// The term in which it became the runner as the leader, or 0.
@@ -34,7 +34,7 @@ pub(super) enum Step {
 }
 
 /// The next step of a member that serves, and that runs the jobs of the generation `own`.
-pub(super) fn step(part: Part, generation: Option<u64>, raft: &Status) -> Step {
+pub(super) fn step(part: RunnerLease, generation: Option<u64>, raft: &Status) -> Step {
     if !raft.has_quorum {
         // Another member may have taken over.
         return Step::Leave;
@@ -50,13 +50,13 @@ pub(super) fn step(part: Part, generation: Option<u64>, raft: &Status) -> Step {
     }
 }
 
-impl Part {
+impl RunnerLease {
     /// The row in the local replica.
-    pub async fn read(db: &Database) -> Result<Part, Error> {
+    pub async fn read(db: &Database) -> Result<RunnerLease, Error> {
         let sql = "SELECT member, term, generation FROM core_cluster_runner";
         let row = db.query_row(Consistency::Local, sql, (), |row| {
             let number = |column| row.get::<_, i64>(column).map(i64::cast_unsigned);
-            Ok(Part { member: number(0)?, term: number(1)?, generation: number(2)? })
+            Ok(RunnerLease { member: number(0)?, term: number(1)?, generation: number(2)? })
         });
         Ok(row.await?.unwrap_or_default())
     }
@@ -125,23 +125,23 @@ mod tests {
 
     #[test]
     fn the_leader_takes_the_part_once_in_each_term() {
-        let first = Part::default();
+        let first = RunnerLease::default();
         assert_eq!(step(first, None, &raft(Some(OWN), 1)), Step::Take);
-        let part = Part { member: OWN, term: 1, generation: 1 };
+        let part = RunnerLease { member: OWN, term: 1, generation: 1 };
         assert_eq!(step(part, Some(1), &raft(Some(OWN), 1)), Step::Run);
         assert_eq!(step(part, None, &raft(Some(OWN), 1)), Step::Take, "its jobs had to end meanwhile");
         assert_eq!(step(part, Some(1), &raft(Some(OWN), 2)), Step::Record, "the same leader in a new term");
-        let of_other = Part { member: 2, term: 1, generation: 2 };
+        let of_other = RunnerLease { member: 2, term: 1, generation: 2 };
         assert_eq!(step(of_other, Some(1), &raft(Some(OWN), 2)), Step::Take);
     }
 
     #[test]
     fn a_follower_runs_the_jobs_only_while_the_leader_does_not() {
-        let part = Part { member: 2, term: 5, generation: 3 };
+        let part = RunnerLease { member: 2, term: 5, generation: 3 };
         assert_eq!(step(part, None, &raft(Some(2), 5)), Step::Leave, "the leader runs them");
         assert_eq!(step(part, None, &raft(Some(2), 6)), Step::TakeIfFree, "it led before a restart");
         assert_eq!(step(part, None, &raft(Some(3), 6)), Step::TakeIfFree, "a new leader");
-        let own = Part { member: OWN, term: 5, generation: 3 };
+        let own = RunnerLease { member: OWN, term: 5, generation: 3 };
         assert_eq!(step(own, Some(3), &raft(Some(2), 6)), Step::Run, "until the new leader takes the part");
         assert_eq!(step(own, Some(3), &raft(None, 6)), Step::Leave, "without a quorum");
         assert_eq!(step(part, Some(2), &raft(Some(2), 5)), Step::Leave, "the leader has taken the part");

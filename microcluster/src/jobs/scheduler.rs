@@ -26,8 +26,8 @@ pub(super) const GRACE: Duration = Duration::from_millis(500);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// A job that is not periodic has recovered once it runs twice as long as its last failed run, within these bounds.
-const RECOVERY_MIN: Duration = Duration::from_secs(5);
-const RECOVERY_MAX: Duration = Duration::from_secs(60);
+const STABLE_AFTER_MIN: Duration = Duration::from_secs(5);
+const STABLE_AFTER_MAX: Duration = Duration::from_secs(60);
 /// The most bytes of an error that are kept.
 const ERROR_BYTES_MAX: usize = 1_000;
 
@@ -76,7 +76,7 @@ impl Runs {
             let mut is_record_stale = false;
             let Ended { error, is_cut_off } = tokio::select! {
                 ended = self.once(cut_off) => ended,
-                never = self.recover(&record, last_run, &mut is_record_stale) => match never {},
+                never = self.clear_failure(&record, last_run, &mut is_record_stale) => match never {},
             };
             last_run = started_at.elapsed();
             record.failing_since = record.failing_since.filter(|_| !is_record_stale);
@@ -117,9 +117,9 @@ impl Runs {
 
     /// Clears the failure of a job that keeps running, because such a run may never return. Sets `is_cleared` before it
     /// writes, since the caller may drop it at any time.
-    async fn recover(&self, record: &Record, last_run: Duration, is_cleared: &mut bool) -> Infallible {
+    async fn clear_failure(&self, record: &Record, last_run: Duration, is_cleared: &mut bool) -> Infallible {
         if record.failing_since.is_some() && !matches!(self.job.kind, Kind::Interval(_)) {
-            tokio::time::sleep(last_run.saturating_mul(2).clamp(RECOVERY_MIN, RECOVERY_MAX)).await;
+            tokio::time::sleep(last_run.saturating_mul(2).clamp(STABLE_AFTER_MIN, STABLE_AFTER_MAX)).await;
             *is_cleared = true;
             self.progress.change(&self.job.name, |job| (job.failing_since, job.error) = (None, None));
             tracing::info!(job = &*self.job.name, "a job has recovered");

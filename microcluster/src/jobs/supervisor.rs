@@ -9,7 +9,7 @@ use tokio_util::task::TaskTracker;
 
 use super::description::Job;
 use super::progress::{Progress, ask};
-use super::runner_election::{Part, Step, TABLE, step};
+use super::runner_election::{RunnerLease, Step, TABLE, step};
 use super::scheduler::{GRACE, Runs};
 use crate::cluster::Node;
 use crate::db;
@@ -29,7 +29,7 @@ const RETRY: Duration = Duration::from_millis(100);
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 const END_LOOK: Duration = Duration::from_millis(20);
 
-struct Keeper {
+struct Supervisor {
     jobs: Vec<Job>,
     state: State,
     node: Arc<Node>,
@@ -64,7 +64,7 @@ pub(crate) async fn keep_jobs(jobs: Vec<Job>, state: State, node: Arc<Node>, tas
     else {
         return;
     };
-    let mut keeper = Keeper { jobs, state, node, progress, tasks: tasks.clone(), held: None };
+    let mut keeper = Supervisor { jobs, state, node, progress, tasks: tasks.clone(), held: None };
     tokio::select! {
         // Everything ends with the tasks.
         () = tasks.stopping() => return,
@@ -74,7 +74,7 @@ pub(crate) async fn keep_jobs(jobs: Vec<Job>, state: State, node: Arc<Node>, tas
     keeper.end().await;
 }
 
-impl Keeper {
+impl Supervisor {
     /// Returns when the database is closed.
     async fn keep(&mut self) {
         let (mut raft, mut rows) = (self.node.system_db.status_watch(), self.node.system_db.watch([TABLE]));
@@ -99,7 +99,7 @@ impl Keeper {
 
     /// Takes the next step, and returns after which time to look again without a change.
     async fn go_on(&mut self, raft: &db::Status, is_due: bool) -> Result<Option<Duration>, db::Error> {
-        let part = Part::read(&self.node.system_db).await?;
+        let part = RunnerLease::read(&self.node.system_db).await?;
         let next = step(part, self.held.as_ref().map(|held| held.generation), raft);
         if !matches!(next, Step::Run | Step::Record) {
             self.end().await;
@@ -118,7 +118,7 @@ impl Keeper {
     }
 
     /// Becomes the job runner, waits until the previous runner's jobs have stopped, and starts the jobs.
-    async fn take(&mut self, part: Part, term: u64) -> Result<Option<Duration>, db::Error> {
+    async fn take(&mut self, part: RunnerLease, term: u64) -> Result<Option<Duration>, db::Error> {
         let Some(generation) = part.take(&self.node.system_db, self.node.id, term).await? else {
             // The row of the faster member wakes this one.
             return Ok(Some(LOOK));
@@ -140,7 +140,7 @@ impl Keeper {
     }
 
     /// Whether another member still runs the jobs of this generation.
-    async fn runs_elsewhere(&self, part: Part) -> bool {
+    async fn runs_elsewhere(&self, part: RunnerLease) -> bool {
         if part.member == 0 || part.member == self.node.id {
             return false;
         }

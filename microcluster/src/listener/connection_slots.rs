@@ -68,7 +68,7 @@ impl ConnectionSlots {
             members: FairShare::new(limits.connections),
             clients: FairShare::new(limits.connections),
             local: EvictingPool::new(limits.connections),
-            anonymous: EvictingPool::new(limits.strangers),
+            anonymous: EvictingPool::new(limits.unauthenticated_clients),
             reserve: EvictingPool::new(limits.reserve),
             last_warning: Mutex::default(),
         })
@@ -83,7 +83,7 @@ impl ConnectionSlots {
             Class::Local => self.local.take(&running, &evicted).map(|_lease| Held::Local { _lease }),
             Class::Anonymous => self.anonymous.take(&running, &evicted).map(|_lease| Held::Anonymous {
                 _lease,
-                requests: Arc::new(Semaphore::new(self.limits.stranger_streams)),
+                requests: Arc::new(Semaphore::new(self.limits.unauthenticated_streams)),
             }),
         };
         let held = held.or_else(|| {
@@ -114,8 +114,8 @@ impl Slot {
     /// Completes when a connection that is still unauthenticated has been idle or open for too long.
     pub async fn expired(&self) {
         if !self.is_permanent() {
-            let Limits { stranger_age, stranger_head, .. } = self.slots.limits;
-            tokio::time::timeout(stranger_age, self.running.idle_for(stranger_head)).await.ok();
+            let Limits { unauthenticated_age, unauthenticated_head, .. } = self.slots.limits;
+            tokio::time::timeout(unauthenticated_age, self.running.idle_for(unauthenticated_head)).await.ok();
         }
         if self.is_permanent() {
             std::future::pending::<()>().await;
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_user_can_sign_in_while_busy_anonymous_clients_hold_their_pool() {
-        let slots = ConnectionSlots::new(Limits { strangers: 1, ..Limits::default() });
+        let slots = ConnectionSlots::new(Limits { unauthenticated_clients: 1, ..Limits::default() });
         let connect = || slots.take(Class::Anonymous, Running::default()).unwrap();
         let first = connect();
         let _request = first.running.begin();

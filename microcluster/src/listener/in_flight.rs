@@ -39,7 +39,7 @@ struct Counts {
 pub(super) struct Request(Running);
 
 /// The maximum size of a response chunk. It is small, because a chunk counts as sent as soon as hyper accepts it.
-const PIECE: usize = 16 << 10;
+const CHUNK: usize = 16 << 10;
 
 /// The body of an answer. The request counts as running until this is dropped.
 struct Counted {
@@ -143,8 +143,8 @@ impl hyper::body::Body for Counted {
                 None => return Poll::Ready(None),
             }
         }
-        let piece = self.rest.len().min(PIECE);
-        Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(piece)))))
+        let chunk = self.rest.len().min(CHUNK);
+        Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(chunk)))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -186,12 +186,12 @@ mod tests {
     async fn a_connection_is_busy_until_the_client_has_read_everything() {
         let running = Running::default();
         let is_over = async |limit: Duration| tokio::time::timeout(limit, running.quiet()).await.is_ok();
-        let mut body = running.begin().answered(Response::new(Body::from(vec![7; PIECE * 2 + 1]))).into_body();
-        for left in [PIECE * 2 + 1, PIECE + 1, 1] {
+        let mut body = running.begin().answered(Response::new(Body::from(vec![7; CHUNK * 2 + 1]))).into_body();
+        for left in [CHUNK * 2 + 1, CHUNK + 1, 1] {
             assert_eq!(body.size_hint().exact(), Some(left as u64));
             assert!(!body.is_end_stream());
-            let piece = body.frame().await.unwrap().unwrap().into_data().unwrap();
-            assert_eq!(piece.len(), left.min(PIECE));
+            let chunk = body.frame().await.unwrap().unwrap().into_data().unwrap();
+            assert_eq!(chunk.len(), left.min(CHUNK));
         }
         drop(body);
         running.blocked(true);

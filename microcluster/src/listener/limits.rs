@@ -11,9 +11,9 @@ pub(super) struct Limits {
     pub connections: usize,
     /// Connections for health checks and status while the client's pool is full.
     pub reserve: usize,
-    /// Additional connections on the cluster and pre-init addresses for unauthenticated clients (`strangers`), which
-    /// have no member certificate.
-    pub strangers: usize,
+    /// Additional connections on the cluster and pre-init addresses for unauthenticated clients
+    /// (`unauthenticated_clients`), which have no member certificate.
+    pub unauthenticated_clients: usize,
     /// Concurrent TLS handshakes. At the limit, a new handshake aborts the oldest one.
     pub handshakes: usize,
     /// How long a TLS handshake may take.
@@ -21,17 +21,17 @@ pub(super) struct Limits {
     /// How long the head of a request may take, and how long a connection may be idle.
     pub head: Duration,
     /// The same for unauthenticated clients.
-    pub stranger_head: Duration,
+    pub unauthenticated_head: Duration,
     /// How long a body may take.
     pub body: Duration,
     /// How long a write may wait for the client to read.
     pub stall: Duration,
     /// After this time, an unauthenticated connection accepts no more requests.
-    pub stranger_age: Duration,
+    pub unauthenticated_age: Duration,
     /// Requests at the same time on one HTTP/2 connection.
     pub streams: u32,
     /// How many unauthenticated requests of one connection are handled at once. The others wait.
-    pub stranger_streams: usize,
+    pub unauthenticated_streams: usize,
 }
 
 impl Limits {
@@ -43,7 +43,7 @@ impl Limits {
         Limits {
             connections: all.connections.min(share),
             reserve: all.reserve.min(share.div_ceil(4)),
-            strangers: all.strangers.min(share),
+            unauthenticated_clients: all.unauthenticated_clients.min(share),
             handshakes: all.handshakes.min(share),
             ..all
         }
@@ -61,16 +61,16 @@ impl Default for Limits {
         Limits {
             connections: 16_384,
             reserve: 64,
-            strangers: 256,
+            unauthenticated_clients: 256,
             handshakes: 256,
             handshake: Duration::from_secs(5),
             head: Duration::from_secs(60),
-            stranger_head: Duration::from_secs(10),
+            unauthenticated_head: Duration::from_secs(10),
             body: Duration::from_secs(30),
             stall: Duration::from_secs(60),
-            stranger_age: Duration::from_secs(60),
+            unauthenticated_age: Duration::from_secs(60),
             streams: 256,
-            stranger_streams: 8,
+            unauthenticated_streams: 8,
         }
     }
 }
@@ -81,7 +81,9 @@ mod tests {
 
     #[test]
     fn a_listener_may_use_a_share_of_the_files() {
-        let taken = |Limits { connections, strangers, handshakes, .. }: Limits| (connections, strangers, handshakes);
+        let taken = |Limits { connections, unauthenticated_clients, handshakes, .. }: Limits| {
+            (connections, unauthenticated_clients, handshakes)
+        };
         let within = |files| taken(Limits::within(files));
         assert_eq!(within(Some(1024)), (128, 128, 128));
         assert_eq!(within(Some(1 << 20)), (16_384, 256, 256));

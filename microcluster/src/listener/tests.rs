@@ -98,8 +98,8 @@ async fn an_incomplete_head_ends_the_connection() {
     for begun in [&b""[..], b"GET /core/1.0 HT", b"GET /core/1.0 HTTP/1.1\r\nhost: x\r\n"] {
         let mut stream = UnixStream::connect(&path).await.unwrap();
         stream.write_all(begun).await.unwrap();
-        let answer = rest(&mut stream).await;
-        assert!(!answer.contains(" 200 "), "{answer}");
+        let response = rest(&mut stream).await;
+        assert!(!response.contains(" 200 "), "{response}");
     }
     listener.close(DEADLINE).await;
 }
@@ -138,8 +138,8 @@ async fn an_incomplete_body_is_refused() {
     let mut stream = UnixStream::connect(&path).await.unwrap();
     let head = b"POST /core/control HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: 100\r\n\r\n{\"name\":";
     stream.write_all(head).await.unwrap();
-    let answer = rest(&mut stream).await;
-    assert!(answer.starts_with("HTTP/1.1 408") && answer.contains("200ms"), "{answer}");
+    let response = rest(&mut stream).await;
+    assert!(response.starts_with("HTTP/1.1 408") && response.contains("200ms"), "{response}");
     listener.close(DEADLINE).await;
 }
 
@@ -153,8 +153,8 @@ async fn a_head_that_is_too_large_is_refused() {
         let mut stream = UnixStream::connect(&path).await.unwrap();
         // The server may refuse the request before the client has sent all of it.
         let _ = stream.write_all(format!("GET / HTTP/1.1\r\nhost: x\r\n{headers}\r\n").as_bytes()).await;
-        let answer = rest(&mut stream).await;
-        assert!(answer.starts_with("HTTP/1.1 431") || answer.is_empty(), "{answer}");
+        let response = rest(&mut stream).await;
+        assert!(response.starts_with("HTTP/1.1 431") || response.is_empty(), "{response}");
     }
     let mut stream = UnixStream::connect(&path).await.unwrap();
     assert!(answered(&mut stream).await.starts_with("HTTP/1.1 200"), "others are served");
@@ -197,7 +197,7 @@ async fn stalled_handshakes_do_not_block_new_clients() {
 #[tokio::test]
 async fn idle_unauthenticated_clients_make_room_for_a_new_one() {
     let server = Server::new();
-    let limits = Limits { strangers: 2, stranger_head: DEADLINE * 10, ..Limits::default() };
+    let limits = Limits { unauthenticated_clients: 2, unauthenticated_head: DEADLINE * 10, ..Limits::default() };
     for kind in [ListenerKind::Tls, ListenerKind::PreInit] {
         let (listener, address) = server.tls(kind, limits).await;
         let mut streams = Vec::new();
@@ -234,7 +234,7 @@ async fn a_full_listener_serves_health_checks_and_rejects_other_requests() {
 #[tokio::test]
 async fn an_unauthenticated_client_is_disconnected_when_idle() {
     let server = Server::new();
-    let limits = Limits { stranger_head: SHORT, stranger_age: DEADLINE * 10, ..Limits::default() };
+    let limits = Limits { unauthenticated_head: SHORT, unauthenticated_age: DEADLINE * 10, ..Limits::default() };
     let (listener, address) = server.tls(ListenerKind::Tls, limits).await;
     let mut stream = server.connect(address).await;
     stream.write_all(b"GET /core/1.0 HT").await.unwrap();
@@ -245,7 +245,8 @@ async fn an_unauthenticated_client_is_disconnected_when_idle() {
 #[tokio::test]
 async fn an_additional_server_accepts_strangers_like_members() {
     let server = Server::new();
-    let (listener, address) = server.tls(ListenerKind::Additional, Limits { strangers: 0, ..Limits::default() }).await;
+    let (listener, address) =
+        server.tls(ListenerKind::Additional, Limits { unauthenticated_clients: 0, ..Limits::default() }).await;
     let mut stream = server.connect(address).await;
     stream.write_all(REQUEST).await.unwrap();
     let mut bytes = [0; 12];
@@ -258,7 +259,7 @@ async fn an_additional_server_accepts_strangers_like_members() {
 #[tokio::test]
 async fn the_connection_of_a_stranger_is_closed_after_its_time() {
     let server = Server::new();
-    let limits = Limits { stranger_age: SHORT, stranger_head: DEADLINE * 10, ..Limits::default() };
+    let limits = Limits { unauthenticated_age: SHORT, unauthenticated_head: DEADLINE * 10, ..Limits::default() };
     let (listener, address) = server.tls(ListenerKind::Tls, limits).await;
     let mut stream = server.connect(address).await;
     assert!(answered(&mut stream).await.starts_with("HTTP/1.1 200"));
@@ -273,10 +274,10 @@ async fn tls_1_2_is_refused() {
     let (listener, address) = server.tls(ListenerKind::Tls, Limits::default()).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(&hello_of_tls_1_2()).await.unwrap();
-    let mut answer = [0; 7];
-    within(stream.read_exact(&mut answer)).await.unwrap();
+    let mut response = [0; 7];
+    within(stream.read_exact(&mut response)).await.unwrap();
     // An alert, fatal, protocol_version.
-    assert_eq!((answer[0], answer[5], answer[6]), (21, 2, 70), "{answer:?}");
+    assert_eq!((response[0], response[5], response[6]), (21, 2, 70), "{response:?}");
     drop(stream);
     listener.close(DEADLINE).await;
 }
@@ -316,8 +317,8 @@ async fn streams_beyond_the_bound_are_refused() {
     for number in 0..=STREAMS {
         stream.write_all(&frame(1, 4, 2 * number + 1, &headers)).await.unwrap();
     }
-    let (mut told, mut refused) = (None, None);
-    while refused.is_none() {
+    let (mut told, mut rejected) = (None, None);
+    while rejected.is_none() {
         let mut head = [0; 9];
         within(stream.read_exact(&mut head)).await.unwrap();
         let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
@@ -330,14 +331,14 @@ async fn streams_beyond_the_bound_are_refused() {
                 told = settings.map(|setting| u32::from_be_bytes([setting[2], setting[3], setting[4], setting[5]]));
             }
             // RST_STREAM.
-            3 => refused = Some((number, payload)),
+            3 => rejected = Some((number, payload)),
             7 => panic!("the server ended the connection: {payload:?}"),
             _ => {}
         }
     }
     assert_eq!(told, Some(STREAMS));
     // REFUSED_STREAM: the server has not handled the request.
-    assert_eq!(refused, Some((2 * STREAMS + 1, vec![0, 0, 0, 7])));
+    assert_eq!(rejected, Some((2 * STREAMS + 1, vec![0, 0, 0, 7])));
     drop(stream);
     listener.close(DEADLINE).await;
 }

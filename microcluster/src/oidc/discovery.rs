@@ -63,9 +63,9 @@ impl Discovery {
 pub(super) async fn read(web: &Web, url: &str) -> Result<Bytes, DiscoveryError> {
     let request = Request::get(url).body(Bytes::new()).ok().filter(|_| is_safe_url(url));
     let request = request.ok_or_else(|| DiscoveryError::Unsafe { url: url.to_owned() })?;
-    let answer = web.send(request, DOCUMENT_BYTES_MAX).await?;
-    match answer.status() {
-        StatusCode::OK => Ok(answer.into_body()),
+    let response = web.send(request, DOCUMENT_BYTES_MAX).await?;
+    match response.status() {
+        StatusCode::OK => Ok(response.into_body()),
         status => Err(DiscoveryError::Status { url: url.to_owned(), status }),
     }
 }

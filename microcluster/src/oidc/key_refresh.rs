@@ -27,7 +27,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub(super) struct KeyKeeper {
+pub(super) struct KeyRefresher {
     name: Name,
     url: String,
     web: Web,
@@ -45,9 +45,9 @@ struct Known {
     failure: Option<String>,
 }
 
-impl KeyKeeper {
-    pub fn new(name: Name, url: String, web: Web) -> KeyKeeper {
-        KeyKeeper { name, url, web, known: watch::Sender::default(), wanted: Notify::new() }
+impl KeyRefresher {
+    pub fn new(name: Name, url: String, web: Web) -> KeyRefresher {
+        KeyRefresher { name, url, web, known: watch::Sender::default(), wanted: Notify::new() }
     }
 
     pub fn failure(&self) -> Option<String> {

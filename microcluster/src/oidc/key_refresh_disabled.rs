@@ -6,9 +6,9 @@ use super::jwt::{Token, TokenError};
 
 /// Has no values, so the member behaves like any other that was started without issuers.
 #[derive(Debug)]
-pub(super) enum KeyKeeper {}
+pub(super) enum KeyRefresher {}
 
-impl KeyKeeper {
+impl KeyRefresher {
     pub fn failure(&self) -> Option<String> {
         match *self {}
     }

@@ -11,7 +11,7 @@ use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, join_all};
 use http::Method;
 
-use super::heartbeats::{Memory, Question, Testimony};
+use super::heartbeats::{Memory, PresenceQuery, PresenceReport};
 use crate::aligned_timers::due;
 use crate::db::{Consistency, Database, NodeId, Statement};
 use crate::error::{Error, Result};
@@ -20,7 +20,7 @@ use crate::state::State;
 /// The route at which members ask each other.
 const ROUTE: &str = "/core/internal/presence";
 /// How long a member may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most names in one question.
 const QUESTION_MAX: usize = 1_000;
 /// How many handlers run at the same time.
@@ -38,7 +38,7 @@ struct Watcher<'a> {
     /// When to ask for each name.
     deadlines: HashMap<String, Deadline>,
     /// Members that do not answer, since when.
-    silent: HashMap<NodeId, Instant>,
+    unresponsive: HashMap<NodeId, Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +53,7 @@ pub(crate) async fn watch(state: State, group: &str, handler: &Handler) -> Resul
     let db = state.database()?.core();
     let mut changes = db.watch(["core_cluster_presence"]);
     let cancellation = state.cancellation();
-    let mut watcher = Watcher { state: &state, db, group, deadlines: HashMap::new(), silent: HashMap::new() };
+    let mut watcher = Watcher { state: &state, db, group, deadlines: HashMap::new(), unresponsive: HashMap::new() };
     // At first ask for all names, to learn from the members which are there.
     let mut is_first = true;
     loop {
@@ -104,7 +104,7 @@ impl Watcher<'_> {
         let names: Vec<String> = self.deadlines.iter().filter(is_due).map(|(name, _)| name.clone()).collect();
         let mut absent = Vec::new();
         for names in names.chunks(QUESTION_MAX) {
-            let question = Question { group: self.group.to_owned(), names: names.to_vec() };
+            let question = PresenceQuery { group: self.group.to_owned(), names: names.to_vec() };
             let testimonies = self.ask(&question).await;
             let now = Instant::now();
             for name in names {
@@ -119,36 +119,36 @@ impl Watcher<'_> {
     }
 
     /// Asks this member and all others.
-    async fn ask(&mut self, question: &Question) -> Vec<Testimony> {
+    async fn ask(&mut self, question: &PresenceQuery) -> Vec<PresenceReport> {
         let status = self.db.status();
         let connect = self.state.connect().ok();
         let others = status.nodes.iter().filter(|(id, _)| **id != status.node_id);
         let questions = others.map(|(id, peer)| {
             let client = connect.as_ref().and_then(|connect| connect.member(&peer.name).ok());
             async move {
-                let client = client?.client.timeout(ANSWER_TIMEOUT).notification();
-                Some((*id, client.query::<Testimony>(Method::POST, ROUTE, question).await))
+                let client = client?.client.timeout(RESPONSE_TIMEOUT).notification();
+                Some((*id, client.query::<PresenceReport>(Method::POST, ROUTE, question).await))
             }
         });
         let answers = join_all(questions).await;
         let now = Instant::now();
-        let mut testimonies: Vec<Testimony> =
+        let mut testimonies: Vec<PresenceReport> =
             self.state.shared::<Memory>().iter().map(|memory| memory.testify(question, now)).collect();
-        for (id, answer) in answers.into_iter().flatten() {
-            match answer {
+        for (id, response) in answers.into_iter().flatten() {
+            match response {
                 Ok(testimony) => {
-                    self.silent.remove(&id);
+                    self.unresponsive.remove(&id);
                     testimonies.push(testimony);
                 }
                 Err(error) => {
                     tracing::debug!(member = id, %error, "cannot query a member for present names");
-                    let since = *self.silent.entry(id).or_insert(now);
+                    let since = *self.unresponsive.entry(id).or_insert(now);
                     let known_ms = u64::try_from(now.duration_since(since).as_millis()).unwrap_or(u64::MAX);
-                    testimonies.push(Testimony { known_ms, ..Testimony::default() });
+                    testimonies.push(PresenceReport { known_ms, ..PresenceReport::default() });
                 }
             }
         }
-        self.silent.retain(|id, _| status.nodes.contains_key(id));
+        self.unresponsive.retain(|id, _| status.nodes.contains_key(id));
         testimonies
     }
 
@@ -178,7 +178,7 @@ impl Watcher<'_> {
 }
 
 /// For how long a name still counts as present. `None` if it is absent.
-fn time_left(testimonies: &[Testimony], name: &str, period: Duration) -> Option<Duration> {
+fn time_left(testimonies: &[PresenceReport], name: &str, period: Duration) -> Option<Duration> {
     let left = testimonies.iter().filter_map(|testimony| testimony.present.get(name)).max();
     let known = testimonies.iter().map(|testimony| testimony.known_ms).min().unwrap_or_default();
     let unknown = period.saturating_sub(Duration::from_millis(known));
@@ -191,11 +191,11 @@ mod tests {
 
     #[test]
     fn a_name_is_absent_only_if_all_members_know_a_whole_period() {
-        let says = |known_ms, left: Option<u64>| Testimony {
+        let says = |known_ms, left: Option<u64>| PresenceReport {
             known_ms,
             present: left.map(|left| ("a".to_owned(), left)).into_iter().collect(),
         };
-        let left = |testimonies: &[Testimony]| {
+        let left = |testimonies: &[PresenceReport]| {
             time_left(testimonies, "a", Duration::from_secs(15)).map(|left| left.as_millis())
         };
         assert_eq!(left(&[says(60_000, None), says(60_000, Some(4_000))]), Some(4_000), "one member has heard of it");

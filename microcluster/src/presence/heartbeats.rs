@@ -24,14 +24,14 @@ struct Beat {
 
 /// The question whether some names of a group are there.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Question {
+pub(crate) struct PresenceQuery {
     pub group: String,
     pub names: Vec<String>,
 }
 
 /// What one member knows of these names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Testimony {
+pub(crate) struct PresenceReport {
     /// How far the member's memory goes back, in milliseconds.
     pub known_ms: u64,
     /// The names that are there, and in how many milliseconds their next beats must come.
@@ -61,12 +61,12 @@ impl Memory {
     }
 
     /// What this member knows of some names.
-    pub fn testify(&self, Question { group, names }: &Question, now: Instant) -> Testimony {
+    pub fn testify(&self, PresenceQuery { group, names }: &PresenceQuery, now: Instant) -> PresenceReport {
         let known_ms = millis(now.saturating_duration_since(self.since));
-        let Some(beats) = self.beats(group) else { return Testimony { known_ms, ..Testimony::default() } };
+        let Some(beats) = self.beats(group) else { return PresenceReport { known_ms, ..PresenceReport::default() } };
         let left = |name: &String| beats.get(name).and_then(|beat| beat.left(now));
         let present = names.iter().filter_map(|name| Some((name.clone(), millis(left(name)?)))).collect();
-        Testimony { known_ms, present }
+        PresenceReport { known_ms, present }
     }
 
     fn beats(&self, group: &str) -> Option<MutexGuard<'_, HashMap<String, Beat>>> {
@@ -93,7 +93,7 @@ mod tests {
     fn a_name_is_present_for_one_period_after_its_last_beat() {
         let (memory, start) = (Memory::new(["agents".to_owned()]), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
-        let question = Question { group: "agents".into(), names: vec!["a".into(), "b".into()] };
+        let question = PresenceQuery { group: "agents".into(), names: vec!["a".into(), "b".into()] };
         memory.note("agents", "a", Duration::from_secs(15), at(0));
         memory.note("agents", "b", Duration::from_secs(5), at(0));
         memory.note("agents", "c", Duration::from_secs(60), at(0));
@@ -102,7 +102,7 @@ mod tests {
         assert_eq!(present(5), [("a".into(), 10_000)].into());
         memory.note("agents", "b", Duration::from_secs(5), at(14));
         assert_eq!(present(15), [("b".into(), 4_000)].into());
-        let other = Question { group: "others".into(), names: vec!["a".into()] };
+        let other = PresenceQuery { group: "others".into(), names: vec!["a".into()] };
         assert_eq!(memory.testify(&other, at(1)).present, [].into());
         assert!(memory.testify(&question, at(20)).known_ms >= 19_000);
     }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::LogPosition;
 use crate::cluster::RaftMember;
-use crate::db::recovery::RecoveryMark;
+use crate::db::recovery::RecoveryId;
 use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_SECRET, StateDir, failed, remove_file, sync_directory};
 use crate::tar_gz::{self, ArchiveError, Files};
@@ -34,7 +34,7 @@ pub(super) struct Meta {
     pub made_by_fingerprint: Fingerprint,
     pub made_at: Timestamp,
     /// The recovery that made the archive.
-    pub recovery: RecoveryMark,
+    pub recovery: RecoveryId,
     /// The last log entry before the recovery.
     pub log_before: LogPosition,
     pub members: Vec<RaftMember>,
@@ -46,7 +46,7 @@ pub(super) struct Meta {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
     #[error("it is corrupt or incomplete: {reason}")]
-    Damaged { reason: String },
+    Corrupt { reason: String },
     #[error("it has format {found}, but this version supports {FORMAT}; use the version that created it")]
     Format { found: u64 },
     #[error("not enough disk space for its database of {needed} bytes: {free} bytes are free")]
@@ -58,7 +58,7 @@ pub(crate) enum ReadError {
 impl From<ArchiveError> for ReadError {
     fn from(error: ArchiveError) -> ReadError {
         match error {
-            ArchiveError::Damaged { reason } => ReadError::Damaged { reason },
+            ArchiveError::Corrupt { reason } => ReadError::Corrupt { reason },
             ArchiveError::Format { found, .. } => ReadError::Format { found },
             ArchiveError::Write(error) => failed("write", Path::new(STATE))(error).into(),
         }
@@ -208,7 +208,7 @@ mod tests {
             made_by: "c1".parse().unwrap(),
             made_by_fingerprint: Fingerprint::of_der(b"c1"),
             made_at: Timestamp::from_unix_seconds(1_800_000_000).unwrap(),
-            recovery: RecoveryMark { term: 1_000_000_000, node: 1, index: 23, nonce: u64::MAX },
+            recovery: RecoveryId { term: 1_000_000_000, node: 1, index: 23, nonce: u64::MAX },
             log_before: LogPosition { term: 4, index: 22 },
             members: vec![member(1), member(2)],
             state_bytes: 0,

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::io;
 use std::path::PathBuf;
 
-use super::RestoreError;
+use super::RegenerateError;
 use crate::cluster::MembersError;
 use crate::db::recovery::OfflineError;
 use crate::state_dir::{FileError, OpenError};
@@ -100,7 +100,7 @@ impl From<OpenError> for RecoverError {
 
 impl From<FileError> for RecoverError {
     fn from(error: FileError) -> Self {
-        if error.is_no_room() {
+        if error.is_disk_full() {
             return RecoverError::NoRoom { source: error.into() };
         }
         let FileError { action, path, source } = error;
@@ -110,18 +110,18 @@ impl From<FileError> for RecoverError {
 
 impl From<OfflineError> for RecoverError {
     fn from(error: OfflineError) -> Self {
-        match error.is_no_room() {
+        match error.is_disk_full() {
             true => RecoverError::NoRoom { source: error.into() },
             false => RecoverError::Database { source: error.into() },
         }
     }
 }
 
-impl From<RestoreError> for RecoverError {
-    fn from(error: RestoreError) -> Self {
+impl From<RegenerateError> for RecoverError {
+    fn from(error: RegenerateError) -> Self {
         match error {
-            RestoreError::File(e) => e.into(),
-            e @ RestoreError::Database { .. } => RecoverError::Database { source: e.into() },
+            RegenerateError::File(e) => e.into(),
+            e @ RegenerateError::Database { .. } => RecoverError::Database { source: e.into() },
         }
     }
 }

@@ -12,13 +12,13 @@ use crate::cluster::RaftMember;
 use crate::cluster::join::JoinRecord;
 use crate::cluster::members::{self, MemberRow};
 use crate::config::MemberConfig;
-use crate::db::recovery::{Draft, OfflineError, Outline, RecoveryMark, look, recoveries};
+use crate::db::recovery::{Draft, OfflineError, Outline, RecoveryId, look, recoveries};
 use crate::error::Chain;
 use crate::state_dir::{FileError, StateDir, failed, read_file, remove_file, sync_directory};
 
-/// Why an archive was not taken. Nothing was changed, except with [`TakeError::Unfinished`].
+/// Why an archive was not taken. Nothing was changed, except with [`ImportError::Unfinished`].
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TakeError {
+pub(crate) enum ImportError {
     #[error(transparent)]
     File(#[from] FileError),
     /// The database is replaced, but not all files are in their places. The next start finishes this.
@@ -31,14 +31,14 @@ pub(crate) enum TakeError {
     #[error("{0}, and the disk is full, so the copy may be incomplete; free some disk space, and copy it again")]
     CutOff(ReadError),
     #[error("{reason}; nothing was changed, free some disk space and start the daemon again")]
-    NoRoom { reason: String },
+    DiskFull { reason: String },
     #[error("this daemon is not a member of a cluster; remove the file, and join the cluster with a token")]
     NoMember,
     #[error(
         "it has no member named {name}, only {known}; it belongs to another cluster, or was created before this \
          member joined"
     )]
-    Stranger { name: Name, known: String },
+    NotAMember { name: Name, known: String },
     #[error(
         "its member {name} has a different certificate from this member: it belongs to another cluster, or to an \
          earlier member of that name"
@@ -58,14 +58,14 @@ pub(crate) enum TakeError {
 }
 
 /// Takes the archive in the state directory, if there is one. Blocks, and needs a runtime.
-pub(crate) fn take(dir: &StateDir) -> Result<(), TakeError> {
+pub(crate) fn take(dir: &StateDir) -> Result<(), ImportError> {
     let path = dir.recovery_archive();
     if !path.exists() {
         return Ok(());
     }
     let meta = archive::read_meta(&path).map_err(|e| unreadable(dir, e))?;
     if !dir.daemon_config().exists() {
-        return Err(TakeError::NoMember);
+        return Err(ImportError::NoMember);
     }
     let fingerprint = own_fingerprint(dir)?;
     if meta.made_by_fingerprint == fingerprint {
@@ -74,7 +74,7 @@ pub(crate) fn take(dir: &StateDir) -> Result<(), TakeError> {
     }
     let config = member_config(dir.path())?;
     if !meta.members.iter().any(|member| member.name == config.name) {
-        return Err(TakeError::Stranger { name: config.name, known: names(&meta.members) });
+        return Err(ImportError::NotAMember { name: config.name, known: names(&meta.members) });
     }
     let recovery = meta.recovery;
     let known = last_recovery(dir)?;
@@ -85,13 +85,13 @@ pub(crate) fn take(dir: &StateDir) -> Result<(), TakeError> {
             return Ok(remove(dir)?);
         }
         if earlier.first().is_some_and(|last| last.term > recovery.term) {
-            return Err(TakeError::Earlier);
+            return Err(ImportError::Earlier);
         }
     }
     // This member would forget the votes and entries that it has acknowledged since then, and could contradict them.
     let is_lost = database_of.is_none() && known.is_some_and(|known| recovery.term <= known.term);
     if is_lost || known == Some(recovery) {
-        return Ok(refuse(dir)?);
+        return Ok(reject(dir)?);
     }
     replace_database(dir, meta, config, &fingerprint, database_of.map(|(outline, _)| outline))
 }
@@ -103,7 +103,7 @@ fn replace_database(
     mut config: MemberConfig,
     fingerprint: &Fingerprint,
     outline: Option<Outline>,
-) -> Result<(), TakeError> {
+) -> Result<(), ImportError> {
     let (path, recovery) = (dir.recovery_archive(), meta.recovery);
     tracing::warn!(
         path = %path.display(),
@@ -115,7 +115,7 @@ fn replace_database(
     archive::read(&path, draft.path()).map_err(|e| unreadable(dir, e))?;
     if !draft.is_at(recovery)? {
         let reason = "its last entry is not the one that the archive names".to_owned();
-        return Err(TakeError::Database { reason });
+        return Err(ImportError::Database { reason });
     }
     let rows = draft.read(members::all)?;
     let local_row = own_row(&rows, &config.name, fingerprint)?;
@@ -139,7 +139,7 @@ fn replace_database(
     let backup = archive::back_up(dir)?;
     staging.decide(dir)?;
     let backup = backup.keep();
-    finish(dir).and_then(|()| remove(dir)).map_err(TakeError::Unfinished)?;
+    finish(dir).and_then(|()| remove(dir)).map_err(ImportError::Unfinished)?;
     tracing::warn!(
         member = %config.name,
         made_by = %meta.made_by,
@@ -156,16 +156,16 @@ fn names(members: &[RaftMember]) -> String {
 }
 
 /// An archive that cannot be read. On a full disk it may have been copied only in part.
-fn unreadable(dir: &StateDir, error: ReadError) -> TakeError {
+fn unreadable(dir: &StateDir, error: ReadError) -> ImportError {
     match error {
-        e @ ReadError::Damaged { .. } if archive::is_full(dir.path()) => TakeError::CutOff(e),
+        e @ ReadError::Corrupt { .. } if archive::is_full(dir.path()) => ImportError::CutOff(e),
         e => e.into(),
     }
 }
 
 /// The end of the log in this member's database, and the recoveries that it has gone through. `None` if the database is
 /// lost: damaged, missing, empty, or that of a rebuild under another id.
-fn own_database(dir: &StateDir, config: &MemberConfig) -> Result<Option<(Outline, Vec<RecoveryMark>)>, TakeError> {
+fn own_database(dir: &StateDir, config: &MemberConfig) -> Result<Option<(Outline, Vec<RecoveryId>)>, ImportError> {
     if let Some(text) = read_file(&dir.join_record())?
         && serde_json::from_str::<JoinRecord>(&text).map_or(true, |record| record.id != config.id)
     {
@@ -173,24 +173,24 @@ fn own_database(dir: &StateDir, config: &MemberConfig) -> Result<Option<(Outline
     }
     match look(&dir.database(), recoveries) {
         Ok(outline) => Ok(outline.0.last.is_some().then_some(outline)),
-        Err(e) if e.is_damage() => {
+        Err(e) if e.means_corruption() => {
             tracing::warn!(error = %Chain(&e), "this member's own database cannot be read");
             Ok(None)
         }
-        Err(e) => Err(TakeError::OwnDatabase { reason: Chain(&e).to_string() }),
+        Err(e) => Err(ImportError::OwnDatabase { reason: Chain(&e).to_string() }),
     }
 }
 
 /// The last recovery of this member, even if its database is lost.
-fn last_recovery(dir: &StateDir) -> Result<Option<RecoveryMark>, TakeError> {
+fn last_recovery(dir: &StateDir) -> Result<Option<RecoveryId>, ImportError> {
     let path = dir.last_recovery();
     let mark = read_file(&path)?.map(|text| serde_json::from_str(&text)).transpose();
-    mark.map_err(|e| TakeError::State { reason: format!("{} cannot be read: {e}", path.display()) })
+    mark.map_err(|e| ImportError::State { reason: format!("{} cannot be read: {e}", path.display()) })
 }
 
 /// Moves the archive aside. The start goes on without it, and a lost database is rebuilt from the other members.
-fn refuse(dir: &StateDir) -> Result<(), FileError> {
-    let (path, aside) = (dir.recovery_archive(), dir.refused_archive());
+fn reject(dir: &StateDir) -> Result<(), FileError> {
+    let (path, aside) = (dir.recovery_archive(), dir.rejected_archive());
     std::fs::rename(&path, &aside).map_err(failed("rename", &path))?;
     tracing::error!(
         path = %aside.display(),
@@ -206,14 +206,14 @@ fn size(path: &Path) -> Result<u64, FileError> {
 }
 
 /// This member's row in the archive. Refuses a row with another certificate.
-fn own_row<'a>(rows: &'a [MemberRow], name: &Name, fingerprint: &Fingerprint) -> Result<&'a MemberRow, TakeError> {
+fn own_row<'a>(rows: &'a [MemberRow], name: &Name, fingerprint: &Fingerprint) -> Result<&'a MemberRow, ImportError> {
     let row = rows.iter().find(|row| row.identity.name == *name);
-    let row = row.ok_or_else(|| TakeError::Stranger { name: name.clone(), known: "others".to_owned() })?;
+    let row = row.ok_or_else(|| ImportError::NotAMember { name: name.clone(), known: "others".to_owned() })?;
     if !row.has_certificate(*fingerprint) {
-        return Err(TakeError::OtherCertificate { name: name.clone() });
+        return Err(ImportError::OtherCertificate { name: name.clone() });
     }
     if row.role.is_joining() {
-        return Err(TakeError::Joining);
+        return Err(ImportError::Joining);
     }
     Ok(row)
 }
@@ -224,28 +224,28 @@ fn remove(dir: &StateDir) -> Result<(), FileError> {
     sync_directory(dir.path())
 }
 
-impl From<ReadError> for TakeError {
+impl From<ReadError> for ImportError {
     fn from(error: ReadError) -> Self {
         match error {
-            ReadError::File(e) => TakeError::File(e),
-            full @ ReadError::NoSpace { .. } => TakeError::NoRoom { reason: full.to_string() },
-            other => TakeError::Unreadable(other),
+            ReadError::File(e) => ImportError::File(e),
+            full @ ReadError::NoSpace { .. } => ImportError::DiskFull { reason: full.to_string() },
+            other => ImportError::Unreadable(other),
         }
     }
 }
 
-impl From<OfflineError> for TakeError {
+impl From<OfflineError> for ImportError {
     fn from(error: OfflineError) -> Self {
         let reason = Chain(&error).to_string();
-        if error.is_no_room() {
-            return TakeError::NoRoom { reason: format!("not enough disk space for its database: {reason}") };
+        if error.is_disk_full() {
+            return ImportError::DiskFull { reason: format!("not enough disk space for its database: {reason}") };
         }
-        TakeError::Database { reason }
+        ImportError::Database { reason }
     }
 }
 
-impl From<RecoverError> for TakeError {
+impl From<RecoverError> for ImportError {
     fn from(error: RecoverError) -> Self {
-        TakeError::State { reason: Chain(&error).to_string() }
+        ImportError::State { reason: Chain(&error).to_string() }
     }
 }

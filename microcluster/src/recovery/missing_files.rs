@@ -11,7 +11,7 @@ use crate::tls::{KeyPair, SharedPair, install};
 
 /// Why a lost file was not restored. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RestoreError {
+pub(crate) enum RegenerateError {
     #[error(transparent)]
     File(#[from] FileError),
     /// Another version may be able to read the database, or this one when the disk works again.
@@ -23,7 +23,7 @@ pub(crate) enum RestoreError {
 }
 
 /// Restores the missing files if the database belongs to a member. That of an interrupted bootstrap does not.
-pub(crate) fn restore(dir: &StateDir) -> Result<(), RestoreError> {
+pub(crate) fn regenerate_missing_files(dir: &StateDir) -> Result<(), RegenerateError> {
     if !dir.database().exists() || dir.join_record().exists() {
         return Ok(());
     }
@@ -35,14 +35,14 @@ pub(crate) fn restore(dir: &StateDir) -> Result<(), RestoreError> {
     }
     let paths = dir.key_pair(CLUSTER);
     if !paths.certificate.exists() || !paths.key.exists() {
-        restore_cluster_certificate(dir)?;
+        regenerate_cluster_certificate(dir)?;
     }
     Ok(())
 }
 
 /// The configuration of the member with this database: the copy beside it, or else made from the member's row. `None`
 /// after an interrupted bootstrap.
-fn lost_config(dir: &StateDir) -> Result<Option<MemberConfig>, RestoreError> {
+fn lost_config(dir: &StateDir) -> Result<Option<MemberConfig>, RegenerateError> {
     // The copy is written after `daemon.yaml`, so only a member has it.
     let copy = read_file(&dir.daemon_config_copy())?;
     if let Some(config) = copy.and_then(|text| crate::yaml::from_str::<MemberConfig>(&text).ok()) {
@@ -53,8 +53,8 @@ fn lost_config(dir: &StateDir) -> Result<Option<MemberConfig>, RestoreError> {
     let (outline, rows) = match look(&dir.database(), members::all) {
         Ok(outcome) => outcome,
         // A bootstrap may have been interrupted before its database was complete.
-        Err(e) if e.is_damage() => return Ok(None),
-        Err(e) => return Err(RestoreError::Database { reason: Chain(&e).to_string() }),
+        Err(e) if e.means_corruption() => return Ok(None),
+        Err(e) => return Err(RegenerateError::Database { reason: Chain(&e).to_string() }),
     };
     // An interrupted bootstrap has one member and is in its first term. Each later start of that member begins another
     // term.
@@ -68,7 +68,7 @@ fn lost_config(dir: &StateDir) -> Result<Option<MemberConfig>, RestoreError> {
 }
 
 /// Restores the cluster's certificate from its table. If the table cannot be read, the start reports the missing file.
-fn restore_cluster_certificate(dir: &StateDir) -> Result<(), FileError> {
+fn regenerate_cluster_certificate(dir: &StateDir) -> Result<(), FileError> {
     let rows = match look(&dir.database(), certificates::all) {
         Ok((_, rows)) => rows,
         Err(e) => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use microcluster_client::{Address, HostAddress, Name, ResetRequest};
 
-use super::{MembersError, RecoverError, finish, local, member_config, restore};
+use super::{MembersError, RecoverError, finish, local, member_config, regenerate_missing_files};
 use crate::state_dir::{StateDir, failed};
 
 /// Timeout of the check whether another member still listens at its address.
@@ -58,7 +58,7 @@ pub(crate) fn readdress(path: &Path, to: HostAddress) -> Result<Readdressed, Rec
         return Err(not_member("it was removed from its cluster"));
     }
     finish(&dir)?;
-    restore(&dir)?;
+    regenerate_missing_files(&dir)?;
     if dir.join_record().exists() {
         return Err(not_member("it was still joining; run `microctl reset`, and join with a new token"));
     }

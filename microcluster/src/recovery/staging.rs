@@ -5,7 +5,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use crate::config::MemberConfig;
-use crate::db::recovery::RecoveryMark;
+use crate::db::recovery::RecoveryId;
 use crate::state_dir::{
     FileError, MODE_PUBLIC, StateDir, failed, remove_directory, remove_file, sync_directory, write_file,
 };
@@ -50,7 +50,7 @@ impl Staging {
     }
 
     /// Writes which recovery the new database comes from.
-    pub fn put_mark(&self, recovery: RecoveryMark) -> Result<(), FileError> {
+    pub fn put_mark(&self, recovery: RecoveryId) -> Result<(), FileError> {
         let path = self.0.join(MARK);
         let text = serde_json::to_vec(&recovery).map_err(|e| failed("write", &path)(e.into()))?;
         write_file(&path, &text, MODE_PUBLIC)

@@ -8,7 +8,7 @@ use microcluster_client::{Address, CertificateName, HostAddress, InitConfig, Nam
 use tokio::sync::oneshot;
 use tracing::Span;
 
-use super::{NotNow, State};
+use super::{LifecycleError, State};
 use crate::cluster::dns::{Advertised, HostError};
 use crate::cluster::{ConfigError, HookError, Owner};
 use crate::db::{self, NodeId};
@@ -31,12 +31,12 @@ pub(crate) enum Command {
         force: bool,
         /// The span of the HTTP request.
         span: Span,
-        answer: oneshot::Sender<Result<(), NotNow>>,
+        answer: oneshot::Sender<Result<(), LifecycleError>>,
     },
     /// Change the address of this member.
     SetAddress {
         to: Advertised,
-        on_refusal: OnRefusal,
+        on_rejection: OnRejection,
         /// The span of the HTTP request.
         span: Span,
         answer: oneshot::Sender<Result<(), InitError>>,
@@ -56,7 +56,7 @@ pub(crate) enum Command {
 
 /// What a member does if the cluster does not record its new address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OnRefusal {
+pub(crate) enum OnRejection {
     /// It goes back to the old one, because an operator may have mistyped.
     Revert,
     /// It keeps announcing the new one, because its DNS name has changed.
@@ -97,13 +97,13 @@ impl State {
     }
 
     /// Begins to leave the cluster.
-    pub(crate) async fn reset(&self, force: bool) -> Result<(), NotNow> {
+    pub(crate) async fn reset(&self, force: bool) -> Result<(), LifecycleError> {
         self.send_and_wait(|answer| Command::Reset { force, span: Span::current(), answer }).await
     }
 
     /// Changes the address of this member.
-    pub(crate) async fn set_address(&self, to: Advertised, on_refusal: OnRefusal) -> Result<(), InitError> {
-        self.send_and_wait(|answer| Command::SetAddress { to, on_refusal, span: Span::current(), answer }).await
+    pub(crate) async fn set_address(&self, to: Advertised, on_rejection: OnRejection) -> Result<(), InitError> {
+        self.send_and_wait(|answer| Command::SetAddress { to, on_rejection, span: Span::current(), answer }).await
     }
 
     /// Recovers the cluster without the other one of its two voters. Afterwards this member is the only voter.
@@ -117,23 +117,23 @@ impl State {
     }
 
     /// Begins to stop.
-    pub(crate) async fn shut_down(&self) -> Result<(), NotNow> {
+    pub(crate) async fn shut_down(&self) -> Result<(), LifecycleError> {
         self.send(Command::Shutdown).await
     }
 
     /// Sends a command, and waits for its result.
-    async fn send_and_wait<E: From<NotNow>>(
+    async fn send_and_wait<E: From<LifecycleError>>(
         &self,
         command: impl FnOnce(oneshot::Sender<Result<(), E>>) -> Command,
     ) -> Result<(), E> {
-        let (answer, wait) = oneshot::channel();
-        self.send(command(answer)).await?;
+        let (response, wait) = oneshot::channel();
+        self.send(command(response)).await?;
         // The daemon drops the answer only when it stops.
-        wait.await.unwrap_or(Err(NotNow::ShuttingDown.into()))
+        wait.await.unwrap_or(Err(LifecycleError::ShuttingDown.into()))
     }
 
-    async fn send(&self, command: Command) -> Result<(), NotNow> {
-        self.0.commands.send(command).await.map_err(|_| NotNow::ShuttingDown)
+    async fn send(&self, command: Command) -> Result<(), LifecycleError> {
+        self.0.commands.send(command).await.map_err(|_| LifecycleError::ShuttingDown)
     }
 }
 
@@ -143,7 +143,7 @@ pub(crate) enum SetServerError {
     #[error("the daemon has just become the member {name}; set its certificate again")]
     Member { name: Name },
     #[error(transparent)]
-    NotNow(#[from] NotNow),
+    NotNow(#[from] LifecycleError),
     #[error("cannot store the certificate")]
     File(#[from] FileError),
     #[error(transparent)]
@@ -156,7 +156,7 @@ pub(crate) enum InitError {
     #[error("the daemon is already running as the member {name} at {address}")]
     AlreadyInitialised { name: Name, address: Address },
     #[error(transparent)]
-    NotNow(#[from] NotNow),
+    NotNow(#[from] LifecycleError),
     #[error(transparent)]
     Token(#[from] TokenError),
     #[error(transparent)]
@@ -168,7 +168,7 @@ pub(crate) enum InitError {
          On another member, run `microctl cluster remove {name} --force` and `microctl tokens add {name}`; then join \
          with `microctl init`"
     )]
-    FormerCluster { name: Name, caller: IpAddr },
+    PreviousCluster { name: Name, caller: IpAddr },
     #[error("cannot listen on {address}: {source}{}", listen_hint(source))]
     Listen { address: Address, source: io::Error },
     #[error("the cluster address cannot be {address}: {taken}")]
@@ -203,9 +203,9 @@ pub(crate) enum InitError {
     Unreachable { tried: Vec<String> },
     /// The answer of the cluster, with its HTTP status.
     #[error("{message}")]
-    Refused { code: u16, message: String, retry_after: Option<Duration> },
+    Rejected { code: u16, message: String, retry_after: Option<Duration> },
     #[error("invalid response from the cluster: {reason}")]
-    BadAnswer { reason: String },
+    BadResponse { reason: String },
     #[error("{0}")]
     Hook(HookError),
     /// A hook has failed on another member.

@@ -123,10 +123,10 @@ impl Connect {
         let calls = self.cluster().into_iter().map(|member| {
             let client = member.client.notification().timeout(timeout);
             let (name, server) = (member.name.clone(), client.server().clone());
-            let answer = query(MemberClient { client, ..member });
+            let response = query(MemberClient { client, ..member });
             async move {
                 let late = |_| microcluster_client::Error::Timeout { server, after: timeout };
-                (name, tokio::time::timeout(timeout, answer).await.map_err(late).and_then(|answer| answer))
+                (name, tokio::time::timeout(timeout, response).await.map_err(late).and_then(|response| response))
             }
         });
         if concurrent {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use tokio::sync::watch;
 
-use super::{HookCall, Lifecycle, NotNow, Shared, State};
+use super::{HookCall, Lifecycle, LifecycleError, Shared, State};
 use crate::db::Database;
 use crate::error::Error;
 
@@ -54,7 +54,7 @@ impl LazyDatabase {
     /// 503 if the daemon stops first, or fails to start.
     pub async fn wait(&self) -> Result<Database, Error> {
         if self.daemon.clone().wait_for(Option::is_some).await.is_err() {
-            return Err(NotNow::ShuttingDown.into());
+            return Err(LifecycleError::ShuttingDown.into());
         }
         let state = self.state()?;
         let usable = async {
@@ -68,13 +68,13 @@ impl LazyDatabase {
         };
         tokio::select! {
             database = usable => Ok(database),
-            () = state.stopping().cancelled() => Err(NotNow::ShuttingDown.into()),
+            () = state.stopping().cancelled() => Err(LifecycleError::ShuttingDown.into()),
         }
     }
 
-    fn state(&self) -> Result<State, NotNow> {
-        let shared = self.daemon.borrow().as_ref().ok_or(NotNow::Starting)?.upgrade();
-        Ok(State(shared.ok_or(NotNow::ShuttingDown)?, self.call.clone()))
+    fn state(&self) -> Result<State, LifecycleError> {
+        let shared = self.daemon.borrow().as_ref().ok_or(LifecycleError::Starting)?.upgrade();
+        Ok(State(shared.ok_or(LifecycleError::ShuttingDown)?, self.call.clone()))
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) enum Lifecycle {
 /// Why the daemon's current state does not allow a request. Keep these messages exactly as they are: clients of the Go
 /// daemon compare them. `microctl` adds the next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NotNow {
+pub(crate) enum LifecycleError {
     #[error("Database is still starting")]
     Starting,
     #[error("{}", microcluster_client::NOT_INITIALIZED)]
@@ -94,7 +94,7 @@ impl State {
     }
 
     /// This daemon as a member or a joiner, for requests from other members.
-    pub(crate) fn joined_node(&self) -> Result<Arc<Node>, NotNow> {
+    pub(crate) fn joined_node(&self) -> Result<Arc<Node>, LifecycleError> {
         match &*self.0.lifecycle.borrow() {
             Lifecycle::Member(node) | Lifecycle::Initialising(Some(node)) => Ok(node.clone()),
             other => Err(other.not_now()),
@@ -104,25 +104,25 @@ impl State {
 
 impl Lifecycle {
     /// Why this daemon is not a member now.
-    pub fn not_now(&self) -> NotNow {
+    pub fn not_now(&self) -> LifecycleError {
         match self {
-            Lifecycle::Starting => NotNow::Starting,
-            Lifecycle::Uninitialised => NotNow::Uninitialised,
+            Lifecycle::Starting => LifecycleError::Starting,
+            Lifecycle::Uninitialised => LifecycleError::Uninitialised,
             // Not for `Member`: callers use its node.
-            Lifecycle::Initialising(_) | Lifecycle::Member(_) => NotNow::Initialising,
-            Lifecycle::LeftBehind { .. } => NotNow::LeftBehind,
-            Lifecycle::Resetting => NotNow::Resetting,
-            Lifecycle::ShuttingDown => NotNow::ShuttingDown,
+            Lifecycle::Initialising(_) | Lifecycle::Member(_) => LifecycleError::Initialising,
+            Lifecycle::LeftBehind { .. } => LifecycleError::LeftBehind,
+            Lifecycle::Resetting => LifecycleError::Resetting,
+            Lifecycle::ShuttingDown => LifecycleError::ShuttingDown,
         }
     }
 }
 
-impl From<NotNow> for Error {
-    fn from(reason: NotNow) -> Error {
+impl From<LifecycleError> for Error {
+    fn from(reason: LifecycleError) -> Error {
         let error = Error::unavailable(reason.to_string());
         match reason {
-            NotNow::Starting | NotNow::Initialising | NotNow::Resetting => error.retry_after(1),
-            NotNow::Uninitialised | NotNow::LeftBehind | NotNow::ShuttingDown => error,
+            LifecycleError::Starting | LifecycleError::Initialising | LifecycleError::Resetting => error.retry_after(1),
+            LifecycleError::Uninitialised | LifecycleError::LeftBehind | LifecycleError::ShuttingDown => error,
         }
     }
 }

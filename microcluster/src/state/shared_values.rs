@@ -39,7 +39,7 @@ pub(crate) enum PartError {
     #[error("the module {module} has a part for another module ({part}), which the daemon lacks; add that module")]
     Unused { module: Arc<str>, part: &'static str },
     #[error("{reason}")]
-    Refused { reason: String },
+    Rejected { reason: String },
 }
 
 impl SharedValues {
@@ -90,7 +90,7 @@ impl SharedValues {
         if let Some(unused) = self.parts.iter().find(|part| !is_taken(part)) {
             return Err(PartError::Unused { module: unused.module.clone(), part: unused.type_name });
         }
-        self.taken.iter().try_for_each(|taken| (taken.check)(self).map_err(|reason| PartError::Refused { reason }))
+        self.taken.iter().try_for_each(|taken| (taken.check)(self).map_err(|reason| PartError::Rejected { reason }))
     }
 }
 

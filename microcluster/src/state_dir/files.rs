@@ -26,7 +26,7 @@ pub(crate) struct FileError {
 
 impl FileError {
     /// Whether the disk or the user's quota is full.
-    pub fn is_no_room(&self) -> bool {
+    pub fn is_disk_full(&self) -> bool {
         matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 }

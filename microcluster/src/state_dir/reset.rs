@@ -18,7 +18,7 @@ const KEEP_DATABASE: &str = "keep the database";
 /// Where a reset leaves the database that it keeps.
 const REMOVED: &str = "database.removed";
 /// Where a rebuild leaves the damaged database.
-const DAMAGED: &str = "database.damaged";
+const CORRUPT: &str = "database.damaged";
 
 impl StateDir {
     /// Whether a reset is decided and not finished.
@@ -52,7 +52,7 @@ impl StateDir {
         remove_file(&self.daemon_config())?;
         test_breakpoints::reached("configuration removed", &self.path);
         remove_file(&self.join_record())?;
-        for file in [self.recovery_archive(), self.refused_archive(), self.last_recovery()] {
+        for file in [self.recovery_archive(), self.rejected_archive(), self.last_recovery()] {
             remove_file(&file)?;
         }
         // Backups hold the cluster's key, as the database does, so they are kept together.
@@ -64,7 +64,7 @@ impl StateDir {
             remove_temporary_files(directory).map_err(failed("clear", directory))?;
         }
         let recovery = [self.recovering(), self.recovered()];
-        for directory in [self.truststore(), self.database(), self.path.join(DAMAGED)].into_iter().chain(recovery) {
+        for directory in [self.truststore(), self.database(), self.path.join(CORRUPT)].into_iter().chain(recovery) {
             remove_directory(&directory)?;
         }
         test_breakpoints::reached("database removed", &self.path);
@@ -78,7 +78,7 @@ impl StateDir {
     /// Moves the database out of the reach of every reset. A damaged one is moved, too, because it may have data that
     /// only this member had.
     fn keep_databases(&self) -> Result<(), FileError> {
-        for database in [self.database(), self.damaged_database()].iter().filter(|database| database.exists()) {
+        for database in [self.database(), self.corrupt_database()].iter().filter(|database| database.exists()) {
             fs::rename(database, self.kept_database()).map_err(failed("rename", database))?;
             sync_directory(&self.path)?;
         }
@@ -110,14 +110,14 @@ impl StateDir {
     }
 
     /// Where a rebuild leaves the damaged database.
-    pub fn damaged_database(&self) -> PathBuf {
-        self.path.join(DAMAGED)
+    pub fn corrupt_database(&self) -> PathBuf {
+        self.path.join(CORRUPT)
     }
 
     /// Moves a damaged database, if there is one, to `database.damaged`, where an operator can examine it. Replaces an
     /// earlier one.
-    pub fn set_aside_damaged_database(&self) -> Result<(), FileError> {
-        let (database, aside) = (self.database(), self.damaged_database());
+    pub fn set_aside_corrupt_database(&self) -> Result<(), FileError> {
+        let (database, aside) = (self.database(), self.corrupt_database());
         if database.exists() {
             let has_log = fs::read_dir(database.join("log")).is_ok_and(|mut files| files.next().is_some());
             if aside.exists() && !has_log {
@@ -161,7 +161,7 @@ mod tests {
         write_file(&dir.key_pair("shared").shared, b"", MODE_PUBLIC).unwrap();
         fs::write(dir.path().join(".cluster.key.new"), "half").unwrap();
         write_file(&dir.daemon_config(), b"name: c1", MODE_PUBLIC).unwrap();
-        let recovered = [dir.recovery_archive(), dir.refused_archive(), dir.last_recovery(), dir.backup("2026")];
+        let recovered = [dir.recovery_archive(), dir.rejected_archive(), dir.last_recovery(), dir.backup("2026")];
         for file in recovered.into_iter().chain([dir.join_record()]) {
             write_file(&file, b"{}", MODE_SECRET).unwrap();
         }

@@ -188,10 +188,10 @@ mod tests {
         let (one, two) = (made("one", ""), made("two", ""));
         let paths = dir.key_pair("server");
         fs::write(&paths.key, one.pair.key_pem().expose()).unwrap();
-        let refused = load(&dir, "server").unwrap_err().to_string();
-        assert!(refused.contains("server.key") && refused.contains("server.crt"), "{refused}");
+        let rejected = load(&dir, "server").unwrap_err().to_string();
+        assert!(rejected.contains("server.key") && rejected.contains("server.crt"), "{rejected}");
         fs::write(&paths.certificate, &two.pair.certificate.pem).unwrap();
-        let refused = load(&dir, "server").unwrap_err();
-        assert!(matches!(refused, LoadError::KeyPair { source: KeyPairError::Mismatch(_), .. }), "{refused}");
+        let rejected = load(&dir, "server").unwrap_err();
+        assert!(matches!(rejected, LoadError::KeyPair { source: KeyPairError::Mismatch(_), .. }), "{rejected}");
     }
 }

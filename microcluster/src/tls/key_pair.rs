@@ -326,9 +326,9 @@ mod tests {
         let short = key.replace("-----BEGIN PRIVATE", "---BEGIN PRIVATE");
         for both in [format!("{cert}{key}"), format!("{key}{cert}"), format!("{cert}{short}"), format!("{cert}{other}")]
         {
-            let refused = parse(&both, key);
-            assert!(matches!(refused, KeyPairError::Certificate(CertificateError::NotAlone(_))), "{refused}");
-            assert!(!refused.to_string().contains(key.lines().nth(1).unwrap()), "{refused}");
+            let rejected = parse(&both, key);
+            assert!(matches!(rejected, KeyPairError::Certificate(CertificateError::NotAlone(_))), "{rejected}");
+            assert!(!rejected.to_string().contains(key.lines().nth(1).unwrap()), "{rejected}");
         }
         let chain = format!("one:\n{cert}\ntwo:\n{}", two.certificate.pem);
         assert_eq!(KeyPair::parse(&chain, one.key_pem()).unwrap().chain().len(), 2);

@@ -62,14 +62,14 @@ fn verify(pair: &KeyPair, authority: &str, now: Timestamp) -> Result<(), PairErr
         return Err(PairError::Missing { what: "certificate" });
     };
     // One name by which clients can verify it is enough.
-    let mut refused = PairError::NoName;
+    let mut rejected = PairError::NoName;
     for name in pair.certificate.server_names() {
         match verify_server_certificate(own, intermediates, &roots, &name, now) {
             Ok(()) => return Ok(()),
-            Err(e) => refused = PairError::NotSigned { reason: e.to_string() },
+            Err(e) => rejected = PairError::NotSigned { reason: e.to_string() },
         }
     }
-    Err(refused)
+    Err(rejected)
 }
 
 #[cfg(test)]

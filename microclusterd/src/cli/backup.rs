@@ -20,7 +20,7 @@ use super::progress::Progress;
 use super::restore::{confirm, is_asking, show_warnings};
 use progress::Meter;
 
-pub(super) use bucket::{LocalFile, Moment};
+pub(super) use bucket::{LocalFile, RestorePoint};
 
 /// So much stays free on the disk of the database: with less than 64 MiB, the member takes no writes.
 const FREE_BYTES_MIN: u64 = 96 << 20;
@@ -89,7 +89,7 @@ struct Check {
     /// Backup file, or s3://BUCKET/PREFIX
     file: PathBuf,
     #[command(flatten)]
-    moment: Moment,
+    moment: RestorePoint,
     #[command(flatten)]
     output: Output,
 }
@@ -109,7 +109,7 @@ struct Fetch {
     /// File to write
     file: PathBuf,
     #[command(flatten)]
-    moment: Moment,
+    moment: RestorePoint,
     /// Overwrite an existing file without confirmation
     #[arg(short, long)]
     yes: bool,
@@ -136,7 +136,7 @@ impl Backup {
             if io::stdout().is_terminal() {
                 return Err(Usage::new("a backup is binary data: redirect it to a file or a pipe").into());
             }
-            return take(&client()?, local, &mut |piece| print_bytes(piece)).await.map(drop);
+            return take(&client()?, local, &mut |chunk| print_bytes(chunk)).await.map(drop);
         }
         let client = client()?;
         let written = to_file(&client, local, &file, state_dir.as_deref(), force);
@@ -258,13 +258,13 @@ async fn to_file(
     let mut file = NewFile::create(path).with_context(cannot)?;
     let database = state_dir.filter(|database| is_on_disk_of(path, database));
     let mut unchecked = CHECKED_BYTES;
-    let mut write = |piece: &[u8]| {
+    let mut write = |chunk: &[u8]| {
         if let Some(database) = database.filter(|_| unchecked >= CHECKED_BYTES) {
             check_free(path, database)?;
             unchecked = 0;
         }
-        unchecked += piece.len() as u64;
-        file.write_all(piece).with_context(cannot)
+        unchecked += chunk.len() as u64;
+        file.write_all(chunk).with_context(cannot)
     };
     let bytes = take(client, local, &mut write).await?;
     if let Some(written) = file.temporary_path().filter(|_| !force && has_content(path)) {
@@ -304,11 +304,11 @@ async fn take(client: &Client, local: bool, write: &mut dyn FnMut(&[u8]) -> anyh
     let mut meter = Meter::new();
     let mut backup = client.backup(local).await?;
     let mut bytes = 0;
-    while let Some(piece) = backup.next().await {
-        let piece = piece.context("the backup is incomplete")?;
-        write(&piece)?;
-        bytes += piece.len() as u64;
-        meter.count(&piece);
+    while let Some(chunk) = backup.next().await {
+        let chunk = chunk.context("the backup is incomplete")?;
+        write(&chunk)?;
+        bytes += chunk.len() as u64;
+        meter.count(&chunk);
     }
     Ok(bytes)
 }

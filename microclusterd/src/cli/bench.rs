@@ -20,12 +20,12 @@ use super::exit_code::Usage;
 use super::output::{Format, tell};
 use super::signals::Interruption;
 use connection::Connection;
-use report::{Figures, Report};
+use report::{Report, Stats};
 
 /// The table of the bench, dropped at the end, also after a signal.
 const TABLE: &str = "microctl_bench";
 /// The timeout for the last answers.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Rows that the reads choose from.
 const ROWS: i64 = 1_000;
 
@@ -143,7 +143,7 @@ impl Arguments {
         })
     }
 
-    async fn load(&self, client: &Client, workload: Workload, text: &str) -> anyhow::Result<Figures> {
+    async fn load(&self, client: &Client, workload: Workload, text: &str) -> anyhow::Result<Stats> {
         let counter = Arc::new(AtomicI64::new(0));
         let Server::Unix(socket) = client.server().clone() else { bail!("bench needs the local control socket") };
         let started = Instant::now();
@@ -154,7 +154,7 @@ impl Arguments {
             let busy_poll = self.busy_poll;
             clients.spawn(async move {
                 let work = one_client(&socket, busy_poll, workload, &counter, &text, deadline);
-                tokio::time::timeout_at((deadline + ANSWER_TIMEOUT).into(), work)
+                tokio::time::timeout_at((deadline + RESPONSE_TIMEOUT).into(), work)
                     .await
                     .context("the daemon is not responding")?
             });
@@ -167,7 +167,7 @@ impl Arguments {
             errors += done.errors;
             first_error = first_error.or(done.first_error);
         }
-        Ok(Figures::new(workload.name(), &latencies, started.elapsed(), errors, first_error))
+        Ok(Stats::new(workload.name(), &latencies, started.elapsed(), errors, first_error))
     }
 }
 
@@ -192,14 +192,14 @@ async fn one_client(
     while Instant::now() < deadline {
         let (path, body) = workload.request(counter.fetch_add(1, Ordering::Relaxed), text)?;
         let started = Instant::now();
-        let answer = connection.post(&path, &body).await;
+        let response = connection.post(&path, &body).await;
         let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX).max(1);
-        let error = match answer {
+        let error = match response {
             Ok(Ok(())) => {
                 done.latencies.record(micros)?;
                 continue;
             }
-            Ok(Err(refused)) => refused,
+            Ok(Err(rejected)) => rejected,
             Err(error) => {
                 connection = Connection::open(socket, busy_poll).await?;
                 error.to_string()

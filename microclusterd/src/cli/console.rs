@@ -25,7 +25,7 @@ use microcluster::axum::{Router, middleware, serve};
 use microcluster_client::Client;
 use tokio::net::TcpListener;
 
-use self::access_control::Door;
+use self::access_control::AccessControl;
 use self::credential::Credential;
 use self::failover::Contact;
 use self::live::Live;
@@ -58,7 +58,7 @@ struct Console {
 /// A console that listens.
 pub(super) struct Server {
     console: Arc<Console>,
-    door: Arc<Door>,
+    door: Arc<AccessControl>,
     listener: TcpListener,
 }
 
@@ -84,7 +84,7 @@ impl Server {
         client.daemon_report().await?;
         let contact = Contact::new(client, Credential::of(context)?);
         let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
-        let door = Arc::new(Door::new(listener.local_addr().context("the console has no address")?));
+        let door = Arc::new(AccessControl::new(listener.local_addr().context("the console has no address")?));
         Ok(Server { console: Arc::new(Console { contact, live: Live::default() }), door, listener })
     }
 
@@ -131,7 +131,7 @@ pub(super) fn has_desktop() -> bool {
 }
 
 /// Opens the browser with a link of its own, because other users of the machine can read the arguments of a process.
-fn open(door: &Door) {
+fn open(door: &AccessControl) {
     if let Some(link) = door.link_for_this_user()
         && let Err(error) = open::that_detached(link)
     {
@@ -140,7 +140,7 @@ fn open(door: &Door) {
 }
 
 /// The page and its data, behind the door.
-fn app(console: Arc<Console>, door: Arc<Door>) -> Router {
+fn app(console: Arc<Console>, door: Arc<AccessControl>) -> Router {
     let data = Router::new()
         .route("/live", get(live::live_show))
         .route("/session", get(session::session_show))

@@ -12,7 +12,7 @@ use microcluster_client::{
 
 use tokio::task::JoinSet;
 
-use super::backup::{LocalFile, Moment, checked};
+use super::backup::{LocalFile, RestorePoint, checked};
 use super::certificates::read;
 use super::exit_code::{AlreadyMember, Usage};
 use super::output::{advise, note, tell, whole_seconds};
@@ -20,7 +20,7 @@ use super::restore::{described, send, tell_rest};
 use super::secret_file;
 
 /// How long a member of the old cluster may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval of progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The lifetime of the join tokens that `--keep members` prints, as for `tokens add`.
@@ -66,7 +66,7 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     restore: Option<PathBuf>,
     #[command(flatten)]
-    moment: Box<Moment>,
+    moment: Box<RestorePoint>,
     /// With --restore: number of the application's migrations that an SQLite file or SQL script already has [default:
     /// inferred from the file]
     #[arg(long, value_name = "N", requires = "restore", conflicts_with = "keep")]
@@ -224,7 +224,7 @@ impl Restored {
     async fn check_old_cluster(&self, backup: &BackupDescription) -> anyhow::Result<()> {
         let mut calls = JoinSet::new();
         for (name, address) in backup.members.clone() {
-            let client = Client::tls(address, None, &ServerTrust::Pinned(backup.cluster))?.timeout(ANSWER_TIMEOUT);
+            let client = Client::tls(address, None, &ServerTrust::Pinned(backup.cluster))?.timeout(RESPONSE_TIMEOUT);
             calls.spawn(
                 async move { client.status().await.is_ok_and(|status| status.ready).then_some((name, address)) },
             );
@@ -276,11 +276,11 @@ fn secret(text: &str) -> Result<Secret, String> {
 
 fn settings(text: &str) -> Result<Settings, String> {
     let mut settings: Vec<(String, String)> = Vec::new();
-    for piece in text.split(',') {
-        match (piece.split_once('='), settings.last_mut()) {
+    for chunk in text.split(',') {
+        match (chunk.split_once('='), settings.last_mut()) {
             (Some((key, value)), _) if !key.is_empty() => settings.push((key.into(), value.into())),
-            (None, Some((_, value))) => value.extend([",", piece]),
-            _ => return Err(format!("{piece:?} is not of the form key=value")),
+            (None, Some((_, value))) => value.extend([",", chunk]),
+            _ => return Err(format!("{chunk:?} is not of the form key=value")),
         }
     }
     Ok(Settings(settings))

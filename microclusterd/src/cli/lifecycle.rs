@@ -128,8 +128,8 @@ impl Shutdown {
             Err(error) => return Err(error.into()),
         }
         loop {
-            let answer = client.timeout(STOPPED_INTERVAL * 10).status().await;
-            let unreachable = matches!(answer, Err(Error::Unreachable { .. }));
+            let response = client.timeout(STOPPED_INTERVAL * 10).status().await;
+            let unreachable = matches!(response, Err(Error::Unreachable { .. }));
             if unreachable && process.as_ref().is_none_or(Process::has_ended) {
                 return Ok(());
             }

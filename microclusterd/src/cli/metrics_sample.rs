@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 
 /// How long a member may take to tell its metrics.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The routes by which these commands look at a cluster. Their requests are not those of its clients.
 const OWN_ROUTES: [&str; 6] = [
     "/core/1.0/cluster",
@@ -24,7 +24,7 @@ pub(super) async fn samples(client: &Client, members: &[MemberReport]) -> BTreeM
     let mut calls = JoinSet::new();
     for member in members.iter().filter(|member| member.member.status != MemberStatus::Unreachable) {
         let name = member.member.name.clone();
-        let client = client.target(name.clone()).timeout(ANSWER_TIMEOUT);
+        let client = client.target(name.clone()).timeout(RESPONSE_TIMEOUT);
         // A member of an earlier version has no metrics.
         calls.spawn(async move { Some((name, Sample::parse(&client.metrics().await.ok()?))) });
     }

@@ -11,10 +11,10 @@ const MICROCTL: &str = "microctl ";
 /// The options that texts have between the program and its command, each with a value.
 const LEADING_OPTIONS: [&str; 2] = ["--state-dir", "--remote"];
 
-static PRODUCT: OnceLock<Product> = OnceLock::new();
+static APPLICATION: OnceLock<Application> = OnceLock::new();
 
 /// The command line of a product.
-struct Product {
+struct Application {
     name: String,
     /// The commands that the product shares with `microctl`.
     commands: Vec<String>,
@@ -22,12 +22,12 @@ struct Product {
 
 /// From now on, advice has this name for the commands that this command line has.
 pub(super) fn set(name: String, command_line: &Command) {
-    PRODUCT.get_or_init(|| Product::new(name, command_line));
+    APPLICATION.get_or_init(|| Application::new(name, command_line));
 }
 
 /// A text for people, with the name of this program. It is not for data, such as the result of a query.
 pub(super) fn named(text: &str) -> String {
-    PRODUCT.get().map_or_else(|| text.to_owned(), |product| product.named(text))
+    APPLICATION.get().map_or_else(|| text.to_owned(), |application| application.named(text))
 }
 
 /// A command line with the name of this program in all of its help.
@@ -42,8 +42,8 @@ pub(super) fn named_in_help(command: Command) -> Command {
     command.mut_args(in_argument).mut_subcommands(named_in_help)
 }
 
-impl Product {
-    fn new(name: String, command_line: &Command) -> Product {
+impl Application {
+    fn new(name: String, command_line: &Command) -> Application {
         let microctl = Microctl::command();
         // A product may have a command `users` that does something else.
         let is_shared = |command: &&Command| {
@@ -52,7 +52,7 @@ impl Product {
                 .is_some_and(|builtin| builtin.get_about() == command.get_about())
         };
         let commands = command_line.get_subcommands().filter(is_shared);
-        Product { name, commands: commands.map(|command| command.get_name().to_owned()).collect() }
+        Application { name, commands: commands.map(|command| command.get_name().to_owned()).collect() }
     }
 
     fn named(&self, text: &str) -> String {
@@ -86,12 +86,12 @@ mod tests {
     fn advice_names_a_product_for_the_commands_that_it_has() {
         let own_users = Command::new("users").about("List the customers");
         let command_line = crate::cli::Command::augment_subcommands(Command::new("shop")).subcommand(own_users);
-        let product = Product::new("shopctl".to_owned(), &command_line);
+        let application = Application::new("shopctl".to_owned(), &command_line);
         for text in ["run `microctl init`.", "$(microctl --state-dir DIR tokens add c2) | microctl sql -"] {
-            assert_eq!(product.named(text), text.replace("microctl", "shopctl"));
+            assert_eq!(application.named(text), text.replace("microctl", "shopctl"));
         }
         for text in ["`microctl users add`", "microctl backup", "the microctl of the release", "microctl "] {
-            assert_eq!(product.named(text), text);
+            assert_eq!(application.named(text), text);
         }
     }
 }

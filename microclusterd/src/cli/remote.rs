@@ -33,7 +33,7 @@ use super::output::{Listing, Output, tell};
 use super::restore::is_answered_yes;
 use super::secret_file;
 use endpoints::Endpoints;
-use login::Way;
+use login::LoginFlags;
 use tokens::{Account, Tokens};
 
 pub(super) use oidc::chosen_issuer;
@@ -47,7 +47,7 @@ const ATTEMPTS_MAX: usize = 3;
 /// A member shows its own certificate to clients that ask for this name, and otherwise that of the cluster.
 const MEMBER_SERVER_NAME: &str = "member.microcluster";
 /// How long a member may take to tell of a certificate.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a finished command waits for the members' current addresses.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -99,7 +99,7 @@ pub struct Add {
     #[arg(long, value_name = "FILE", requires = "issuer")]
     issuer_ca: Option<PathBuf>,
     #[command(flatten)]
-    way: Way,
+    way: LoginFlags,
 }
 
 #[derive(Debug, Args)]
@@ -107,7 +107,7 @@ pub struct Login {
     /// Local name of the cluster
     name: Name,
     #[command(flatten)]
-    way: Way,
+    way: LoginFlags,
 }
 
 #[derive(Debug, Args)]
@@ -293,7 +293,7 @@ impl Remote {
     /// left out.
     async fn learn_members(&mut self) {
         if let Ok(client) = self.client()
-            && let Ok(caller) = client.timeout(ANSWER_TIMEOUT).who_am_i().await
+            && let Ok(caller) = client.timeout(RESPONSE_TIMEOUT).who_am_i().await
         {
             self.endpoints.follow(&caller.members);
         }
@@ -302,7 +302,7 @@ impl Remote {
         let mut members = Vec::new();
         for address in self.endpoints.members() {
             if let Ok(client) = proof.client(|identity| Ok(Client::tls(*address, identity, &trust)?))
-                && let Ok(fingerprint) = certificate(&client.timeout(ANSWER_TIMEOUT), "server").await
+                && let Ok(fingerprint) = certificate(&client.timeout(RESPONSE_TIMEOUT), "server").await
             {
                 members.push((*address, fingerprint));
             }
@@ -322,7 +322,7 @@ impl Remote {
             let config = client_config_with_verifier(identity, Arc::new(verifier))?;
             Ok(Client::tls_with_name(address, MEMBER_SERVER_NAME.try_into()?, config))
         })?;
-        certificate(&client.timeout(ANSWER_TIMEOUT), "cluster").await
+        certificate(&client.timeout(RESPONSE_TIMEOUT), "cluster").await
     }
 
     /// Stores the members' current addresses.
@@ -460,7 +460,7 @@ async fn accept(client: &Client, invitation: &Invitation) -> anyhow::Result<Time
     loop {
         match client.accept_invitation(&invitation.secret).await {
             Err(e) if e.outcome_unknown() && attempts < ATTEMPTS_MAX => attempts += 1,
-            answer => return Ok(answer?.expires_at),
+            response => return Ok(response?.expires_at),
         }
     }
 }

@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use clap::Args;
 use microcluster_client::{Address, BackupDescription, Client, Name, RestoreReport};
 
-use super::backup::{Moment, validated};
+use super::backup::{RestorePoint, validated};
 use super::exit_code::Usage;
 use super::output::{note, prompt, whole_seconds};
 use crate::escape;
@@ -35,7 +35,7 @@ pub struct Restore {
     #[arg(required_unless_present = "undo")]
     file: Option<PathBuf>,
     #[command(flatten)]
-    moment: Moment,
+    moment: RestorePoint,
     /// Number of the application's migrations that an SQLite file or SQL script already has; the cluster applies the
     /// rest [default: inferred from the file]
     #[arg(long, value_name = "N", conflicts_with_all = ["undo", "check"])]
@@ -177,9 +177,9 @@ pub(super) async fn confirm(what: String) -> anyhow::Result<()> {
 
 /// Reads the answer to a question from standard input.
 pub(super) fn is_answered_yes() -> anyhow::Result<bool> {
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).context("cannot read the answer")?;
-    Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
+    let mut response = String::new();
+    io::stdin().read_line(&mut response).context("cannot read the answer")?;
+    Ok(matches!(response.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ End a statement with a semicolon. All statements in one input run as one transac
 .exit    exit the prompt (or press Ctrl-D)
 ";
 /// Longer than a read or the wait for the write lock may take, so that the daemon reports the reason for a timeout.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long each transaction of a script or an import may run.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -101,7 +101,7 @@ impl Arguments {
         let is_load = query == Some("-") || self.import.is_some();
         let write_timeout = self.timeout.or(is_load.then_some(LOAD_TIMEOUT));
         // The leader may run a write twice: before it is logged, and when it is applied.
-        let client = client.timeout(ANSWER_TIMEOUT + write_timeout.unwrap_or_default() * 2);
+        let client = client.timeout(RESPONSE_TIMEOUT + write_timeout.unwrap_or_default() * 2);
         // CSV distinguishes a blob from a string that looks like one.
         let client = if form.format == Format::Csv { client.tagged_text() } else { client };
         let client = &write_timeout.map_or_else(|| client.clone(), |timeout| client.write_timeout(timeout));
@@ -111,7 +111,7 @@ impl Arguments {
             )
             .into());
         }
-        let in_pieces = self.pieces || self.from_line.is_some();
+        let in_chunks = self.pieces || self.from_line.is_some();
         let from_line = self.from_line.map_or(1, NonZeroUsize::get);
         if let Some(file) = &self.import {
             let Some(table) = query else {
@@ -119,7 +119,7 @@ impl Arguments {
                     Usage::new("no table: put its name after the file, as in `--import people.csv people`").into()
                 );
             };
-            return import::import(client, form, file, table, &self.csv, in_pieces, from_line).await;
+            return import::import(client, form, file, table, &self.csv, in_chunks, from_line).await;
         }
         if self.csv != import::Csv::default() {
             return Err(Usage::new(
@@ -127,7 +127,7 @@ impl Arguments {
             )
             .into());
         }
-        if in_pieces && query != Some("-") {
+        if in_chunks && query != Some("-") {
             return Err(Usage::new(
                 "--pieces and --from-line apply only to --import and to a script on standard input: `microctl sql \
                      -`",
@@ -135,7 +135,7 @@ impl Arguments {
             .into());
         }
         match query {
-            Some("-") => load::load(client, form, in_pieces, from_line).await,
+            Some("-") => load::load(client, form, in_chunks, from_line).await,
             Some(command) if command.starts_with('.') => run(client, command, form).await,
             Some(query) => {
                 let query = io::read_to_string(Reader::sql(query.as_bytes()))?;

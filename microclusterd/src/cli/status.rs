@@ -82,7 +82,7 @@ pub(super) fn headline(problems: &[Problem]) -> &'static str {
         None => "The cluster is healthy.",
         Some(Problem::NoQuorum { .. }) => "The cluster has no quorum and cannot accept writes:",
         Some(Problem::NotReached { .. } | Problem::CutOff) => "This member has no quorum and cannot accept writes:",
-        Some(Problem::NoRoom { .. }) => "The cluster is out of disk space and cannot accept writes:",
+        Some(Problem::TooManyFullDisks { .. }) => "The cluster is out of disk space and cannot accept writes:",
         Some(Problem::NoWrites { .. }) => "The cluster is not accepting writes:",
         Some(Problem::NoneServes) => "No member can serve requests until the upgrade completes:",
         Some(Problem::SlowWrite { .. } | Problem::SlowApply { .. }) => "A slow write is delaying other writes:",

@@ -11,7 +11,7 @@ use super::output::note;
 /// How long a command waits without a word.
 const QUIET_TIME: Duration = Duration::from_secs(5);
 /// How long a daemon that works takes for its status, even on a busy machine.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs a command, and tells its user if the daemon on this machine answers nothing meanwhile.
 pub(super) async fn noted<T>(context: &Context, command: impl Future<Output = T>) -> T {
@@ -19,15 +19,15 @@ pub(super) async fn noted<T>(context: &Context, command: impl Future<Output = T>
     tokio::select! {
         biased;
         done = &mut command => return done,
-        () = tell_if_silent(context) => {}
+        () = warn_if_unresponsive(context) => {}
     }
     command.await
 }
 
-async fn tell_if_silent(context: &Context) {
+async fn warn_if_unresponsive(context: &Context) {
     let Some(dir) = context.local_dir() else { return };
     tokio::time::sleep(QUIET_TIME).await;
-    if tokio::time::timeout(ANSWER_TIMEOUT, App::new(dir).local_client().status()).await.is_err() {
+    if tokio::time::timeout(RESPONSE_TIMEOUT, App::new(dir).local_client().status()).await.is_err() {
         note(
             "The daemon is running but not responding on its control socket. Check its log: it may have run out of \
              file descriptors (LimitNOFILE). Still waiting …",

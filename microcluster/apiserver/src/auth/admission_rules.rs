@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::auth::object_action::ObjectAction;
-use crate::auth::rbac::{self, Action, On, Rights, check_grant};
+use crate::auth::rbac::{self, Action, On, Rbac, check_grant};
 use crate::auth::requester::Requester;
 use crate::wire::admission_error::Refused;
-use crate::wire::api_error::{Failure, Result, Subject};
+use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::wire::object::{copy, map};
 
 /// How long one rule can take. A client waits for it.
@@ -141,7 +141,7 @@ pub(crate) struct Admission {
     pub subresource: Option<String>,
     pub rules: Arc<[Rule]>,
     pub actions: Arc<[ObjectAction]>,
-    pub rights: Arc<Rights>,
+    pub rbac: Arc<Rbac>,
     pub remarks: Arc<Mutex<Remarks>>,
 }
 
@@ -169,11 +169,11 @@ pub(crate) struct Candidate<'a> {
 impl Admission {
     /// Checks a new object's namespace in the host cluster, and the right to create if a patch or an update makes it.
     pub async fn check_creation(&self) -> Result<()> {
-        self.rights.check_host_namespace(&self.action).await?;
+        self.rbac.check_host_namespace(&self.action).await?;
         match self.action.verb.as_str() {
             "patch" | "update" => {
                 let create = Action { verb: "create".into(), ..self.action.clone() };
-                self.rights.check(&self.state, &self.user, &create).await
+                self.rbac.check(&self.state, &self.user, &create).await
             }
             _ => Ok(()),
         }
@@ -185,7 +185,7 @@ impl Admission {
         if let On::Resource { name, .. } = &mut action.on {
             *name = None;
         }
-        self.rights.check(&self.state, &self.user, &action).await
+        self.rbac.check(&self.state, &self.user, &action).await
     }
 
     /// Whether there are rules for this kind. Those for roles are always there.
@@ -208,9 +208,9 @@ impl Admission {
             };
             let done = tokio::time::timeout(RULE_TIME, (rule.work)(change)).await;
             let done = done.map_err(|_| {
-                Failure::internal(format!("an admission rule for {resource} timed out after {RULE_TIME:?}"))
+                ApiError::internal(format!("an admission rule for {resource} timed out after {RULE_TIME:?}"))
             })?;
-            let done = done.map_err(|refused| refused.into_failure(subject.clone()))?;
+            let done = done.map_err(|rejected| rejected.into_failure(subject.clone()))?;
             if let (Some(new), Some(changed)) = (new.as_deref_mut(), done.new) {
                 self.take_over(changed, new, has_status);
             }
@@ -219,7 +219,7 @@ impl Admission {
             self.remarks.lock().warnings.extend(rbac::overwrite_warning(old, new));
         }
         match new {
-            Some(new) => check_grant(&self.rights, &self.state, &self.user, (resource, namespace), old, new).await,
+            Some(new) => check_grant(&self.rbac, &self.state, &self.user, (resource, namespace), old, new).await,
             None => Ok(()),
         }
     }

@@ -30,7 +30,7 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 /// The longest id that a client can give, in bytes.
 const ID_MAX: usize = 64;
 /// Longer answers are left out of the log.
-const ANSWER_MAX: usize = 3 << 20;
+const RESPONSE_MAX: usize = 3 << 20;
 /// The query parameters of the Kubernetes API. Others are not logged, because a client may have put a token there.
 const PARAMETERS: &str = "allowWatchBookmarks command container continue dryRun fieldManager fieldSelector \
     fieldValidation follow force gracePeriodSeconds includeObject labelSelector limit orphanDependents ports pretty \
@@ -119,9 +119,9 @@ impl Audited {
         if let Ok(id) = HeaderValue::from_str(&self.event.audit_id) {
             parts.headers.insert(AUDIT_ID, id);
         }
-        let is_refused = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&parts.status);
-        if is_refused {
-            self.event.level = self.decision.refused;
+        let is_rejected = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&parts.status);
+        if is_rejected {
+            self.event.level = self.decision.rejected;
         }
         if self.event.level == Level::None {
             return Response::from_parts(parts, body);
@@ -130,49 +130,49 @@ impl Audited {
         self.event.annotations.insert("authorization.k8s.io/decision".into(), decision.into());
         self.event.annotations.extend(parts.extensions.remove::<Remarks>().unwrap_or_default().annotations);
         self.event.response_status = Some(json!({"metadata": {}, "code": parts.status.as_u16()}));
-        let is_small = body.size_hint().exact().is_some_and(|bytes| bytes <= ANSWER_MAX as u64);
-        if is_small && self.needs_answer(parts.status) {
+        let is_small = body.size_hint().exact().is_some_and(|bytes| bytes <= RESPONSE_MAX as u64);
+        if is_small && self.needs_response(parts.status) {
             // The whole answer is in memory already.
-            let bytes = to_bytes(body, ANSWER_MAX).await.unwrap_or_default();
-            self.add_answer(&parts.headers, parts.status, &bytes);
+            let bytes = to_bytes(body, RESPONSE_MAX).await.unwrap_or_default();
+            self.add_response(&parts.headers, parts.status, &bytes);
             body = bytes.into();
         }
         if self.event.verb == "watch" && parts.status == StatusCode::OK {
             self.enter(Stage::ResponseStarted);
             let mut ending = Ending(Some(self));
-            let pieces = body.into_data_stream().map(move |piece| {
+            let chunks = body.into_data_stream().map(move |chunk| {
                 // The line is written when the stream is dropped, however it ends.
                 let _ = &mut ending;
-                piece
+                chunk
             });
-            return Response::from_parts(parts, Body::from_stream(pieces));
+            return Response::from_parts(parts, Body::from_stream(chunks));
         }
         self.enter(Stage::ResponseComplete);
         Response::from_parts(parts, body)
     }
 
     /// Only the answer names a new object, and says why a request has failed.
-    fn needs_answer(&self, status: StatusCode) -> bool {
+    fn needs_response(&self, status: StatusCode) -> bool {
         self.event.level == Level::RequestResponse || self.event.verb == "create" || !status.is_success()
     }
 
-    fn add_answer(&mut self, headers: &HeaderMap, status: StatusCode, bytes: &Bytes) {
+    fn add_response(&mut self, headers: &HeaderMap, status: StatusCode, bytes: &Bytes) {
         let is_plain = !headers.contains_key(CONTENT_ENCODING);
         let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let Some(Ok(answer)) = is_plain.then(|| parse_object(content_type, bytes)) else { return };
-        let answer = answer.value;
+        let Some(Ok(response)) = is_plain.then(|| parse_object(content_type, bytes)) else { return };
+        let response = response.value;
         if status.is_success() {
             if let Some(object) = self.event.object_ref.as_mut().filter(|object| object.name.is_empty()) {
-                object.name = text(&answer, "/metadata/name").into();
-                object.uid = text(&answer, "/metadata/uid").into();
+                object.name = text(&response, "/metadata/name").into();
+                object.uid = text(&response, "/metadata/uid").into();
             }
-        } else if answer["kind"] == "Status" {
+        } else if response["kind"] == "Status" {
             let fields = ["metadata", "status", "message", "reason", "code"];
-            let short = fields.into_iter().map(|field| (field.to_owned(), answer[field].clone()));
+            let short = fields.into_iter().map(|field| (field.to_owned(), response[field].clone()));
             self.event.response_status = Some(Value::Object(short.collect()));
         }
         if self.event.level == Level::RequestResponse {
-            self.event.response_object = Some(self.cut(answer));
+            self.event.response_object = Some(self.cut(response));
         }
     }
 

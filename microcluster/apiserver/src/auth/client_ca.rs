@@ -24,7 +24,7 @@ type Verdict = Result<Option<Requester>, String>;
 
 /// A bundle of CAs for client certificates.
 #[derive(Debug)]
-pub(crate) struct Authority {
+pub(crate) struct ClientCa {
     pem: String,
     verifier: Arc<dyn ClientCertVerifier>,
     verdicts: Cache<Verdict>,
@@ -32,20 +32,20 @@ pub(crate) struct Authority {
 
 /// A bundle in a file that can change.
 #[derive(Debug)]
-pub(crate) struct AuthorityFile {
+pub(crate) struct ClientCaFile {
     path: PathBuf,
-    current: RwLock<Option<Arc<Authority>>>,
+    current: RwLock<Option<Arc<ClientCa>>>,
 }
 
-impl Authority {
-    pub fn parse(pem: &str) -> Result<Authority, String> {
+impl ClientCa {
+    pub fn parse(pem: &str) -> Result<ClientCa, String> {
         let mut roots = RootCertStore::empty();
         for certificate in parse_certificates(pem)? {
             roots.add(certificate).map_err(|error| format!("it contains an invalid certificate: {error}"))?;
         }
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), crypto_provider()).build();
         let verifier = verifier.map_err(|error| error.to_string())?;
-        Ok(Authority { pem: pem.to_owned(), verifier, verdicts: Cache::new(VERDICT_LIFETIME) })
+        Ok(ClientCa { pem: pem.to_owned(), verifier, verdicts: Cache::new(VERDICT_LIFETIME) })
     }
 
     /// Checks the issuers, the dates and the key usage of a client's certificate.
@@ -67,10 +67,10 @@ impl Authority {
     }
 }
 
-impl AuthorityFile {
-    /// Trusts no certificate until [`AuthorityFile::reload`] succeeds.
-    pub fn new(path: PathBuf) -> AuthorityFile {
-        AuthorityFile { path, current: RwLock::default() }
+impl ClientCaFile {
+    /// Trusts no certificate until [`ClientCaFile::reload`] succeeds.
+    pub fn new(path: PathBuf) -> ClientCaFile {
+        ClientCaFile { path, current: RwLock::default() }
     }
 
     /// Reads the file, and keeps the current CAs if it is unusable. Blocks.
@@ -78,13 +78,13 @@ impl AuthorityFile {
         let unusable = |reason: String| format!("cannot use the client CA file {}: {reason}", self.path.display());
         let pem = text::read_file(&self.path).map_err(|error| unusable(error.to_string()))?;
         if self.current().is_none_or(|current| current.pem != pem) {
-            *self.current.write() = Some(Arc::new(Authority::parse(&pem).map_err(unusable)?));
+            *self.current.write() = Some(Arc::new(ClientCa::parse(&pem).map_err(unusable)?));
             tracing::info!(path = %self.path.display(), "loaded the API server's client CAs");
         }
         Ok(())
     }
 
-    pub fn current(&self) -> Option<Arc<Authority>> {
+    pub fn current(&self) -> Option<Arc<ClientCa>> {
         self.current.read().clone()
     }
 }

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use crate::auth::cache::{Cache, Key};
 use crate::auth::requester::{MASTERS, Requester};
 use crate::kind::crd::Builtin;
-use crate::wire::api_error::{Failure, Result, Subject};
+use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::wire::object::is_deleting;
 use crate::wire::validation::is_dns_label;
 use authentication::{Authentication, CONFIG_MAP};
@@ -159,7 +159,7 @@ impl Host {
         }
         let user = self.authenticate(|authentication| authentication.front_proxy()?.user(chain, headers)).await?;
         let rejected = |reason| format!("only the host cluster's front proxy may name a user in headers: {reason}");
-        user.map(Some).map_err(|reason| Failure::unauthorized(rejected(reason)))
+        user.map(Some).map_err(|reason| ApiError::unauthorized(rejected(reason)))
     }
 
     /// Whether a request claims to come from the front proxy. [`Host::proxied_user`] verifies that.
@@ -206,14 +206,14 @@ impl Host {
     /// Rejects a new object if the host lacks its namespace, or is deleting it.
     pub async fn check_namespace(&self, namespace: &str, object: Subject) -> Result<()> {
         let missing =
-            || Failure::not_found(Subject { kind: "namespaces".into(), name: namespace.into(), ..Subject::default() });
+            || ApiError::not_found(Subject { kind: "namespaces".into(), name: namespace.into(), ..Subject::default() });
         if !is_dns_label(namespace) {
             return Err(missing());
         }
         let check = async {
             let found = self.client.get(Purpose::Namespace, &format!("/api/v1/namespaces/{namespace}")).await;
             let found = found.map_err(|reason| unavailable("check the namespace", &reason))?.ok_or_else(missing)?;
-            if is_deleting(&found) { Err(Failure::terminating(object, namespace)) } else { Ok(()) }
+            if is_deleting(&found) { Err(ApiError::terminating(object, namespace)) } else { Ok(()) }
         };
         self.active_namespaces.or_fetch(Key::of([namespace]), check).await
     }
@@ -237,8 +237,8 @@ impl Host {
 const SEE_LOG: &str = "the host cluster is unreachable or rejects this server; see the daemon's log";
 
 /// Without `Retry-After`, because kubectl would otherwise retry ten times before it shows the message.
-fn unavailable(step: &str, reason: &str) -> Failure {
-    let mut failure = Failure::unavailable(format!("cannot {step}: {reason}"));
+fn unavailable(step: &str, reason: &str) -> ApiError {
+    let mut failure = ApiError::unavailable(format!("cannot {step}: {reason}"));
     failure.retry_after = None;
     failure
 }

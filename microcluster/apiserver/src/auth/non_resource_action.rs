@@ -4,7 +4,7 @@ use microcluster::axum::middleware::Next;
 
 /// In the extensions of a request: the product answers it, once its user may send it.
 #[derive(Clone, Debug)]
-pub(crate) struct OwnAction {
+pub(crate) struct NonResourceAction {
     pub next: Next,
     /// Whether the request has come to another server than the API server.
     pub is_elsewhere: bool,

@@ -25,10 +25,10 @@ use crate::auth::authenticator::{Authorize, Verdict};
 use crate::auth::host_cluster::Host;
 use crate::auth::requester::Requester;
 use crate::kind::crd::Builtin;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use loader::Loader;
 
-pub(crate) use access_reviews::{REVIEWS, Review, ReviewKind, answer_review, user_info};
+pub(crate) use access_reviews::{REVIEWS, Review, ReviewKind, complete_review, user_info};
 pub(crate) use attributes::{Action, On};
 pub(crate) use built_in_roles::{BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, CustomKinds, KINDS, ROLES, built_in_roles};
 pub(crate) use cluster_roles::{Outdated, check_selectors, overwrite_warning};
@@ -44,7 +44,7 @@ const VERSION: &str = "SELECT max(version, \
 
 /// Decides with the roles of the cluster, as this member has read them last.
 #[derive(Debug)]
-pub(crate) struct Rights {
+pub(crate) struct Rbac {
     known: Mutex<Option<Known>>,
     loader: Arc<Loader>,
     /// The product's own check, which comes first.
@@ -63,9 +63,9 @@ struct Known {
     checked_at: Instant,
 }
 
-impl Rights {
-    pub fn new(builtin: Builtin, own: Option<Authorize>, host: Option<Arc<Host>>) -> Rights {
-        Rights { own, host, loader: Arc::new(Loader::new(builtin)), known: Mutex::default() }
+impl Rbac {
+    pub fn new(builtin: Builtin, own: Option<Authorize>, host: Option<Arc<Host>>) -> Rbac {
+        Rbac { own, host, loader: Arc::new(Loader::new(builtin)), known: Mutex::default() }
     }
 
     /// Sets the application's namespaced kinds, before the first request.
@@ -97,11 +97,11 @@ impl Rights {
         if recent.is_some_and(|roles| roles.allow(user, action)) || self.allows(state, user, action).await? {
             return Ok(());
         }
-        Err(action.refuse(user))
+        Err(action.reject(user))
     }
 
     pub async fn allows(&self, state: &State, user: &Requester, action: &Action) -> Result<bool> {
-        if let Some(decided) = self.ask_product(state, user, action).await? {
+        if let Some(decided) = self.ask_application(state, user, action).await? {
             return Ok(decided);
         }
         if user.is_from_host {
@@ -119,7 +119,7 @@ impl Rights {
     }
 
     /// The answer of the product, unless it leaves that to the roles. Members need no permission.
-    async fn ask_product(&self, state: &State, user: &Requester, action: &Action) -> Result<Option<bool>> {
+    async fn ask_application(&self, state: &State, user: &Requester, action: &Action) -> Result<Option<bool>> {
         let Some(own) = self.own.as_ref().filter(|_| !user.is_member()) else { return Ok(None) };
         Ok(match own.ask(action.question(user, state)).await? {
             Verdict::Allow => Some(true),
@@ -134,7 +134,7 @@ impl Rights {
         let version: Option<i64> = database.query_row(consistency, VERSION, (), |row| row.get(0)).await?;
         // Without a version, no later change of the roles would be noticed.
         let version =
-            version.ok_or_else(|| Failure::internal("the version of the roles is missing from the database"))?;
+            version.ok_or_else(|| ApiError::internal("the version of the roles is missing from the database"))?;
         let roles = {
             let mut known = self.known.lock();
             known.take_if(|known| known.version != version || matches!(known.roles.peek(), Some(Err(_))));

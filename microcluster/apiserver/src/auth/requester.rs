@@ -8,7 +8,7 @@ use microcluster::axum::http::request::Parts;
 use microcluster::{Access, Caller, Describe, Error};
 use percent_encoding::percent_decode_str;
 
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 
 /// The groups whose users may do everything. Members and the control socket are in the first one.
 pub(crate) const MASTERS: &str = "system:masters";
@@ -72,7 +72,7 @@ impl Requester {
             Caller::Socket => Ok(Requester::new("system:admin", [MASTERS])),
             Caller::Member(name) => Ok(Requester::new(format!("system:node:{name}"), [MASTERS])),
             Caller::User(user) => Ok(Requester::new(user.full_name(), user.all_groups())),
-            _ => Err(Failure::forbidden(
+            _ => Err(ApiError::forbidden(
                 "only users and members of the cluster may use the API server: `microctl kubeconfig` writes a file \
                  with a token",
             )),
@@ -166,7 +166,7 @@ impl Requester {
                 }
                 Ok(Some(user))
             }
-            _ => Err(Failure::bad_request("impersonation requires exactly one Impersonate-User header")),
+            _ => Err(ApiError::bad_request("impersonation requires exactly one Impersonate-User header")),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::json_diff::without_nulls;
 use crate::wire::object::{copy, map};
 
@@ -66,7 +66,7 @@ impl Conversions {
         Some(converted.map_err(|error: serde_json::Error| {
             let name = crate::wire::object::name(object);
             tracing::error!(name, from, to, %error, "the application failed to convert an object");
-            Failure::internal(format!("{name:?} cannot be converted from {from} to {to}: {error}"))
+            ApiError::internal(format!("{name:?} cannot be converted from {from} to {to}: {error}"))
         }))
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{finalizers, items, map, metadata, text};
 use crate::wire::validation::{dns_name_fault, label_value_fault, path_segment_fault, qualified_name_fault, reject};
 use crate::{Cause, FieldError};
@@ -45,7 +45,7 @@ const FIELDS: [(&str, Type); 15] = [
 pub(crate) fn normalize(object: &mut Value) -> Result<Vec<String>> {
     match object.get("metadata") {
         None | Some(Value::Null | Value::Object(_)) => {}
-        Some(_) => return Err(Failure::bad_request("metadata must be an object")),
+        Some(_) => return Err(ApiError::bad_request("metadata must be an object")),
     }
     let fields = metadata(object);
     // An empty list of managers begins their record anew.
@@ -55,7 +55,7 @@ pub(crate) fn normalize(object: &mut Value) -> Result<Vec<String>> {
         if let Some((_, wanted)) = known
             && !has_type(value, *wanted)
         {
-            return Err(Failure::bad_request(format!("metadata.{field} has the wrong type: {value}")));
+            return Err(ApiError::bad_request(format!("metadata.{field} has the wrong type: {value}")));
         }
     }
     let unknown: Vec<String> = fields.keys().filter(|field| !is_field(field)).cloned().collect();
@@ -101,23 +101,23 @@ pub(crate) fn check(object: &Value, has_free_names: bool) -> Vec<FieldError> {
     for (key, _) in entries("annotations") {
         check_text("metadata.annotations", key, qualified_name_fault(&key.to_lowercase()).as_deref());
     }
-    let mut refuse = |field: &str, cause, detail: &str| errors.push(reject(field, cause, None, detail));
+    let mut report = |field: &str, cause, detail: &str| errors.push(reject(field, cause, None, detail));
     if name.is_empty() {
-        refuse("metadata.name", Cause::Required, "name or generateName is required");
+        report("metadata.name", Cause::Required, "name or generateName is required");
     }
     if has_long_annotations(object) {
-        refuse("metadata.annotations", Cause::TooLong, &format!("may not be more than {ANNOTATIONS_MAX} bytes"));
+        report("metadata.annotations", Cause::TooLong, &format!("may not be more than {ANNOTATIONS_MAX} bytes"));
     }
     let owners = items(&object["metadata"]["ownerReferences"]);
     for (index, owner) in owners.iter().enumerate() {
         for field in ["apiVersion", "kind", "name", "uid"] {
             if owner[field].as_str().is_none_or(str::is_empty) {
-                refuse(&format!("metadata.ownerReferences[{index}].{field}"), Cause::Required, "must not be empty");
+                report(&format!("metadata.ownerReferences[{index}].{field}"), Cause::Required, "must not be empty");
             }
         }
     }
     if owners.iter().filter(|owner| owner["controller"] == true).count() > 1 {
-        refuse("metadata.ownerReferences", Cause::Invalid, "Only one reference can have Controller set to true");
+        report("metadata.ownerReferences", Cause::Invalid, "Only one reference can have Controller set to true");
     }
     errors
 }

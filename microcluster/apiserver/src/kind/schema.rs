@@ -124,16 +124,16 @@ impl Schema {
 
     /// The same. `false` if there was no room for all defaults.
     pub(crate) fn complete(&self, object: &mut Value, nulls: Nulls) -> bool {
-        let mut room = defaults::Room::new();
-        defaults::apply(&self.root, object, nulls, &mut room);
-        !room.is_full()
+        let mut space = defaults::SizeBudget::new();
+        defaults::apply(&self.root, object, nulls, &mut space);
+        !space.is_full()
     }
 
     /// The value that an object gets for a missing top-level field.
     pub(crate) fn default_of(&self, field: &str) -> Option<Value> {
         let node = self.root.properties.get(field)?;
         let mut value = node.default.clone()?;
-        defaults::apply(node, &mut value, Nulls::Drop, &mut defaults::Room::new());
+        defaults::apply(node, &mut value, Nulls::Drop, &mut defaults::SizeBudget::new());
         Some(value)
     }
 

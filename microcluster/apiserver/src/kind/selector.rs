@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::kind::crd::Selectable;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::validation::{is_label_value, is_qualified_name};
 
 /// The conditions of one request on the objects of a kind. An object has to meet all of them.
@@ -137,14 +137,14 @@ fn unescape(value: &str) -> Option<String> {
 }
 
 fn parse_field(part: &str, selectable: &[Selectable]) -> Result<FieldRequirement> {
-    let wrong = || Failure::bad_request(format!("the field selector {part:?} is not FIELD=VALUE or FIELD!=VALUE"));
+    let wrong = || ApiError::bad_request(format!("the field selector {part:?} is not FIELD=VALUE or FIELD!=VALUE"));
     let (field, value) = part.split_once('=').ok_or_else(wrong)?;
     let (field, is_equal) = field.strip_suffix('!').map_or((field, true), |field| (field, false));
     let value = value.strip_prefix('=').unwrap_or(value);
     let common = ["metadata.name", "metadata.namespace"].into_iter().find(|name| *name == field).map(Selectable::new);
     let Some(known) = common.or_else(|| selectable.iter().find(|known| known.name == field).cloned()) else {
         let message = format!("objects cannot be selected by the field {field:?}; the CRD must declare it");
-        return Err(Failure::bad_request(message));
+        return Err(ApiError::bad_request(message));
     };
     Ok(FieldRequirement {
         pointer: known.pointer,
@@ -159,7 +159,7 @@ fn parse_labels(text: &str) -> Result<Vec<Requirement>> {
 }
 
 fn parse_label(part: &str) -> Result<Requirement> {
-    let wrong = || Failure::bad_request(format!("cannot parse the label selector {part:?}"));
+    let wrong = || ApiError::bad_request(format!("cannot parse the label selector {part:?}"));
     let (key, test) = if let Some(key) = part.strip_prefix('!') {
         (key, Test::Missing)
     } else if let Some((key, value)) = part.split_once("!=") {
@@ -223,8 +223,8 @@ mod tests {
         {
             assert_eq!(selects(accepted, ""), Some(true), "{accepted}");
         }
-        for refused in ["!tier", "tier=tin", "tier notin (gold)", "n>5", "n<5", "tier>3"] {
-            assert_eq!(selects(refused, ""), Some(false), "{refused}");
+        for rejected in ["!tier", "tier=tin", "tier notin (gold)", "n>5", "n<5", "tier>3"] {
+            assert_eq!(selects(rejected, ""), Some(false), "{rejected}");
         }
         for unreadable in ["tier in gold", "tier=a b", "-a", "n>x", "(a)", "a in (b"] {
             assert_eq!(selects(unreadable, ""), None, "{unreadable}");

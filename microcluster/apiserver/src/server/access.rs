@@ -11,13 +11,13 @@ use tokio::time::Instant;
 
 use crate::ApiServer;
 use crate::auth::authenticator::{Authenticate, SignIn};
-use crate::auth::client_ca::AuthorityFile;
-use crate::auth::rbac::{Action, Rights};
+use crate::auth::client_ca::ClientCaFile;
+use crate::auth::rbac::{Action, Rbac};
 use crate::auth::requester::Requester;
 use crate::kind::crd::Builtin;
-use crate::store::objects::{ADMISSION_SINCE, Change, Store};
+use crate::store::objects::{ADMISSION_SINCE, ObjectEvent, Store};
 use crate::store::service_accounts::{self, bearer_token};
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 
 pub(crate) use reauthorization::Admitted;
 
@@ -30,9 +30,9 @@ pub(crate) struct Checks {
     pub builtin: Builtin,
     /// The application's authenticator, which comes first.
     pub authenticate: Option<Authenticate>,
-    pub client_ca: Option<Arc<AuthorityFile>>,
-    pub rights: Arc<Rights>,
-    pub history: History<Change>,
+    pub client_ca: Option<Arc<ClientCaFile>>,
+    pub rbac: Arc<Rbac>,
+    pub history: History<ObjectEvent>,
 }
 
 /// An authenticated user, before any impersonation.
@@ -62,7 +62,7 @@ pub(crate) enum Proof {
 impl Checks {
     /// Whether [`Checks::authenticate`] needs the certificates of the connection.
     pub fn has_authorities(&self) -> bool {
-        self.client_ca.is_some() || self.rights.host.is_some()
+        self.client_ca.is_some() || self.rbac.host.is_some()
     }
 
     /// The user who sends a request.
@@ -81,23 +81,23 @@ impl Checks {
             }
         }
         // Before the cluster's users, because a forwarded cookie or a registered proxy certificate must not count.
-        if let Some(host) = &self.rights.host
+        if let Some(host) = &self.rbac.host
             && let Some(user) = Box::pin(host.proxied_user(chain, headers)).await?
         {
             return Ok(external(user));
         }
         if let (Some(token), Caller::Certificate(_) | Caller::Anonymous) = (bearer_token(headers), caller) {
             let owner = service_accounts::owner(&Store::new(state.database()?), token, &[]).await?;
-            if let Some(host) = self.rights.host.as_ref().filter(|_| owner.is_none())
+            if let Some(host) = self.rbac.host.as_ref().filter(|_| owner.is_none())
                 && !token.starts_with(USER_TOKEN_PREFIX)
             {
-                let wrong = || Failure::unauthorized("neither this server nor its host cluster accepts the token");
+                let wrong = || ApiError::unauthorized("neither this server nor its host cluster accepts the token");
                 return Box::pin(host.token_user(token)).await?.map(external).ok_or_else(wrong);
             }
             let wrong = "the token is invalid, has expired, or its service account is gone; `microctl kubeconfig` \
                          creates a user token, and `kubectl create token` a token for a service account";
             let service_accounts::Owner { user, topics, expires_at, .. } =
-                owner.ok_or_else(|| Failure::unauthorized(wrong))?;
+                owner.ok_or_else(|| ApiError::unauthorized(wrong))?;
             return Ok(Identity { user, proof: Proof::Token { topics, expires_at } });
         }
         if let Caller::Certificate(certificate) = caller
@@ -122,16 +122,16 @@ impl Checks {
             Some(Err(reason)) => reason,
             None => "it is expired, or not from the host cluster's client CA".to_owned(),
         };
-        if let Some(host) = &self.rights.host
+        if let Some(host) = &self.rbac.host
             && let Some(user) = host.certified_user(chain).await?
         {
             return Ok(user);
         }
-        Err(Failure::unauthorized(format!("the client certificate is not accepted: {reason}")))
+        Err(ApiError::unauthorized(format!("the client certificate is not accepted: {reason}")))
     }
 
     /// The user on whose behalf a request runs, if that user may perform the action. For `as_of`, see
-    /// [`Rights::check_as_of`].
+    /// [`Rbac::check_as_of`].
     pub async fn authorize(
         &self,
         state: &State,
@@ -142,11 +142,11 @@ impl Checks {
     ) -> Result<Requester> {
         let other = Requester::acted_for(headers)?;
         for action in other.as_ref().map(Action::to_act_for).unwrap_or_default() {
-            self.rights.check_as_of(state, own, &action, as_of).await?;
+            self.rbac.check_as_of(state, own, &action, as_of).await?;
         }
         // Only the host has allowed its user to impersonate, so the other user is one of the host too.
         let user = other.map_or_else(|| own.clone(), |other| Requester { is_from_host: own.is_from_host, ..other });
-        self.rights.check_as_of(state, &user, action, as_of).await?;
+        self.rbac.check_as_of(state, &user, action, as_of).await?;
         Ok(user)
     }
 

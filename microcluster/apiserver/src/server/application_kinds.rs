@@ -22,7 +22,7 @@ use crate::store::members;
 use crate::store::objects::Computed;
 use crate::verb::registry::Additions;
 use crate::wire::admission_error::Refused;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::name;
 use crate::wire::request::ResourcePath;
 
@@ -31,7 +31,7 @@ pub(crate) use builder::check;
 
 /// The kinds and rules of all modules.
 #[derive(Debug)]
-pub(crate) struct ProductKinds {
+pub(crate) struct ApplicationKinds {
     /// By the names of their definitions.
     definitions: Arc<BTreeMap<String, Own>>,
     pub rules: Arc<[Rule]>,
@@ -50,9 +50,9 @@ struct Own {
     is_provided: AtomicBool,
 }
 
-impl ProductKinds {
+impl ApplicationKinds {
     /// `kept` is for the histories of objects that the product answers for.
-    pub fn of(state: &State, kept: Kept) -> ProductKinds {
+    pub fn of(state: &State, kept: Kept) -> ApplicationKinds {
         let kinds = state.parts::<Kinds>();
         let definitions = kinds.iter().flat_map(|kinds| kinds.definitions()).map(|definition| {
             let digest = Sha256::digest(definition["spec"].to_string());
@@ -78,7 +78,7 @@ impl ProductKinds {
             let added = additions.entry(source.resource.clone()).or_default();
             added.objects = Some(Computed::new(source, kept));
         }
-        ProductKinds { definitions, rules, actions, additions }
+        ApplicationKinds { definitions, rules, actions, additions }
     }
 
     /// What the product adds to the definitions, by their names.
@@ -95,7 +95,10 @@ impl ProductKinds {
 
     /// The definitions of this daemon by name, each with its digest.
     pub fn digests(&self) -> BTreeMap<String, String> {
-        self.definitions.iter().map(|(name, product_kind)| (name.clone(), product_kind.digest.clone())).collect()
+        self.definitions
+            .iter()
+            .map(|(name, application_kind)| (name.clone(), application_kind.digest.clone()))
+            .collect()
     }
 
     /// Adds the definition before the first request for a kind, because hooks run before the job that adds them all.
@@ -103,19 +106,19 @@ impl ProductKinds {
         if self.definitions.is_empty() {
             return Ok(());
         }
-        let Some(product_kind) = self.definitions.get(&format!("{}.{}", path.plural, path.group)) else {
+        let Some(application_kind) = self.definitions.get(&format!("{}.{}", path.plural, path.group)) else {
             return Ok(());
         };
-        if product_kind.is_provided.load(Ordering::Relaxed) {
+        if application_kind.is_provided.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let lacking = Box::pin(install::install(service, state, product_kind, false)).await?;
+        let lacking = Box::pin(install::install(service, state, application_kind, false)).await?;
         if lacking.is_empty() {
             return Ok(());
         }
-        Err(Failure::unavailable(format!(
+        Err(ApiError::unavailable(format!(
             "the kind {} is new in this release and is unavailable until all members have it; waiting for {}",
-            name(&product_kind.definition),
+            name(&application_kind.definition),
             lacking.join(", ")
         )))
     }
@@ -124,8 +127,8 @@ impl ProductKinds {
     /// members.
     pub async fn install(&self, service: &Service, state: &State) -> Result<BTreeMap<&str, Vec<String>>> {
         let mut waiting = BTreeMap::new();
-        for (name, product_kind) in self.definitions.iter() {
-            let lacking = install::install(service, state, product_kind, true).await?;
+        for (name, application_kind) in self.definitions.iter() {
+            let lacking = install::install(service, state, application_kind, true).await?;
             if !lacking.is_empty() {
                 waiting.insert(name.as_str(), lacking);
             }
@@ -146,9 +149,9 @@ fn protection(definitions: Arc<BTreeMap<String, Own>>) -> Rule {
         let spec = |object: &Option<Value>| object.as_ref().map(|object| object["spec"].clone());
         let name = change.old.as_ref().map(|old| name(old).to_owned()).unwrap_or_default();
         let is_own = change.resource == DEFINITIONS && definitions.contains_key(&name);
-        let is_refused = is_own && spec(&change.old) != spec(&change.new);
+        let is_rejected = is_own && spec(&change.old) != spec(&change.new);
         async move {
-            match is_refused {
+            match is_rejected {
                 true => Err(Refused::forbidden(format!(
                     "the CRD {name} is managed by the application and cannot be changed"
                 ))),

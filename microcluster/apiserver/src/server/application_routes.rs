@@ -5,9 +5,9 @@ use microcluster::axum::middleware::{Next, from_fn};
 use microcluster::axum::response::{IntoResponse as _, Response};
 use microcluster::{Caller, ClientAddress, Error, Resources, State};
 
-use crate::auth::non_resource_action::OwnAction;
+use crate::auth::non_resource_action::NonResourceAction;
 use crate::auth::requester;
-use crate::server::auth_filter::Gate;
+use crate::server::auth_filter::AuthFilter;
 
 /// The first segments of the paths that belong to the API itself.
 const TAKEN: [&str; 8] = ["", "api", "apis", "healthz", "livez", "openapi", "readyz", "version"];
@@ -40,7 +40,7 @@ const TAKEN: [&str; 8] = ["", "api", "apis", "healthz", "livez", "openapi", "rea
 #[doc(alias = "rbac")]
 pub fn by_roles(resources: Resources) -> Resources {
     let check = |state: State, caller: Caller, address: ClientAddress, request: Request, next: Next| {
-        pass(state, caller, address, request, OwnAction { next, is_elsewhere: true })
+        pass(state, caller, address, request, NonResourceAction { next, is_elsewhere: true })
     };
     resources.access(requester::access()).layer(from_fn(check))
 }
@@ -48,7 +48,7 @@ pub fn by_roles(resources: Resources) -> Resources {
 /// The same for resources on the address of the API server, within its limits.
 pub(crate) fn beside_objects(resources: Resources) -> Resources {
     let check = |state: State, caller: Caller, address: ClientAddress, request: Request, next: Next| {
-        pass(state, caller, address, request, OwnAction { next, is_elsewhere: false })
+        pass(state, caller, address, request, NonResourceAction { next, is_elsewhere: false })
     };
     resources.access(requester::access()).layer(from_fn(check))
 }
@@ -70,12 +70,12 @@ async fn pass(
     caller: Caller,
     address: ClientAddress,
     mut request: Request,
-    action: OwnAction,
+    action: NonResourceAction,
 ) -> Response {
-    let Some(gate) = state.shared::<Gate>() else {
+    let Some(auth_filter) = state.shared::<AuthFilter>() else {
         return Error::internal("by_roles requires an API server: add the ApiServer module").into_response();
     };
     request.extensions_mut().insert(address);
     request.extensions_mut().insert(action);
-    gate.serve(state, &caller, request).await
+    auth_filter.serve(state, &caller, request).await
 }

@@ -16,25 +16,25 @@ use serde_json::Value;
 use crate::auth::admission_rules::Admission;
 use crate::auth::audit::{AuditPolicy, NotAllowed};
 use crate::auth::authenticator::{Authenticate, Authorize};
-use crate::auth::client_ca::AuthorityFile;
+use crate::auth::client_ca::ClientCaFile;
 use crate::auth::host_cluster::Host;
-use crate::auth::non_resource_action::OwnAction;
-use crate::auth::rbac::{Action, Review, Rights, Roles, answer_review};
+use crate::auth::non_resource_action::NonResourceAction;
+use crate::auth::rbac::{Action, Rbac, Review, Roles, complete_review};
 use crate::auth::requester::Requester;
 use crate::server::access::{Admitted, Checks, Identity, Proof};
-use crate::server::application_kinds::ProductKinds;
+use crate::server::application_kinds::ApplicationKinds;
 use crate::server::handler::{self, Service};
 use crate::server::health::health;
 use crate::server::websocket::Socket;
 use crate::store::objects::{NAMESPACES, Store};
 use crate::store::service_accounts;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::text;
 use crate::wire::offload;
 use crate::wire::request::{
     Encoding, Parameters, Path, ResourcePath, check_plain, media_type, parse_object, read_body,
 };
-use crate::wire::response::{Answer, add_warnings, respond};
+use crate::wire::response::{ApiResponse, add_warnings, respond};
 
 /// Clients that find these headers know that the server limits requests itself, and send theirs without delay. In
 /// Kubernetes, their values name the rules that limit a request.
@@ -47,31 +47,31 @@ const ONE_LIMIT: HeaderValue = HeaderValue::from_static("00000000-0000-4000-8000
 /// In the extensions of a request from this process: its user, who has signed in before.
 #[derive(Clone, Debug)]
 #[cfg_attr(not(any(feature = "kube", feature = "test-server")), allow(dead_code))]
-pub(crate) struct SignedIn(pub Arc<Requester>);
+pub(crate) struct Authenticated(pub Arc<Requester>);
 
 /// What all requests of a daemon share.
 #[derive(Debug)]
-pub(crate) struct Gate {
+pub(crate) struct AuthFilter {
     pub service: Service,
     audit: AuditPolicy,
     pub checks: Arc<Checks>,
-    pub rights: Arc<Rights>,
-    kinds: OnceLock<ProductKinds>,
+    pub rbac: Arc<Rbac>,
+    kinds: OnceLock<ApplicationKinds>,
 }
 
-impl Gate {
+impl AuthFilter {
     pub fn new(
         service: Service,
         audit: AuditPolicy,
         authenticate: Option<Authenticate>,
         authorize: Option<Authorize>,
-    ) -> Gate {
+    ) -> AuthFilter {
         let (builtin, history) = (service.registry.builtin, service.history().clone());
         let host = service.settings.host.clone().map(Host::new).map(Arc::new);
-        let client_ca = service.settings.client_ca.clone().map(AuthorityFile::new).map(Arc::new);
-        let rights = Arc::new(Rights::new(builtin, authorize, host));
-        let checks = Arc::new(Checks { builtin, authenticate, client_ca, rights: rights.clone(), history });
-        Gate { service, audit, checks, rights, kinds: OnceLock::new() }
+        let client_ca = service.settings.client_ca.clone().map(ClientCaFile::new).map(Arc::new);
+        let rbac = Arc::new(Rbac::new(builtin, authorize, host));
+        let checks = Arc::new(Checks { builtin, authenticate, client_ca, rbac: rbac.clone(), history });
+        AuthFilter { service, audit, checks, rbac, kinds: OnceLock::new() }
     }
 
     /// Checks the builder's settings when the daemon starts, and loads the client CA.
@@ -84,7 +84,8 @@ impl Gate {
     /// Answers a request.
     pub async fn serve(&self, state: State, caller: &Caller, request: Request) -> Response {
         let (mut parts, body) = request.into_parts();
-        let is_elsewhere = parts.extensions.get::<OwnAction>().is_some_and(|own_action| own_action.is_elsewhere);
+        let is_elsewhere =
+            parts.extensions.get::<NonResourceAction>().is_some_and(|own_action| own_action.is_elsewhere);
         let socket = Socket::of(&mut parts).await;
         let mut response = offload::spare(self.pass(state, caller, parts, body)).await;
         if let Some(socket) = socket {
@@ -97,16 +98,16 @@ impl Gate {
     }
 
     async fn pass(&self, state: State, caller: &Caller, mut parts: Parts, mut body: Body) -> Response {
-        let own = parts.extensions.get::<OwnAction>();
+        let own = parts.extensions.get::<NonResourceAction>();
         let path = if own.is_some() { Path::Unknown } else { Path::parse(parts.uri.path()) };
         // The registry needs the conversions of the product before it reads a definition.
         self.kinds(&state);
         if path == Path::Health {
             let parameters = Parameters::parse(parts.uri.query(), &parts.headers);
-            let answer = health(&state, caller, parts.uri.path(), &parameters).await;
-            return respond(Ok(answer), Encoding::Json, &parts.headers);
+            let response = health(&state, caller, parts.uri.path(), &parameters).await;
+            return respond(Ok(response), Encoding::Json, &parts.headers);
         }
-        let known = parts.extensions.get::<SignedIn>().map(|user| Requester::clone(&user.0));
+        let known = parts.extensions.get::<Authenticated>().map(|user| Requester::clone(&user.0));
         let own = match known {
             Some(user) => Ok(Identity { user, proof: Proof::Given }),
             None => {
@@ -127,10 +128,10 @@ impl Gate {
                 return handler::serve(&self.service, &state, path, parts, body).await;
             }
             // The daemon writes the line into the audit log, and not too many of them.
-            Err(failure) => return refuse(failure, &parts),
+            Err(failure) => return reject(failure, &parts),
         };
         let action = Action::of(&parts, &path);
-        let is_proxied = matches!((&own.proof, &self.rights.host), (Proof::External(chain), Some(host))
+        let is_proxied = matches!((&own.proof, &self.rbac.host), (Proof::External(chain), Some(host))
             if host.claims_proxy(chain, &parts.headers));
         let Some(mut audited) = self.audit.begin(&state, &own.user, &action, &path, &parts, is_proxied) else {
             return self.answer(state, (caller, own), action, path, parts, body).await;
@@ -138,7 +139,7 @@ impl Gate {
         if audited.wants_body() {
             let bytes = match read_body(&parts.headers, body, &self.service.limits).await {
                 Ok(bytes) => bytes,
-                Err(failure) => return audited.end(refuse(failure, &parts)).await,
+                Err(failure) => return audited.end(reject(failure, &parts)).await,
             };
             audited.add_body(&parts.headers, &bytes);
             body = bytes.into();
@@ -156,20 +157,21 @@ impl Gate {
         mut parts: Parts,
         body: Body,
     ) -> Response {
-        let is_elsewhere = parts.extensions.get::<OwnAction>().is_some_and(|own_action| own_action.is_elsewhere);
+        let is_elsewhere =
+            parts.extensions.get::<NonResourceAction>().is_some_and(|own_action| own_action.is_elsewhere);
         if is_elsewhere && Roles::default().allow(&Requester::new("", []), &action) {
             let message = format!("all users may read {}, so RBAC cannot protect it", parts.uri.path());
-            return refuse(Failure::internal(message), &parts);
+            return reject(ApiError::internal(message), &parts);
         }
         let user = match self.checks.authorize(&state, &own.user, &parts.headers, &action, None).await {
             Ok(user) => user,
             Err(failure) => {
-                let mut response = refuse(failure, &parts);
+                let mut response = reject(failure, &parts);
                 response.extensions_mut().insert(NotAllowed);
                 return response;
             }
         };
-        let own_action = parts.extensions.remove::<OwnAction>();
+        let own_action = parts.extensions.remove::<NonResourceAction>();
         // Other reads answer from one snapshot and finish.
         let can_last = own_action.is_some() || action.verb == "watch" || !parts.method.is_safe();
         let mut in_process = None;
@@ -197,11 +199,11 @@ impl Gate {
             let answer = handler::nothing(&format!("{}: {reason}", parts.uri.path()));
             return respond(Ok(answer), Encoding::Json, &parts.headers);
         }
-        if self.rights.host.is_some()
+        if self.rbac.host.is_some()
             && !parts.method.is_safe()
             && let Err(failure) = Box::pin(prepare_aggregated_write(&state, &parts.method, resource)).await
         {
-            return refuse(failure, &parts);
+            return reject(failure, &parts);
         }
         if let Some(review) = Review::at(resource) {
             let answer = Box::pin(self.review(&state, &user, review, resource, &parts, body)).await;
@@ -209,7 +211,7 @@ impl Gate {
         }
         let kinds = self.kinds(&state);
         if let Err(failure) = kinds.provide(&self.service, &state, resource).await {
-            return refuse(failure, &parts);
+            return reject(failure, &parts);
         }
         let admission = Arc::new(Admission {
             state: state.clone(),
@@ -218,7 +220,7 @@ impl Gate {
             subresource: resource.subresource.clone(),
             rules: kinds.rules.clone(),
             actions: kinds.actions.clone(),
-            rights: self.rights.clone(),
+            rbac: self.rbac.clone(),
             remarks: Arc::default(),
         });
         parts.extensions.insert(admission.clone());
@@ -243,25 +245,25 @@ impl Gate {
         path: &ResourcePath,
         parts: &Parts,
         body: Body,
-    ) -> Result<Answer> {
+    ) -> Result<ApiResponse> {
         if parts.method != Method::POST {
-            return Err(Failure::method_not_allowed(format!("{} can only be created", path.plural)));
+            return Err(ApiError::method_not_allowed(format!("{} can only be created", path.plural)));
         }
         check_plain(&parts.headers)?;
         let body = read_body(&parts.headers, body, &self.service.limits).await?;
         let document = parse_object(media_type(&parts.headers), &body)?;
         let namespace = path.namespace.as_deref();
         let owner = if review == Review::Token { owner_of_token(state, &document.value).await? } else { None };
-        let answer = answer_review(&self.rights, state, user, review, namespace, document.value, owner).await?;
-        Ok(Answer { status: StatusCode::CREATED, ..Answer::ok(answer) })
+        let response = complete_review(&self.rbac, state, user, review, namespace, document.value, owner).await?;
+        Ok(ApiResponse { status: StatusCode::CREATED, ..ApiResponse::ok(response) })
     }
 
     /// The kinds that the modules of this daemon bring along.
-    pub fn kinds(&self, state: &State) -> &ProductKinds {
+    pub fn kinds(&self, state: &State) -> &ApplicationKinds {
         self.kinds.get_or_init(|| {
-            let kinds = ProductKinds::of(state, self.service.limits.history);
+            let kinds = ApplicationKinds::of(state, self.service.limits.history);
             self.service.registry.describe(kinds.additions().clone());
-            self.rights.describe(kinds.namespaced());
+            self.rbac.describe(kinds.namespaced());
             kinds
         })
     }
@@ -270,7 +272,9 @@ impl Gate {
 /// Keeps this server from deleting objects whose namespaces and owners belong to the host.
 async fn prepare_aggregated_write(state: &State, method: &Method, path: &ResourcePath) -> Result<()> {
     if method == Method::DELETE && path.group.is_empty() && path.plural == NAMESPACES {
-        return Err(Failure::method_not_allowed("this server is aggregated; delete the namespace in its host cluster"));
+        return Err(ApiError::method_not_allowed(
+            "this server is aggregated; delete the namespace in its host cluster",
+        ));
     }
     // For each write, because a restore can remove the mark.
     Store::new(state.database()?).mark_aggregated().await
@@ -293,9 +297,9 @@ async fn owner_of_token(state: &State, review: &Value) -> Result<Option<(Request
 }
 
 /// The answer to a request that is refused, in the form that the clients of its server know.
-fn refuse(failure: Failure, parts: &Parts) -> Response {
-    match parts.extensions.get::<OwnAction>() {
-        Some(OwnAction { is_elsewhere: true, .. }) => microcluster::Error::from(failure).into_response(),
+fn reject(failure: ApiError, parts: &Parts) -> Response {
+    match parts.extensions.get::<NonResourceAction>() {
+        Some(NonResourceAction { is_elsewhere: true, .. }) => microcluster::Error::from(failure).into_response(),
         _ => respond(Err(failure), Encoding::Json, &parts.headers),
     }
 }

@@ -29,7 +29,7 @@ use crate::auth::requester;
 use crate::auth::requester::Requester;
 use crate::kind::crd::Builtin;
 use crate::server::application_kinds::{self, Kinds};
-use crate::server::auth_filter::Gate;
+use crate::server::auth_filter::AuthFilter;
 use crate::server::endpoint;
 use crate::server::handler::Service;
 use crate::server::settings::{SERVER, Settings, listen_address};
@@ -47,7 +47,7 @@ use crate::wire::limits::Limits;
 
 /// Bodies that are so many times as large as the limit are refused before they are read. Smaller ones that are still
 /// too large get an answer that clients of Kubernetes understand.
-const REFUSED_FACTOR: usize = 64;
+const REJECTED_FACTOR: usize = 64;
 /// How often the members are asked again whether they have the definitions of a new release.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often old events are deleted.
@@ -318,9 +318,9 @@ impl From<ApiServer> for Module {
         paths.retain(|path| !path.ends_with('/'));
         let mut service = Service::new(api.limits, api.builtin, paths.clone(), api.is_bare, api.settings.clone());
         service.features = api.features;
-        let gate = Arc::new(Gate::new(service, api.audit, api.authenticate, api.authorize));
-        let refused = api.limits.body_bytes.saturating_mul(REFUSED_FACTOR);
-        let mut module = member_tasks::add(Module::new(ApiServer::MODULE), &gate)
+        let auth_filter = Arc::new(AuthFilter::new(service, api.audit, api.authenticate, api.authorize));
+        let rejected = api.limits.body_bytes.saturating_mul(REJECTED_FACTOR);
+        let mut module = member_tasks::add(Module::new(ApiServer::MODULE), &auth_filter)
             .schema(objects::schema())
             // The tables of the last release: the later updates add rows and triggers, and the tables of admission.
             .serves_schema_since(4)
@@ -329,11 +329,11 @@ impl From<ApiServer> for Module {
             .access_query(objects::ACCESS)
             .access_query(objects::CERTIFICATE_ACCESS)
             .on_user_removal(user_access::withdraw)
-            .history(gate.service.history())
-            .shared(gate.clone())
+            .history(auth_filter.service.history())
+            .shared(auth_filter.clone())
             .part(Arc::new(api.kinds))
             .take_parts::<Kinds>(move |kinds| {
-                gate.check_settings()?;
+                auth_filter.check_settings()?;
                 application_routes::check_paths(&paths)?;
                 application_kinds::check(kinds, api.builtin)
             })
@@ -357,7 +357,7 @@ impl From<ApiServer> for Module {
                     server = server.sni_certificate(certificate, key);
                 }
                 let status_routes = api.resources.into_iter().map(application_routes::beside_objects);
-                let all = [resources(refused)].into_iter().chain(status_routes);
+                let all = [resources(rejected)].into_iter().chain(status_routes);
                 let layered = all.map(|resources| api.layers.0.iter().fold(resources, |inner, layer| layer(inner)));
                 module.server(SERVER, layered.fold(server, AdditionalServer::resources))
             }
@@ -366,10 +366,10 @@ impl From<ApiServer> for Module {
     }
 }
 
-/// `refused` is the size from which on a body is not read.
-fn resources(refused: usize) -> Resources {
+/// `rejected` is the size from which on a body is not read.
+fn resources(rejected: usize) -> Resources {
     let endpoint = |path: &str| {
-        let answer = || action(serve).access(requester::access()).body_limit(refused).errors(daemon_errors::answer);
+        let answer = || action(serve).access(requester::access()).body_limit(rejected).errors(daemon_errors::answer);
         Endpoint::new(path).get(answer()).post(answer()).put(answer()).patch(answer()).delete(answer())
     };
     Resources::at("").allowed_during_shutdown().endpoint(endpoint("")).endpoint(endpoint("{*path}"))
@@ -377,28 +377,38 @@ fn resources(refused: usize) -> Resources {
 
 async fn serve(
     state: State,
-    Shared(gate): Shared<Gate>,
+    Shared(auth_filter): Shared<AuthFilter>,
     caller: Caller,
     address: ClientAddress,
     mut request: Request,
 ) -> microcluster::axum::response::Response {
     request.extensions_mut().insert(address);
-    gate.serve(state, &caller, request).await
+    auth_filter.serve(state, &caller, request).await
 }
 
 /// Deletes what has lost its owners or its namespace.
 async fn collect(state: State) -> Result<()> {
-    let Some(gate) = state.shared::<Gate>().filter(|gate| !gate.service.is_bare) else { return Ok(()) };
-    gate.kinds(&state);
-    garbage_collector::collect(&gate.service.registry, gate.service.features, &state, gate.rights.host.is_some()).await
+    let Some(auth_filter) = state.shared::<AuthFilter>().filter(|auth_filter| !auth_filter.service.is_bare) else {
+        return Ok(());
+    };
+    auth_filter.kinds(&state);
+    garbage_collector::collect(
+        &auth_filter.service.registry,
+        auth_filter.service.features,
+        &state,
+        auth_filter.rbac.host.is_some(),
+    )
+    .await
 }
 
 /// Writes the status of quotas, policies and requests for certificates.
 async fn write_statuses(state: State) -> Result<()> {
     let has_kinds = |service: &Service| service.registry.builtin == Builtin::Kubernetes && !service.is_bare;
-    let Some(gate) = state.shared::<Gate>().filter(|gate| has_kinds(&gate.service)) else { return Ok(()) };
-    gate.kinds(&state);
-    let writing = status_controller::write(&gate.service, &state);
+    let Some(auth_filter) = state.shared::<AuthFilter>().filter(|auth_filter| has_kinds(&auth_filter.service)) else {
+        return Ok(());
+    };
+    auth_filter.kinds(&state);
+    let writing = status_controller::write(&auth_filter.service, &state);
     tokio::select! {
         () = state.cancelled() => Ok(()),
         ended = writing => ended.map_err(|failure| Error::unavailable(failure.to_string())),
@@ -407,21 +417,23 @@ async fn write_statuses(state: State) -> Result<()> {
 
 /// Stores the effective rules of the cluster roles.
 async fn maintain_roles(state: State) -> Result<()> {
-    let Some(gate) = state.shared::<Gate>().filter(|gate| !gate.service.is_bare) else { return Ok(()) };
-    gate.kinds(&state);
-    state.cancellation().run_until_cancelled(role_controller::maintain(&gate.rights, &state)).await.transpose()?;
+    let Some(auth_filter) = state.shared::<AuthFilter>().filter(|auth_filter| !auth_filter.service.is_bare) else {
+        return Ok(());
+    };
+    auth_filter.kinds(&state);
+    state.cancellation().run_until_cancelled(role_controller::maintain(&auth_filter.rbac, &state)).await.transpose()?;
     Ok(())
 }
 
 /// Gives each namespace a service account, and creates the service and the priority classes that Kubernetes has.
 async fn provide_accounts(state: State) -> Result<()> {
-    let Some(gate) = state.shared::<Gate>() else { return Ok(()) };
-    if gate.service.registry.builtin == Builtin::Kubernetes {
+    let Some(auth_filter) = state.shared::<AuthFilter>() else { return Ok(()) };
+    if auth_filter.service.registry.builtin == Builtin::Kubernetes {
         let store = objects::Store::new(state.database()?);
         tokio::try_join!(services::provide_kubernetes(&store), priority_classes::provide_system(&store))?;
     }
     // The namespaces of an aggregated server stand for those of the host, which has the accounts.
-    if gate.service.is_bare || gate.rights.host.is_some() {
+    if auth_filter.service.is_bare || auth_filter.rbac.host.is_some() {
         return Ok(());
     }
     service_accounts::provide_defaults(&state, || endpoint::root_certificates(&state)).await
@@ -429,18 +441,18 @@ async fn provide_accounts(state: State) -> Result<()> {
 
 /// Adds what the metrics show of this moment.
 async fn measure(state: State, into: Metrics) -> Result<()> {
-    if let Some(gate) = state.shared::<Gate>() {
-        gate.service.measure(&into);
+    if let Some(auth_filter) = state.shared::<AuthFilter>() {
+        auth_filter.service.measure(&into);
     }
     Ok(())
 }
 
 /// Adds the definitions of this release to the cluster, as soon as all members have them.
 async fn release(state: State) -> Result<()> {
-    let Some(gate) = state.shared::<Gate>() else { return Ok(()) };
+    let Some(auth_filter) = state.shared::<AuthFilter>() else { return Ok(()) };
     let mut descriptions = BTreeMap::new();
     loop {
-        let waiting = gate.kinds(&state).install(&gate.service, &state).await;
+        let waiting = auth_filter.kinds(&state).install(&auth_filter.service, &state).await;
         let waiting = waiting.map_err(|failure| Error::unavailable(failure.to_string()))?;
         if waiting.is_empty() {
             return Ok(());
@@ -469,6 +481,6 @@ async fn signing_key_rotate(state: State) -> Result<Json<()>> {
 }
 
 /// GET /apiserver/1.0/kinds: the definitions that this daemon brings along, each with its digest.
-async fn kinds_list(state: State, Shared(gate): Shared<Gate>) -> Json<BTreeMap<String, String>> {
-    Json(gate.kinds(&state).digests())
+async fn kinds_list(state: State, Shared(auth_filter): Shared<AuthFilter>) -> Json<BTreeMap<String, String>> {
+    Json(auth_filter.kinds(&state).digests())
 }

@@ -4,7 +4,7 @@ use microcluster::Error;
 use microcluster::axum::http::{HeaderMap, Method, StatusCode};
 use microcluster::axum::response::Response;
 
-use crate::wire::api_error::Failure;
+use crate::wire::api_error::ApiError;
 use crate::wire::request::Encoding;
 use crate::wire::response::respond;
 
@@ -12,10 +12,10 @@ use crate::wire::response::respond;
 pub(crate) fn answer(method: &Method, error: &Error) -> Response {
     let message = error.message();
     let failure = match error.status() {
-        StatusCode::TOO_MANY_REQUESTS => Failure::too_many(message),
-        StatusCode::GATEWAY_TIMEOUT if method.is_safe() => Failure::timeout(message),
+        StatusCode::TOO_MANY_REQUESTS => ApiError::too_many(message),
+        StatusCode::GATEWAY_TIMEOUT if method.is_safe() => ApiError::timeout(message),
         // Clients repeat a request after 504. A write that may be done must not be repeated.
-        StatusCode::GATEWAY_TIMEOUT => Failure::internal(message),
+        StatusCode::GATEWAY_TIMEOUT => ApiError::internal(message),
         status => Error::new(status, message).into(),
     };
     respond(Err(failure), Encoding::Json, &HeaderMap::new())

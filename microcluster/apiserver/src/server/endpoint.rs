@@ -11,7 +11,7 @@ use serde::Serialize;
 use x509_parser::extensions::GeneralName;
 
 use crate::auth::client_ca::parse_certificates;
-use crate::server::auth_filter::Gate;
+use crate::server::auth_filter::AuthFilter;
 use crate::server::settings::SERVER;
 use crate::store::objects::Store;
 
@@ -35,8 +35,8 @@ struct Certificate {
 }
 
 /// GET /apiserver/1.0/endpoint
-pub(crate) async fn endpoint_show(state: State, Shared(gate): Shared<Gate>) -> Result<Json<Description>> {
-    let (service, dir) = (&gate.service, state.state_dir());
+pub(crate) async fn endpoint_show(state: State, Shared(auth_filter): Shared<AuthFilter>) -> Result<Json<Description>> {
+    let (service, dir) = (&auth_filter.service, state.state_dir());
     let own = dir.join("certificates").join(SERVER);
     let stem = if read(&own.with_extension("crt")).await?.is_some() { own } else { dir.join("cluster") };
     let certificate = Certificate::with_ca(&stem).await?;
@@ -44,7 +44,7 @@ pub(crate) async fn endpoint_show(state: State, Shared(gate): Shared<Gate>) -> R
     for (path, _) in &service.settings.sni_certificates {
         sni_certificates.push(Certificate::read(path).await?);
     }
-    gate.kinds(&state);
+    auth_filter.kinds(&state);
     let kinds = service.exposure.view(true, service.registry.all(&Store::new(state.database()?)).await?);
     let versions = |group: &str| kinds.versions(group).into_iter().map(str::to_owned).collect();
     Ok(Json(Description {

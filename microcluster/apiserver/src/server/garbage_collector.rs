@@ -24,7 +24,7 @@ use crate::verb::catalog::Catalog;
 use crate::verb::registry::Registry;
 use crate::verb::served_version::Served;
 use crate::verb::write::{self, Features, Target};
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{finalizers, map};
 use crate::wire::offload;
 
@@ -121,7 +121,7 @@ async fn collect_all(registry: &Registry, features: Features, store: &Store) -> 
 /// Deletes old events.
 pub(crate) async fn expire_events(state: State) -> microcluster::Result<()> {
     let store = Store::new(state.database()?);
-    let failed = |failure: Failure| microcluster::Error::internal(failure.to_string());
+    let failed = |failure: ApiError| microcluster::Error::internal(failure.to_string());
     loop {
         let events = store.expired_events().await.map_err(failed)?;
         if events.is_empty() {

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::ApiServer;
 use crate::auth::admission_rules::Admission;
-use crate::auth::non_resource_action::OwnAction;
+use crate::auth::non_resource_action::NonResourceAction;
 use crate::auth::object_action::{Invocation, ObjectAction};
 use crate::auth::requester::Requester;
 use crate::kind::crd::{Builtin, Write};
@@ -23,7 +23,7 @@ use crate::kind::table;
 use crate::server::settings::Settings;
 use crate::store::kinds::pods::PODS;
 use crate::store::kinds::signing_requests;
-use crate::store::objects::{ACCOUNTS, ADMISSION_SINCE, Change, Freshness, NAMESPACES, Store, history};
+use crate::store::objects::{ACCOUNTS, ADMISSION_SINCE, Freshness, NAMESPACES, ObjectEvent, Store, history};
 use crate::store::service_accounts::create_token;
 use crate::verb::list::{columns, list};
 use crate::verb::registry::Registry;
@@ -31,16 +31,16 @@ use crate::verb::served_version::Served;
 use crate::verb::visibility::Exposure;
 use crate::verb::watch::watch;
 use crate::verb::write::admission::{Admitter, Configurations};
-use crate::verb::write::{self, Features, Part, Patch, Target};
-use crate::wire::api_error::{Failure, Result};
-use crate::wire::limits::{Limits, Places};
+use crate::verb::write::{self, Features, Patch, Subresource, Target};
+use crate::wire::api_error::{ApiError, Result};
+use crate::wire::limits::{Limits, Slots};
 use crate::wire::metrics::{Requests, Subject, show_inflight};
 use crate::wire::protobuf;
 use crate::wire::request::{
     Accept, DeleteOptions, Document, Encoding, Form, Parameters, Path, ResourcePath, delete_options, media_type,
     parse_object, read_body,
 };
-use crate::wire::response::{Answer, Content, respond};
+use crate::wire::response::{ApiResponse, Content, respond};
 
 /// What the requests of a daemon share.
 #[derive(Debug)]
@@ -51,8 +51,8 @@ pub(crate) struct Service {
     pub features: Features,
     configurations: Configurations,
     pub limits: Limits,
-    places: Places,
-    history: History<Change>,
+    places: Slots,
+    history: History<ObjectEvent>,
     requests: Requests,
     paths: Vec<String>,
     pub settings: Settings,
@@ -62,7 +62,7 @@ pub(crate) struct Service {
 impl Service {
     /// `paths` are those of the product's own resources.
     pub fn new(limits: Limits, builtin: Builtin, paths: Vec<String>, is_bare: bool, settings: Settings) -> Service {
-        let (registry, places) = (Arc::new(Registry::new(builtin)), Places::new(&limits));
+        let (registry, places) = (Arc::new(Registry::new(builtin)), Slots::new(&limits));
         let (configurations, requests) = (Configurations::default(), Requests::default());
         let (history, exposure) = (history(limits.history), Exposure::new(settings.disabled.clone()));
         let features = Features::default();
@@ -86,8 +86,8 @@ impl Service {
         let time = self.limits.request_time;
         // Clients repeat a request after 504, also one that writes.
         let late = |_| match method.is_safe() {
-            true => Failure::timeout(format!("the request took more than {} s", time.as_secs_f64())),
-            false => Failure::internal(format!(
+            true => ApiError::timeout(format!("the request took more than {} s", time.as_secs_f64())),
+            false => ApiError::internal(format!(
                 "the request took more than {} s and may still be applied; check before you retry",
                 time.as_secs_f64()
             )),
@@ -108,7 +108,7 @@ impl Service {
     }
 
     /// The history that the daemon has to run for the watches.
-    pub fn history(&self) -> &History<Change> {
+    pub fn history(&self) -> &History<ObjectEvent> {
         &self.history
     }
 
@@ -168,7 +168,7 @@ async fn answer(
     path: &Path,
     accept: Accept,
     body: Body,
-) -> Result<Answer> {
+) -> Result<ApiResponse> {
     let store = Store::new(state.database()?).with_admission(parts.extensions.get::<Arc<Admission>>().cloned());
     let parameters = Parameters::parse(parts.uri.query(), &parts.headers);
     let is_watch = is_watch(parts, path);
@@ -182,7 +182,13 @@ async fn answer(
 }
 
 /// Runs an action of the product on a path that is no object. The caller may use it.
-pub(crate) async fn run(service: &Service, state: &State, action: OwnAction, parts: Parts, body: Body) -> Response {
+pub(crate) async fn run(
+    service: &Service,
+    state: &State,
+    action: NonResourceAction,
+    parts: Parts,
+    body: Body,
+) -> Response {
     if action.is_elsewhere {
         return action.next.run(http::Request::from_parts(parts, body)).await;
     }
@@ -196,19 +202,19 @@ pub(crate) async fn run(service: &Service, state: &State, action: OwnAction, par
 }
 
 impl Request<'_> {
-    async fn answer(&self, path: &Path, body: Body) -> Result<Answer> {
+    async fn answer(&self, path: &Path, body: Body) -> Result<ApiResponse> {
         if let Path::Resource(resource) = path {
             return self.resource(resource, body).await;
         }
         if self.parts.method != Method::GET && self.parts.method != Method::HEAD {
             let message = format!("{} is not allowed on {}", self.parts.method, self.parts.uri.path());
-            return Err(Failure::method_not_allowed(message));
+            return Err(ApiError::method_not_allowed(message));
         }
         Box::pin(self.discover(path)).await
     }
 
     /// A request for objects of a kind.
-    async fn resource(&self, path: &ResourcePath, body: Body) -> Result<Answer> {
+    async fn resource(&self, path: &ResourcePath, body: Body) -> Result<ApiResponse> {
         let kind = self.service.registry.find(&self.store, &path.group, &path.plural).await?;
         let served = kind.and_then(|kind| Served::new(kind, &path.version));
         let ResourcePath { namespace, name, subresource, .. } = path;
@@ -231,7 +237,7 @@ impl Request<'_> {
         };
         if write.is_some_and(|write| !served.kind.takes(write)) {
             let message = format!("{} is not allowed: the application provides these objects", self.parts.method);
-            return Err(Failure::method_not_allowed(message));
+            return Err(ApiError::method_not_allowed(message));
         }
         let objects = self.service.registry.computed(&served.kind.resource);
         let store =
@@ -244,20 +250,20 @@ impl Request<'_> {
         let Some(name) = name else { return Box::pin(self.collection(&target, namespace, body)).await };
         let (kind, version) = (&target.served.kind, target.served.version());
         match subresource.as_deref() {
-            None => self.object(&target, name, Part::Object, body).await,
+            None => self.object(&target, name, Subresource::Object, body).await,
             Some("finalize") if kind.resource == NAMESPACES => Box::pin(self.finalize(&target, name, body)).await,
             Some("token") if kind.resource == ACCOUNTS => Box::pin(self.token(&target, name, body)).await,
             Some("approval") if kind.resource == signing_requests::REQUESTS && kind.is_builtin() => {
-                self.object(&target, name, Part::Approval, body).await
+                self.object(&target, name, Subresource::Approval, body).await
             }
             Some("ephemeralcontainers") if kind.resource == PODS => {
-                self.object(&target, name, Part::EphemeralContainers, body).await
+                self.object(&target, name, Subresource::EphemeralContainers, body).await
             }
-            Some("resize") if kind.resource == PODS => self.object(&target, name, Part::Resize, body).await,
+            Some("resize") if kind.resource == PODS => self.object(&target, name, Subresource::Resize, body).await,
             Some(action @ ("binding" | "eviction")) if kind.resource == PODS => {
                 Box::pin(self.place_pod(&target, name, action, body)).await
             }
-            Some("status") if version.has_status => self.object(&target, name, Part::Status, body).await,
+            Some("status") if version.has_status => self.object(&target, name, Subresource::Status, body).await,
             Some("scale") if version.scale.is_some() => Box::pin(self.scale(&target, name, body)).await,
             Some(action) if kind.actions.iter().any(|name| name == action) => {
                 Box::pin(self.act(&target, name, action, body)).await
@@ -267,7 +273,7 @@ impl Request<'_> {
     }
 
     /// Says how the server can get a kind that it lacks.
-    fn no_kind(&self, path: &ResourcePath) -> Answer {
+    fn no_kind(&self, path: &ResourcePath) -> ApiResponse {
         let is_switched_off = self.service.registry.builtin.find(&path.group, &path.plural).is_none()
             && Builtin::Kubernetes.find(&path.group, &path.plural).is_some();
         let advice = match is_switched_off {
@@ -288,7 +294,7 @@ impl Request<'_> {
     }
 
     /// Runs an action of the product on an object.
-    async fn act(&self, target: &Target, name: &str, action: &str, body: Body) -> Result<Answer> {
+    async fn act(&self, target: &Target, name: &str, action: &str, body: Body) -> Result<ApiResponse> {
         if self.parts.method != Method::POST {
             return Err(self.wrong_method());
         }
@@ -309,11 +315,11 @@ impl Request<'_> {
         let object = storage.served.show(&storage.read(Freshness::Newest, name).await?)?;
         let (user, state) = (admission.user.clone(), admission.state.clone());
         let done = found.run(Invocation { object, body, user, is_dry_run: options.dry_run, state }).await;
-        let answer = done.map_err(|refused| refused.into_failure(kind.content(name)))?;
-        Ok(Answer { status: StatusCode::CREATED, ..Answer::ok(answer) })
+        let answer = done.map_err(|rejected| rejected.into_failure(kind.content(name)))?;
+        Ok(ApiResponse { status: StatusCode::CREATED, ..ApiResponse::ok(answer) })
     }
 
-    async fn collection(&self, target: &Target, namespace: Option<String>, body: Body) -> Result<Answer> {
+    async fn collection(&self, target: &Target, namespace: Option<String>, body: Body) -> Result<ApiResponse> {
         let (Target { store, served, .. }, headers) = (target, &self.parts.headers);
         let namespace = if served.kind.is_namespaced { namespace } else { Some(String::new()) };
         match self.parts.method {
@@ -327,15 +333,15 @@ impl Request<'_> {
                 let options = write::with_default_policy(&target.served.kind, self.delete_options(body).await?);
                 write::delete_collection(target, &self.parameters.for_list()?, &options).await
             }
-            _ => Err(Failure::bad_request("the path must include an object name")),
+            _ => Err(ApiError::bad_request("the path must include an object name")),
         }
     }
 
-    async fn object(&self, target: &Target, name: &str, part: Part, body: Body) -> Result<Answer> {
+    async fn object(&self, target: &Target, name: &str, part: Subresource, body: Body) -> Result<ApiResponse> {
         let answer = match self.parts.method {
             Method::GET | Method::HEAD => self.read(target, name).await?,
             // Kubernetes accepts this only for custom kinds.
-            Method::POST if part == Part::Object && !target.served.kind.is_builtin() => {
+            Method::POST if part == Subresource::Object && !target.served.kind.is_builtin() => {
                 Box::pin(self.create_at_name(target, body)).await?
             }
             Method::PUT => {
@@ -348,7 +354,7 @@ impl Request<'_> {
                 let options = self.parameters.for_patch(patch.is_apply())?;
                 Box::pin(write::patch(target, name, part, options, &patch)).await?
             }
-            Method::DELETE if part == Part::Object => {
+            Method::DELETE if part == Subresource::Object => {
                 let options = write::with_default_policy(&target.served.kind, self.delete_options(body).await?);
                 return Box::pin(write::delete(target, name, &options)).await;
             }
@@ -359,7 +365,7 @@ impl Request<'_> {
     }
 
     /// Changes the finalizers of a namespace, which decide when its deletion ends.
-    async fn finalize(&self, target: &Target, name: &str, body: Body) -> Result<Answer> {
+    async fn finalize(&self, target: &Target, name: &str, body: Body) -> Result<ApiResponse> {
         match self.parts.method {
             Method::PUT => write::finalize(target, name, &self.document(body).await?.value).await,
             _ => Err(self.wrong_method()),
@@ -367,7 +373,7 @@ impl Request<'_> {
     }
 
     /// Assigns a pod to a node, or evicts it.
-    async fn place_pod(&self, target: &Target, name: &str, action: &str, body: Body) -> Result<Answer> {
+    async fn place_pod(&self, target: &Target, name: &str, action: &str, body: Body) -> Result<ApiResponse> {
         if self.parts.method != Method::POST {
             return Err(self.wrong_method());
         }
@@ -380,7 +386,7 @@ impl Request<'_> {
     }
 
     /// Makes a token for a service account.
-    async fn token(&self, target: &Target, name: &str, body: Body) -> Result<Answer> {
+    async fn token(&self, target: &Target, name: &str, body: Body) -> Result<ApiResponse> {
         if self.parts.method != Method::POST {
             return Err(self.wrong_method());
         }
@@ -389,24 +395,24 @@ impl Request<'_> {
         let of = ("authentication.k8s.io/v1", "TokenRequest");
         let request = target.admit_part(of, name, None, &request, options.dry_run).await?;
         let answer = create_token(&self.store, (target.namespace.as_str(), name), request, options.dry_run).await?;
-        Ok(Answer { status: StatusCode::CREATED, ..Answer::ok(answer) })
+        Ok(ApiResponse { status: StatusCode::CREATED, ..ApiResponse::ok(answer) })
     }
 
-    async fn create(&self, target: &Target, body: Body) -> Result<Answer> {
+    async fn create(&self, target: &Target, body: Body) -> Result<ApiResponse> {
         let options = self.parameters.for_write("CreateOptions")?;
         let answer = write::create(target, options, self.document(body).await?).await?;
         self.transform(&target.served, target.shown(answer).await?)
     }
 
     /// The body names the new object, so a permission for the name in the path is not enough.
-    async fn create_at_name(&self, target: &Target, body: Body) -> Result<Answer> {
+    async fn create_at_name(&self, target: &Target, body: Body) -> Result<ApiResponse> {
         if let Some(admission) = &target.store.admission {
             admission.check_without_name().await?;
         }
         self.create(target, body).await
     }
 
-    async fn read(&self, target: &Target, name: &str) -> Result<Answer> {
+    async fn read(&self, target: &Target, name: &str) -> Result<ApiResponse> {
         let stored = target.read(self.freshness()?, name).await?;
         let warnings = target.served.deprecation().into_iter().collect();
         // Only other forms need the object itself.
@@ -414,12 +420,12 @@ impl Request<'_> {
             Accept { encoding: Encoding::Json, form: Form::Object } => Content::Json(target.served.text(&stored)?),
             _ => Content::Value(target.served.show(&stored)?),
         };
-        Ok(Answer { status: StatusCode::OK, content, warnings })
+        Ok(ApiResponse { status: StatusCode::OK, content, warnings })
     }
 
-    async fn scale(&self, target: &Target, name: &str, body: Body) -> Result<Answer> {
+    async fn scale(&self, target: &Target, name: &str, body: Body) -> Result<ApiResponse> {
         let answer = match self.parts.method {
-            Method::GET | Method::HEAD => Answer::ok(write::read_scale(target, name, self.freshness()?).await?),
+            Method::GET | Method::HEAD => ApiResponse::ok(write::read_scale(target, name, self.freshness()?).await?),
             Method::PUT => {
                 let options = self.parameters.for_write("UpdateOptions")?;
                 write::replace_scale(target, name, options, &self.document(body).await?.value).await?
@@ -434,14 +440,14 @@ impl Request<'_> {
         match (answer.content, self.accept.form) {
             (Content::Value(scale), Form::Table(meta)) => {
                 let include = self.parameters.include_object()?;
-                Ok(Answer { content: Content::Value(write::scale_row(scale, include, meta)), ..answer })
+                Ok(ApiResponse { content: Content::Value(write::scale_row(scale, include, meta)), ..answer })
             }
-            (content, _) => Ok(Answer { content, ..answer }),
+            (content, _) => Ok(ApiResponse { content, ..answer }),
         }
     }
 
     /// Shows an object in the form that the client asks for.
-    fn transform(&self, served: &Served, answer: Answer) -> Result<Answer> {
+    fn transform(&self, served: &Served, answer: ApiResponse) -> Result<ApiResponse> {
         let object = match answer.content {
             Content::Written(written) if !matches!(self.accept.form, Form::Object | Form::Groups(_)) => written.object,
             Content::Value(object) => object,
@@ -452,7 +458,7 @@ impl Request<'_> {
             Form::Metadata(meta) => table::metadata_only(&object, meta),
             Form::Table(meta) => table::single(object, &columns(served), self.parameters.include_object()?, meta, true),
         };
-        Ok(Answer { content: Content::Value(shown), ..answer })
+        Ok(ApiResponse { content: Content::Value(shown), ..answer })
     }
 
     fn freshness(&self) -> Result<Freshness> {
@@ -488,12 +494,12 @@ impl Request<'_> {
         Ok(options)
     }
 
-    fn wrong_method(&self) -> Failure {
-        Failure::method_not_allowed(format!("{} is not allowed on this path", self.parts.method))
+    fn wrong_method(&self) -> ApiError {
+        ApiError::method_not_allowed(format!("{} is not allowed on this path", self.parts.method))
     }
 }
 
 /// Clients that look for a kind take plain text for "there is no such path".
-pub(crate) fn nothing(path: &str) -> Answer {
-    Answer { status: StatusCode::NOT_FOUND, ..Answer::text(format!("there is nothing at {path}\n")) }
+pub(crate) fn nothing(path: &str) -> ApiResponse {
+    ApiResponse { status: StatusCode::NOT_FOUND, ..ApiResponse::text(format!("there is nothing at {path}\n")) }
 }

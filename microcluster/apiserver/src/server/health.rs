@@ -5,14 +5,14 @@ use microcluster::{Caller, State};
 
 use crate::verb::paths;
 use crate::wire::request::Parameters;
-use crate::wire::response::Answer;
+use crate::wire::response::ApiResponse;
 
 /// A check and why it failed, if it did.
 type Outcome = (String, Option<String>);
 
 /// Answers a check, or all that belong to the path. `/livez` tells that the daemon runs, the others that this member
 /// can take requests.
-pub(crate) async fn health(state: &State, caller: &Caller, path: &str, parameters: &Parameters) -> Answer {
+pub(crate) async fn health(state: &State, caller: &Caller, path: &str, parameters: &Parameters) -> ApiResponse {
     let path = path.trim_matches('/');
     let (endpoint, name) = path.split_once('/').unwrap_or((path, ""));
     let mut outcomes = vec![("ping".to_owned(), None)];
@@ -28,13 +28,16 @@ pub(crate) async fn health(state: &State, caller: &Caller, path: &str, parameter
         return show(endpoint, &outcomes, &excluded, parameters.flag("verbose"));
     }
     match outcomes.into_iter().find(|(check, _)| *check == name) {
-        Some((_, None)) => Answer::text("ok"),
+        Some((_, None)) => ApiResponse::text("ok"),
         Some((_, Some(failure))) => failed(format!("{failure}\n")),
-        None => Answer { status: StatusCode::NOT_FOUND, ..Answer::text(format!("{endpoint} has no check {name}\n")) },
+        None => ApiResponse {
+            status: StatusCode::NOT_FOUND,
+            ..ApiResponse::text(format!("{endpoint} has no check {name}\n"))
+        },
     }
 }
 
-fn show(endpoint: &str, outcomes: &[Outcome], excluded: &[&str], is_verbose: bool) -> Answer {
+fn show(endpoint: &str, outcomes: &[Outcome], excluded: &[&str], is_verbose: bool) -> ApiResponse {
     let mut text = String::new();
     let mut is_healthy = true;
     for (name, failure) in outcomes {
@@ -51,13 +54,13 @@ fn show(endpoint: &str, outcomes: &[Outcome], excluded: &[&str], is_verbose: boo
     unknown.for_each(|name| text += &format!("warn: there is no check {name:?} to exclude\n"));
     match (is_healthy, is_verbose) {
         (false, _) => failed(format!("{text}{endpoint} check failed\n")),
-        (true, true) => Answer::text(format!("{text}{endpoint} check passed\n")),
-        (true, false) => Answer::text("ok"),
+        (true, true) => ApiResponse::text(format!("{text}{endpoint} check passed\n")),
+        (true, false) => ApiResponse::text("ok"),
     }
 }
 
-fn failed(text: String) -> Answer {
-    Answer { status: StatusCode::INTERNAL_SERVER_ERROR, ..Answer::text(text) }
+fn failed(text: String) -> ApiResponse {
+    ApiResponse { status: StatusCode::INTERNAL_SERVER_ERROR, ..ApiResponse::text(text) }
 }
 
 #[cfg(test)]
@@ -67,9 +70,9 @@ mod tests {
 
     fn shown(excluded: &[&str], is_verbose: bool) -> (u16, String) {
         let outcomes = [("ping".into(), None), ("quorum".into(), Some("too few members".into()))];
-        let answer = show("readyz", &outcomes, excluded, is_verbose);
-        let Content::Text(_, text) = answer.content else { return (0, String::new()) };
-        (answer.status.as_u16(), text)
+        let response = show("readyz", &outcomes, excluded, is_verbose);
+        let Content::Text(_, text) = response.content else { return (0, String::new()) };
+        (response.status.as_u16(), text)
     }
 
     #[test]

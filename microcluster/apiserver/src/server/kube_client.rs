@@ -13,8 +13,8 @@ use tower::retry::RetryLayer;
 use tower::{BoxError, Layer as _, Service};
 
 use crate::auth::requester::Requester;
-use crate::server::auth_filter::{Gate, SignedIn};
-use crate::wire::api_error::Failure;
+use crate::server::auth_filter::{AuthFilter, Authenticated};
+use crate::wire::api_error::ApiError;
 use crate::wire::request::Encoding;
 use crate::wire::response::respond;
 
@@ -120,15 +120,15 @@ impl Service<Request<KubeBody>> for InProcess {
     fn call(&mut self, request: Request<KubeBody>) -> Self::Future {
         let InProcess { state, caller, user } = self.clone();
         Box::pin(async move {
-            let Some(gate) = state.shared::<Gate>() else {
-                let missing = Failure::internal("this daemon has no API server: add the ApiServer module");
+            let Some(auth_filter) = state.shared::<AuthFilter>() else {
+                let missing = ApiError::internal("this daemon has no API server: add the ApiServer module");
                 return Ok(respond(Err(missing), Encoding::Json, request.headers()));
             };
             let mut request = request.map(Body::new);
             if let Some(user) = user {
-                request.extensions_mut().insert(SignedIn(user));
+                request.extensions_mut().insert(Authenticated(user));
             }
-            Ok(gate.serve(state, &caller, request).await)
+            Ok(auth_filter.serve(state, &caller, request).await)
         })
     }
 }

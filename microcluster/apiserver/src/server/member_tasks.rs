@@ -12,9 +12,9 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::auth::authenticator::Check;
-use crate::auth::client_ca::AuthorityFile;
+use crate::auth::client_ca::ClientCaFile;
 use crate::auth::host_cluster::Host;
-use crate::server::auth_filter::Gate;
+use crate::server::auth_filter::AuthFilter;
 use crate::verb::paths::POST_START_CHECK;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from
 
 struct MemberTasks {
     host: Option<Arc<Host>>,
-    client_ca: Option<Arc<AuthorityFile>>,
+    client_ca: Option<Arc<ClientCaFile>>,
     hooks: Vec<Arc<PostStartHook>>,
     running: Mutex<JoinSet<()>>,
 }
@@ -39,14 +39,14 @@ struct PostStartHook {
 }
 
 /// Adds the tasks that the settings need, with their readiness checks.
-pub(crate) fn add(mut module: Module, gate: &Gate) -> Module {
-    let (host, client_ca) = (gate.rights.host.clone(), gate.checks.client_ca.clone());
+pub(crate) fn add(mut module: Module, auth_filter: &AuthFilter) -> Module {
+    let (host, client_ca) = (auth_filter.rbac.host.clone(), auth_filter.checks.client_ca.clone());
     if let Some(host) = host.clone() {
         module =
             module.check("apiserver.host", move |_| std::future::ready(host.readiness().map_err(Error::unavailable)));
     }
     let mut hooks = Vec::new();
-    for (name, run) in gate.service.settings.post_start_hooks.iter().cloned() {
+    for (name, run) in auth_filter.service.settings.post_start_hooks.iter().cloned() {
         let check = format!("{POST_START_CHECK}{name}");
         let hook = Arc::new(PostStartHook { name, run, failure: Mutex::new(Some("not finished".to_owned())) });
         hooks.push(hook.clone());
@@ -94,7 +94,7 @@ async fn follow_host(host: Arc<Host>) {
     }
 }
 
-async fn follow_client_ca(file: Arc<AuthorityFile>) {
+async fn follow_client_ca(file: Arc<ClientCaFile>) {
     let mut logged = None;
     loop {
         sleep(RELOAD_INTERVAL).await;

@@ -7,7 +7,7 @@ use microcluster::{Error, Result, State};
 
 use crate::auth::rbac::{Action, KINDS, Roles};
 use crate::auth::requester::Requester;
-use crate::server::auth_filter::Gate;
+use crate::server::auth_filter::AuthFilter;
 
 /// A snapshot of the RBAC roles and bindings. Use it in application routes to enforce the same permissions as the API
 /// server.
@@ -31,10 +31,11 @@ impl Permissions {
     /// # Errors
     /// Fails if the daemon has no API server or the database cannot be read.
     pub async fn read(state: &State) -> Result<Permissions> {
-        let gate = state.shared::<Gate>();
-        let gate = gate.ok_or_else(|| Error::internal("this daemon has no API server: add the ApiServer module"))?;
-        gate.kinds(state);
-        let roles = gate.rights.roles(&state.database()?).await;
+        let auth_filter = state.shared::<AuthFilter>();
+        let auth_filter =
+            auth_filter.ok_or_else(|| Error::internal("this daemon has no API server: add the ApiServer module"))?;
+        auth_filter.kinds(state);
+        let roles = auth_filter.rbac.roles(&state.database()?).await;
         roles.map(Permissions).map_err(|failure| Error::unavailable(failure.to_string()))
     }
 

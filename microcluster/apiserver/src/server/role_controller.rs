@@ -6,7 +6,7 @@ use std::time::Duration;
 use microcluster::State;
 use serde_json::json;
 
-use crate::auth::rbac::{CLUSTER_ROLES, Outdated, Rights, Rule, built_in_roles};
+use crate::auth::rbac::{CLUSTER_ROLES, Outdated, Rbac, Rule, built_in_roles};
 use crate::store::objects::{Condition, Freshness, Place, Store};
 use crate::verb::write::{self, Target};
 use crate::wire::api_error::Result;
@@ -16,12 +16,12 @@ use crate::wire::object::{as_map, metadata, name, timestamp, uid};
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Works until the caller cancels it.
-pub(crate) async fn maintain(rights: &Rights, state: &State) -> Result<()> {
+pub(crate) async fn maintain(rbac: &Rbac, state: &State) -> Result<()> {
     let database = state.database()?;
     let store = Store::new(database.clone());
     let mut changes = store.watch_objects();
     loop {
-        let roles = rights.roles(&database).await?;
+        let roles = rbac.roles(&database).await?;
         for role in &roles.outdated {
             store_rules(&store, role, roles.cluster_role(&role.name).unwrap_or_default()).await?;
         }

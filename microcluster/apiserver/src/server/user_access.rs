@@ -8,7 +8,7 @@ use crate::ApiServer;
 use crate::auth::rbac::{BINDINGS, CLUSTER_BINDINGS};
 use crate::store::objects::{ADMISSION_SINCE, SignedCertificate, Store, Stored};
 use crate::verb::write::{self, Target};
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{as_map, finalizers, items};
 
 /// How often the bindings are read again after one of them has changed concurrently.
@@ -54,7 +54,7 @@ async fn unbind_all(store: &Store, user: &str) -> Result<Vec<String>> {
             return Ok(withdrawn);
         }
     }
-    Err(Failure::unavailable(format!("the role bindings of {user} keep changing concurrently; try again")))
+    Err(ApiError::unavailable(format!("the role bindings of {user} keep changing concurrently; try again")))
 }
 
 /// Removes the user from a binding, and deletes the binding if it has no other subject. `false` if the binding has

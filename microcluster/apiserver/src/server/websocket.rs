@@ -9,7 +9,7 @@ use microcluster::axum::http::{HeaderValue, StatusCode};
 use microcluster::axum::response::{IntoResponse as _, Response};
 use microcluster::{ClientAddress, WebSocket, WebSocketUpgrade};
 
-use crate::auth::non_resource_action::OwnAction;
+use crate::auth::non_resource_action::NonResourceAction;
 use crate::auth::rbac::Action;
 use crate::wire::request::Path;
 
@@ -31,7 +31,7 @@ impl Socket {
     pub async fn of(parts: &mut Parts) -> Option<Socket> {
         let is_asked = parts.headers.get(UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"));
         // The product has websockets of its own.
-        if !is_asked || parts.extensions.get::<OwnAction>().is_some() {
+        if !is_asked || parts.extensions.get::<NonResourceAction>().is_some() {
             return None;
         }
         if Action::of(parts, &Path::parse(parts.uri.path())).verb != "watch" {
@@ -54,18 +54,18 @@ impl Socket {
             return watch;
         }
         let relay = |mut socket: WebSocket| async move {
-            let (mut pieces, mut line) = (watch.into_body().into_data_stream(), Vec::new());
+            let (mut chunks, mut line) = (watch.into_body().into_data_stream(), Vec::new());
             loop {
-                let piece = tokio::select! {
-                    piece = pieces.next() => piece,
+                let chunk = tokio::select! {
+                    chunk = chunks.next() => chunk,
                     // The client only says that it is there, or that it goes.
                     received = socket.recv() => match received {
                         Some(Ok(_)) => continue,
                         _ => return,
                     },
                 };
-                let Some(Ok(piece)) = piece else { return };
-                for part in piece.split_inclusive(|byte| *byte == b'\n') {
+                let Some(Ok(chunk)) = chunk else { return };
+                for part in chunk.split_inclusive(|byte| *byte == b'\n') {
                     line.extend_from_slice(part);
                     if let Some(event) = line.strip_suffix(b"\n") {
                         if socket.send(Message::text(String::from_utf8_lossy(event).into_owned())).await.is_err() {

@@ -27,12 +27,12 @@ use tokio::time::{Instant, timeout_at};
 use crate::auth::admission_rules::Admission;
 use crate::auth::rbac::built_in_roles;
 use crate::kind::crd::DEFINITIONS;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::nesting_limit::readable;
 use crate::wire::offload;
 
 pub(crate) use certificates::SignedCertificate;
-pub(crate) use changes::{Change, TextKey, follow_topics, history, topic};
+pub(crate) use changes::{ObjectEvent, TextKey, follow_topics, history, topic};
 pub(crate) use computed::{Computed, Writer};
 pub(crate) use list::{Key, Page, Query};
 pub(crate) use owner_references::{Collectable, Dependent, Found, Left};
@@ -106,14 +106,14 @@ pub(crate) struct Stored {
 
 /// A state of a database: later reads show it, or a later one.
 #[derive(Clone, Debug)]
-pub(crate) struct Moment {
+pub(crate) struct ReadPoint {
     index: u64,
     /// Tells databases apart.
     database: watch::Receiver<u64>,
 }
 
-impl PartialEq for Moment {
-    fn eq(&self, other: &Moment) -> bool {
+impl PartialEq for ReadPoint {
+    fn eq(&self, other: &ReadPoint) -> bool {
         self.index == other.index && self.database.same_channel(&other.database)
     }
 }
@@ -320,8 +320,8 @@ impl Store {
     }
 
     /// The state that reads of what this member has answered show now.
-    pub fn moment(&self) -> Moment {
-        Moment { index: self.database.seen_index(), database: self.database.changes() }
+    pub fn read_point(&self) -> ReadPoint {
+        ReadPoint { index: self.database.seen_index(), database: self.database.changes() }
     }
 
     /// The newest version on this member.
@@ -359,7 +359,7 @@ impl Store {
             }
             match timeout_at(deadline, watch.changed()).await {
                 Ok(changed) => drop(changed?),
-                Err(_) => return Err(Failure::version_too_large(asked, present)),
+                Err(_) => return Err(ApiError::version_too_large(asked, present)),
             }
         }
     }

@@ -14,7 +14,7 @@ use time::OffsetDateTime;
 
 use crate::auth::requester::Requester;
 use crate::store::objects::{ACCOUNTS, AccountState, Freshness, Store, topic};
-use crate::wire::api_error::{Failure, Result, Subject};
+use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::wire::object::{map, timestamp, uid};
 use crate::{Cause, FieldError};
 use jwt::{Claims, Objects, Reference, is_signed};
@@ -68,10 +68,10 @@ pub(crate) async fn create_token(
 ) -> Result<Value> {
     // Typed clients leave the type out, because the path says it.
     if ![Value::Null, "".into(), KIND.into()].contains(&request["kind"]) {
-        return Err(Failure::bad_request(format!("the body must be a {KIND} of {GROUP}/v1")));
+        return Err(ApiError::bad_request(format!("the body must be a {KIND} of {GROUP}/v1")));
     }
     let spec: Option<Spec> = Option::deserialize(&request["spec"])
-        .map_err(|error| Failure::bad_request(format!("spec of the {KIND}: {error}")))?;
+        .map_err(|error| ApiError::bad_request(format!("spec of the {KIND}: {error}")))?;
     let spec = spec.unwrap_or_default();
     let lifetime = spec.expiration_seconds.map_or(TIME_DEFAULT, Duration::from_secs);
     if lifetime < TIME_MIN {
@@ -90,7 +90,7 @@ pub(crate) async fn create_token(
         found = store.account_state(Freshness::Newest, namespace, name, secret).await?;
     }
     let missing = |kind: &str, name: &str| {
-        Failure::not_found(Subject { group: String::new(), kind: kind.into(), name: name.into() })
+        ApiError::not_found(Subject { group: String::new(), kind: kind.into(), name: name.into() })
     };
     let account = found.account.ok_or_else(|| missing("serviceaccounts", name))?;
     let secret = match bound {
@@ -99,7 +99,7 @@ pub(crate) async fn create_token(
             let uid = found.secret.ok_or_else(|| missing("secrets", &bound.name))?;
             if !bound.uid.is_empty() && bound.uid != uid {
                 let subject = Subject { group: String::new(), kind: "secrets".into(), name: bound.name };
-                return Err(Failure::other_uid(subject, &bound.uid, &uid));
+                return Err(ApiError::other_uid(subject, &bound.uid, &uid));
             }
             Some(Reference { name: bound.name, uid })
         }
@@ -191,7 +191,7 @@ fn user_name(namespace: &str, name: &str) -> String {
     format!("system:serviceaccount:{namespace}:{name}")
 }
 
-fn invalid(name: &str, field: &str, cause: Cause, message: String) -> Failure {
+fn invalid(name: &str, field: &str, cause: Cause, message: String) -> ApiError {
     let subject = Subject { group: GROUP.into(), kind: KIND.into(), name: name.into() };
-    Failure::invalid(subject, vec![FieldError { field: field.into(), cause, message }])
+    ApiError::invalid(subject, vec![FieldError { field: field.into(), cause, message }])
 }

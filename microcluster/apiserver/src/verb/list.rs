@@ -12,10 +12,10 @@ use crate::kind::selector::Selector;
 use crate::kind::table;
 use crate::store::objects::{Freshness, Key, Page, Query, Store, Stored};
 use crate::verb::served_version::Served;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::offload;
 use crate::wire::request::{Accept, Encoding, Form, IncludeObject, ListParameters, Match, Parameters};
-use crate::wire::response::{Answer, Content, Pieces, takes_gzip};
+use crate::wire::response::{ApiResponse, ChunkEncoder, Content, takes_gzip};
 
 /// A token that continues a list. Clients do not look into it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ struct Listing {
     items: Items,
     /// The rest of the client's limit.
     limit: Option<usize>,
-    pieces: Pieces,
+    chunks: ChunkEncoder,
     is_first: bool,
 }
 
@@ -55,7 +55,7 @@ pub(crate) async fn list(
     parameters: &Parameters,
     accept: Accept,
     headers: &HeaderMap,
-) -> Result<Answer> {
+) -> Result<ApiResponse> {
     let options = parameters.for_list()?;
     let items = items(served, accept.form, parameters)?;
     let selector = Selector::parse(&options.labels, &options.fields, &served.version().selectable)?;
@@ -67,12 +67,12 @@ pub(crate) async fn list(
         selector,
         items,
         limit: options.limit,
-        pieces: Pieces::new(false),
+        chunks: ChunkEncoder::new(false),
         is_first: true,
     };
     let page = listing.page(freshness, version, after.clone()).await.map_err(|failure| match &after {
         // The client can continue with the newest objects.
-        Some(key) if failure.code == StatusCode::GONE => Failure::expired(Some(token(0, key))),
+        Some(key) if failure.code == StatusCode::GONE => ApiError::expired(Some(token(0, key))),
         _ => failure,
     })?;
     let warnings = served.deprecation().into_iter().collect();
@@ -84,24 +84,28 @@ pub(crate) async fn list(
             text.extend(listing.write(&current)?);
             page = listing.after(&current).await?;
         }
-        return Ok(Answer { status: StatusCode::OK, content: Content::Json(text), warnings });
+        return Ok(ApiResponse { status: StatusCode::OK, content: Content::Json(text), warnings });
     }
     let is_compressed = takes_gzip(headers);
-    listing.pieces = Pieces::new(is_compressed);
-    let pieces = futures_util::stream::try_unfold((listing, Some(page)), |(mut listing, page)| {
+    listing.chunks = ChunkEncoder::new(is_compressed);
+    let chunks = futures_util::stream::try_unfold((listing, Some(page)), |(mut listing, page)| {
         // The stream goes on after the request has its answer.
         offload::spare(async move {
-            let Some(page) = page else { return Ok::<_, Failure>(None) };
+            let Some(page) = page else { return Ok::<_, ApiError>(None) };
             offload::announce(page.bytes()).await;
             let text = listing.write(&page)?;
             let is_last = listing.is_last(&page);
-            let piece: Bytes =
-                listing.pieces.next(text, is_last).map_err(|error| Failure::internal(error.to_string()))?;
+            let chunk: Bytes =
+                listing.chunks.next(text, is_last).map_err(|error| ApiError::internal(error.to_string()))?;
             let next = listing.after(&page).await?;
-            Ok(Some((piece, (listing, next))))
+            Ok(Some((chunk, (listing, next))))
         })
     });
-    Ok(Answer { status: StatusCode::OK, content: Content::Stream(Body::from_stream(pieces), is_compressed), warnings })
+    Ok(ApiResponse {
+        status: StatusCode::OK,
+        content: Content::Stream(Body::from_stream(chunks), is_compressed),
+        warnings,
+    })
 }
 
 /// Where to begin, and at which version.
@@ -111,7 +115,7 @@ fn start(options: &ListParameters) -> Result<(Freshness, Option<u64>, Option<Key
         let read: Option<Continuation> = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let read = read.filter(|token| i64::try_from(token.version).is_ok());
         let Continuation { version, namespace, name } =
-            read.ok_or_else(|| Failure::bad_request("the continue token is not valid for this server"))?;
+            read.ok_or_else(|| ApiError::bad_request("the continue token is not valid for this server"))?;
         let after = Some(Key { namespace, name });
         return Ok(match version {
             0 => (Freshness::Newest, None, after),
@@ -135,7 +139,7 @@ fn items(served: &Served, form: Form, parameters: &Parameters) -> Result<Items> 
         Form::Object => Items::Objects,
         Form::Metadata(meta) => Items::Metadata(meta),
         Form::Table(meta) => Items::Rows { meta, columns: columns(served), include: parameters.include_object()? },
-        Form::Groups(_) => return Err(Failure::not_acceptable("application/json")),
+        Form::Groups(_) => return Err(ApiError::not_acceptable("application/json")),
     })
 }
 
@@ -195,7 +199,7 @@ impl Listing {
                 }
             };
             // Writes to memory do not fail.
-            serde_json::to_writer(&mut text, &item).map_err(|error| Failure::internal(error.to_string()))?;
+            serde_json::to_writer(&mut text, &item).map_err(|error| ApiError::internal(error.to_string()))?;
         }
         if self.is_last(page) {
             text.extend(format!("],\"metadata\":{}}}", Value::Object(self.metadata(page))).into_bytes());

@@ -15,7 +15,7 @@ pub(crate) use v2::{Format, version_2};
 
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 /// Refusals that tell a client what is wrong with its request. `default` stands for all others.
-const REFUSALS: [(&str, &str); 5] = [
+const REJECTIONS: [(&str, &str); 5] = [
     ("400", "The request is malformed"),
     ("404", "The object does not exist"),
     ("409", "The object was modified concurrently, or already exists"),
@@ -142,7 +142,7 @@ fn operation(kind: &Kind, version: &KindVersion, method: &str, action: &str) -> 
     let content = |schema: Value| json!({"application/json": {"schema": schema}});
     let reference =
         |suffix: &str| json!({"$ref": format!("#/components/schemas/{}{suffix}", schema_name(kind, &version.name))});
-    let answer = match action {
+    let response = match action {
         "list" => reference("List"),
         // The object or the objects, or only that it is done.
         "delete" | "deletecollection" => json!({"type": "object"}),
@@ -150,11 +150,11 @@ fn operation(kind: &Kind, version: &KindVersion, method: &str, action: &str) -> 
     };
     let mut responses = Map::new();
     let done = if method == "post" { ("201", "Created") } else { ("200", "OK") };
-    responses.insert(done.0.into(), json!({"description": done.1, "content": content(answer.clone())}));
+    responses.insert(done.0.into(), json!({"description": done.1, "content": content(response.clone())}));
     if action == "patch" || action == "put" {
-        responses.insert("201".into(), json!({"description": "Created", "content": content(answer)}));
+        responses.insert("201".into(), json!({"description": "Created", "content": content(response)}));
     }
-    responses.extend(REFUSALS.map(|(status, description)| (status.to_owned(), json!({"description": description}))));
+    responses.extend(REJECTIONS.map(|(status, description)| (status.to_owned(), json!({"description": description}))));
     let mut operation = json!({
         "parameters": names.iter().map(parameter).collect::<Vec<_>>(),
         "responses": responses,

@@ -18,7 +18,7 @@ pub(crate) async fn checks(state: &State) -> impl Iterator<Item = (String, Optio
     })
 }
 
-pub(crate) async fn all(state: &State, kinds: &Catalog, product_paths: &[String]) -> BTreeSet<String> {
+pub(crate) async fn all(state: &State, kinds: &Catalog, application_paths: &[String]) -> BTreeSet<String> {
     let fixed = [
         "/api",
         "/apis",
@@ -32,7 +32,7 @@ pub(crate) async fn all(state: &State, kinds: &Catalog, product_paths: &[String]
         "/version",
     ];
     let mut paths: BTreeSet<String> = fixed.into_iter().map(Into::into).collect();
-    paths.extend(product_paths.iter().cloned());
+    paths.extend(application_paths.iter().cloned());
     let checks = checks(state).await.map(|(name, _)| name).chain(["ping".to_owned()]);
     paths.extend(checks.flat_map(|name| [format!("/healthz/{name}"), format!("/readyz/{name}")]));
     for group in [""].into_iter().chain(all_groups(kinds)) {

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::kind::conversion::Conversions;
 use crate::kind::crd::{Builtin, DEFINITIONS, Kind};
-use crate::store::objects::{Computed, Freshness, Moment, Place, Store, Stored};
+use crate::store::objects::{Computed, Freshness, Place, ReadPoint, Store, Stored};
 use crate::verb::catalog::Catalog;
 use crate::wire::api_error::Result;
 
@@ -30,7 +30,7 @@ struct Known {
     version: u64,
     kind: Arc<Kind>,
     /// When the definition had this version, if requests have asked.
-    at: Option<Moment>,
+    at: Option<ReadPoint>,
 }
 
 /// What a definition cannot say about a kind of the product.
@@ -70,7 +70,7 @@ impl Registry {
         }
         let resource = [plural, ".", group].concat();
         // Before the query, which may show later writes too.
-        let now = store.moment();
+        let now = store.read_point();
         // Most requests come when nothing has been written since the last one.
         if let Some(known) = self.kinds.lock().get(&resource).filter(|known| known.at.as_ref() == Some(&now)) {
             return Ok(Some(known.kind.clone()).filter(|kind| kind.is_established));
@@ -126,7 +126,7 @@ impl Registry {
     }
 
     /// The kind, if its definition still has this version. `at` is the moment from which the caller knows that.
-    fn known(&self, resource: &str, version: u64, at: Option<Moment>) -> Option<Arc<Kind>> {
+    fn known(&self, resource: &str, version: u64, at: Option<ReadPoint>) -> Option<Arc<Kind>> {
         let mut kinds = self.kinds.lock();
         let known = kinds.get_mut(resource).filter(|known| known.version == version)?;
         known.at = at.or(known.at.take());

@@ -167,18 +167,18 @@ fn merge(
     });
 
     let id = writer.id(Operation::Apply);
-    let former = managers.iter().position(|manager| manager.is(&id, &version)).map(|place| managers.remove(place));
+    let previous = managers.iter().position(|manager| manager.is(&id, &version)).map(|place| managers.remove(place));
     let mut fields = named(shape, config);
     let mut merged = current.clone();
     merge::merge(shape, &mut merged, config);
-    if let Some(former) = &former {
+    if let Some(previous) = &previous {
         let mut kept = fields.clone();
         managers.iter().for_each(|manager| kept.add(&manager.fields));
-        merge::remove(shape, &mut merged, &former.fields, &kept);
+        merge::remove(shape, &mut merged, &previous.fields, &kept);
     }
     merge::keep_nulls(&mut merged, config);
 
-    let mut change = Change::new(served, &id, Some(current), &merged);
+    let mut change = VersionedChange::new(served, &id, Some(current), &merged);
     let mut conflicts = Conflicts::default();
     for manager in &mut managers {
         let Some(difference) = change.in_version(&manager.version) else { continue };
@@ -192,8 +192,8 @@ fn merge(
     }
     fields.subtract(&SERVER_FIELDS);
     let is_changed = change.in_version(&version).is_some_and(|difference| !difference.is_empty());
-    let time = match former {
-        Some(former) if !is_changed && former.fields == fields => former.time,
+    let time = match previous {
+        Some(previous) if !is_changed && previous.fields == fields => previous.time,
         _ => now(),
     };
     managers.push(Manager { id, version, time, fields });
@@ -212,7 +212,7 @@ fn changeable(served: &Served, writer: Writer<'_>, object: &Value) -> Value {
 /// Gives the fields that differ to the manager, and takes them from all others. The result tells if there were any.
 fn update(served: &Served, id: &ManagerId, old: Option<&Value>, new: &Value, managers: &mut Vec<Manager>) -> bool {
     let version = served.api_version();
-    let mut change = Change::new(served, id, old, new);
+    let mut change = VersionedChange::new(served, id, old, new);
     if change.in_version(&version).is_none_or(Difference::is_empty) {
         return false;
     }
@@ -240,7 +240,7 @@ fn update(served: &Served, id: &ManagerId, old: Option<&Value>, new: &Value, man
 }
 
 /// A change of an object, as each version of its kind sees it.
-struct Change<'a> {
+struct VersionedChange<'a> {
     served: &'a Served,
     old: Option<&'a Value>,
     new: &'a Value,
@@ -249,10 +249,10 @@ struct Change<'a> {
     differences: HashMap<String, Difference>,
 }
 
-impl<'a> Change<'a> {
-    fn new(served: &'a Served, id: &ManagerId, old: Option<&'a Value>, new: &'a Value) -> Change<'a> {
+impl<'a> VersionedChange<'a> {
+    fn new(served: &'a Served, id: &ManagerId, old: Option<&'a Value>, new: &'a Value) -> VersionedChange<'a> {
         let ignores_status = served.version().has_status && !["approval", "status"].contains(&id.subresource.as_str());
-        Change { served, old, new, ignores_status, differences: HashMap::new() }
+        VersionedChange { served, old, new, ignores_status, differences: HashMap::new() }
     }
 
     /// The object in a version of the kind, if the product converts between them.

@@ -13,24 +13,24 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::kind::selector::Selector;
 use crate::kind::table;
-use crate::store::objects::{Change, Changes, Freshness, Key, Query, Store, Stored};
+use crate::store::objects::{Changes, Freshness, Key, ObjectEvent, Query, Store, Stored};
 use crate::verb::list::columns;
 use crate::verb::served_version::Served;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::offload;
 use crate::wire::request::{Accept, Encoding, Form, IncludeObject, Parameters};
-use crate::wire::response::{Answer, Content};
+use crate::wire::response::{ApiResponse, Content};
 
 /// The longest time that a client can ask for.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// Changes that are there already are sent together, up to about so many bytes.
-const PIECE_BYTES: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 
 /// The state of a watch between two pieces of its answer.
 struct Watching {
     store: Store,
-    history: History<Change>,
+    history: History<ObjectEvent>,
     served: Served,
     namespace: Option<String>,
     selector: Selector,
@@ -61,15 +61,15 @@ enum Phase {
 /// Answers a watch. Without a time from the client, it ends after `timeout`, and up to as much again.
 pub(crate) async fn watch(
     store: &Store,
-    history: &History<Change>,
+    history: &History<ObjectEvent>,
     served: &Served,
     namespace: Option<String>,
     parameters: &Parameters,
     accept: Accept,
     timeout: Duration,
-) -> Result<Answer> {
+) -> Result<ApiResponse> {
     if accept.encoding == Encoding::Yaml {
-        return Err(Failure::not_acceptable("application/json"));
+        return Err(ApiError::not_acceptable("application/json"));
     }
     let options = parameters.for_watch()?;
     let selector = Selector::parse(&options.labels, &options.fields, &served.version().selectable)?;
@@ -105,7 +105,7 @@ pub(crate) async fn watch(
     });
     let response = Response::endless("application/json", lines).into_response();
     let warnings = served.deprecation().into_iter().collect();
-    Ok(Answer { status: StatusCode::OK, content: Content::Response(response), warnings })
+    Ok(ApiResponse { status: StatusCode::OK, content: Content::Response(response), warnings })
 }
 
 impl Watching {
@@ -193,7 +193,7 @@ impl Watching {
             Ok(None) => return Ok(Bytes::new()),
             Err(_) => Bytes::new(),
         };
-        while text.len() < PIECE_BYTES {
+        while text.len() < CHUNK_BYTES {
             match changes.next().now_or_never() {
                 Some(Some(Ok(change))) => {
                     let next = self.change(&change).await?;
@@ -209,7 +209,7 @@ impl Watching {
     }
 
     /// The line of a change. An object that the selectors accept from now on is a new one for the client.
-    async fn change(&mut self, change: &Change) -> Result<Bytes> {
+    async fn change(&mut self, change: &ObjectEvent) -> Result<Bytes> {
         let is_other =
             |wanted: &Option<String>, actual: &String| wanted.as_ref().is_some_and(|wanted| wanted != actual);
         if is_other(&self.namespace, &change.namespace) || is_other(&self.selector.name, &change.name) {

@@ -25,6 +25,6 @@ pub(crate) use delete::{
 pub(crate) use patch::{Patch, patch};
 pub(crate) use scale::{patch_scale, read_scale, replace_scale, scale_row};
 pub(crate) use storage_protection::release_unused;
-pub(crate) use subresource::Part;
+pub(crate) use subresource::Subresource;
 pub(crate) use target::{Features, Target};
 pub(crate) use update::replace;

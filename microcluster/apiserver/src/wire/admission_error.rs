@@ -1,6 +1,6 @@
 //! The error with which an admission rule rejects a write.
 
-use crate::wire::api_error::{Failure, Subject};
+use crate::wire::api_error::{ApiError, Subject};
 use crate::{Cause, FieldError};
 
 /// An admission rule's rejection of a write. The client receives it as a `Status`.
@@ -34,10 +34,10 @@ impl Refused {
         Refused::field("", format!("the object does not match the application's type: {error}"))
     }
 
-    pub(crate) fn into_failure(self, subject: Subject) -> Failure {
+    pub(crate) fn into_failure(self, subject: Subject) -> ApiError {
         match self.0 {
-            Reason::Fields(errors) => Failure::invalid(subject, errors),
-            Reason::Error(error) if error.status().as_u16() == 403 => Failure::forbidden(error.message()),
+            Reason::Fields(errors) => ApiError::invalid(subject, errors),
+            Reason::Error(error) if error.status().as_u16() == 403 => ApiError::forbidden(error.message()),
             Reason::Error(error) => error.into(),
         }
     }

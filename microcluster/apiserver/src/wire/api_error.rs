@@ -33,7 +33,7 @@ const REASONS: [&str; 17] = [
 /// Why a request failed. Programs read the reason and the details, people the message.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct Failure {
+pub(crate) struct ApiError {
     pub code: StatusCode,
     reason: &'static str,
     // Boxed, as most of the rest, so that results stay small.
@@ -59,11 +59,11 @@ pub(crate) struct Subject {
     pub name: String,
 }
 
-pub(crate) type Result<T, E = Failure> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = ApiError> = std::result::Result<T, E>;
 
-impl Failure {
-    fn new(code: StatusCode, reason: &'static str, message: impl Into<String>) -> Failure {
-        Failure {
+impl ApiError {
+    fn new(code: StatusCode, reason: &'static str, message: impl Into<String>) -> ApiError {
+        ApiError {
             code,
             reason,
             message: message.into().into(),
@@ -76,156 +76,156 @@ impl Failure {
         }
     }
 
-    pub fn bad_request(message: impl Into<String>) -> Failure {
-        Failure::new(StatusCode::BAD_REQUEST, "BadRequest", message)
+    pub fn bad_request(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::BAD_REQUEST, "BadRequest", message)
     }
 
-    pub fn unauthorized(message: impl Into<String>) -> Failure {
-        Failure::new(StatusCode::UNAUTHORIZED, "Unauthorized", message)
+    pub fn unauthorized(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::UNAUTHORIZED, "Unauthorized", message)
     }
 
-    pub fn forbidden(message: impl Into<String>) -> Failure {
-        Failure::new(StatusCode::FORBIDDEN, "Forbidden", message)
+    pub fn forbidden(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::FORBIDDEN, "Forbidden", message)
     }
 
     /// The request on an object is forbidden.
-    pub fn forbidden_for(subject: Subject, reason: &str) -> Failure {
+    pub fn forbidden_for(subject: Subject, reason: &str) -> ApiError {
         let name = if subject.name.is_empty() { String::new() } else { format!(" {:?}", subject.name) };
-        Failure::forbidden(format!("{}{name} is forbidden: {reason}", subject.resource())).about(subject)
+        ApiError::forbidden(format!("{}{name} is forbidden: {reason}", subject.resource())).about(subject)
     }
 
     /// The namespace of a new object is being deleted.
-    pub fn terminating(subject: Subject, namespace: &str) -> Failure {
+    pub fn terminating(subject: Subject, namespace: &str) -> ApiError {
         let reason = format!("unable to create new content in namespace {namespace} because it is being terminated");
         let cause = json!({
             "reason": "NamespaceTerminating",
             "message": format!("namespace {namespace} is being terminated"),
             "field": "metadata.namespace",
         });
-        Failure { details: Some(Box::new(json!({"causes": [cause]}))), ..Failure::forbidden_for(subject, &reason) }
+        ApiError { details: Some(Box::new(json!({"causes": [cause]}))), ..ApiError::forbidden_for(subject, &reason) }
     }
 
-    pub fn not_found(subject: Subject) -> Failure {
+    pub fn not_found(subject: Subject) -> ApiError {
         let message = format!("{} {:?} not found", subject.resource(), subject.name);
-        Failure::new(StatusCode::NOT_FOUND, "NotFound", message).about(subject)
+        ApiError::new(StatusCode::NOT_FOUND, "NotFound", message).about(subject)
     }
 
-    pub fn already_exists(subject: Subject) -> Failure {
+    pub fn already_exists(subject: Subject) -> ApiError {
         let message = format!("{} {:?} already exists", subject.resource(), subject.name);
-        Failure::new(StatusCode::CONFLICT, "AlreadyExists", message).about(subject)
+        ApiError::new(StatusCode::CONFLICT, "AlreadyExists", message).about(subject)
     }
 
-    pub fn conflict(subject: Subject, reason: &str) -> Failure {
+    pub fn conflict(subject: Subject, reason: &str) -> ApiError {
         let message = format!("Operation cannot be fulfilled on {} {:?}: {reason}", subject.resource(), subject.name);
-        Failure::new(StatusCode::CONFLICT, "Conflict", message).about(subject)
+        ApiError::new(StatusCode::CONFLICT, "Conflict", message).about(subject)
     }
 
     /// The object has another version than the request is based on.
-    pub fn modified(subject: Subject) -> Failure {
+    pub fn modified(subject: Subject) -> ApiError {
         let reason = "the object has been modified; please apply your changes to the latest version and try again";
-        Failure::conflict(subject, reason)
+        ApiError::conflict(subject, reason)
     }
 
     /// The request is for another object of the same name.
-    pub fn other_uid(subject: Subject, wanted: &str, actual: &str) -> Failure {
+    pub fn other_uid(subject: Subject, wanted: &str, actual: &str) -> ApiError {
         let reason = format!("Precondition failed: UID in precondition: {wanted}, UID in object meta: {actual}");
-        Failure::conflict(subject, &reason)
+        ApiError::conflict(subject, &reason)
     }
 
     /// Other managers own fields that a manager applies.
-    pub fn managed(message: impl Into<String>, causes: Vec<FieldError>) -> Failure {
-        Failure { causes: causes.into(), ..Failure::new(StatusCode::CONFLICT, "Conflict", message) }
+    pub fn managed(message: impl Into<String>, causes: Vec<FieldError>) -> ApiError {
+        ApiError { causes: causes.into(), ..ApiError::new(StatusCode::CONFLICT, "Conflict", message) }
     }
 
     /// The object or the parameters have wrong fields.
-    pub fn invalid(subject: Subject, mut causes: Vec<FieldError>) -> Failure {
+    pub fn invalid(subject: Subject, mut causes: Vec<FieldError>) -> ApiError {
         causes.truncate(ERRORS_MAX);
         let list: Vec<String> = causes.iter().map(FieldError::to_string).collect();
         let list = if list.len() > 1 { format!("[{}]", list.join(", ")) } else { list.concat() };
         let message = format!("{} {:?} is invalid: {list}", subject.resource(), subject.name);
-        let failure = Failure::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message).about(subject);
-        Failure { causes: causes.into(), ..failure }
+        let failure = ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message).about(subject);
+        ApiError { causes: causes.into(), ..failure }
     }
 
     /// The patch cannot be applied.
-    pub fn patch(message: impl Into<String>, causes: Vec<FieldError>) -> Failure {
-        Failure { causes: causes.into(), ..Failure::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message) }
+    pub fn patch(message: impl Into<String>, causes: Vec<FieldError>) -> ApiError {
+        ApiError { causes: causes.into(), ..ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message) }
     }
 
-    pub fn method_not_allowed(message: impl Into<String>) -> Failure {
-        Failure::new(StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed", message)
+    pub fn method_not_allowed(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed", message)
     }
 
-    pub fn not_acceptable(possible: &str) -> Failure {
+    pub fn not_acceptable(possible: &str) -> ApiError {
         let message = format!("no media type in the Accept header is supported; supported types: {possible}");
-        Failure::new(StatusCode::NOT_ACCEPTABLE, "NotAcceptable", message)
+        ApiError::new(StatusCode::NOT_ACCEPTABLE, "NotAcceptable", message)
     }
 
-    pub fn unsupported_media_type(possible: &str) -> Failure {
+    pub fn unsupported_media_type(possible: &str) -> ApiError {
         let message = format!("the body has an unsupported Content-Type; supported types: {possible}");
-        Failure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UnsupportedMediaType", message)
+        ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UnsupportedMediaType", message)
     }
 
-    pub fn too_large(message: impl Into<String>) -> Failure {
-        Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge", message)
+    pub fn too_large(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge", message)
     }
 
     /// The history has lost the version. `continuation` is a token for the newest objects after the same key.
-    pub fn expired(continuation: Option<String>) -> Failure {
+    pub fn expired(continuation: Option<String>) -> ApiError {
         let message = "too old resource version: it has been compacted; list again";
-        Failure { continuation: continuation.map(Into::into), ..Failure::new(StatusCode::GONE, "Expired", message) }
+        ApiError { continuation: continuation.map(Into::into), ..ApiError::new(StatusCode::GONE, "Expired", message) }
     }
 
     /// The member has not applied the version in time.
-    pub fn version_too_large(requested: u64, present: u64) -> Failure {
+    pub fn version_too_large(requested: u64, present: u64) -> ApiError {
         let message = format!("Too large resource version: {requested}, current: {present}");
-        let failure = Failure::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", message);
+        let failure = ApiError::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", message);
         // Clients whose version no member will reach list again because of this name.
         let cause = json!({"reason": "ResourceVersionTooLarge", "message": "Too large resource version"});
-        Failure { retry_after: Some(1), details: Some(Box::new(json!({"causes": [cause]}))), ..failure }
+        ApiError { retry_after: Some(1), details: Some(Box::new(json!({"causes": [cause]}))), ..failure }
     }
 
-    pub fn too_many(message: impl Into<String>) -> Failure {
-        let failure = Failure::new(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", message);
-        Failure { retry_after: Some(1), ..failure }
+    pub fn too_many(message: impl Into<String>) -> ApiError {
+        let failure = ApiError::new(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", message);
+        ApiError { retry_after: Some(1), ..failure }
     }
 
     /// A disruption budget does not allow an eviction now.
-    pub fn disruption_budget(cause: &str, retry_after: Option<u32>) -> Failure {
+    pub fn disruption_budget(cause: &str, retry_after: Option<u32>) -> ApiError {
         let details = Some(Box::new(json!({"causes": [{"reason": "DisruptionBudget", "message": cause}]})));
-        let failure = Failure::too_many("Cannot evict pod as it would violate the pod's disruption budget.");
-        Failure { details, retry_after, ..failure }
+        let failure = ApiError::too_many("Cannot evict pod as it would violate the pod's disruption budget.");
+        ApiError { details, retry_after, ..failure }
     }
 
     /// The request took too long. Clients repeat it.
-    pub fn timeout(message: impl Into<String>) -> Failure {
-        Failure::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", message)
+    pub fn timeout(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", message)
     }
 
     /// The client was too slow. Nothing was changed.
-    pub fn request_timeout(message: impl Into<String>) -> Failure {
-        Failure::new(StatusCode::REQUEST_TIMEOUT, "Timeout", message)
+    pub fn request_timeout(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::REQUEST_TIMEOUT, "Timeout", message)
     }
 
-    pub fn unavailable(message: impl Into<String>) -> Failure {
-        let failure = Failure::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", message);
-        Failure { retry_after: Some(1), ..failure }
+    pub fn unavailable(message: impl Into<String>) -> ApiError {
+        let failure = ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", message);
+        ApiError { retry_after: Some(1), ..failure }
     }
 
-    pub fn internal(message: impl Into<String>) -> Failure {
-        Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", message)
+    pub fn internal(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", message)
     }
 
     /// The refusal of a webhook, with the code, the reason and the details of its `Status`.
-    pub fn of_webhook(status: &Value, message: String) -> Failure {
+    pub fn of_webhook(status: &Value, message: String) -> ApiError {
         let code = status["code"].as_u64().and_then(|code| u16::try_from(code).ok()).filter(|code| *code >= 400);
         let code = code.and_then(|code| StatusCode::from_u16(code).ok()).unwrap_or(StatusCode::BAD_REQUEST);
         let reason = REASONS.into_iter().find(|reason| status["reason"] == *reason).unwrap_or_default();
-        Failure { details: status.get("details").cloned().map(Box::new), ..Failure::new(code, reason, message) }
+        ApiError { details: status.get("details").cloned().map(Box::new), ..ApiError::new(code, reason, message) }
     }
 
     /// The refusal of an admission policy, with the reason that the policy names.
-    pub fn of_policy(subject: Subject, reason: &str, message: &str) -> Failure {
+    pub fn of_policy(subject: Subject, reason: &str, message: &str) -> ApiError {
         let (code, reason) = match reason {
             "Forbidden" => (StatusCode::FORBIDDEN, "Forbidden"),
             "RequestEntityTooLarge" => (StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge"),
@@ -233,11 +233,11 @@ impl Failure {
             _ => (StatusCode::UNPROCESSABLE_ENTITY, "Invalid"),
         };
         let details = Some(Box::new(json!({"causes": [{"message": message}]})));
-        Failure { code, reason, details, ..Failure::forbidden_for(subject, message) }
+        ApiError { code, reason, details, ..ApiError::forbidden_for(subject, message) }
     }
 
-    fn about(self, subject: Subject) -> Failure {
-        Failure { subject: Some(Box::new(subject)), ..self }
+    fn about(self, subject: Subject) -> ApiError {
+        ApiError { subject: Some(Box::new(subject)), ..self }
     }
 
     /// The `Status` object.
@@ -286,39 +286,39 @@ impl Subject {
 }
 
 /// The SDK decides what a client may see. What it hides goes to the log.
-impl From<microcluster::db::Error> for Failure {
-    fn from(error: microcluster::db::Error) -> Failure {
+impl From<microcluster::db::Error> for ApiError {
+    fn from(error: microcluster::db::Error) -> ApiError {
         // Clients repeat a request after 503 and 504. A write that may be done must not be repeated.
         if let microcluster::db::Error::OutcomeUnknown { .. } = error {
-            return Failure::internal(error.to_string());
+            return ApiError::internal(error.to_string());
         }
         // The request has waited for a majority already. kubectl would repeat it ten times, and say nothing meanwhile.
         let has_waited = matches!(error, microcluster::db::Error::NoQuorum { .. });
-        let failure = Failure::from(microcluster::Error::from(error));
-        Failure { retry_after: failure.retry_after.filter(|_| !has_waited), ..failure }
+        let failure = ApiError::from(microcluster::Error::from(error));
+        ApiError { retry_after: failure.retry_after.filter(|_| !has_waited), ..failure }
     }
 }
 
 /// For clients of other servers, which read no `Status`.
-impl From<Failure> for microcluster::Error {
-    fn from(failure: Failure) -> microcluster::Error {
+impl From<ApiError> for microcluster::Error {
+    fn from(failure: ApiError) -> microcluster::Error {
         let error = microcluster::Error::new(failure.code, failure.message);
         failure.retry_after.into_iter().fold(error, microcluster::Error::retry_after)
     }
 }
 
-impl From<microcluster::Error> for Failure {
-    fn from(error: microcluster::Error) -> Failure {
+impl From<microcluster::Error> for ApiError {
+    fn from(error: microcluster::Error) -> ApiError {
         let message = error.message().to_owned();
         match error.status() {
-            StatusCode::SERVICE_UNAVAILABLE => Failure::unavailable(message),
-            StatusCode::PAYLOAD_TOO_LARGE => Failure::too_large(message),
-            StatusCode::BAD_REQUEST => Failure::bad_request(message),
-            StatusCode::UNAUTHORIZED => Failure::unauthorized(message),
-            StatusCode::FORBIDDEN => Failure::forbidden(message),
+            StatusCode::SERVICE_UNAVAILABLE => ApiError::unavailable(message),
+            StatusCode::PAYLOAD_TOO_LARGE => ApiError::too_large(message),
+            StatusCode::BAD_REQUEST => ApiError::bad_request(message),
+            StatusCode::UNAUTHORIZED => ApiError::unauthorized(message),
+            StatusCode::FORBIDDEN => ApiError::forbidden(message),
             _ => {
                 tracing::error!(error = &error as &dyn std::error::Error, "a request to the API server failed");
-                Failure::internal(message)
+                ApiError::internal(message)
             }
         }
     }

@@ -56,12 +56,12 @@ struct Shown(String);
 
 impl Write for Shown {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        let room = SHOWN_MAX - self.0.len();
-        if text.len() <= room {
+        let space = SHOWN_MAX - self.0.len();
+        if text.len() <= space {
             self.0.push_str(text);
             return Ok(());
         }
-        let end = (0..=room).rev().find(|end| text.is_char_boundary(*end)).unwrap_or_default();
+        let end = (0..=space).rev().find(|end| text.is_char_boundary(*end)).unwrap_or_default();
         self.0.push_str(&text[..end]);
         Err(fmt::Error)
     }

@@ -9,7 +9,7 @@ use microcluster::changes::Kept;
 use microcluster::{FairShare, Share};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 
 /// Concurrency, size and time limits. See [`ApiServer::limits`](crate::ApiServer::limits).
 ///
@@ -53,7 +53,7 @@ impl Default for Limits {
 
 /// The places for requests that are answered at the same time.
 #[derive(Debug)]
-pub(crate) struct Places {
+pub(crate) struct Slots {
     limits: Limits,
     reads: Arc<Semaphore>,
     writes: Arc<Semaphore>,
@@ -67,11 +67,11 @@ tokio::task_local! {
     static PLACE: Cell<Option<(OwnedSemaphorePermit, Option<Share>)>>;
 }
 
-impl Places {
-    pub fn new(limits: &Limits) -> Places {
+impl Slots {
+    pub fn new(limits: &Limits) -> Slots {
         let most = |count: usize| count.min(Semaphore::MAX_PERMITS);
         let limits = Limits { reads: most(limits.reads), writes: most(limits.writes), ..*limits };
-        Places {
+        Slots {
             limits,
             reads: Semaphore::new(limits.reads).into(),
             writes: Semaphore::new(limits.writes).into(),
@@ -82,7 +82,7 @@ impl Places {
 
     /// How many requests read, and how many write.
     pub fn taken(&self) -> (usize, usize) {
-        let Places { limits, reads, writes, .. } = self;
+        let Slots { limits, reads, writes, .. } = self;
         (limits.reads - reads.available_permits(), limits.writes - writes.available_permits())
     }
 
@@ -92,7 +92,7 @@ impl Places {
             true => (&self.reads, &self.read_shares, "read"),
             false => (&self.writes, &self.write_shares, "write"),
         };
-        let full = || Failure::too_many(format!("too many concurrent {what} requests; try again"));
+        let full = || ApiError::too_many(format!("too many concurrent {what} requests; try again"));
         let share = shares.try_take(user).ok_or_else(full)?;
         let place = places.clone().try_acquire_owned().map_err(|_| full())?;
         Ok(PLACE.scope(Cell::new(Some((place, Some(share)))), work).await)
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn a_busy_user_leaves_places_for_others() {
-        let places = Places::new(&Limits { writes: 18, ..Limits::default() });
+        let places = Slots::new(&Limits { writes: 18, ..Limits::default() });
         let request = || Box::pin(places.hold(&Method::POST, "busy", std::future::pending::<()>()));
         let mut requests: Vec<_> = std::iter::repeat_with(request).take(18).collect();
         requests.retain_mut(|request| request.now_or_never().is_none());

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 
 /// The most lists and maps within each other, counted with the object itself. Many clients read 127 levels, and lists
 /// and events put a few more around an object.
@@ -36,7 +36,7 @@ pub(crate) fn is_within(value: &Value, levels: usize, values_left: &mut usize) -
 
 /// Checks a value of a client.
 pub(crate) fn check(value: &Value) -> Result<()> {
-    if fits(value, DEPTH_MAX) { Ok(()) } else { Err(Failure::bad_request(TOO_DEEP)) }
+    if fits(value, DEPTH_MAX) { Ok(()) } else { Err(ApiError::bad_request(TOO_DEEP)) }
 }
 
 /// A stored object as text that this server and its clients can read, whatever an earlier release has stored.

@@ -223,8 +223,8 @@ mod tests {
         let copies: Vec<Value> =
             (0..14).map(|power| json!({"op": "copy", "from": "/x", "path": path(1 << power)})).collect();
         let mut target = json!({"x": {"a": {}}});
-        let refused = apply(&mut target, &copies).unwrap_err();
-        assert!(refused.to_string().contains(TOO_DEEP), "{refused}");
+        let rejected = apply(&mut target, &copies).unwrap_err();
+        assert!(rejected.to_string().contains(TOO_DEEP), "{rejected}");
         // Each move adds one level, with a short path.
         let mut target: Value = (0..300).map(|number| (format!("m{number}"), json!({}))).collect();
         let moves: Vec<Value> = (1..300)

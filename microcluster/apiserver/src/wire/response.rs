@@ -11,7 +11,7 @@ use microcluster::axum::http::{HeaderMap, HeaderValue, StatusCode};
 use microcluster::axum::response::Response;
 use serde_json::Value;
 
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::protobuf::{MEDIA_TYPE, encode, translate};
 use crate::wire::request::Encoding;
 
@@ -23,7 +23,7 @@ const WARNING_CHARACTERS_MAX: usize = 256;
 
 /// An answer that succeeded.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct ApiResponse {
     pub status: StatusCode,
     pub content: Content,
     pub warnings: Vec<String>,
@@ -64,25 +64,25 @@ impl std::fmt::Debug for Content {
     }
 }
 
-impl Answer {
-    pub fn ok(value: Value) -> Answer {
-        Answer { status: StatusCode::OK, content: Content::Value(value), warnings: Vec::new() }
+impl ApiResponse {
+    pub fn ok(value: Value) -> ApiResponse {
+        ApiResponse { status: StatusCode::OK, content: Content::Value(value), warnings: Vec::new() }
     }
 
-    pub fn written(written: Written) -> Answer {
-        Answer { status: StatusCode::OK, content: Content::Written(written), warnings: Vec::new() }
+    pub fn written(written: Written) -> ApiResponse {
+        ApiResponse { status: StatusCode::OK, content: Content::Written(written), warnings: Vec::new() }
     }
 
-    pub fn text(text: impl Into<String>) -> Answer {
-        Answer { status: StatusCode::OK, content: Content::Text("text/plain", text.into()), warnings: Vec::new() }
+    pub fn text(text: impl Into<String>) -> ApiResponse {
+        ApiResponse { status: StatusCode::OK, content: Content::Text("text/plain", text.into()), warnings: Vec::new() }
     }
 }
 
 /// The HTTP answer. `headers` are those of the request.
-pub(crate) fn respond(answer: Result<Answer>, encoding: Encoding, headers: &HeaderMap) -> Response {
-    let Answer { status, content, warnings } = match answer {
+pub(crate) fn respond(answer: Result<ApiResponse>, encoding: Encoding, headers: &HeaderMap) -> Response {
+    let ApiResponse { status, content, warnings } = match answer {
         Ok(answer) => answer,
-        Err(failure) => return refuse(&failure, encoding),
+        Err(failure) => return reject(&failure, encoding),
     };
     let (content_type, body) = match (content, encoding) {
         (Content::Value(value), Encoding::Json) => {
@@ -93,7 +93,7 @@ pub(crate) fn respond(answer: Result<Answer>, encoding: Encoding, headers: &Head
             ("application/json", line(text))
         }
         (Content::Written(Written { object, .. }), encoding) => {
-            return respond(Ok(Answer { status, content: Content::Value(object), warnings }), encoding, headers);
+            return respond(Ok(ApiResponse { status, content: Content::Value(object), warnings }), encoding, headers);
         }
         (Content::Value(value), Encoding::Protobuf { .. }) => protobuf(&value),
         (Content::Json(text), Encoding::Protobuf { .. }) => {
@@ -150,7 +150,7 @@ pub(crate) fn takes_gzip(headers: &HeaderMap) -> bool {
     })
 }
 
-fn refuse(failure: &Failure, encoding: Encoding) -> Response {
+fn reject(failure: &ApiError, encoding: Encoding) -> Response {
     let status = failure.to_status();
     let (content_type, body) = match encoding {
         Encoding::Protobuf { .. } => protobuf(&status),
@@ -207,17 +207,17 @@ fn yaml(value: &Value) -> Vec<u8> {
 }
 
 /// Compresses the pieces of a stream, or leaves them as they are.
-pub(crate) struct Pieces(Option<GzEncoder<Vec<u8>>>);
+pub(crate) struct ChunkEncoder(Option<GzEncoder<Vec<u8>>>);
 
-impl Pieces {
-    pub fn new(is_compressed: bool) -> Pieces {
-        Pieces(is_compressed.then(|| GzEncoder::new(Vec::new(), Compression::fast())))
+impl ChunkEncoder {
+    pub fn new(is_compressed: bool) -> ChunkEncoder {
+        ChunkEncoder(is_compressed.then(|| GzEncoder::new(Vec::new(), Compression::fast())))
     }
 
     /// What to send for the next piece.
-    pub fn next(&mut self, piece: Vec<u8>, is_last: bool) -> io::Result<Bytes> {
-        let Some(mut encoder) = self.0.take() else { return Ok(piece.into()) };
-        encoder.write_all(&piece)?;
+    pub fn next(&mut self, chunk: Vec<u8>, is_last: bool) -> io::Result<Bytes> {
+        let Some(mut encoder) = self.0.take() else { return Ok(chunk.into()) };
+        encoder.write_all(&chunk)?;
         if is_last {
             return Ok(encoder.finish()?.into());
         }

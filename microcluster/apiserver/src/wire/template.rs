@@ -8,10 +8,10 @@ use crate::wire::json_path::JsonPath;
 pub(crate) const NONE: &str = "<none>";
 
 #[derive(Clone, Debug)]
-pub(crate) struct Template(Vec<Piece>);
+pub(crate) struct Template(Vec<Segment>);
 
 #[derive(Clone, Debug)]
-struct Piece {
+struct Segment {
     before: String,
     path: JsonPath,
     missing: String,
@@ -20,17 +20,17 @@ struct Piece {
 impl Template {
     /// `None` for a text that does not end with a path in braces.
     pub fn parse(text: &str) -> Option<Template> {
-        let piece = |text: &str| {
+        let chunk = |text: &str| {
             let (before, inside) = text.split_once('{')?;
             let (path, missing) = inside.split_once('|').unwrap_or((inside, NONE));
-            Some(Piece { before: before.into(), path: JsonPath::parse(path).ok()?, missing: missing.into() })
+            Some(Segment { before: before.into(), path: JsonPath::parse(path).ok()?, missing: missing.into() })
         };
-        text.strip_suffix('}')?.split('}').map(piece).collect::<Option<_>>().map(Template)
+        text.strip_suffix('}')?.split('}').map(chunk).collect::<Option<_>>().map(Template)
     }
 
     /// Several values at one path have commas between them.
     pub fn fill(&self, object: &Value) -> String {
-        let fill = |Piece { before, path, missing }: &Piece| {
+        let fill = |Segment { before, path, missing }: &Segment| {
             let values: Vec<String> = path.find(object).into_iter().map(show).collect();
             if values.is_empty() { format!("{before}{missing}") } else { format!("{before}{}", values.join(",")) }
         };

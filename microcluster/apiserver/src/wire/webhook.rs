@@ -22,7 +22,7 @@ use crate::{Cause, FieldError};
 
 /// The most calls of one webhook at the same time. Requests that wait for a webhook have no other limit.
 const CALLS_MAX: usize = 200;
-const ANSWER_BYTES_MAX: usize = 32 << 20;
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// The most retries and redirects of one call.
 const REPETITIONS_MAX: usize = 10;
 
@@ -72,10 +72,10 @@ impl Endpoint {
     pub async fn call(&self, review: &Value, timeout: Duration) -> Result<Value, CallError> {
         let url = self.url.as_ref().map_err(|error| CallError::Failed(format!("clientConfig.{error}")))?;
         let _call = self.calls.try_acquire().map_err(|_| CallError::Busy)?;
-        let answer = without_place(tokio::time::timeout(timeout, self.post(url, review, timeout))).await;
+        let response = without_place(tokio::time::timeout(timeout, self.post(url, review, timeout))).await;
         // Programs look for the words of Go.
         let late = |_| Err(format!("context deadline exceeded: no response within {} s", timeout.as_secs()));
-        answer.unwrap_or_else(late).map_err(|reason| CallError::Failed(format!("Post \"{url}\": {reason}")))
+        response.unwrap_or_else(late).map_err(|reason| CallError::Failed(format!("Post \"{url}\": {reason}")))
     }
 
     async fn post(&self, url: &Uri, review: &Value, timeout: Duration) -> Result<Value, String> {
@@ -88,7 +88,7 @@ impl Endpoint {
             let request = request.body(review.clone()).map_err(|error| causes(&error))?;
             let sent_to = request.uri().clone();
             let (head, body) = client.start(request).await.map_err(|error| causes(&error))?.into_parts();
-            let body = to_bytes(Body::new(body), ANSWER_BYTES_MAX).await.map_err(|error| causes(&error))?;
+            let body = to_bytes(Body::new(body), RESPONSE_BYTES_MAX).await.map_err(|error| causes(&error))?;
             if head.status.is_success() {
                 break body;
             }

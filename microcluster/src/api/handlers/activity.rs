@@ -3,19 +3,22 @@
 use axum::extract::Path;
 use microcluster_client::{Empty, RunningStatement, StatementKind};
 
-use crate::api::envelope::{Answer, EMPTY};
+use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::db::Database;
 use crate::db::activity::{Kind, Running, SLOW};
 use crate::error::Error;
 use crate::state::State;
 
 /// GET `/core/1.0/database/activity`
-pub(in crate::api) async fn activity_list(state: State) -> Result<Answer<Vec<RunningStatement>>, Error> {
-    Ok(Answer(state.node()?.system_db.activity().await.into_iter().map(public).collect()))
+pub(in crate::api) async fn activity_list(state: State) -> Result<ApiResponse<Vec<RunningStatement>>, Error> {
+    Ok(ApiResponse(state.node()?.system_db.activity().await.into_iter().map(public).collect()))
 }
 
 /// DELETE `/core/1.0/database/activity/{id}`
-pub(in crate::api) async fn statement_cancel(state: State, Path(id): Path<String>) -> Result<Answer<Empty>, Error> {
+pub(in crate::api) async fn statement_cancel(
+    state: State,
+    Path(id): Path<String>,
+) -> Result<ApiResponse<Empty>, Error> {
     let node = state.node()?;
     let number = u32::from_str_radix(&id, 16).map_err(|_| {
         Error::bad_request(format!("{id:?} is not the id of a statement; see `microctl sql --running`"))

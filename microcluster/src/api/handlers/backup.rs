@@ -15,14 +15,14 @@ use microcluster_client::{BucketStatus, EventKind, RestoreReport};
 use tokio::sync::mpsc;
 
 use crate::api::context::RequestContext;
-use crate::api::envelope::Answer;
+use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
 use crate::backup::{self, Shipping};
 use crate::error::{Chain, Error};
 use crate::state::State;
 
 /// How many pieces of an upload may wait for the restore.
-const PIECES_MAX: usize = 4;
+const CHUNKS_MAX: usize = 4;
 
 /// GET `/core/1.0/backup`: the answer is the file. With `local=1` it has what this member has, also without a quorum.
 pub(in crate::api) async fn backup_take(
@@ -35,7 +35,7 @@ pub(in crate::api) async fn backup_take(
     let time = taken.description.made_at.to_string().replace(':', "");
     let name = format!("attachment; filename=\"{}.{time}.tar.gz\"", taken.description.made_by);
     let made_at = taken.description.made_at.to_string();
-    let (pieces, written) = taken.pieces();
+    let (chunks, written) = taken.chunks();
     context.tasks.spawn("backup", async move {
         match written.await {
             Ok(()) => {
@@ -46,7 +46,7 @@ pub(in crate::api) async fn backup_take(
         }
     });
     // An error closes the connection before the end of the answer, so that the client sees that it is incomplete.
-    let mut response = Response::new(Body::from_stream(pieces));
+    let mut response = Response::new(Body::from_stream(chunks));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/gzip"));
     if let Ok(name) = name.parse() {
         response.headers_mut().insert(CONTENT_DISPOSITION, name);
@@ -55,15 +55,15 @@ pub(in crate::api) async fn backup_take(
 }
 
 /// POST `/core/1.0/backup/flush`
-pub(in crate::api) async fn backup_flush(state: State) -> Result<Answer<BucketStatus>, Error> {
+pub(in crate::api) async fn backup_flush(state: State) -> Result<ApiResponse<BucketStatus>, Error> {
     let node = state.node()?;
-    shipping(&state)?.flush(&node).await.map(Answer)
+    shipping(&state)?.flush(&node).await.map(ApiResponse)
 }
 
 /// POST `/core/1.0/backup/take-over`
-pub(in crate::api) async fn backup_take_over(state: State) -> Result<Answer<BucketStatus>, Error> {
+pub(in crate::api) async fn backup_take_over(state: State) -> Result<ApiResponse<BucketStatus>, Error> {
     let node = state.node()?;
-    shipping(&state)?.take_over(&node).await.map(Answer)
+    shipping(&state)?.take_over(&node).await.map(ApiResponse)
 }
 
 fn shipping(state: &State) -> Result<Arc<Shipping>, Error> {
@@ -79,15 +79,15 @@ pub(in crate::api) async fn backup_restore(
     state: State,
     flags: Flags,
     request: Request,
-) -> Result<Answer<RestoreReport>, Error> {
+) -> Result<ApiResponse<RestoreReport>, Error> {
     let node = state.node()?;
     if flags.has("replaced") {
         let restored = backup::restore_replaced(&state, &node).await?;
         node.events.record(EventKind::Restore, &node.now().to_string()).await;
-        return Ok(Answer(restored));
+        return Ok(ApiResponse(restored));
     }
     let version = flags.number("schema_version")?;
-    let (sender, pieces) = mpsc::channel(PIECES_MAX);
+    let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
     let mut body = request.into_body().into_data_stream();
     let send = async move {
         while let Some(piece) = body.next().await {
@@ -97,25 +97,25 @@ pub(in crate::api) async fn backup_restore(
             }
         }
     };
-    let upload = Upload { pieces, piece: Bytes::new() };
+    let upload = Upload { chunks, piece: Bytes::new() };
     let restore = backup::restore(&state, &node, upload, flags.has("users"), version);
     let ((), restored) = tokio::join!(send, restore);
     let restored = restored?;
     node.events.record(EventKind::Restore, &node.now().to_string()).await;
-    Ok(Answer(restored))
+    Ok(ApiResponse(restored))
 }
 
 /// The body of a request, for code that blocks.
 struct Upload {
-    pieces: mpsc::Receiver<io::Result<Bytes>>,
+    chunks: mpsc::Receiver<io::Result<Bytes>>,
     piece: Bytes,
 }
 
 impl Read for Upload {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
-            match self.pieces.blocking_recv() {
-                Some(piece) => self.piece = piece?,
+            match self.chunks.blocking_recv() {
+                Some(chunk) => self.piece = chunk?,
                 None => return Ok(0),
             }
         }

@@ -2,7 +2,7 @@
 
 use microcluster_client::{CertificateRenewal, Empty, KeyPair, Name, RenewedCertificate, Timestamp};
 
-use crate::api::envelope::{Answer, EMPTY};
+use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::cluster::certificates::{CLUSTER, SERVER};
 use crate::error::Error;
@@ -13,11 +13,14 @@ use crate::tls::check;
 const NAME_LENGTH_MAX: usize = 200;
 
 /// GET `/core/1.0/cluster/certificates/{name}`
-pub(in crate::api) async fn certificate_show(state: State, PathName(name): PathName) -> Result<Answer<String>, Error> {
+pub(in crate::api) async fn certificate_show(
+    state: State,
+    PathName(name): PathName,
+) -> Result<ApiResponse<String>, Error> {
     let node = state.node()?;
     match name.as_str() {
-        CLUSTER => Ok(Answer(node.cluster_certificate.current().certificate.pem)),
-        SERVER => Ok(Answer(state.server_certificate().current().certificate.pem)),
+        CLUSTER => Ok(ApiResponse(node.cluster_certificate.current().certificate.pem)),
+        SERVER => Ok(ApiResponse(state.server_certificate().current().certificate.pem)),
         other => Err(Error::not_found(format!("{other} is neither {CLUSTER} nor {SERVER}"))),
     }
 }
@@ -27,7 +30,7 @@ pub(in crate::api) async fn certificate_set(
     state: State,
     PathName(name): PathName,
     Body(given): Body<KeyPair>,
-) -> Result<Answer<Empty>, Error> {
+) -> Result<ApiResponse<Empty>, Error> {
     check_name(&state, &name)?;
     let shared = check(&given.cert, &given.key, &given.ca, Timestamp::now())?;
     match (name.as_str(), state.node()) {
@@ -43,7 +46,7 @@ pub(in crate::api) async fn certificate_renew(
     state: State,
     PathName(name): PathName,
     Body(renewal): Body<CertificateRenewal>,
-) -> Result<Answer<RenewedCertificate>, Error> {
+) -> Result<ApiResponse<RenewedCertificate>, Error> {
     let (replaced, renewed) = match (name.as_str(), renewal.names) {
         (CLUSTER, names) => state.node()?.certificates.renew_cluster(names).await?,
         (SERVER, None) => state.node()?.certificates.renew_own().await?,
@@ -59,11 +62,11 @@ pub(in crate::api) async fn certificate_renew(
         }
     };
     let names = renewed.all_names();
-    Ok(Answer(RenewedCertificate::new(renewed.pem, renewed.fingerprint, replaced.fingerprint, names)))
+    Ok(ApiResponse(RenewedCertificate::new(renewed.pem, renewed.fingerprint, replaced.fingerprint, names)))
 }
 
 /// POST `/core/internal/certificates`: a certificate was replaced. This member installs it from the database.
-pub(in crate::api) async fn certificates_nudge(state: State) -> Result<Answer<Empty>, Error> {
+pub(in crate::api) async fn certificates_nudge(state: State) -> Result<ApiResponse<Empty>, Error> {
     let node = state.node()?;
     node.system_db.linearize().await?;
     node.certificates.install_all().await?;

@@ -10,28 +10,31 @@ use microcluster_client::{
 };
 
 use crate::api::context::RequestContext;
-use crate::api::envelope::{Answer, EMPTY};
+use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
 use crate::api::{ListenerKind, go_joiner, leader_forwarding};
 use crate::cluster::fleet::filter::members_where;
 use crate::cluster::join::rebuild::{Readmission, RebuildRequest};
 use crate::cluster::join::{Claim, JoinerVersions};
-use crate::cluster::{ConfirmError, Confirmation, HookRefusal, JoinerState, Membership, Peers, Removal, RemoveError};
+use crate::cluster::{ConfirmError, Confirmation, HookRejection, JoinerState, Membership, Peers, Removal, RemoveError};
 use crate::error::Error;
 use crate::state::State;
 use crate::tasks::blocking;
 
 /// GET `/core/1.0/cluster`, with `?filter=EXPRESSION` only some of the members.
-pub(in crate::api) async fn members_list(state: State, flags: Flags) -> Result<Answer<Vec<MemberReport>>, Error> {
+pub(in crate::api) async fn members_list(state: State, flags: Flags) -> Result<ApiResponse<Vec<MemberReport>>, Error> {
     let node = state.node()?;
-    Ok(Answer(match flags.text("filter")? {
+    Ok(ApiResponse(match flags.text("filter")? {
         Some(filter) => members_where(&node, &node.liveness, filter).await?,
         None => node.liveness.members().await?,
     }))
 }
 
 /// GET `/core/1.0/cluster/{name}`
-pub(in crate::api) async fn member_show(state: State, PathName(name): PathName) -> Result<Answer<MemberReport>, Error> {
+pub(in crate::api) async fn member_show(
+    state: State,
+    PathName(name): PathName,
+) -> Result<ApiResponse<MemberReport>, Error> {
     let node = state.node()?;
     let mut member = node.liveness.member(&name).await?;
     if member.is_none() {
@@ -39,7 +42,7 @@ pub(in crate::api) async fn member_show(state: State, PathName(name): PathName) 
         node.system_db.linearize().await?;
         member = node.liveness.member(&name).await?;
     }
-    member.map(Answer).ok_or_else(|| RemoveError::NotFound { name }.into())
+    member.map(ApiResponse).ok_or_else(|| RemoveError::NotFound { name }.into())
 }
 
 /// PATCH `/core/1.0/cluster/{name}`: labels that are left out stay as they are.
@@ -47,7 +50,7 @@ pub(in crate::api) async fn member_change(
     state: State,
     PathName(name): PathName,
     Body(update): Body<MemberUpdate>,
-) -> Result<Answer<MemberReport>, Error> {
+) -> Result<ApiResponse<MemberReport>, Error> {
     state.node()?.fleet.update_labels(name.clone(), update).await?;
     member_show(state, PathName(name)).await
 }
@@ -57,7 +60,7 @@ pub(in crate::api) async fn member_role_set(
     state: State,
     PathName(name): PathName,
     Body(wish): Body<RoleWish>,
-) -> Result<Answer<Empty>, Error> {
+) -> Result<ApiResponse<Empty>, Error> {
     state.node()?.fleet.set_voter_eligibility(name, wish).await?;
     Ok(EMPTY)
 }
@@ -94,43 +97,43 @@ pub(in crate::api) async fn member_remove(
 }
 
 /// PUT `/core/1.0/leader/{name}`
-pub(in crate::api) async fn leader_set(state: State, PathName(name): PathName) -> Result<Answer<Empty>, Error> {
+pub(in crate::api) async fn leader_set(state: State, PathName(name): PathName) -> Result<ApiResponse<Empty>, Error> {
     crate::cluster::make_leader(&state.node()?.local, name).await?;
     Ok(EMPTY)
 }
 
 /// GET `/core/1.0/settings`
-pub(in crate::api) async fn settings_show(state: State) -> Result<Answer<ClusterSettings>, Error> {
+pub(in crate::api) async fn settings_show(state: State) -> Result<ApiResponse<ClusterSettings>, Error> {
     let node = state.node()?;
     let mut settings = node.settings.get().await?;
     settings.name = node.settings.cluster_name().await?;
-    Ok(Answer(settings))
+    Ok(ApiResponse(settings))
 }
 
 /// PATCH `/core/1.0/settings`: missing fields stay as they are.
 pub(in crate::api) async fn settings_change(
     state: State,
     Body(update): Body<ClusterSettingsUpdate>,
-) -> Result<Answer<ClusterSettings>, Error> {
+) -> Result<ApiResponse<ClusterSettings>, Error> {
     let node = state.node()?;
     let mut settings = node.settings.update(update).await?;
     if let Some(name) = update.name {
         node.settings.set_cluster_name(name).await?;
     }
     settings.name = node.settings.cluster_name().await?;
-    Ok(Answer(settings))
+    Ok(ApiResponse(settings))
 }
 
 /// GET `/core/1.0/upgrade`
-pub(in crate::api) async fn upgrade_show(state: State) -> Result<Answer<UpgradeReport>, Error> {
-    Ok(Answer(state.node()?.upgrades.report().await?))
+pub(in crate::api) async fn upgrade_show(state: State) -> Result<ApiResponse<UpgradeReport>, Error> {
+    Ok(ApiResponse(state.node()?.upgrades.report().await?))
 }
 
 /// POST `/core/1.0/upgrade`: continues the upgrade without unresponsive members.
 pub(in crate::api) async fn upgrade_continue(
     state: State,
     Body(request): Body<UpgradeRequest>,
-) -> Result<Answer<UpgradeReport>, Error> {
+) -> Result<ApiResponse<UpgradeReport>, Error> {
     state.node()?.upgrades.skip_members(&request.without).await?;
     upgrade_show(state).await
 }
@@ -142,15 +145,15 @@ pub(in crate::api) async fn joiner_admit(
     headers: HeaderMap,
     flags: Flags,
     BothBodies(request, further): BothBodies<JoinRequest, JoinerVersions>,
-) -> Result<Answer<JoinResponse>, Error> {
-    go_joiner::refuse(&state, &headers, &request.secret).await?;
+) -> Result<ApiResponse<JoinResponse>, Error> {
+    go_joiner::reject(&state, &headers, &request.secret).await?;
     let joiner = JoinerState {
         answering: flags.has("answering"),
         clock_ms: flags.number("clock")?,
         sqlite: flags.number("sqlite")?,
         further,
     };
-    Ok(Answer(state.node()?.joins.admit(request, joiner).await?))
+    Ok(ApiResponse(state.node()?.joins.admit(request, joiner).await?))
 }
 
 /// POST `/core/internal/cluster/{name}/confirm`: an admitted joiner has its database open.
@@ -158,14 +161,14 @@ pub(in crate::api) async fn joiner_confirm(
     state: State,
     PathName(name): PathName,
     Body(claim): Body<Claim>,
-) -> Result<Answer<Confirmation>, Error> {
+) -> Result<ApiResponse<Confirmation>, Error> {
     match state.node()?.joins.confirm(name, claim.member_id, claim.secret).await {
-        Ok(()) => Ok(Answer(Confirmation::default())),
+        Ok(()) => Ok(ApiResponse(Confirmation::default())),
         // A success, because the joiner retries after an error, but must undo its join here.
         Err(ConfirmError::Hook { hook, .. }) => {
             let refused = Error::from(hook);
             let (code, message) = (refused.status().as_u16(), refused.message().to_owned());
-            Ok(Answer(Confirmation { refused: Some(HookRefusal { code, message }) }))
+            Ok(ApiResponse(Confirmation { refused: Some(HookRejection { code, message }) }))
         }
         Err(e) => Err(e.into()),
     }
@@ -176,7 +179,7 @@ pub(in crate::api) async fn joiner_drop(
     state: State,
     PathName(name): PathName,
     Body(claim): Body<Claim>,
-) -> Result<Answer<Empty>, Error> {
+) -> Result<ApiResponse<Empty>, Error> {
     state.node()?.joins.drop_joiner(name, claim.member_id, claim.secret).await?;
     Ok(EMPTY)
 }
@@ -186,8 +189,8 @@ pub(in crate::api) async fn member_readmit(
     state: State,
     PathName(name): PathName,
     Body(request): Body<RebuildRequest>,
-) -> Result<Answer<Readmission>, Error> {
-    Ok(Answer(state.node()?.joins.readmit(name, request).await?))
+) -> Result<ApiResponse<Readmission>, Error> {
+    Ok(ApiResponse(state.node()?.joins.readmit(name, request).await?))
 }
 
 /// GET `/core/internal/membership`: whether the caller's certificate belongs to a member. A member that was removed
@@ -195,10 +198,10 @@ pub(in crate::api) async fn member_readmit(
 pub(in crate::api) async fn membership_show(
     state: State,
     Extension(context): Extension<RequestContext>,
-) -> Result<Answer<Membership>, Error> {
+) -> Result<ApiResponse<Membership>, Error> {
     let certificate =
         context.connection.certificate.ok_or_else(|| Error::forbidden("no client certificate was presented"))?;
-    Ok(Answer(state.node()?.trust_keeper.membership(certificate).await?))
+    Ok(ApiResponse(state.node()?.trust_refresher.membership(certificate).await?))
 }
 
 /// PUT `/core/internal/cluster/{name}`: this member was removed and forgets the cluster. Its database stays in
@@ -209,7 +212,7 @@ pub(in crate::api) async fn member_reset(
     flags: Flags,
     Extension(context): Extension<RequestContext>,
     headers: HeaderMap,
-) -> Result<Answer<Empty>, Error> {
+) -> Result<ApiResponse<Empty>, Error> {
     let node = state.node()?;
     let member_name = &node.name;
     if *member_name != name {
@@ -221,7 +224,7 @@ pub(in crate::api) async fn member_reset(
     // Members of earlier versions do not send the recovery that their database stems from.
     if !headers.contains_key(Peers::RECOVERY)
         && let Some(certificate) = context.connection.certificate
-        && let Some(reason) = node.trust_keeper.differs_in_recovery(&certificate).await
+        && let Some(reason) = node.trust_refresher.differs_in_recovery(&certificate).await
     {
         let message = format!("{member_name} will not reset its cluster state: {reason}");
         return Err(Error::new(StatusCode::PRECONDITION_FAILED, message));

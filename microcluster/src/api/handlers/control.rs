@@ -2,7 +2,7 @@
 
 use microcluster_client::{BootstrapOptions, ControlRequest, Empty};
 
-use crate::api::envelope::{Answer, EMPTY};
+use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::BothBodies;
 use crate::cluster::Owner;
 use crate::cluster::dns::Advertised;
@@ -14,7 +14,7 @@ use crate::state::{InitError, InitRequest, Lifecycle, State};
 pub(in crate::api) async fn daemon_initialise(
     state: State,
     BothBodies(mut request, mut options): BothBodies<ControlRequest, BootstrapOptions>,
-) -> Result<Answer<Empty>, Error> {
+) -> Result<ApiResponse<Empty>, Error> {
     if let Lifecycle::Member(node) = state.lifecycle() {
         let (name, address) = (node.name.clone(), node.address);
         return Err(InitError::AlreadyInitialised { name, address }.into());
@@ -40,7 +40,7 @@ pub(in crate::api) async fn daemon_initialise(
 }
 
 /// POST `/core/control/shutdown`: the daemon answers, then stops.
-pub(in crate::api) async fn daemon_shutdown(state: State) -> Result<Answer<Empty>, Error> {
+pub(in crate::api) async fn daemon_shutdown(state: State) -> Result<ApiResponse<Empty>, Error> {
     state.shut_down().await?;
     Ok(EMPTY)
 }

@@ -6,7 +6,7 @@ mod declared_types;
 use microcluster_client::{SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults};
 
 use super::sql;
-use crate::api::envelope::Answer;
+use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, Flags};
 use crate::db::{DeclaredTypes, QueryResult, Value};
 use crate::error::Error;
@@ -19,7 +19,7 @@ pub(in crate::api) async fn control_sql_run(
     key: Option<sql::IdempotencyKey>,
     flags: Flags,
     Body(request): Body<SqlRequest>,
-) -> Result<Answer<SqlResults>, Error> {
+) -> Result<ApiResponse<SqlResults>, Error> {
     let text = request.query.clone();
     let results = sql::run(&state, state.node()?.app_db.clone(), key, &flags, request).await?;
     let mut types = declared_types(&state, &text, &results).await.into_iter();
@@ -28,11 +28,11 @@ pub(in crate::api) async fn control_sql_run(
         QueryResult::Rows { columns, rows } => select(columns, rows, &types.next().unwrap_or_default()),
     };
     let results: Vec<_> = results.into_iter().map(typed).collect();
-    Ok(Answer(SqlResults { results: (!results.is_empty()).then_some(results) }))
+    Ok(ApiResponse(SqlResults { results: (!results.is_empty()).then_some(results) }))
 }
 
 /// GET `/core/control/sql`: the database as SQL, or with `schema=1` only its schema.
-pub(in crate::api) async fn control_sql_dump(state: State, flags: Flags) -> Result<Answer<SqlDump>, Error> {
+pub(in crate::api) async fn control_sql_dump(state: State, flags: Flags) -> Result<ApiResponse<SqlDump>, Error> {
     sql::dump(&state.node()?.app_db, flags.has("schema")).await
 }
 

@@ -9,7 +9,7 @@ use microcluster_client::{
 
 use super::activity::slow_writes;
 use crate::api::caller::Caller;
-use crate::api::envelope::{Answer, EMPTY};
+use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, MapBody};
 use crate::backup::{Backups, Shipping};
 use crate::cluster::member_config::Missing;
@@ -18,29 +18,29 @@ use crate::error::Error;
 use crate::health::Health;
 use crate::jobs::{self, Progress};
 use crate::oidc::Issuers;
-use crate::state::{Lifecycle, NotNow, State};
+use crate::state::{Lifecycle, LifecycleError, State};
 
 /// Clients of the Go daemon ask for a restart with this flag. Here every change takes effect at once, so the flag is
 /// only checked for typing errors.
 const RESTART: &str = "restart";
 
 /// GET `/`: the path prefixes of all APIs.
-pub(in crate::api) async fn roots_list(state: State) -> Answer<Vec<String>> {
+pub(in crate::api) async fn roots_list(state: State) -> ApiResponse<Vec<String>> {
     let core = ["/core/1.0".to_owned()];
-    Answer(core.into_iter().chain(state.roots().iter().cloned()).collect())
+    ApiResponse(core.into_iter().chain(state.roots().iter().cloned()).collect())
 }
 
 /// GET `/core/1.0`
-pub(in crate::api) async fn server_show(state: State) -> Answer<ServerStatus> {
-    Answer(state.server_status())
+pub(in crate::api) async fn server_show(state: State) -> ApiResponse<ServerStatus> {
+    ApiResponse(state.server_status())
 }
 
 /// GET `/core/1.0/ready`: whether the daemon has started, and has a quorum if it is a member.
-pub(in crate::api) async fn ready_show(state: State) -> Result<Answer<Empty>, Error> {
+pub(in crate::api) async fn ready_show(state: State) -> Result<ApiResponse<Empty>, Error> {
     match state.lifecycle() {
         Lifecycle::Member(node) if let Err(waits) = node.upgrades.check_serving() => Err(waits.into()),
-        Lifecycle::LeftBehind { .. } => Err(NotNow::LeftBehind.into()),
-        _ if !state.is_started() => Err(NotNow::Starting.into()),
+        Lifecycle::LeftBehind { .. } => Err(LifecycleError::LeftBehind.into()),
+        _ if !state.is_started() => Err(LifecycleError::Starting.into()),
         Lifecycle::Uninitialised => Ok(EMPTY),
         Lifecycle::Member(node) if node.has_quorum().await => {
             node.announcer.check_recorded().await.map_err(|reason| Error::unavailable(reason).retry_after(1))?;
@@ -54,8 +54,8 @@ pub(in crate::api) async fn ready_show(state: State) -> Result<Answer<Empty>, Er
 }
 
 /// GET `/core/1.0/daemon/config`
-pub(in crate::api) async fn config_show(state: State) -> Result<Answer<DaemonConfig>, Error> {
-    Ok(Answer(state.node()?.config.current().public()))
+pub(in crate::api) async fn config_show(state: State) -> Result<ApiResponse<DaemonConfig>, Error> {
+    Ok(ApiResponse(state.node()?.config.current().public()))
 }
 
 /// PUT `/core/1.0/daemon/config`: missing fields are cleared.
@@ -63,7 +63,7 @@ pub(in crate::api) async fn config_replace(
     state: State,
     flags: Flags,
     Body(update): Body<DaemonConfigUpdate>,
-) -> Result<Answer<Empty>, Error> {
+) -> Result<ApiResponse<Empty>, Error> {
     flags.boolean(RESTART)?;
     update_config(&state, update, Missing::Clear).await?;
     Ok(EMPTY)
@@ -74,7 +74,7 @@ pub(in crate::api) async fn config_change(
     state: State,
     flags: Flags,
     Body(update): Body<DaemonConfigUpdate>,
-) -> Result<Answer<Empty>, Error> {
+) -> Result<ApiResponse<Empty>, Error> {
     flags.boolean(RESTART)?;
     let update = DaemonConfigUpdate { name: None, address: None, ..update };
     update_config(&state, update, Missing::Keep).await?;
@@ -82,23 +82,23 @@ pub(in crate::api) async fn config_change(
 }
 
 /// GET `/core/1.0/daemon/servers`
-pub(in crate::api) async fn servers_list(state: State) -> Result<Answer<BTreeMap<Name, ServerConfig>>, Error> {
+pub(in crate::api) async fn servers_list(state: State) -> Result<ApiResponse<BTreeMap<Name, ServerConfig>>, Error> {
     state.node()?;
-    Ok(Answer(state.servers().into_iter().map(|(name, address)| (name, ServerConfig { address })).collect()))
+    Ok(ApiResponse(state.servers().into_iter().map(|(name, address)| (name, ServerConfig { address })).collect()))
 }
 
 /// PUT `/core/1.0/daemon/servers`
 pub(in crate::api) async fn servers_replace(
     state: State,
     MapBody(servers): MapBody<BTreeMap<Name, ServerConfig>>,
-) -> Result<Answer<Empty>, Error> {
+) -> Result<ApiResponse<Empty>, Error> {
     let update = DaemonConfigUpdate { servers: Some(servers), ..DaemonConfigUpdate::default() };
     update_config(&state, update, Missing::Keep).await?;
     Ok(EMPTY)
 }
 
 /// GET `/core/1.0/daemon/status`
-pub(in crate::api) async fn status_show(state: State, caller: Caller) -> Result<Answer<DaemonReport>, Error> {
+pub(in crate::api) async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<DaemonReport>, Error> {
     let node = state.node()?;
     let (quorum, mut slow_writes) = tokio::join!(node.has_quorum(), slow_writes(&node.system_db));
     let raft = node.system_db.status();
@@ -155,7 +155,7 @@ pub(in crate::api) async fn status_show(state: State, caller: Caller) -> Result<
     if let Some(progress) = state.shared::<Progress>() {
         report.jobs = jobs::report(&node, &progress).await?;
     }
-    Ok(Answer(report))
+    Ok(ApiResponse(report))
 }
 
 fn state_name(state: &RaftState) -> &'static str {

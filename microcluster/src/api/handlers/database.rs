@@ -9,7 +9,7 @@ use hyper_util::rt::TokioIo;
 use microcluster_client::{MemberVerdict, RepairProgress, Verdict, Verification};
 
 use crate::api::context::RequestContext;
-use crate::api::envelope::Answer;
+use crate::api::envelope::ApiResponse;
 use crate::api::extract::PathName;
 use crate::cluster::Node;
 use crate::cluster::join::{rebuild, repair};
@@ -68,7 +68,7 @@ async fn serve(node: &Node, upgrade: OnUpgrade) {
 }
 
 /// POST `/core/1.0/database/verify`: compares the databases of the members. A member that differs from most is rebuilt.
-pub(in crate::api) async fn database_verify(state: State) -> Result<Answer<Verification>, Error> {
+pub(in crate::api) async fn database_verify(state: State) -> Result<ApiResponse<Verification>, Error> {
     let node = state.node()?;
     let verification = rebuild::verify(&node, &node.upgrades).await?;
     let wrong: Vec<_> = verification.wrong().map(|(id, _, _)| *id).collect();
@@ -90,7 +90,7 @@ pub(in crate::api) async fn database_verify(state: State) -> Result<Answer<Verif
         }
         MemberVerdict { name: peer.name, address: peer.address, verdict, detail }
     });
-    Ok(Answer(Verification {
+    Ok(ApiResponse(Verification {
         index: verification.index,
         digest: verification.digest.unwrap_or_default(),
         members: members.collect(),
@@ -101,7 +101,7 @@ pub(in crate::api) async fn database_verify(state: State) -> Result<Answer<Verif
 pub(in crate::api) async fn database_repair(
     state: State,
     PathName(name): PathName,
-) -> Result<Answer<RepairProgress>, Error> {
+) -> Result<ApiResponse<RepairProgress>, Error> {
     let node = state.node()?;
-    Ok(Answer(repair::repair(&node, &node.upgrades, name).await?))
+    Ok(ApiResponse(repair::repair(&node, &node.upgrades, name).await?))
 }

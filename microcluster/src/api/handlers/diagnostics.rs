@@ -8,7 +8,7 @@ use http::StatusCode;
 use microcluster_client::MemberProbe;
 use serde_json::{Value, json};
 
-use crate::api::envelope::Answer;
+use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
 use crate::error::Error;
 use crate::oidc::Issuers;
@@ -19,13 +19,13 @@ const PROFILE_SECONDS_DEFAULT: u64 = 10;
 const PROFILE_SECONDS_MAX: u64 = 60;
 
 /// GET `/core/1.0/daemon/probe`
-pub(in crate::api) async fn probe_run(state: State) -> Result<Answer<MemberProbe>, Error> {
+pub(in crate::api) async fn probe_run(state: State) -> Result<ApiResponse<MemberProbe>, Error> {
     let node = state.node()?;
     let (write, links) = tokio::join!(node.health_probe.test_write(), node.health_probe.ping_peers());
     let mut probe = MemberProbe::default();
     (probe.write, probe.links) = (write, links?);
     (probe.settings, probe.renewal_error) = (uniform_settings(&state), node.certificates.renewal_error());
-    Ok(Answer(probe))
+    Ok(ApiResponse(probe))
 }
 
 /// The settings that must be equal on all members. The S3 backups compare theirs continuously.
@@ -37,7 +37,7 @@ fn uniform_settings(state: &State) -> BTreeMap<String, String> {
 }
 
 /// GET `/core/1.0/daemon/debug`: needs no quorum. Each field is named here, so that no secret is added by accident.
-pub(in crate::api) async fn debug_show(state: State) -> Result<Answer<BTreeMap<String, Value>>, Error> {
+pub(in crate::api) async fn debug_show(state: State) -> Result<ApiResponse<BTreeMap<String, Value>>, Error> {
     let (node, settings) = (state.node()?, state.settings());
     let text = |duration: Duration| format!("{duration:?}");
     let settings = json!({
@@ -66,7 +66,7 @@ pub(in crate::api) async fn debug_show(state: State) -> Result<Answer<BTreeMap<S
         ("cluster_settings", or_error(cluster_settings)),
         ("events", or_error(events)),
     ];
-    Ok(Answer(parts.into_iter().map(|(name, part)| (name.to_owned(), part)).collect()))
+    Ok(ApiResponse(parts.into_iter().map(|(name, part)| (name.to_owned(), part)).collect()))
 }
 
 /// GET `/core/1.0/daemon/profile`

@@ -4,9 +4,9 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::HeaderMap;
 
-use crate::api::envelope::Answer;
+use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
-use crate::api::server_sent_events::{ServerSent, answer_events, begins_after};
+use crate::api::server_sent_events::{ServerSent, begins_after, stream_events};
 use crate::error::Error;
 use crate::events::StoredEvent;
 use crate::state::State;
@@ -15,10 +15,10 @@ use crate::state::State;
 pub(in crate::api) async fn events_show(state: State, flags: Flags, headers: HeaderMap) -> Result<Response, Error> {
     let node = state.node()?;
     if let Some(count) = flags.number("newest")? {
-        return Ok(Answer(node.events.newest(count).await?).into_response());
+        return Ok(ApiResponse(node.events.newest(count).await?).into_response());
     }
     let after = begins_after(&headers, flags.number("after")?)?;
-    Ok(answer_events(node.events.subscribe(after).await?))
+    Ok(stream_events(node.events.subscribe(after).await?))
 }
 
 impl ServerSent for StoredEvent {

@@ -20,7 +20,7 @@ pub(in crate::api) async fn ready_check(state: State, caller: Caller, uri: Uri) 
         Some(health) => health.outcomes(&state).await,
         None => Vec::new(),
     };
-    let question = Question::parse(uri.query().unwrap_or_default());
+    let question = HealthQuery::parse(uri.query().unwrap_or_default());
     // Reasons can name members and paths, so they are not for all clients.
     let may_know = matches!(caller, Caller::Socket | Caller::Member(_) | Caller::User(_));
     let (is_ready, text) = question.answer(&outcomes, may_know);
@@ -33,17 +33,17 @@ fn answer(status: StatusCode, text: String) -> Response {
 
 /// The query of a request.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Question<'a> {
+struct HealthQuery<'a> {
     /// Asks for all checks, also if none has failed.
     verbose: bool,
     /// The checks that do not count.
     exclude: Vec<&'a str>,
 }
 
-impl Question<'_> {
+impl HealthQuery<'_> {
     /// Reads `verbose` and `exclude=NAME,NAME`, which may be repeated. Other parameters do not matter.
-    fn parse(query: &str) -> Question<'_> {
-        let mut question = Question::default();
+    fn parse(query: &str) -> HealthQuery<'_> {
+        let mut question = HealthQuery::default();
         for (name, value) in query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, ""))) {
             match name {
                 "verbose" => question.verbose = !matches!(value, "0" | "false"),
@@ -87,7 +87,7 @@ mod tests {
         let outcome =
             |name: &str, failure: Option<&str>| Outcome { name: name.into(), failure: failure.map(str::to_owned) };
         let outcomes = [outcome("quorum", None), outcome("disk", Some("/data is full"))];
-        let asked = |query: &str, may_know| Question::parse(query).answer(&outcomes, may_know);
+        let asked = |query: &str, may_know| HealthQuery::parse(query).answer(&outcomes, may_know);
         assert_eq!(asked("", true), (false, "ok        quorum\nfailed    disk: /data is full\nnot ready\n".into()));
         assert_eq!(asked("", false), (false, "ok        quorum\nfailed    disk\nnot ready\n".into()));
         assert_eq!(asked("exclude=disk", false), (true, "ok\n".into()));

@@ -7,14 +7,14 @@ use axum::response::{IntoResponse, Response};
 use http::header::USER_AGENT;
 use microcluster_client::{Empty, HeartbeatInfo, Hook, MemberLocal, NOTIFICATION_USER_AGENT};
 
-use crate::api::envelope::{Answer, EMPTY};
+use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::api::leader_forwarding::{self, Outcome};
 use crate::backup::{BackupPhase, Backups};
 use crate::cluster::HookError;
 use crate::error::Error;
 use crate::jobs::{Progress, Running};
-use crate::presence::{Memory, Question, Testimony};
+use crate::presence::{Memory, PresenceQuery, PresenceReport};
 use crate::state::State;
 
 /// POST `/core/internal/heartbeat`: with `begin_round`, the leader runs a heartbeat round before the answer. Otherwise
@@ -28,11 +28,11 @@ pub(in crate::api) async fn heartbeat_run(state: State, request: Request) -> Res
     let node = state.node()?;
     if info.begin_round && !is_notification {
         let body = serde_json::to_vec(&info).map_err(|error| Error::internal(error.to_string()))?;
-        if let Outcome::Answered(answer) =
+        if let Outcome::Answered(response) =
             leader_forwarding::to_leader(&state, Request::from_parts(head, body.into())).await?
         {
             node.wake_reconciler();
-            return Ok(answer);
+            return Ok(response);
         }
     }
     if info.begin_round {
@@ -47,7 +47,7 @@ pub(in crate::api) async fn hook_run(
     state: State,
     Path(hook): Path<String>,
     request: Request,
-) -> Result<Answer<Empty>, Error> {
+) -> Result<ApiResponse<Empty>, Error> {
     let hook = match hook.as_str() {
         "pre-remove" => Hook::PreRemove(Body::<_>::from_request(request, &state).await?.0),
         "post-remove" => Hook::PostRemove(Body::<_>::from_request(request, &state).await?.0),
@@ -60,24 +60,30 @@ pub(in crate::api) async fn hook_run(
 }
 
 /// GET `/core/internal/jobs`: the jobs that run on this member. The next member waits for their end.
-pub(in crate::api) async fn jobs_show(state: State) -> Answer<Running> {
-    Answer(state.shared::<Progress>().map(|progress| progress.running()).unwrap_or_default())
+pub(in crate::api) async fn jobs_show(state: State) -> ApiResponse<Running> {
+    ApiResponse(state.shared::<Progress>().map(|progress| progress.running()).unwrap_or_default())
 }
 
 /// GET `/core/internal/backup`: whether this member makes a backup by itself. Other members wait for their turn.
-pub(in crate::api) async fn backup_phase_show(state: State) -> Answer<BackupPhase> {
-    Answer(state.shared::<Backups>().map(|backups| backups.phase()).unwrap_or_default())
+pub(in crate::api) async fn backup_phase_show(state: State) -> ApiResponse<BackupPhase> {
+    ApiResponse(state.shared::<Backups>().map(|backups| backups.phase()).unwrap_or_default())
 }
 
 /// POST `/core/internal/presence`: which of some names this member has heard of lately.
-pub(in crate::api) async fn presence_show(state: State, Body(question): Body<Question>) -> Answer<Testimony> {
+pub(in crate::api) async fn presence_show(
+    state: State,
+    Body(question): Body<PresenceQuery>,
+) -> ApiResponse<PresenceReport> {
     let memory = state.shared::<Memory>();
-    Answer(memory.map(|memory| memory.testify(&question, Instant::now())).unwrap_or_default())
+    ApiResponse(memory.map(|memory| memory.testify(&question, Instant::now())).unwrap_or_default())
 }
 
 /// POST `/core/internal/truststore`: a hint that there is a new member. The member table decides.
-pub(in crate::api) async fn trust_nudge(state: State, Body(member): Body<MemberLocal>) -> Result<Answer<Empty>, Error> {
-    state.node()?.trust_keeper.accept_introduction(member).await?;
+pub(in crate::api) async fn trust_nudge(
+    state: State,
+    Body(member): Body<MemberLocal>,
+) -> Result<ApiResponse<Empty>, Error> {
+    state.node()?.trust_refresher.accept_introduction(member).await?;
     Ok(EMPTY)
 }
 
@@ -85,7 +91,7 @@ pub(in crate::api) async fn trust_nudge(state: State, Body(member): Body<MemberL
 pub(in crate::api) async fn trust_nudge_removed(
     state: State,
     PathName(_name): PathName,
-) -> Result<Answer<Empty>, Error> {
+) -> Result<ApiResponse<Empty>, Error> {
     state.node()?.wake_reconciler();
     Ok(EMPTY)
 }

@@ -2,13 +2,13 @@
 
 use microcluster_client::LogLevels;
 
-use crate::api::envelope::Answer;
+use crate::api::envelope::ApiResponse;
 use crate::api::extract::Body;
 use crate::error::Error;
 use crate::state::{self, State};
 
 /// GET `/core/1.0/daemon/log`
-pub(in crate::api) async fn log_levels_show(state: State) -> Result<Answer<LogLevels>, Error> {
+pub(in crate::api) async fn log_levels_show(state: State) -> Result<ApiResponse<LogLevels>, Error> {
     change(&state, None)
 }
 
@@ -16,11 +16,11 @@ pub(in crate::api) async fn log_levels_show(state: State) -> Result<Answer<LogLe
 pub(in crate::api) async fn log_levels_set(
     state: State,
     Body(new): Body<LogLevels>,
-) -> Result<Answer<LogLevels>, Error> {
+) -> Result<ApiResponse<LogLevels>, Error> {
     change(&state, Some(&new.levels))
 }
 
-fn change(state: &State, new: Option<&str>) -> Result<Answer<LogLevels>, Error> {
+fn change(state: &State, new: Option<&str>) -> Result<ApiResponse<LogLevels>, Error> {
     let fixed = || {
         Error::not_found("this application does not support changing log levels at runtime (see Builder::log_levels)")
     };
@@ -29,5 +29,5 @@ fn change(state: &State, new: Option<&str>) -> Result<Answer<LogLevels>, Error> 
     if new.is_some() {
         tracing::info!(levels, "log levels changed");
     }
-    Ok(Answer(LogLevels::new(levels)))
+    Ok(ApiResponse(LogLevels::new(levels)))
 }

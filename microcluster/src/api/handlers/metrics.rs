@@ -30,7 +30,7 @@ impl State {
 
 async fn collect(state: State) -> Result<String, Error> {
     // For this answer alone, so that values that are gone do not stay. The metrics of the state count on.
-    let (core, product) = (Metrics::default(), Metrics::default());
+    let (core, application) = (Metrics::default(), Metrics::default());
     metrics::process::measure(&core);
     core.gauge("microcluster_build_info", "Application version").with("version", state.version()).set(1.0);
     if let Some(health) = state.shared::<Health>() {
@@ -59,8 +59,8 @@ async fn collect(state: State) -> Result<String, Error> {
     // A daemon has this certificate before it is a member.
     measure_certificate(&core, &Validity::of("server", &state.server_certificate().current().certificate));
     if let Some(measurements) = state.shared::<Measurements>() {
-        measurements.run(&state, &product).await;
+        measurements.run(&state, &application).await;
     }
-    let text = Metrics::text(&[&core, state.metrics(), &product]);
+    let text = Metrics::text(&[&core, state.metrics(), &application]);
     text.map_err(|_| Error::internal("cannot encode the metrics"))
 }

@@ -4,10 +4,10 @@ use axum::extract::Path;
 use microcluster_client::{Approval, Empty, Fingerprint, RegistrationRecord};
 
 use crate::api::caller::Caller;
-use crate::api::envelope::{Answer, EMPTY};
+use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags};
 use crate::cluster::fleet::filter::{Subject, matching};
-use crate::cluster::fleet::registrations::{RegistrationAnswer, RegistrationRequest};
+use crate::cluster::fleet::registrations::{RegistrationRequest, RegistrationResponse};
 use crate::error::Error;
 use crate::state::State;
 
@@ -15,9 +15,9 @@ use crate::state::State;
 pub(in crate::api) async fn registrations_list(
     state: State,
     flags: Flags,
-) -> Result<Answer<Vec<RegistrationRecord>>, Error> {
+) -> Result<ApiResponse<Vec<RegistrationRecord>>, Error> {
     let machines = state.node()?.fleet.registrations().await?;
-    Ok(Answer(match flags.text("filter")? {
+    Ok(ApiResponse(match flags.text("filter")? {
         Some(filter) => matching(Subject::Machine, filter, machines).await?,
         None => machines,
     }))
@@ -28,12 +28,15 @@ pub(in crate::api) async fn machine_approve(
     state: State,
     Path(machine): Path<String>,
     Body(approval): Body<Approval>,
-) -> Result<Answer<RegistrationRecord>, Error> {
-    Ok(Answer(state.node()?.fleet.approve(fingerprint(&machine)?, approval).await?))
+) -> Result<ApiResponse<RegistrationRecord>, Error> {
+    Ok(ApiResponse(state.node()?.fleet.approve(fingerprint(&machine)?, approval).await?))
 }
 
 /// DELETE `/core/1.0/registrations/{fingerprint}`
-pub(in crate::api) async fn machine_refuse(state: State, Path(machine): Path<String>) -> Result<Answer<Empty>, Error> {
+pub(in crate::api) async fn machine_refuse(
+    state: State,
+    Path(machine): Path<String>,
+) -> Result<ApiResponse<Empty>, Error> {
     state.node()?.fleet.reject(fingerprint(&machine)?).await?;
     Ok(EMPTY)
 }
@@ -44,12 +47,12 @@ pub(in crate::api) async fn machine_register(
     state: State,
     caller: Caller,
     Body(request): Body<RegistrationRequest>,
-) -> Result<Answer<RegistrationAnswer>, Error> {
+) -> Result<ApiResponse<RegistrationResponse>, Error> {
     let machine = match caller {
         Caller::Certificate(machine) => Some(machine),
         _ => None,
     };
-    Ok(Answer(state.node()?.fleet.register(machine, request).await?))
+    Ok(ApiResponse(state.node()?.fleet.register(machine, request).await?))
 }
 
 fn fingerprint(text: &str) -> Result<Fingerprint, Error> {

@@ -4,12 +4,12 @@ use axum::Extension;
 use microcluster_client::{Empty, HostRequest, ResetRequest};
 
 use crate::api::context::RequestContext;
-use crate::api::envelope::{Answer, EMPTY};
+use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::cluster::dns::Advertised;
 use crate::cluster::{DUPLICATE, Move, MoveError, Moved, Node};
 use crate::error::Error;
-use crate::state::{InitError, Lifecycle, OnRefusal, State};
+use crate::state::{InitError, Lifecycle, OnRejection, State};
 use crate::tasks::blocking;
 
 /// POST `/core/control/reset`: this daemon forgets its cluster, without asking the other members. It answers before the
@@ -17,7 +17,7 @@ use crate::tasks::blocking;
 pub(in crate::api) async fn daemon_reset(
     state: State,
     Body(request): Body<ResetRequest>,
-) -> Result<Answer<Empty>, Error> {
+) -> Result<ApiResponse<Empty>, Error> {
     let node = match state.lifecycle() {
         Lifecycle::Uninitialised => return Ok(EMPTY),
         Lifecycle::Member(node) => node,
@@ -62,9 +62,9 @@ async fn check_not_needed(node: &Node) -> Result<(), Error> {
 pub(in crate::api) async fn address_set(
     state: State,
     Body(HostRequest { address, .. }): Body<HostRequest>,
-) -> Result<Answer<Empty>, Error> {
+) -> Result<ApiResponse<Empty>, Error> {
     let advertised = Advertised::of(&address, state.settings().listen, Some(state.node()?.address)).await;
-    state.set_address(advertised.map_err(InitError::from)?, OnRefusal::Revert).await?;
+    state.set_address(advertised.map_err(InitError::from)?, OnRejection::Revert).await?;
     Ok(EMPTY)
 }
 
@@ -75,8 +75,8 @@ pub(in crate::api) async fn member_moved(
     PathName(name): PathName,
     Extension(context): Extension<RequestContext>,
     Body(moved): Body<Move>,
-) -> Result<Answer<Moved>, Error> {
-    Ok(Answer(state.node()?.membership.accept_move(name, context.connection.certificate, moved).await?))
+) -> Result<ApiResponse<Moved>, Error> {
+    Ok(ApiResponse(state.node()?.membership.accept_move(name, context.connection.certificate, moved).await?))
 }
 
 impl From<MoveError> for Error {

@@ -13,7 +13,7 @@ use microcluster_client::{Consistency, SqlDump, SqlRequest, SqlStatement};
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use crate::api::envelope::{Answer, json_response};
+use crate::api::envelope::{ApiResponse, json_response};
 use crate::api::errors::of_given_sql;
 use crate::api::extract::{Body, Flags};
 use crate::api::sql_access::CallerDatabase;
@@ -63,7 +63,7 @@ pub(in crate::api) async fn statements_run(
                 Box::pin(database.check_schema_change(&parts)).await.map_err(of_given_sql)?;
             }
             let database = with_timeout(database, &flags)?;
-            let form = if piece { WriteForm::Piece } else { WriteForm::Parts };
+            let form = if piece { WriteForm::Chunk } else { WriteForm::Parts };
             let results = match key.filter(|_| !database.is_read_only()) {
                 Some(key) => Box::pin(key.run(&node, &database, parts, form)).await?,
                 None => Box::pin(database.write(parts, form.into())).await.map_err(of_given_sql)?,
@@ -131,22 +131,22 @@ pub(in crate::api) async fn database_dump(
     CallerDatabase(database): CallerDatabase,
     flags: Flags,
 ) -> Result<Response, Error> {
-    let product_only = flags.has("product");
-    let restores = state.shared::<Restores>().filter(|_| product_only);
+    let application_only = flags.has("product");
+    let restores = state.shared::<Restores>().filter(|_| application_only);
     let without_rows = restores.map(|restores| restores.credential_tables()).unwrap_or_default();
-    let contents = Contents { schema_only: flags.has("schema"), product_only, without_rows, only: None };
+    let contents = Contents { schema_only: flags.has("schema"), application_only, without_rows, only: None };
     if !flags.has("stream") {
         return Ok(dump(&database, contents.schema_only).await?.into_response());
     }
-    let pieces = database.dump_stream(contents).await?;
+    let chunks = database.dump_stream(contents).await?;
     // An error closes the connection before the end of the answer, so that the client sees that it is incomplete.
-    let pieces = stream::unfold(pieces, |mut pieces| async { pieces.recv().await.map(|piece| (piece, pieces)) });
-    let mut response = Response::new(axum::body::Body::from_stream(pieces));
+    let chunks = stream::unfold(chunks, |mut chunks| async { chunks.recv().await.map(|chunk| (chunk, chunks)) });
+    let mut response = Response::new(axum::body::Body::from_stream(chunks));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/sql"));
     Ok(response)
 }
 
 /// The dump in one answer.
-pub(in crate::api) async fn dump(database: &Database, schema_only: bool) -> Result<Answer<SqlDump>, Error> {
-    Ok(Answer(SqlDump { text: database.dump(schema_only).await? }))
+pub(in crate::api) async fn dump(database: &Database, schema_only: bool) -> Result<ApiResponse<SqlDump>, Error> {
+    Ok(ApiResponse(SqlDump { text: database.dump(schema_only).await? }))
 }

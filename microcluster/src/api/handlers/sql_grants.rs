@@ -5,7 +5,7 @@ use microcluster_client::{Empty, SqlGrant, SqlPermissions, TablePattern};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::envelope::{Answer, EMPTY};
+use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::Body;
 use crate::api::sql_access::module_tables;
 use crate::error::Error;
@@ -23,8 +23,8 @@ pub(in crate::api) struct SqlGrantRequest {
 }
 
 /// GET `/core/1.0/sql-grants`
-pub(in crate::api) async fn sql_grants_list(state: State) -> Result<Answer<Vec<SqlGrant>>, Error> {
-    Ok(Answer(state.node()?.users.sql_grants().await?))
+pub(in crate::api) async fn sql_grants_list(state: State) -> Result<ApiResponse<Vec<SqlGrant>>, Error> {
+    Ok(ApiResponse(state.node()?.users.sql_grants().await?))
 }
 
 /// PUT `/core/1.0/sql-grants/{group}`
@@ -32,7 +32,7 @@ pub(in crate::api) async fn sql_grant_set(
     state: State,
     Path(group): Path<String>,
     Body(request): Body<SqlGrantRequest>,
-) -> Result<Answer<Empty>, Error> {
+) -> Result<ApiResponse<Empty>, Error> {
     let permissions = SqlPermissions::default()
         .read(request.read.unwrap_or_default())
         .write(request.write.unwrap_or_default())
@@ -43,7 +43,10 @@ pub(in crate::api) async fn sql_grant_set(
 }
 
 /// DELETE `/core/1.0/sql-grants/{group}`
-pub(in crate::api) async fn sql_grant_revoke(state: State, Path(group): Path<String>) -> Result<Answer<Empty>, Error> {
+pub(in crate::api) async fn sql_grant_revoke(
+    state: State,
+    Path(group): Path<String>,
+) -> Result<ApiResponse<Empty>, Error> {
     state.node()?.users.revoke_sql(group).await?;
     Ok(EMPTY)
 }

@@ -13,7 +13,7 @@ use microcluster_client::{
 use crate::api::authentication::{SESSION_COOKIE, issued_token};
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
-use crate::api::envelope::{Answer, EMPTY};
+use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName};
 use crate::cluster::{SESSION_TIME, UserError};
 use crate::error::Error;
@@ -24,14 +24,14 @@ use crate::state::State;
 const COOKIE_BYTES_MAX: usize = 4000;
 
 /// GET `/core/1.0/issuers`
-pub(in crate::api) async fn issuers_list(state: State) -> Answer<Vec<Issuer>> {
-    Answer(state.shared::<Issuers>().map(|issuers| issuers.public()).unwrap_or_default())
+pub(in crate::api) async fn issuers_list(state: State) -> ApiResponse<Vec<Issuer>> {
+    ApiResponse(state.shared::<Issuers>().map(|issuers| issuers.public()).unwrap_or_default())
 }
 
 /// GET `/core/1.0/whoami`
 pub(in crate::api) async fn caller_show(
     Extension(context): Extension<RequestContext>,
-) -> Result<Answer<WhoAmI>, Error> {
+) -> Result<ApiResponse<WhoAmI>, Error> {
     let mut caller = WhoAmI::default();
     match context.caller() {
         Caller::User(user) => {
@@ -50,17 +50,20 @@ pub(in crate::api) async fn caller_show(
     caller.warning = context.user.as_ref().and_then(|credential| credential.warning).map(str::to_owned);
     caller.members = context.state.node().map(|node| node.contact_addresses()).unwrap_or_default();
     caller.expires_at = context.user.map(|credential| credential.expires_at);
-    Ok(Answer(caller))
+    Ok(ApiResponse(caller))
 }
 
 /// GET `/core/1.0/users`
-pub(in crate::api) async fn users_list(state: State) -> Result<Answer<Vec<UserRecord>>, Error> {
-    Ok(Answer(state.node()?.users.list().await?))
+pub(in crate::api) async fn users_list(state: State) -> Result<ApiResponse<Vec<UserRecord>>, Error> {
+    Ok(ApiResponse(state.node()?.users.list().await?))
 }
 
 /// POST `/core/1.0/users`
-pub(in crate::api) async fn user_add(state: State, Body(request): Body<UserRequest>) -> Result<Answer<Secret>, Error> {
-    Ok(Answer(state.node()?.users.add(request).await?))
+pub(in crate::api) async fn user_add(
+    state: State,
+    Body(request): Body<UserRequest>,
+) -> Result<ApiResponse<Secret>, Error> {
+    Ok(ApiResponse(state.node()?.users.add(request).await?))
 }
 
 /// DELETE `/core/1.0/users/{name}`
@@ -68,21 +71,21 @@ pub(in crate::api) async fn user_remove(
     state: State,
     PathName(name): PathName,
     flags: Flags,
-) -> Result<Answer<UserRemoval>, Error> {
+) -> Result<ApiResponse<UserRemoval>, Error> {
     let withdrawn = if flags.has("keep_access") { Vec::new() } else { state.withdraw_access(&name).await? };
     match state.node()?.users.remove(name).await {
         // A module can know a name that the cluster does not, for example from a certificate that it has signed.
         Err(UserError::NotFound { .. }) if !withdrawn.is_empty() => {}
         removed => removed?,
     }
-    Ok(Answer(UserRemoval::new(withdrawn)))
+    Ok(ApiResponse(UserRemoval::new(withdrawn)))
 }
 
 /// DELETE `/core/1.0/users/{name}/credentials/{fingerprint}`
 pub(in crate::api) async fn credential_revoke(
     state: State,
     Path((name, fingerprint)): Path<(String, String)>,
-) -> Result<Answer<Empty>, Error> {
+) -> Result<ApiResponse<Empty>, Error> {
     let name = name.parse::<Name>().map_err(|e| Error::bad_request(e.to_string()))?;
     let fingerprint = fingerprint.parse::<Fingerprint>().map_err(|e| Error::bad_request(e.to_string()))?;
     state.node()?.users.revoke_credential(name, fingerprint).await?;
@@ -94,8 +97,8 @@ pub(in crate::api) async fn invitation_accept(
     state: State,
     Extension(context): Extension<RequestContext>,
     Body(request): Body<InvitationRequest>,
-) -> Result<Answer<SignedIn>, Error> {
-    Ok(Answer(state.node()?.users.accept_invitation(&request.secret, context.connection.certificate).await?))
+) -> Result<ApiResponse<SignedIn>, Error> {
+    Ok(ApiResponse(state.node()?.users.accept_invitation(&request.secret, context.connection.certificate).await?))
 }
 
 /// POST `/core/1.0/users/session`: turns the bearer token of the request into a cookie.
@@ -115,10 +118,10 @@ pub(in crate::api) async fn session_begin(
         }
         let user = SignedIn::new(token.user.name.clone(), token.user.groups.clone(), token.expires_at);
         let time_left = token.expires_at.since(state.node()?.now()).unwrap_or_default();
-        return Ok(with_cookie(Answer(user).into_response(), issued, time_left.as_secs()));
+        return Ok(with_cookie(ApiResponse(user).into_response(), issued, time_left.as_secs()));
     }
     let (secret, user) = state.node()?.users.create_session(&token).await?;
-    Ok(with_cookie(Answer(user).into_response(), secret.expose(), SESSION_TIME.as_secs()))
+    Ok(with_cookie(ApiResponse(user).into_response(), secret.expose(), SESSION_TIME.as_secs()))
 }
 
 /// DELETE `/core/1.0/users/session`: revokes the cookie of the request.
@@ -146,7 +149,7 @@ fn with_cookie(mut response: Response, secret: &str, seconds: u64) -> Response {
 }
 
 /// POST `/core/internal/users`: another member has changed the users. The tables decide.
-pub(in crate::api) async fn users_nudge(state: State) -> Result<Answer<Empty>, Error> {
+pub(in crate::api) async fn users_nudge(state: State) -> Result<ApiResponse<Empty>, Error> {
     state.node()?.users.sync().await?;
     Ok(EMPTY)
 }

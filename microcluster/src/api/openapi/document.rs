@@ -44,11 +44,11 @@ impl Description {
 }
 
 /// The document of the Core API with these routes of the product.
-pub(super) fn document(product: &[Route]) -> Value {
+pub(super) fn document(application: &[Route]) -> Value {
     let (mut paths, mut ids, mut all_schemas) =
         (json!({}), BTreeSet::new(), json!({ "ErrorEnvelope": error_envelope() }));
     // The Core API comes first, so that its operations and types keep their names.
-    for routes in [&table(), product] {
+    for routes in [&table(), application] {
         let mut schemas = Schemas::new();
         // The description refers to these types by their names.
         schemas.answers.subschema_for::<(Envelope<Value>, Name, Fingerprint)>();
@@ -62,7 +62,8 @@ pub(super) fn document(product: &[Route]) -> Value {
         }
         schemas.add_to(&mut all_schemas, &mut paths);
     }
-    let servers: BTreeSet<&str> = product.iter().filter_map(|route| Some(&*route.operation.as_ref()?.tag)).collect();
+    let servers: BTreeSet<&str> =
+        application.iter().filter_map(|route| Some(&*route.operation.as_ref()?.tag)).collect();
     let tags = CHAPTERS.iter().map(|chapter| (chapter.name, chapter.about));
     let tags = tags.chain(servers.into_iter().map(|server| (server, "Operations of the application.")));
     let tags: Vec<Value> = tags.map(|(name, about)| json!({ "name": name, "description": about })).collect();

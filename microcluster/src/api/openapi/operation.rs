@@ -10,7 +10,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use crate::api::caller::{Caller, Notification};
 use crate::api::context::RequestContext;
-use crate::api::envelope::Answer;
+use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, BothBodies, Flags, MapBody, PathName};
 use crate::api::route::{Handler, erase};
 use crate::state::State;
@@ -161,7 +161,7 @@ impl<T: Describe, E> Describe for Result<T, E> {
     }
 }
 
-impl<T: JsonSchema> Describe for Answer<T> {
+impl<T: JsonSchema> Describe for ApiResponse<T> {
     fn describe_answer(Types(operation): &mut Types) {
         operation.success = Success::of::<T>();
     }

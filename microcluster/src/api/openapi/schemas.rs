@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 /// Where schemas refer to each other, until they have their names in the document.
 const REQUESTS: &str = "/new/requests";
-const ANSWERS: &str = "/new/answers";
+const RESPONSES: &str = "/new/answers";
 
 /// Two generators, because requests and answers differ in the fields that may be missing.
 pub(super) struct Schemas {
@@ -26,14 +26,14 @@ impl Schemas {
         };
         Schemas {
             requests: settings(REQUESTS).for_deserialize().into_generator(),
-            answers: settings(ANSWERS).for_serialize().into_generator(),
+            answers: settings(RESPONSES).for_serialize().into_generator(),
         }
     }
 
     /// Adds the schemas to `all`, the schemas of the document, and makes the references in `paths` lead there.
     pub fn add_to(mut self, all: &mut Value, paths: &mut Value) {
         // Answers come first: where a type has two forms, that of the answer keeps the name.
-        for (place, generator) in [(ANSWERS, &mut self.answers), (REQUESTS, &mut self.requests)] {
+        for (place, generator) in [(RESPONSES, &mut self.answers), (REQUESTS, &mut self.requests)] {
             let names = add_schemas(all, place, generator.take_definitions(true));
             rename(paths, place, &names);
         }

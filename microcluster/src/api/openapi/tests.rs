@@ -138,11 +138,11 @@ fn a_schema_is_the_same_in_requests_and_in_answers() {
 fn errors_include_those_before_the_handler() {
     let document = document(&[]);
     // Their handlers refuse a token or an invitation.
-    let refusing = ["post /core/control", "post /core/1.0/users/accept"];
+    let rejecting = ["post /core/control", "post /core/1.0/users/accept"];
     for (place, operation) in operations(&document) {
         let has = |code: &str| operation["responses"].get(code).is_some();
         let members_only = !operation["security"].as_array().unwrap().is_empty();
-        assert_eq!(has("403"), members_only || refusing.contains(&place.as_str()), "{place}");
+        assert_eq!(has("403"), members_only || rejecting.contains(&place.as_str()), "{place}");
         assert!(!operation.as_object().unwrap().contains_key("requestBody") || has("400") && has("413"), "{place}");
     }
 }

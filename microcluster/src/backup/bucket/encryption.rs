@@ -90,7 +90,7 @@ pub(in crate::backup) enum DecryptError {
     #[error("it was stored as {name:?}, and has been renamed or replaced; only that name is valid for it")]
     Renamed { name: String },
     #[error("it is corrupt or truncated")]
-    Damaged,
+    Corrupt,
 }
 
 impl Key {
@@ -181,7 +181,7 @@ impl Cipher {
 
     fn open<'a>(&mut self, chunk: &'a mut [u8], is_last: bool) -> Result<&'a [u8], DecryptError> {
         let nonce = self.next_nonce(is_last);
-        Ok(self.key.open_in_place(nonce, Aad::empty(), chunk).map_err(|_| DecryptError::Damaged)?)
+        Ok(self.key.open_in_place(nonce, Aad::empty(), chunk).map_err(|_| DecryptError::Corrupt)?)
     }
 
     fn next_nonce(&mut self, is_last: bool) -> Nonce {
@@ -246,7 +246,7 @@ impl Decrypter {
             (Some(_), None) => return Err(DecryptError::Plain),
             (Some(key), Some(header)) => (key, header),
         };
-        let split = |bytes: &'a [u8], at| bytes.split_at_checked(at).ok_or(DecryptError::Damaged);
+        let split = |bytes: &'a [u8], at| bytes.split_at_checked(at).ok_or(DecryptError::Corrupt);
         let (id, header) = split(header, ID_BYTES)?;
         let key = key.as_text.as_deref().filter(|key| key.format(id).is_some()).unwrap_or(key);
         let mut context_bytes = SALT_BYTES;
@@ -304,7 +304,7 @@ mod tests {
     fn encrypted(key: Option<&Key>, plain: &[u8]) -> Vec<u8> {
         let mut object = Vec::new();
         let mut encrypter = Encrypter::start(key, NAME, Format::Named, &mut object);
-        plain.chunks(50_000).for_each(|piece| encrypter.push(piece, &mut object));
+        plain.chunks(50_000).for_each(|chunk| encrypter.push(chunk, &mut object));
         encrypter.finish(&mut object);
         object
     }
@@ -327,8 +327,8 @@ mod tests {
         changed[HEADER_BYTES + chunk] ^= 1;
         moved[HEADER_BYTES..HEADER_BYTES + 2 * chunk].rotate_left(chunk);
         let cut = [HEADER_BYTES - 1, HEADER_BYTES, HEADER_BYTES + chunk].map(|length| object[..length].to_vec());
-        for damaged in cut.into_iter().chain([changed, moved]) {
-            assert_eq!(decrypted(Some(&key), &damaged), Err(DecryptError::Damaged));
+        for corrupt in cut.into_iter().chain([changed, moved]) {
+            assert_eq!(decrypted(Some(&key), &corrupt), Err(DecryptError::Corrupt));
         }
     }
 
@@ -340,7 +340,7 @@ mod tests {
         assert_eq!(renamed, Err(DecryptError::Renamed { name: NAME.to_owned() }));
         object[HEADER_BYTES - NAME.len()..HEADER_BYTES].copy_from_slice(other.as_bytes());
         let (mut decrypter, rest) = Decrypter::start(Some(&key), other, &object).unwrap();
-        assert_eq!(decrypter.push(rest, true), Err(DecryptError::Damaged), "the header is authenticated");
+        assert_eq!(decrypter.push(rest, true), Err(DecryptError::Corrupt), "the header is authenticated");
 
         let mut unnamed = Vec::new();
         Encrypter::start(Some(&key), other, Format::Unnamed, &mut unnamed).finish(&mut unnamed);

@@ -87,7 +87,7 @@ impl BackupBucket {
         let mut count = |more| count(more, total);
         self.download_to(&source.object, folder, &full, &mut count).await?;
         let (sender, downloads) = mpsc::channel(1);
-        let moment = Moment {
+        let moment = RestorePoint {
             url: self.s3.address.url(&source.object.name),
             source,
             folder: folder.to_owned(),
@@ -109,9 +109,9 @@ impl BackupBucket {
     ) -> Result<(), BucketError> {
         let failed = |source| BucketError::Folder { folder: folder.to_owned(), source };
         let mut file = Bounded::new(File::create(path).map_err(failed)?, Some(folder.to_owned()));
-        let write = |piece: Vec<u8>| {
-            count(piece.len());
-            file.write_all(&piece).map_err(failed)
+        let write = |chunk: Vec<u8>| {
+            count(chunk.len());
+            file.write_all(&chunk).map_err(failed)
         };
         self.download(object, write).await
     }
@@ -129,8 +129,8 @@ impl BackupBucket {
             let kib = u32::try_from(part.object.bytes >> 10).unwrap_or(u32::MAX).min(READ_AHEAD_KIB);
             let permit = read_ahead.acquire_many(kib).await;
             let mut zipped = Vec::new();
-            let append = |piece: Vec<u8>| {
-                zipped.extend(piece);
+            let append = |chunk: Vec<u8>| {
+                zipped.extend(chunk);
                 Ok(())
             };
             self.download(&part.object, append).await?;
@@ -148,7 +148,7 @@ impl BackupBucket {
 }
 
 /// The state to reconstruct.
-struct Moment {
+struct RestorePoint {
     /// The address of the full backup.
     url: String,
     source: Full,
@@ -157,7 +157,7 @@ struct Moment {
     made_at: Timestamp,
 }
 
-impl Moment {
+impl RestorePoint {
     /// Applies the segments to the full backup, and writes the result as a backup. Blocks.
     fn make(&self, full: &Path, mut downloads: mpsc::Receiver<Downloaded>) -> Result<PathBuf, BucketError> {
         let (state, backup) = (self.folder.join("state.db"), self.folder.join("backup.tar.gz"));
@@ -190,7 +190,7 @@ impl Moment {
     fn apply(&self, replay: &mut Replay, Downloaded { url, part, zipped }: Downloaded) -> Result<bool, BucketError> {
         let mut entries = Vec::new();
         if let Err(error) = archive::unzipped(zipped.as_slice()).take(PART_BYTES_MAX).read_to_end(&mut entries) {
-            return Err(BucketError::Unpack { url, source: SourceError::Archive(archive::damaged(error)) });
+            return Err(BucketError::Unpack { url, source: SourceError::Archive(archive::corrupt(error)) });
         }
         let until_ms = self.until_ms.filter(|until| *until < part.until_ms.saturating_add(PART_LATE_MAX_MS));
         match replay.apply(entries.into(), until_ms) {

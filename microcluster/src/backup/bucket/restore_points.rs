@@ -164,7 +164,7 @@ impl BackupBucket {
             (None, Some(next)) => format!("it starts at {next}"),
             (None, None) => return Err(BucketError::Empty { address }),
         };
-        Err(BucketError::NoMoment { address, at: timestamp(until_ms), nearest })
+        Err(BucketError::NotCovered { address, at: timestamp(until_ms), nearest })
     }
 
     /// The segments of a run from this entry on, until one of them reaches `until_ms` without a gap.

@@ -141,7 +141,7 @@ pub(super) fn replace_rows(file: &Path, current: &[Rows]) -> rusqlite::Result<Re
 mod tests {
     use super::*;
     use crate::db::tests::harness::Cluster;
-    use crate::db::{Consistency, Restoration};
+    use crate::db::{Consistency, RestoreParameters};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_credential_that_is_revoked_during_a_restore_stays_revoked() {
@@ -158,8 +158,8 @@ mod tests {
         let Replaced { guards, .. } = replace_rows(&file.path(), &[rows]).unwrap();
 
         db.execute("DELETE FROM keys WHERE name = 'revoked during'", ()).await.unwrap();
-        let restoration = Restoration { file: 0, schema: Vec::new(), counters: guards, then: Vec::new() };
-        db.restore(file, restoration, |_| ()).await.unwrap();
+        let restore_parameters = RestoreParameters { file: 0, schema: Vec::new(), counters: guards, then: Vec::new() };
+        db.restore(file, restore_parameters, |_| ()).await.unwrap();
         let names = db.query(Consistency::Linearizable, "SELECT name || hex(key) FROM keys", (), |row| row.get(0));
         let names: Vec<String> = names.await.unwrap();
         assert_eq!(names, ["kept01"]);

@@ -5,11 +5,11 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use microcluster_client::{Backoff, BackupGap, EventKind};
 
-use super::ownership_check::Books;
+use super::ownership_check::Expectation;
 use super::status::Work;
 use super::{RETRY_DELAY, ShipError, Shipper, object_format, sleep_unless_requested};
 use crate::backup::bucket::{Full, timestamp};
-use crate::backup::create::{TakeError, kinds, take};
+use crate::backup::create::{CreateError, kinds, take};
 use crate::config::BackupSchedule;
 use crate::db::{self, Consistency, level};
 use crate::s3::{Rejection, S3Error};
@@ -27,7 +27,7 @@ const DELETES_MAX: usize = 4;
 impl Shipper<'_> {
     /// Makes the full backups of the run until it ends. A running upload finishes first, so that a bucket that is
     /// slower than the writes still receives full backups.
-    pub(super) async fn keep_fulls(&self, mut books: Books) {
+    pub(super) async fn keep_fulls(&self, mut books: Expectation) {
         let (mut backoff, mut requests) = (BACKOFF, self.shipping.requests.subscribe());
         loop {
             let (level, request) = (self.level().await.ok(), *requests.borrow_and_update());
@@ -51,7 +51,7 @@ impl Shipper<'_> {
 
     /// Makes a full backup if the run has no recent one of the current level, or if the log after it has a gap.
     /// Returns how long to wait.
-    async fn make_due(&self, books: &mut Books) -> Result<Duration, ShipError> {
+    async fn make_due(&self, books: &mut Expectation) -> Result<Duration, ShipError> {
         let (db, schedule) = (&self.node.system_db, &self.shipping.schedule);
         let Some(fulls) = self.own_fulls(books).await? else { return Ok(Duration::ZERO) };
         self.check_fulls(books, &fulls);
@@ -86,20 +86,20 @@ impl Shipper<'_> {
         Ok(RETRY_DELAY)
     }
 
-    async fn make(&self, books: &mut Books) -> Result<(), ShipError> {
+    async fn make(&self, books: &mut Expectation) -> Result<(), ShipError> {
         let bucket = &self.shipping.bucket;
         // The record must be at least as young as the backups, or a lifecycle rule would expire it first.
         bucket.renew_owner(&books.owner).await?;
         let taken = take(self.state, self.node, false).await.map_err(|error| match error {
-            TakeError::NoQuorum(error) => ShipError::Database(error),
+            CreateError::NoQuorum(error) => ShipError::Database(error),
             error => ShipError::Take(error),
         })?;
         let description = &taken.description;
         let (name, made_at, bytes) =
             (Full::name(self.run, description), description.made_at, description.database_bytes);
-        let (pieces, written) = taken.pieces();
+        let (chunks, written) = taken.chunks();
         // An error of the writer is also the last item of the stream.
-        let (uploaded, _) = tokio::join!(bucket.upload(&name, object_format(self.node), bytes, pieces), written);
+        let (uploaded, _) = tokio::join!(bucket.upload(&name, object_format(self.node), bytes, chunks), written);
         uploaded?;
         tracing::info!(object = bucket.s3.address.url(&name), "made a backup");
         books.ledger.fulls.push(name);

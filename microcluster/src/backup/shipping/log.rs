@@ -13,7 +13,7 @@ use super::status::Work;
 use super::{BACKOFF, IDLE_INTERVAL, ShipError, Shipper, Shipping, object_format, sleep_unless_requested};
 use crate::backup::bucket::{Part, Run};
 use crate::cluster::Node;
-use crate::db::{LogHold, LogPiece};
+use crate::db::{LogChunk, LogHold};
 use crate::tasks::blocking;
 
 /// The approximate limit for the entries in one segment.
@@ -121,10 +121,10 @@ impl Shipping {
         applied: u64,
         complete_ms: Option<i64>,
     ) -> Result<Next, ShipError> {
-        let Some(piece) = node.system_db.log_piece(sent.index, applied, PART_BYTES).await? else {
+        let Some(chunk) = node.system_db.log_chunk(sent.index, applied, PART_BYTES).await? else {
             return Ok(Next::EndRun);
         };
-        let LogPiece { bytes, last, last_digest, last_time_ms, restore_time_ms } = piece;
+        let LogChunk { bytes, last, last_digest, last_time_ms, restore_time_ms } = chunk;
         let now_ms = complete_ms.unwrap_or_else(|| node.system_db.now_ms());
         let last_time_ms = last_time_ms.or(sent.until_ms).unwrap_or(0).min(now_ms);
         let (next, until_ms) = match restore_time_ms {

@@ -15,7 +15,7 @@ const CHECKS_PER_LISTING: u32 = 5;
 const RANGES_MAX: usize = 100;
 
 /// What the leader expects the prefix to contain.
-pub(super) struct Books {
+pub(super) struct Expectation {
     identity: Identity,
     pub owner: Owner,
     pub ledger: Ledger,
@@ -25,9 +25,9 @@ pub(super) struct Books {
     scanned: Option<Vec<String>>,
 }
 
-impl Books {
-    pub fn new(identity: Identity, owner: Owner, ledger: Ledger) -> Books {
-        Books { identity, owner, saved: ledger.clone(), ledger, scanned: None }
+impl Expectation {
+    pub fn new(identity: Identity, owner: Owner, ledger: Ledger) -> Expectation {
+        Expectation { identity, owner, saved: ledger.clone(), ledger, scanned: None }
     }
 
     /// Whether this leader, or an earlier one of its cluster, wrote this owner record.
@@ -52,7 +52,7 @@ impl Shipping {
 impl Shipper<'_> {
     /// Lists the full backups after checking that this leader is the only writer. Ends the run and returns `None` if
     /// it is not.
-    pub(super) async fn own_fulls(&self, books: &mut Books) -> Result<Option<Vec<Full>>, ShipError> {
+    pub(super) async fn own_fulls(&self, books: &mut Expectation) -> Result<Option<Vec<Full>>, ShipError> {
         let bucket = &self.shipping.bucket;
         let mut stored = bucket.owner().await?;
         if stored.is_none() {
@@ -90,7 +90,7 @@ impl Shipper<'_> {
     }
 
     /// Returns once the owner record or the list of full backups differs from what this leader expects.
-    pub(super) async fn tampered(&self, books: &Books) {
+    pub(super) async fn tampered(&self, books: &Expectation) {
         let bucket = &self.shipping.bucket;
         let mut requests = self.shipping.requests.subscribe();
         for check in 1_u32.. {
@@ -111,7 +111,7 @@ impl Shipper<'_> {
     }
 
     /// Reports full backups that have disappeared before retention would delete them.
-    pub(super) fn check_fulls(&self, books: &mut Books, listed: &[Full]) {
+    pub(super) fn check_fulls(&self, books: &mut Expectation, listed: &[Full]) {
         let is_listed = |name: &String| listed.iter().any(|full| full.object.name == *name);
         let absent = books.ledger.fulls.iter().filter(|name| !is_listed(name));
         let mut all = listed.to_vec();
@@ -132,7 +132,11 @@ impl Shipper<'_> {
 
     /// Lists the log, reports newly missing segments, and updates the recoverable ranges. Lists only the log after the
     /// newest full backup unless the full backups have changed. Returns the start of a gap after that backup.
-    pub(super) async fn check_log(&self, books: &mut Books, kept: &[Full]) -> Result<Option<Timestamp>, ShipError> {
+    pub(super) async fn check_log(
+        &self,
+        books: &mut Expectation,
+        kept: &[Full],
+    ) -> Result<Option<Timestamp>, ShipError> {
         let names: Vec<String> = kept.iter().map(|full| full.object.name.clone()).collect();
         let is_complete = books.scanned.as_ref() != Some(&names);
         let fulls = if is_complete { kept } else { &kept[kept.len().saturating_sub(1)..] };
@@ -157,20 +161,20 @@ impl Shipper<'_> {
     }
 
     /// Commits the ledger if it has changed.
-    pub(super) async fn save(&self, books: &mut Books) {
+    pub(super) async fn save(&self, books: &mut Expectation) {
         self.shipping.show_incidents(&books.ledger);
         if books.ledger != books.saved && books.ledger.save(self.node, &self.shipping.bucket).await {
             books.saved = books.ledger.clone();
         }
     }
 
-    fn report_loss(&self, books: &mut Books, what: &str) {
+    fn report_loss(&self, books: &mut Expectation, what: &str) {
         let message = format!("{what} missing; check the lifecycle rules of the bucket, and who may delete from it");
         tracing::error!(bucket = %self.shipping.bucket, detail = message, "backups have disappeared from S3");
         books.ledger.loss = Some(BackupIncident::new(self.now(), message));
     }
 
-    async fn report_foreign_writer(&self, books: &mut Books, message: String) {
+    async fn report_foreign_writer(&self, books: &mut Expectation, message: String) {
         tracing::error!(bucket = %self.shipping.bucket, detail = message, "another writer has used the S3 prefix");
         books.ledger.foreign_writer = Some(BackupIncident::new(self.now(), message));
         self.save(books).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use super::ledger::Ledger;
-use super::ownership_check::Books;
+use super::ownership_check::Expectation;
 use super::{ShipError, Shipper, Shipping};
 use crate::backup::bucket::{Encryption, Full, Owner, Part, Run, timestamp};
 use crate::backup::identity::{Identity, first_term, random_id};
@@ -44,7 +44,7 @@ impl Shipping {
         &'a self,
         state: &'a State,
         node: &'a Node,
-    ) -> Result<(Shipper<'a>, Books, u64), ShipError> {
+    ) -> Result<(Shipper<'a>, Expectation, u64), ShipError> {
         if self.bucket.is_file() {
             return Err(ShipError::OneFile { address: self.bucket.to_string() });
         }
@@ -94,7 +94,7 @@ impl Shipping {
             tracing::warn!(bucket = %self.bucket, "this cluster has taken over the prefix");
         }
         self.show_incidents(&ledger);
-        Ok((self.shipper(state, node, run, &survey), Books::new(identity, owner, ledger), shipped))
+        Ok((self.shipper(state, node, run, &survey), Expectation::new(identity, owner, ledger), shipped))
     }
 
     fn shipper<'a>(&'a self, state: &'a State, node: &'a Node, run: Run, survey: &Survey) -> Shipper<'a> {
@@ -144,11 +144,11 @@ impl Shipping {
         // The digest of a segment depends on the key.
         let has_same_key = self.bucket.has_same_key(&full.object).await?;
         let Some(last) = last.filter(|_| has_same_key) else { return Ok(Fit::Unknown) };
-        let Some(entry) = node.system_db.log_piece(last.last, last.last, 0).await? else { return Ok(Fit::Unknown) };
+        let Some(entry) = node.system_db.log_chunk(last.last, last.last, 0).await? else { return Ok(Fit::Unknown) };
         if Part::digest_of(&entry.last_digest, self.bucket.key_id()) != last.digest {
             return Ok(Fit::Diverged);
         }
-        Ok(match node.system_db.log_piece(last.last, applied, 0).await? {
+        Ok(match node.system_db.log_chunk(last.last, applied, 0).await? {
             None => Fit::Unknown,
             Some(next) if next.restore_time_ms.is_some() && next.last == last.last => Fit::Restored,
             Some(_) => Fit::Follows(run, last.last),

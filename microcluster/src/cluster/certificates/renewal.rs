@@ -160,8 +160,8 @@ impl Certificates {
             address: self.local.address,
             certificate: certificate.pem.clone(),
         };
-        self.trust_keeper.accept_introduction(identity.clone()).await?;
-        self.trust_keeper.introduce_within(&identity, TELL_TIMEOUT).await;
+        self.trust_refresher.accept_introduction(identity.clone()).await?;
+        self.trust_refresher.introduce_within(&identity, TELL_TIMEOUT).await;
         self.local.reached("certificate recorded");
 
         let (dir, next) = (self.local.dir.clone(), new.clone());

@@ -30,7 +30,7 @@ impl Events {
 
     /// Records the note of this member's previous database as an event, if there is one. Idempotent.
     pub(super) async fn record_divergence(&self) {
-        let path = self.local.dir.damaged_database().join(DIVERGENCE_NOTE);
+        let path = self.local.dir.corrupt_database().join(DIVERGENCE_NOTE);
         let note = path.clone();
         let Ok(Ok(Some(detail))) = blocking("divergence note", move || read_file(&note)).await else { return };
         while let Err(error) = self.add(EventKind::MemberDiverged, &detail).await {

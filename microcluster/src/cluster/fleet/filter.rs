@@ -207,8 +207,8 @@ mod engine {
 
         #[test]
         fn a_wrong_filter_is_refused_with_the_fields() {
-            let refused = names("member.rack == 'a1'").unwrap_err();
-            assert!(refused.contains("'rack'") && refused.contains("labels, never_votes"), "{refused}");
+            let rejected = names("member.rack == 'a1'").unwrap_err();
+            assert!(rejected.contains("'rack'") && rejected.contains("labels, never_votes"), "{rejected}");
             assert!(names("member.name").unwrap_err().contains("not bool"));
             assert!(names(&" ".repeat(LENGTH_MAX + 1)).unwrap_err().contains("4096"));
             assert!(names(&format!("{}true{}", "(".repeat(1000), ")".repeat(1000))).is_err());

@@ -26,8 +26,8 @@ use crate::error::Chain;
 use crate::join_token;
 use crate::tasks::Tasks;
 
-pub(crate) use polls::Heard;
-use polls::Twins;
+use polls::DuplicateKey;
+pub(crate) use polls::Polls;
 pub(in crate::cluster) use table::{all, forget_ticket, mark_member, remember_removed, spent, waiting};
 
 /// Most machines that wait or are refused.
@@ -60,7 +60,7 @@ pub(crate) struct RegistrationRequest {
 
 /// The answer to a machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct RegistrationAnswer {
+pub(crate) struct RegistrationResponse {
     /// The name and the join token of an approved machine.
     pub approved: Option<Approved>,
     /// How long to wait before the next request.
@@ -86,7 +86,7 @@ pub(crate) enum RegisterError {
     #[error("{reason}; replace it with a new one from `microctl tickets add`")]
     ClosedTicket { reason: String },
     #[error("this machine was rejected; to admit it, run `microctl cluster approve {}` on a member", short(.machine))]
-    Refused { machine: Fingerprint },
+    Rejected { machine: Fingerprint },
     #[error(
         "this machine has the key of the member {member}. If its image was created from a machine that had \
          already registered, delete the state directory here; if this machine was reset locally, remove that \
@@ -169,7 +169,7 @@ impl Situation {
         }
         match &self.machine {
             Some(machine) if machine.state == RegistrationState::Refused => {
-                return Err(RegisterError::Refused { machine: cluster_fingerprint });
+                return Err(RegisterError::Rejected { machine: cluster_fingerprint });
             }
             Some(machine) if machine.state == RegistrationState::Approved => return Ok(machine.clone()),
             _ => {}
@@ -206,7 +206,7 @@ impl Fleet {
         &self,
         machine: Option<Fingerprint>,
         request: RegistrationRequest,
-    ) -> Result<RegistrationAnswer, RegisterError> {
+    ) -> Result<RegistrationResponse, RegisterError> {
         let machine = machine.ok_or(RegisterError::NoCertificate)?;
         let (sent_request, now) = (request.clone(), self.local.now());
         let read = move |db: &Connection| {
@@ -220,7 +220,7 @@ impl Fleet {
         }
         let wanted = situation.decide(machine, &request)?;
         // Only now, because machines without a ticket must not fill the leader's memory.
-        if let Err(Twins) = self.heard.note(machine, request.run, Instant::now()) {
+        if let Err(DuplicateKey) = self.heard.note(machine, request.run, Instant::now()) {
             return Err(RegisterError::Twins);
         }
         let mut approved = situation.secret.zip(situation.machine.as_ref().and_then(|row| row.joins_as.clone()));
@@ -252,7 +252,7 @@ impl Fleet {
         let machines = u32::try_from(situation.registered).unwrap_or(u32::MAX).saturating_add(1);
         let pause = (Duration::from_secs(1) * machines / REQUESTS_PER_SECOND).clamp(PAUSE.0, PAUSE.1);
         let addresses = self.local.member_addresses().await?;
-        Ok(RegistrationAnswer { approved, pause_ms: pause.as_millis() as u64, addresses })
+        Ok(RegistrationResponse { approved, pause_ms: pause.as_millis() as u64, addresses })
     }
 
     /// The machines that have registered but not yet joined, oldest first.
@@ -277,17 +277,17 @@ impl Fleet {
 
     /// Rejects a machine. If it is joining, the reconciler drops it.
     pub async fn reject(&self, machine: Fingerprint) -> Result<(), RegisterError> {
-        let refuse = move |tx: &Transaction<'_>| {
+        let reject = move |tx: &Transaction<'_>| {
             let is_member = |row: &MemberRow| row.role.is_full() && row.marks.machine == Some(machine);
             if let Some(member) = members::all_in(tx)?.into_iter().find(is_member) {
                 return Err(db::Error::other(RegisterError::HasJoined { member: member.identity.name }));
             }
-            match table::refuse(tx, machine)? {
+            match table::reject(tx, machine)? {
                 true => Ok(()),
                 false => Err(db::Error::other(RegisterError::NotFound { machine })),
             }
         };
-        self.system_db.transaction(refuse).await?;
+        self.system_db.transaction(reject).await?;
         self.local.wake_reconciler();
         tracing::info!(%machine, "a machine was rejected");
         Ok(())
@@ -298,13 +298,15 @@ impl Fleet {
         let now = self.local.now();
         let rows = self.system_db.read(Consistency::Local, move |db| all(db, now)).await?;
         let machines = rows.iter().map(|row| row.record.fingerprint);
-        let silent = self.heard.silent(self.system_db.status().term, machines, FORGOTTEN_AFTER, Instant::now());
-        if !silent.is_empty() {
+        let unresponsive =
+            self.heard.unresponsive(self.system_db.status().term, machines, FORGOTTEN_AFTER, Instant::now());
+        if !unresponsive.is_empty() {
             tracing::info!(
-                machines = silent.len(),
+                machines = unresponsive.len(),
                 "deleting the registrations of machines that have not polled for a day"
             );
-            let forget = move |tx: &Transaction<'_>| silent.iter().try_for_each(|machine| table::forget(tx, *machine));
+            let forget =
+                move |tx: &Transaction<'_>| unresponsive.iter().try_for_each(|machine| table::forget(tx, *machine));
             self.system_db.transaction(forget).await?;
         }
         Ok(())
@@ -332,7 +334,7 @@ fn approve(
     let secret = join_token::new_secret();
     let expires_at = now.checked_add(TOKEN_TIME).unwrap_or(now);
     tokens::add(tx, &name, &secret, expires_at, now).map_err(|e| match e.downcast::<AddError>() {
-        Ok(refused) => db::Error::other(RegisterError::Name(refused)),
+        Ok(rejected) => db::Error::other(RegisterError::Name(rejected)),
         Err(e) => e,
     })?;
     let token = tx.last_insert_rowid();

@@ -7,14 +7,14 @@ use microcluster_client::{Address, JoinRequest, JoinResponse, MemberLocal, Name,
 use crate::cluster::certificates::Certificates;
 use crate::cluster::fleet::registrations;
 use crate::cluster::hook_calls::{HookCalls, HookError};
-use crate::cluster::join::reachability::{NoWayBack, try_way_back};
+use crate::cluster::join::reachability::{ReachabilityError, check_reachability};
 use crate::cluster::join::tokens;
-use crate::cluster::join::{self, Admission, Earlier, Joiner, JoinerVersions, Refusal, Situation};
+use crate::cluster::join::{self, Admission, Earlier, Joiner, JoinerVersions, Rejection, Situation};
 use crate::cluster::liveness::ClockDifference;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow, NewMember, RowRole};
 use crate::cluster::membership::MembershipChanges;
-use crate::cluster::trust::TrustKeeper;
+use crate::cluster::trust::TrustRefresher;
 use crate::db::{self, Database, Level, NodeId};
 use crate::tls::{Certificate, CertificateError};
 
@@ -30,13 +30,13 @@ pub(crate) enum AdmitError {
     )]
     CertificateName { name: Name, names: String },
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] Rejection),
     #[error(
         "the leader {leader} cannot connect to {address}, the address given for {name}: {reason}. Nothing was \
          changed, and the token is still valid: use it again with an address at which all members can reach this \
          daemon"
     )]
-    NoWayBack { leader: Name, name: Name, address: Address, reason: NoWayBack },
+    Unreachable { leader: Name, name: Name, address: Address, reason: ReachabilityError },
     /// The joiner was refused because of a date, and one of the two clocks is wrong.
     #[error(
         "{refused}. The clock of this daemon is {difference} that of the leader {leader}: correct the wrong clock \
@@ -90,7 +90,7 @@ impl AdmitError {
     fn depends_on_clock(&self) -> bool {
         matches!(
             self,
-            AdmitError::Certificate(CertificateError::Dates(_)) | AdmitError::Refused(Refusal::TokenExpired { .. })
+            AdmitError::Certificate(CertificateError::Dates(_)) | AdmitError::Rejected(Rejection::TokenExpired { .. })
         )
     }
 }
@@ -100,7 +100,7 @@ pub(crate) struct Joins {
     pub(super) local: Arc<LocalMember>,
     pub(super) system_db: Database,
     pub(super) membership: Arc<MembershipChanges>,
-    pub(super) trust_keeper: Arc<TrustKeeper>,
+    pub(super) trust_refresher: Arc<TrustRefresher>,
     certificates: Arc<Certificates>,
     hooks: Arc<HookCalls>,
 }
@@ -109,11 +109,11 @@ impl Joins {
     pub fn new(
         local: Arc<LocalMember>,
         membership: Arc<MembershipChanges>,
-        trust_keeper: Arc<TrustKeeper>,
+        trust_refresher: Arc<TrustRefresher>,
         certificates: Arc<Certificates>,
         hooks: Arc<HookCalls>,
     ) -> Joins {
-        Joins { system_db: local.system_db.clone(), local, membership, trust_keeper, certificates, hooks }
+        Joins { system_db: local.system_db.clone(), local, membership, trust_refresher, certificates, hooks }
     }
 
     /// Admits a joiner: checks its token and inserts its row with a new id.
@@ -151,9 +151,9 @@ impl Joins {
         // which it does only for the owner of a good token.
         self.check_admission(&joiner).await?;
         if state.answering {
-            let tried = try_way_back(address, joiner.fingerprint).await;
+            let tried = check_reachability(address, joiner.fingerprint).await;
             let leader = self.local.name.clone();
-            tried.map_err(|reason| AdmitError::NoWayBack { leader, name: name.clone(), address, reason })?;
+            tried.map_err(|reason| AdmitError::Unreachable { leader, name: name.clone(), address, reason })?;
             self.local.reached("way back tried");
         }
         let _membership = self.membership.turn.lock().await;
@@ -163,7 +163,7 @@ impl Joins {
             let (tokens, members, cluster) = (tokens::all_in(tx)?, members::all_in(tx)?, db::level_in(tx)?);
             let situation = Situation { tokens: &tokens, members: &members, leader: &local, cluster, now };
             let Admission { token_id, earlier } =
-                join::admit(&situation, &joiner).map_err(|refusal| db::Error::other(AdmitError::from(refusal)))?;
+                join::admit(&situation, &joiner).map_err(|rejection| db::Error::other(AdmitError::from(rejection)))?;
             let name = || joiner.identity.name.clone();
             match earlier {
                 Some(Earlier::Same(id) | Earlier::Other(id)) if raft.voters.contains(&id) => {
@@ -193,10 +193,10 @@ impl Joins {
         self.local.wake_reconciler();
         let database = |source| AdmitError::Database { name: name.clone(), source };
         // Before the answer, because the joiner's next request is authenticated by its certificate.
-        self.trust_keeper.refresh().await.map_err(&database)?;
+        self.trust_refresher.refresh().await.map_err(&database)?;
         let rows = self.local.member_rows().await.map_err(&database)?;
         if let Some(joiner) = rows.iter().find(|row| row.id == id) {
-            self.trust_keeper.introduce(&joiner.identity).await;
+            self.trust_refresher.introduce(&joiner.identity).await;
         }
         tracing::info!(member = %name, id, "admitted a joining member");
         self.join_response(id, &rows).await.map_err(&database)

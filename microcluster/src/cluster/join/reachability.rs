@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Why the leader cannot connect to a joiner.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NoWayBack {
+pub(crate) enum ReachabilityError {
     #[error("the connection was refused: nothing is listening there")]
     Refused,
     #[error("there is no route to that address")]
@@ -34,7 +34,7 @@ pub(crate) enum NoWayBack {
 }
 
 /// Connects to the address of a joiner, and checks the certificate there.
-pub async fn try_way_back(address: Address, certificate: Fingerprint) -> Result<(), NoWayBack> {
+pub async fn check_reachability(address: Address, certificate: Fingerprint) -> Result<(), ReachabilityError> {
     let config = client_config(None, &ServerTrust::Pinned(certificate)).map_err(|e| failed(&e))?;
     let name = ServerName::try_from(MEMBER_SERVER_NAME).map_err(|e| failed(&e))?;
     let connecting = async {
@@ -43,26 +43,26 @@ pub async fn try_way_back(address: Address, certificate: Fingerprint) -> Result<
     };
     match tokio::time::timeout(TIMEOUT, connecting).await {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(e)) => Err(NoWayBack::of(&e)),
-        Err(_) => Err(NoWayBack::TimedOut),
+        Ok(Err(e)) => Err(ReachabilityError::of(&e)),
+        Err(_) => Err(ReachabilityError::TimedOut),
     }
 }
 
-impl NoWayBack {
-    fn of(error: &io::Error) -> NoWayBack {
+impl ReachabilityError {
+    fn of(error: &io::Error) -> ReachabilityError {
         if let Some(tls) = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
             return match TlsError::from(tls.clone()) {
-                TlsError::WrongCertificate { presented, .. } => NoWayBack::OtherServer(presented),
-                other => NoWayBack::Failed(format!(
+                TlsError::WrongCertificate { presented, .. } => ReachabilityError::OtherServer(presented),
+                other => ReachabilityError::Failed(format!(
                     "another server, which is not a microcluster daemon, is listening there: {other}"
                 )),
             };
         }
         match error.kind() {
-            ErrorKind::ConnectionRefused => NoWayBack::Refused,
-            ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => NoWayBack::NoRoute,
-            ErrorKind::TimedOut => NoWayBack::TimedOut,
-            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => NoWayBack::Failed(
+            ErrorKind::ConnectionRefused => ReachabilityError::Refused,
+            ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => ReachabilityError::NoRoute,
+            ErrorKind::TimedOut => ReachabilityError::TimedOut,
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => ReachabilityError::Failed(
                 "the connection was closed immediately: another program, not the joining daemon, is listening there"
                     .into(),
             ),
@@ -71,8 +71,8 @@ impl NoWayBack {
     }
 }
 
-fn failed(error: &dyn std::fmt::Display) -> NoWayBack {
-    NoWayBack::Failed(error.to_string())
+fn failed(error: &dyn std::fmt::Display) -> ReachabilityError {
+    ReachabilityError::Failed(error.to_string())
 }
 
 #[cfg(test)]
@@ -107,22 +107,22 @@ mod tests {
             }
         };
         let tried = async {
-            assert_eq!(try_way_back(address, own.fingerprint()).await, Ok(()));
-            let refused = try_way_back(address, other.fingerprint()).await;
-            assert_eq!(refused, Err(NoWayBack::OtherServer(own.fingerprint())));
+            assert_eq!(check_reachability(address, own.fingerprint()).await, Ok(()));
+            let rejected = check_reachability(address, other.fingerprint()).await;
+            assert_eq!(rejected, Err(ReachabilityError::OtherServer(own.fingerprint())));
         };
         tokio::select! {
             () = server => {}
             () = tried => {}
         }
         drop(tcp);
-        assert_eq!(try_way_back(address, own.fingerprint()).await, Err(NoWayBack::Refused));
+        assert_eq!(check_reachability(address, own.fingerprint()).await, Err(ReachabilityError::Refused));
     }
 
     #[tokio::test]
     async fn a_silent_listener_times_out() {
         let (tcp, address) = listener().await;
-        assert_eq!(try_way_back(address, pair().fingerprint()).await, Err(NoWayBack::TimedOut));
+        assert_eq!(check_reachability(address, pair().fingerprint()).await, Err(ReachabilityError::TimedOut));
         // The listener has received the client's hello.
         let (mut stream, _) = tcp.accept().await.unwrap();
         assert!(stream.read_u8().await.is_ok());
@@ -135,7 +135,10 @@ mod tests {
             let (stream, _) = tcp.accept().await.unwrap();
             drop(stream);
         };
-        let ((), tried) = tokio::join!(server, try_way_back(address, pair().fingerprint()));
-        assert!(matches!(&tried, Err(NoWayBack::Failed(reason)) if reason.contains("another program")), "{tried:?}");
+        let ((), tried) = tokio::join!(server, check_reachability(address, pair().fingerprint()));
+        assert!(
+            matches!(&tried, Err(ReachabilityError::Failed(reason)) if reason.contains("another program")),
+            "{tried:?}"
+        );
     }
 }

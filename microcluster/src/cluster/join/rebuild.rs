@@ -136,7 +136,7 @@ impl Joins {
             self.membership.leave_raft(*id).await.map_err(&database)?;
         }
         self.local.wake_reconciler();
-        self.trust_keeper.refresh().await.map_err(&database)?;
+        self.trust_refresher.refresh().await.map_err(&database)?;
         let rows = self.local.member_rows().await.map_err(&database)?;
         tracing::warn!(member = %name, ?gone, new, "readmitting a member with corrupt files");
         let welcome = self.join_response(new, &rows).await.map_err(&database)?;

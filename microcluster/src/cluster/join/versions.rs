@@ -1,16 +1,16 @@
 //! The versions that a joiner may have: those of the cluster, or during an upgrade those of upgraded members.
 
-use super::{Joiner, Refusal, Situation};
+use super::{Joiner, Rejection, Situation};
 use crate::cluster::upgrade::highest;
 use crate::db::{Level, ModuleVersions};
 
 /// Refuses a joiner that is older than the cluster, newer than all members, or cannot serve before the upgrade ends:
 /// its hook `post_join` needs the database.
-pub(super) fn check(situation: &Situation<'_>, joiner: &Joiner) -> Result<(), Refusal> {
+pub(super) fn check(situation: &Situation<'_>, joiner: &Joiner) -> Result<(), Rejection> {
     let Situation { members, leader, cluster, .. } = situation;
     let (level, newest) = (joiner.versions.level(), highest(members).highest(&leader.level()).highest(cluster));
     let is_outside = |part: fn(&Level) -> u64| !(part(cluster)..=part(&newest)).contains(&part(&level));
-    let differs = |what, joiner, cluster| Err(Refusal::VersionDiffers { what, joiner, cluster });
+    let differs = |what, joiner, cluster| Err(Rejection::VersionDiffers { what, joiner, cluster });
     let number_differs = |what, part: fn(&Level) -> u64| match is_outside(part) {
         true => differs(what, part(&level).to_string(), part(cluster).to_string()),
         false => Ok(()),
@@ -30,7 +30,7 @@ pub(super) fn check(situation: &Situation<'_>, joiner: &Joiner) -> Result<(), Re
         return differs("the list of modules", list(&level.modules), list(&cluster.modules));
     }
     if cluster.is_behind(joiner.serves_since.as_ref().unwrap_or(&level)) {
-        return Err(Refusal::Upgrading);
+        return Err(Rejection::Upgrading);
     }
     Ok(())
 }

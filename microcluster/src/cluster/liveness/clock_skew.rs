@@ -14,7 +14,7 @@ use crate::aligned_timers::due;
 use crate::cluster::fan_out;
 use crate::cluster::liveness::{ALIVE, Liveness};
 use crate::cluster::members::{self, MemberRow};
-use crate::db::{self, ClockOffset, Consistency, NodeId, SilenceTimeout};
+use crate::db::{self, ClockOffset, Consistency, NodeId, ResponseTimeout};
 use crate::error::Chain;
 use crate::tasks::Tasks;
 
@@ -100,14 +100,14 @@ impl Liveness {
     pub async fn clock_differences(
         &self,
         rows: &[MemberRow],
-        patience: SilenceTimeout,
+        patience: ResponseTimeout,
     ) -> BTreeMap<NodeId, ClockDifference> {
         differences(&self.clock_offsets(rows, patience).await)
     }
 
     /// Logs once when the clock of a member is wrong, and once when it is right again. Ignores members that do not
     /// answer.
-    pub async fn compare_clocks(&self, rows: &[MemberRow], patience: SilenceTimeout) {
+    pub async fn compare_clocks(&self, rows: &[MemberRow], patience: ResponseTimeout) {
         let offsets = self.clock_offsets(rows, patience).await;
         let differing = differences(&offsets);
         let mut known = self.wrong_clocks.lock();
@@ -126,7 +126,7 @@ impl Liveness {
         }
     }
 
-    async fn clock_offsets(&self, rows: &[MemberRow], patience: SilenceTimeout) -> BTreeMap<NodeId, ClockOffset> {
+    async fn clock_offsets(&self, rows: &[MemberRow], patience: ResponseTimeout) -> BTreeMap<NodeId, ClockOffset> {
         let offset = async |row: &MemberRow| {
             self.system_db.clock_offset(row.id, &row.identity.address.to_string(), patience).await
         };

@@ -15,36 +15,36 @@ const TIME: Duration = Duration::from_secs(1);
 
 /// The results of the heartbeats in one term.
 #[derive(Debug, Default)]
-pub struct SilentMembers {
+pub struct FailureDetector {
     term: u64,
-    silent: HashMap<NodeId, Silence>,
+    unresponsive: HashMap<NodeId, MissedHeartbeats>,
 }
 
 /// Heartbeats without an answer.
 #[derive(Debug)]
-struct Silence {
+struct MissedHeartbeats {
     since: Instant,
     last: Instant,
     rounds: u32,
 }
 
-impl Silence {
+impl MissedHeartbeats {
     fn is_long(&self) -> bool {
         self.rounds >= ROUNDS && self.last.saturating_duration_since(self.since) >= TIME
     }
 }
 
-impl SilentMembers {
+impl FailureDetector {
     /// Records one round: the members that were asked, and those that answered. Returns whether the set of unreachable
     /// members has changed.
     pub fn note(&mut self, term: u64, pinged: &[NodeId], alive: &[NodeId], now: Instant) -> bool {
         let before = self.unreachable(self.term);
         if self.term != term {
-            *self = SilentMembers { term, silent: HashMap::new() };
+            *self = FailureDetector { term, unresponsive: HashMap::new() };
         }
-        self.silent.retain(|id, _| pinged.contains(id) && !alive.contains(id));
+        self.unresponsive.retain(|id, _| pinged.contains(id) && !alive.contains(id));
         for id in pinged.iter().filter(|id| !alive.contains(id)) {
-            let silence = self.silent.entry(*id).or_insert(Silence { since: now, last: now, rounds: 0 });
+            let silence = self.unresponsive.entry(*id).or_insert(MissedHeartbeats { since: now, last: now, rounds: 0 });
             silence.rounds += 1;
             silence.last = now;
         }
@@ -52,18 +52,18 @@ impl SilentMembers {
     }
 
     /// Counts a member as unreachable until it answers a heartbeat.
-    pub fn note_silent(&mut self, term: u64, id: NodeId, now: Instant) {
+    pub fn note_unresponsive(&mut self, term: u64, id: NodeId, now: Instant) {
         if self.term != term {
-            *self = SilentMembers { term, silent: HashMap::new() };
+            *self = FailureDetector { term, unresponsive: HashMap::new() };
         }
         let since = now.checked_sub(TIME).unwrap_or(now);
-        self.silent.insert(id, Silence { since, last: now, rounds: ROUNDS });
+        self.unresponsive.insert(id, MissedHeartbeats { since, last: now, rounds: ROUNDS });
     }
 
     /// The members that have been silent for long in this term.
     pub fn unreachable(&self, term: u64) -> BTreeSet<NodeId> {
         let is_of_term = self.term == term;
-        let long = self.silent.iter().filter(|(_, silence)| is_of_term && silence.is_long());
+        let long = self.unresponsive.iter().filter(|(_, silence)| is_of_term && silence.is_long());
         long.map(|(id, _)| *id).collect()
     }
 }
@@ -74,8 +74,8 @@ mod tests {
 
     #[test]
     fn a_member_is_unreachable_after_several_missed_heartbeats() {
-        let (mut liveness, start) = (SilentMembers::default(), Instant::now() + TIME);
-        liveness.note_silent(1, 3, start);
+        let (mut liveness, start) = (FailureDetector::default(), Instant::now() + TIME);
+        liveness.note_unresponsive(1, 3, start);
         assert_eq!(liveness.unreachable(1), BTreeSet::from([3]), "before any heartbeat");
         assert!(liveness.note(1, &[1, 2, 3], &[3], start), "it has answered");
         assert_eq!(liveness.unreachable(1), BTreeSet::new());
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn missed_heartbeats_count_only_over_time() {
-        let (mut liveness, start) = (SilentMembers::default(), Instant::now());
+        let (mut liveness, start) = (FailureDetector::default(), Instant::now());
         for _ in 0..ROUNDS {
             assert!(!liveness.note(1, &[1, 2], &[1], start));
         }
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_new_term_starts_from_zero() {
-        let (mut liveness, start) = (SilentMembers::default(), Instant::now());
+        let (mut liveness, start) = (FailureDetector::default(), Instant::now());
         for round in 0..ROUNDS {
             liveness.note(1, &[1, 2], &[1], start + TIME * round);
         }

@@ -14,7 +14,7 @@ use crate::cluster::liveness::stalled_disk::Progress;
 use crate::cluster::liveness::{ALIVE, Liveness};
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::schema;
-use crate::db::{self, Consistency, DiskRoom, NodeId, Statement};
+use crate::db::{self, Consistency, DiskSpace, NodeId, Statement};
 use crate::tasks::Tasks;
 
 /// Why a heartbeat round failed.
@@ -97,8 +97,8 @@ impl Liveness {
         self.store_stalled(&rows).await?;
         self.compare_clocks(&answering, ALIVE).await;
         // Without disk space for the log, the write would stop the daemon.
-        let has_room = *self.system_db.room().borrow() > DiskRoom::None;
-        if has_room && !alive.is_empty() {
+        let has_space = *self.system_db.space().borrow() > DiskSpace::None;
+        if has_space && !alive.is_empty() {
             let ids: Vec<String> = alive.iter().map(ToString::to_string).collect();
             let sql = format!("UPDATE core_cluster_members SET last_heartbeat = ?1 WHERE id IN ({})", ids.join(", "));
             self.system_db.execute(&sql, [self.local.now().to_string()]).await?;
@@ -118,11 +118,11 @@ impl Liveness {
         let sql = "SELECT member FROM core_cluster_silent";
         let noted = self.system_db.query(Consistency::Local, sql, (), |row| row.get(0)).await?;
         let noted: BTreeSet<String> = noted.into_iter().collect();
-        let silent = self.unreachable();
+        let unresponsive = self.unreachable();
         let changes = rows.iter().filter_map(|row| {
             let name = row.identity.name.as_str();
             let sql = match noted.contains(name) {
-                false if silent.contains(&row.id) => "INSERT OR IGNORE INTO core_cluster_silent VALUES (?1)",
+                false if unresponsive.contains(&row.id) => "INSERT OR IGNORE INTO core_cluster_silent VALUES (?1)",
                 true if alive.contains(&row.id) => "DELETE FROM core_cluster_silent WHERE member = ?1",
                 _ => return None,
             };
@@ -137,12 +137,12 @@ impl Liveness {
         if !self.system_db.has_version(schema::bounded_version()) {
             return Ok(());
         }
-        let (noted, hanging) = (self.stored_stalled().await?, self.stalled());
-        let hanging = rows.iter().filter(|row| hanging.contains(&row.id)).map(|row| row.identity.name.to_string());
-        let hanging: BTreeSet<String> = hanging.collect();
+        let (noted, stalled) = (self.stored_stalled().await?, self.stalled());
+        let stalled = rows.iter().filter(|row| stalled.contains(&row.id)).map(|row| row.identity.name.to_string());
+        let stalled: BTreeSet<String> = stalled.collect();
         let new =
-            hanging.difference(&noted).map(|name| ("INSERT OR IGNORE INTO core_cluster_hanging VALUES (?1)", name));
-        let over = noted.difference(&hanging).map(|name| ("DELETE FROM core_cluster_hanging WHERE member = ?1", name));
+            stalled.difference(&noted).map(|name| ("INSERT OR IGNORE INTO core_cluster_hanging VALUES (?1)", name));
+        let over = noted.difference(&stalled).map(|name| ("DELETE FROM core_cluster_hanging WHERE member = ?1", name));
         let changes: Vec<Statement> =
             new.chain(over).map(|(sql, name)| Statement::new(sql).bind(name.as_str())).collect();
         if changes.is_empty() { Ok(()) } else { self.system_db.batch(changes).await.map(drop) }

@@ -11,10 +11,11 @@ use crate::cluster::liveness::Liveness;
 use crate::cluster::local::LINEARIZE_TIMEOUT;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::upgrade;
-use crate::db::{self, Consistency, NodeId, PingError, SilenceTimeout};
+use crate::db::{self, Consistency, NodeId, PingError, ResponseTimeout};
 
 /// Timeouts of a probe for the list of members. A silent member delays the first list by this.
-const PROBE: SilenceTimeout = SilenceTimeout { silence: Duration::from_millis(900), least: Duration::from_millis(500) };
+const PROBE: ResponseTimeout =
+    ResponseTimeout { silence: Duration::from_millis(900), least: Duration::from_millis(500) };
 
 impl Liveness {
     /// The members with their live status, by name. The rows are linearizable if a majority answers in time. Otherwise
@@ -36,7 +37,7 @@ impl Liveness {
         let new: Vec<MemberRow> = rows.iter().filter(|row| !statuses.contains_key(&row.id)).cloned().collect();
         statuses.extend(self.probe_all(&new).await);
         let (raft, cluster) = (self.system_db.status(), self.system_db.read(Consistency::Local, db::level).await?);
-        let hanging = self.stored_stalled().await?;
+        let stalled = self.stored_stalled().await?;
         let members = rows.into_iter().map(|row| {
             let status = match statuses.get(&row.id).copied().unwrap_or(MemberStatus::Unreachable) {
                 MemberStatus::Online => upgrade::shown(&row.level(), &highest, &cluster),
@@ -48,7 +49,7 @@ impl Liveness {
             let mut report = MemberReport::from(row.public(&raft, status));
             report.host = host;
             (report.clock_ahead_ms, report.labels, report.never_votes) = (clock, labels, never_votes);
-            report.disk_hangs = hanging.contains(report.member.name.as_str());
+            report.disk_hangs = stalled.contains(report.member.name.as_str());
             report.reaches_others = report.member.status == MemberStatus::Unreachable && self.has_heard_from(row_id);
             report
         });

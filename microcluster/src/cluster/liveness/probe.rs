@@ -14,7 +14,7 @@ use crate::cluster::fan_out;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::upgrade::Upgrades;
-use crate::db::{self, Consistency, Database, SilenceTimeout, Statement};
+use crate::db::{self, Consistency, Database, ResponseTimeout, Statement};
 
 /// How long a confirmed write counts as evidence.
 const EVIDENCE_LIFETIME: Duration = Duration::from_secs(5);
@@ -23,7 +23,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The minimum time between two attempts. It bounds the writes that callers cause by hanging up early.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(200);
 /// The first ping may have to open a connection. A peer that is already unresponsive gets less time.
-const PING: SilenceTimeout = SilenceTimeout { silence: Duration::from_secs(2), least: Duration::from_millis(500) };
+const PING: ResponseTimeout = ResponseTimeout { silence: Duration::from_secs(2), least: Duration::from_millis(500) };
 /// Above this many members, only links to and from voters are probed, so that connections grow linearly.
 const FULL_MESH_MAX: usize = 9;
 

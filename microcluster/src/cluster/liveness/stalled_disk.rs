@@ -22,7 +22,7 @@ pub struct Progress {
 
 /// The results of the heartbeats in one term.
 #[derive(Debug, Default)]
-pub struct Hanging {
+pub struct StalledDisks {
     term: u64,
     members: HashMap<NodeId, Stop>,
 }
@@ -38,11 +38,11 @@ struct Stop {
     rounds: u32,
 }
 
-impl Hanging {
+impl StalledDisks {
     /// Records one round: the leader's last entry, and the progress of the members that have answered.
     pub fn note(&mut self, term: u64, last: u64, answers: &BTreeMap<NodeId, Progress>, now: Instant) {
         if self.term != term {
-            *self = Hanging { term, members: HashMap::new() };
+            *self = StalledDisks { term, members: HashMap::new() };
         }
         self.members.retain(|id, _| answers.contains_key(id));
         for (id, progress) in answers {
@@ -70,11 +70,11 @@ mod tests {
 
     #[test]
     fn a_member_hangs_that_lacks_entries_and_stores_none() {
-        let (mut hanging, start) = (Hanging::default(), Instant::now());
+        let (mut stalled, start) = (StalledDisks::default(), Instant::now());
         let mut round = |term, seconds, last, stored, applied| {
             let answers = [(3, Progress { stored, applied })].into();
-            hanging.note(term, last, &answers, start + Duration::from_secs(seconds));
-            hanging.members(term)
+            stalled.note(term, last, &answers, start + Duration::from_secs(seconds));
+            stalled.members(term)
         };
         assert_eq!(round(1, 0, 10, 10, 10), [].into());
         assert_eq!(round(1, 100, 10, 10, 10), [].into(), "there is nothing to store");
@@ -90,13 +90,13 @@ mod tests {
 
     #[test]
     fn a_silent_member_is_no_case_of_a_disk() {
-        let (mut hanging, start) = (Hanging::default(), Instant::now());
+        let (mut stalled, start) = (StalledDisks::default(), Instant::now());
         for second in [0, 10, 20] {
             let answers = [(3, Progress { stored: 1, applied: 1 })].into();
-            hanging.note(1, 9, &answers, start + Duration::from_secs(second));
+            stalled.note(1, 9, &answers, start + Duration::from_secs(second));
         }
-        assert_eq!(hanging.members(1), [3].into());
-        hanging.note(1, 9, &BTreeMap::new(), start + Duration::from_secs(30));
-        assert_eq!(hanging.members(1), [].into());
+        assert_eq!(stalled.members(1), [3].into());
+        stalled.note(1, 9, &BTreeMap::new(), start + Duration::from_secs(30));
+        assert_eq!(stalled.members(1), [].into());
     }
 }

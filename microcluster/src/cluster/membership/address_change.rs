@@ -22,7 +22,7 @@ pub(crate) const DUPLICATE: StatusCode = StatusCode::LOCKED;
 /// Timeout of the check that the moved member answers at its new address.
 const REACH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of the check that it no longer answers at its former address. A move may wait this long.
-const FORMER_TIMEOUT: Duration = Duration::from_secs(1);
+const PREVIOUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The request of a member with a new address.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -82,10 +82,11 @@ impl MembershipChanges {
         };
         let row = rows.iter().find(is_itself).ok_or_else(|| MoveError::NotItself { name: name.clone(), id })?;
         let (recorded, mut is_done) = (row.identity.address, self.is_recorded(row, address));
-        let mut former = BTreeSet::from([recorded, self.local.peers.locations.address(&name, recorded)]);
-        former.remove(&address);
-        if !is_done || !former.is_empty() {
-            let (left, reached) = tokio::join!(self.check_left(&name, former, address), self.reach_at(&name, address));
+        let mut previous = BTreeSet::from([recorded, self.local.peers.locations.address(&name, recorded)]);
+        previous.remove(&address);
+        if !is_done || !previous.is_empty() {
+            let (left, reached) =
+                tokio::join!(self.check_left(&name, previous, address), self.reach_at(&name, address));
             left.and(reached)?;
             self.local.peers.locations.found_at(&name, address);
         }
@@ -109,11 +110,11 @@ impl MembershipChanges {
 
     /// Fails if a second daemon runs as this member at a former address. A daemon that listens on several addresses
     /// answers there too, but it reports the announced one.
-    async fn check_left(&self, name: &Name, former: BTreeSet<Address>, announced: Address) -> Result<(), MoveError> {
+    async fn check_left(&self, name: &Name, previous: BTreeSet<Address>, announced: Address) -> Result<(), MoveError> {
         let ask = |address: Address| async move {
-            self.local.peers.client_at(Some(name), address).timeout(FORMER_TIMEOUT).status().await.ok()?.address
+            self.local.peers.client_at(Some(name), address).timeout(PREVIOUS_TIMEOUT).status().await.ok()?.address
         };
-        let questions: Vec<_> = former.into_iter().map(ask).collect();
+        let questions: Vec<_> = previous.into_iter().map(ask).collect();
         let Some(address) = join_all(questions).await.into_iter().flatten().find(|own| *own != announced) else {
             return Ok(());
         };
@@ -149,7 +150,7 @@ impl MembershipChanges {
         }
         self.local.reached("moved in Raft");
         self.system_db.transaction(move |tx| members::set_address(tx, id, address)).await?;
-        self.trust_keeper.refresh().await?;
+        self.trust_refresher.refresh().await?;
         self.local.wake_reconciler();
         let displaced = displaced.map(|other| other.identity.name.as_str());
         tracing::info!(member = %name, %before, %address, displaced, "a member's address changed");

@@ -35,10 +35,10 @@ const HOST_PAUSE: Duration = Duration::from_secs(1);
 
 /// Why the cluster does not have this member's address yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NotTold {
+pub(crate) struct AnnounceError {
     pub reason: String,
     /// A retry does not help until something else changes.
-    pub is_refused: bool,
+    pub is_rejected: bool,
 }
 
 /// Keeps this member's address recorded until the tasks are stopped. Fails if another daemon runs as this member.
@@ -150,7 +150,7 @@ impl Announcer {
         }
     }
 
-    fn record_outcome(&self, outcome: Result<(), NotTold>) {
+    fn record_outcome(&self, outcome: Result<(), AnnounceError>) {
         if let Err(not_told) = outcome
             && self.config.address_not_told(&not_told)
         {
@@ -207,24 +207,24 @@ impl Announcer {
     }
 
     /// Records the address of this member while it leads.
-    async fn move_leader(&self) -> Result<(), NotTold> {
+    async fn move_leader(&self) -> Result<(), AnnounceError> {
         let is_contested =
             self.local.trust.current().at(self.local.address).is_some_and(|member| member.name != self.local.name);
         if is_contested
             && let Ok(owner) = self.local.peers.identify(self.local.address, QUIET).await
             && owner != self.local.name
         {
-            return Err(NotTold {
+            return Err(AnnounceError {
                 reason: format!("{owner} is listening at {}", self.local.address),
-                is_refused: true,
+                is_rejected: true,
             });
         }
         let moved = self.membership.move_member(self.local.id, self.local.address).await;
-        moved.map_err(|e| NotTold { reason: Chain(&e).to_string(), is_refused: false })
+        moved.map_err(|e| AnnounceError { reason: Chain(&e).to_string(), is_rejected: false })
     }
 
     /// Sends this member's address to all other members. The outer error means that this daemon is a duplicate.
-    async fn send_address(&self) -> Result<Result<(), NotTold>, Fatal> {
+    async fn send_address(&self) -> Result<Result<(), AnnounceError>, Fatal> {
         let (trusted, path) =
             (self.local.trust.current(), format!("/core/internal/cluster/{}/address", self.local.name));
         let others = trusted.members().filter(|member| member.name != self.local.name);
@@ -237,8 +237,8 @@ impl Announcer {
             })
             .collect();
         let (locations, mut answers) = (&self.local.peers.locations, Vec::new());
-        while let Some((name, mut answer)) = calls.next().await {
-            match &mut answer {
+        while let Some((name, mut response)) = calls.next().await {
+            match &mut response {
                 Ok(Moved { members, .. }) => {
                     for (other, address) in std::mem::take(members) {
                         if trusted
@@ -255,29 +255,29 @@ impl Announcer {
                 Err(Error::Status { .. }) => {}
                 Err(_) => locations.suspect(name, None),
             }
-            tracing::debug!(member = %name, ?answer, "sent the address of this member");
-            answers.push((name.clone(), answer));
+            tracing::debug!(member = %name, answer = ?response, "sent the address of this member");
+            answers.push((name.clone(), response));
         }
-        let is_done = answers.iter().any(|(_, answer)| matches!(answer, Ok(Moved { is_done: true, .. })));
+        let is_done = answers.iter().any(|(_, response)| matches!(response, Ok(Moved { is_done: true, .. })));
         Ok(if is_done { Ok(()) } else { Err(outcome(&answers)) })
     }
 }
 
 /// Why no leader has recorded the address.
-fn outcome(answers: &[(Name, Result<Moved, Error>)]) -> NotTold {
+fn outcome(answers: &[(Name, Result<Moved, Error>)]) -> AnnounceError {
     let mut unreachable = Vec::new();
-    for (name, answer) in answers {
-        match answer {
+    for (name, response) in answers {
+        match response {
             // Its version has no such path.
             Err(Error::Status { code: 404 | 405, .. }) => {
                 let reason = format!(
                     "{name} runs a version that does not support changing a member's address; upgrade it, or give \
                      this member its former address again"
                 );
-                return NotTold { reason, is_refused: true };
+                return AnnounceError { reason, is_rejected: true };
             }
             Err(Error::Status { code, message, .. }) if *code < 500 => {
-                return NotTold { reason: message.clone(), is_refused: true };
+                return AnnounceError { reason: message.clone(), is_rejected: true };
             }
             Err(e) => unreachable.push(format!("{name}: {}", Chain(e))),
             Ok(_) => {}
@@ -291,7 +291,7 @@ fn outcome(answers: &[(Name, Result<Moved, Error>)]) -> NotTold {
         ),
         _ => "the cluster currently has no leader".to_owned(),
     };
-    NotTold { reason, is_refused: false }
+    AnnounceError { reason, is_rejected: false }
 }
 
 #[cfg(test)]
@@ -305,24 +305,24 @@ mod tests {
 
     fn reason_for(answers: [Result<Moved, Error>; 2]) -> (String, bool) {
         let names = ["c1", "c2"].map(|name| name.parse().unwrap());
-        let NotTold { reason, is_refused } = outcome(&names.into_iter().zip(answers).collect::<Vec<_>>());
-        (reason, is_refused)
+        let AnnounceError { reason, is_rejected } = outcome(&names.into_iter().zip(answers).collect::<Vec<_>>());
+        (reason, is_rejected)
     }
 
     #[test]
     fn the_reason_names_the_remedy() {
         let noted = || Ok(Moved::default());
-        let (reason, is_refused) = reason_for([noted(), Err(status(404, "there is no such path"))]);
+        let (reason, is_rejected) = reason_for([noted(), Err(status(404, "there is no such path"))]);
         assert!(
-            is_refused && reason.contains("c2 runs a version that does not support") && reason.contains("upgrade it"),
+            is_rejected && reason.contains("c2 runs a version that does not support") && reason.contains("upgrade it"),
             "{reason}"
         );
-        let (reason, is_refused) = reason_for([Err(status(409, "the address belongs to c9")), noted()]);
-        assert_eq!((reason.as_str(), is_refused), ("the address belongs to c9", true));
-        let (reason, is_refused) = reason_for([noted(), noted()]);
-        assert!(!is_refused && reason.contains("no leader"), "{reason}");
-        let (reason, is_refused) = reason_for([Err(status(503, "stops")), noted()]);
-        assert!(!is_refused && reason.contains("no leader"), "{reason}");
+        let (reason, is_rejected) = reason_for([Err(status(409, "the address belongs to c9")), noted()]);
+        assert_eq!((reason.as_str(), is_rejected), ("the address belongs to c9", true));
+        let (reason, is_rejected) = reason_for([noted(), noted()]);
+        assert!(!is_rejected && reason.contains("no leader"), "{reason}");
+        let (reason, is_rejected) = reason_for([Err(status(503, "stops")), noted()]);
+        assert!(!is_rejected && reason.contains("no leader"), "{reason}");
         let (reason, _) = reason_for([Err(status(503, "stops")), Err(status(503, "starts"))]);
         assert!(reason.contains("c1: stops") && reason.contains("cluster edit"), "{reason}");
         assert!(outcome(&[]).reason.contains("no other member"), "a single member soon leads");

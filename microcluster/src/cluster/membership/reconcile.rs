@@ -39,7 +39,7 @@ enum Action {
     /// Add a full member to Raft that Raft does not know.
     RestoreNode(NodeId),
     /// Let another voter lead, because this member is not to vote.
-    HandOver,
+    TransferLeadership,
     /// Change the voters.
     SetVoters(BTreeSet<NodeId>),
     /// Change the roles in these rows, from the first to the second.
@@ -178,9 +178,9 @@ impl MembershipChanges {
     async fn has_unresponsive_new_voter(&self, voters: &BTreeSet<NodeId>, rows: &[MemberRow]) -> bool {
         let present = self.system_db.status().voters;
         let new_voters = rows.iter().filter(|row| voters.contains(&row.id) && !present.contains(&row.id));
-        let silent = fan_out::each(new_voters, async |row| (!self.local.responds(row).await).then_some(())).await;
-        silent.keys().for_each(|id| self.liveness.mark_unreachable(*id));
-        !silent.is_empty()
+        let unresponsive = fan_out::each(new_voters, async |row| (!self.local.responds(row).await).then_some(())).await;
+        unresponsive.keys().for_each(|id| self.liveness.mark_unreachable(*id));
+        !unresponsive.is_empty()
     }
 
     async fn apply(&self, action: Action, rows: &[MemberRow]) -> Result<(), db::Error> {
@@ -201,7 +201,7 @@ impl MembershipChanges {
                 Some(row) => self.system_db.add_node(id, row.peer()).await,
                 None => Ok(()),
             },
-            Action::HandOver => self.system_db.transfer_leadership().await,
+            Action::TransferLeadership => self.system_db.transfer_leadership().await,
             Action::SetVoters(voters) => self.ensure_voters(voters).await,
             Action::SetRoles(changes) => {
                 let change = move |tx: &db::Transaction<'_>| {
@@ -271,7 +271,7 @@ fn plan_roles(view: &View<'_>) -> Vec<Action> {
     };
     let is_leaving = view.rows.iter().any(|row| row.id == view.leader && row.marks.never_votes);
     if is_leaving && !view.is_joint && view.rows.iter().any(takes_over) {
-        return vec![Action::HandOver];
+        return vec![Action::TransferLeadership];
     }
     let members: Candidates = view
         .rows
@@ -368,9 +368,9 @@ mod tests {
     fn a_leader_that_is_not_to_vote_hands_over_and_then_loses_its_vote() {
         let mut world = World::new(&[(1, Voter), (2, Voter), (3, Voter), (4, StandBy)], &[1, 2, 3], &[4]);
         world.rows[0].marks.never_votes = true;
-        assert_eq!(world.plan(), [Action::HandOver]);
+        assert_eq!(world.plan(), [Action::TransferLeadership]);
         world.unreachable = vec![2, 3];
-        assert!(!world.plan().contains(&Action::HandOver), "the others do not answer");
+        assert!(!world.plan().contains(&Action::TransferLeadership), "the others do not answer");
         world.unreachable.clear();
         world.rows[0].marks.never_votes = false;
         world.rows[1].marks.never_votes = true;

@@ -58,9 +58,9 @@ pub(crate) enum RemoveError {
     Unreachable { name: Name },
     #[error(
         "{name} is not removed: the cluster would have no quorum without a response from {}; start these members, \
-         or remove them first", listed(.silent)
+         or remove them first", listed(.unresponsive)
     )]
-    NoMajority { name: Name, silent: Vec<Name> },
+    NoMajority { name: Name, unresponsive: Vec<Name> },
     #[error(
         "{name} does not respond, and {left} is the only other member; if {name} is permanently lost, run \
          `microctl cluster remove {name} --force` on the machine of {left}"
@@ -133,9 +133,9 @@ impl MembershipChanges {
         if !*force && !self.liveness.is_alive(row).await {
             return Err(RemoveError::Unreachable { name: name.clone() });
         }
-        let silent = self.missing_for_majority(row.id, &rows).await;
-        if !silent.is_empty() {
-            return Err(RemoveError::NoMajority { name: name.clone(), silent });
+        let unresponsive = self.missing_for_majority(row.id, &rows).await;
+        if !unresponsive.is_empty() {
+            return Err(RemoveError::NoMajority { name: name.clone(), unresponsive });
         }
         let (id, leader_id, removed) = (row.id, self.local.id, name.clone());
         let note_deletion = *delete_data && self.can_record_deletions();
@@ -178,7 +178,7 @@ impl MembershipChanges {
         };
         self.system_db.transaction(forget).await?;
         self.local.reached("row deleted");
-        self.trust_keeper.refresh().await?;
+        self.trust_refresher.refresh().await?;
         self.local.wake_reconciler();
         tracing::info!(member = %row.identity.name, id, "a member was removed");
         Ok(())
@@ -190,11 +190,11 @@ impl MembershipChanges {
         if raft.voters.contains(&id) {
             let rows = self.local.member_rows().await?;
             let mut voters = self.voters_without(id, &rows).await;
-            let silent = self.unresponsive_among(&voters, &rows).await;
-            if !is_majority(voters.len() - silent.len(), voters.len()) {
+            let unresponsive = self.unresponsive_among(&voters, &rows).await;
+            if !is_majority(voters.len() - unresponsive.len(), voters.len()) {
                 // These voters would have no quorum. The silent ones become voters again once they answer.
-                voters.retain(|voter| !silent.contains(voter));
-                silent.iter().for_each(|voter| self.liveness.mark_unreachable(*voter));
+                voters.retain(|voter| !unresponsive.contains(voter));
+                unresponsive.iter().for_each(|voter| self.liveness.mark_unreachable(*voter));
             }
             self.ensure_voters(voters).await?;
         }
@@ -220,16 +220,16 @@ impl MembershipChanges {
         let others = rows.iter().filter(|row| ids.contains(&row.id) && row.id != self.local.id);
         let mut pings: FuturesUnordered<_> =
             others.map(|row| async { (row.id, self.liveness.is_alive(row).await) }).collect();
-        let (mut answering, mut silent) = (ids.contains(&self.local.id).into(), BTreeSet::new());
+        let (mut answering, mut unresponsive) = (ids.contains(&self.local.id).into(), BTreeSet::new());
         while !is_majority(answering, ids.len())
             && let Some((id, is_alive)) = pings.next().await
         {
             match is_alive {
                 true => answering += 1,
-                false => drop(silent.insert(id)),
+                false => drop(unresponsive.insert(id)),
             }
         }
-        silent
+        unresponsive
     }
 
     /// The voters that do not answer, if the cluster would have no quorum after the removal of a member.
@@ -238,11 +238,11 @@ impl MembershipChanges {
             return Vec::new();
         }
         let voters = self.voters_without(id, rows).await;
-        let silent = self.unresponsive_among(&voters, rows).await;
-        if is_majority(voters.len() - silent.len(), voters.len()) {
+        let unresponsive = self.unresponsive_among(&voters, rows).await;
+        if is_majority(voters.len() - unresponsive.len(), voters.len()) {
             return Vec::new();
         }
-        rows.iter().filter(|row| silent.contains(&row.id)).map(|row| row.identity.name.clone()).collect()
+        rows.iter().filter(|row| unresponsive.contains(&row.id)).map(|row| row.identity.name.clone()).collect()
     }
 
     /// Tells a removed member to forget the cluster. A failure is only logged, because the member may be dead.

@@ -100,16 +100,16 @@ impl Choice {
         {
             chosen.insert(best);
         }
-        self.replace_silent(pool, &mut chosen);
+        self.replace_unresponsive(pool, &mut chosen);
         self.spread(pool, &mut chosen);
         chosen
     }
 
     /// Replaces silent members by members that answer.
-    fn replace_silent(&self, pool: &Candidates, chosen: &mut BTreeSet<NodeId>) {
-        let silent: Vec<NodeId> =
+    fn replace_unresponsive(&self, pool: &Candidates, chosen: &mut BTreeSet<NodeId>) {
+        let unresponsive: Vec<NodeId> =
             chosen.iter().filter(|id| Some(**id) != self.fixed && !pool[*id].is_reachable).copied().collect();
-        for id in silent {
+        for id in unresponsive {
             chosen.remove(&id);
             let best = self.best(pool, chosen).filter(|best| pool[best].is_reachable);
             chosen.insert(best.unwrap_or(id));
@@ -137,8 +137,8 @@ impl Choice {
     /// present role, the lowest id.
     fn best(&self, pool: &Candidates, chosen: &BTreeSet<NodeId>) -> Option<NodeId> {
         // A silent spare stays spare: after a recovery, an operator has given this role to the lost members.
-        let may_be_silent = |member: &Candidate| !self.needs_answer && member.role != Some(FullRole::Spare);
-        let is_able = |member: &Candidate| member.is_reachable || may_be_silent(member);
+        let may_be_unresponsive = |member: &Candidate| !self.needs_answer && member.role != Some(FullRole::Spare);
+        let is_able = |member: &Candidate| member.is_reachable || may_be_unresponsive(member);
         let free = pool.iter().filter(|(id, member)| !chosen.contains(id) && is_able(member));
         let key = |id: NodeId, member: &Candidate| {
             (!member.is_reachable, neighbours(pool, chosen, id), rank(member.role), id)
@@ -190,7 +190,7 @@ mod tests {
         Candidate { role, failure_domain, is_reachable: true, may_vote: true }
     }
 
-    fn silent(mut members: Candidates, ids: &[NodeId]) -> Candidates {
+    fn unresponsive(mut members: Candidates, ids: &[NodeId]) -> Candidates {
         ids.iter().for_each(|id| members.get_mut(id).unwrap().is_reachable = false);
         members
     }
@@ -239,11 +239,11 @@ mod tests {
     #[test]
     fn a_silent_voter_is_replaced_by_a_stand_by_that_answers_and_then_by_a_spare() {
         let five = members(&[(1, Voter, 0), (2, Voter, 0), (3, Voter, 0), (4, StandBy, 0), (5, Spare, 0)]);
-        assert_eq!(with(&silent(five.clone(), &[2]), Voter), [1, 3, 4]);
-        assert_eq!(with(&silent(five.clone(), &[2, 4]), Voter), [1, 3, 5]);
-        assert_eq!(with(&silent(five.clone(), &[2, 3]), Voter), [1, 4, 5]);
-        assert_eq!(with(&silent(five.clone(), &[2, 4, 5]), Voter), [1, 2, 3], "no other member answers");
-        assert_eq!(with(&silent(five, &[1]), Voter), [1, 2, 3], "the leader is never replaced");
+        assert_eq!(with(&unresponsive(five.clone(), &[2]), Voter), [1, 3, 4]);
+        assert_eq!(with(&unresponsive(five.clone(), &[2, 4]), Voter), [1, 3, 5]);
+        assert_eq!(with(&unresponsive(five.clone(), &[2, 3]), Voter), [1, 4, 5]);
+        assert_eq!(with(&unresponsive(five.clone(), &[2, 4, 5]), Voter), [1, 2, 3], "no other member answers");
+        assert_eq!(with(&unresponsive(five, &[1]), Voter), [1, 2, 3], "the leader is never replaced");
     }
 
     #[test]
@@ -254,14 +254,14 @@ mod tests {
 
     #[test]
     fn a_silent_member_does_not_become_a_voter() {
-        let left = silent(members(&[(1, Voter, 0), (2, Voter, 0), (3, StandBy, 0)]), &[3]);
+        let left = unresponsive(members(&[(1, Voter, 0), (2, Voter, 0), (3, StandBy, 0)]), &[3]);
         assert_eq!(with(&left, Voter), [1, 2]);
     }
 
     #[test]
     fn a_silent_spare_does_not_stand_by() {
         let recovered = members(&[(1, Voter, 0), (2, Voter, 0), (3, Spare, 0), (4, Spare, 0)]);
-        assert_eq!(with(&silent(recovered.clone(), &[3, 4]), Spare), [3, 4]);
+        assert_eq!(with(&unresponsive(recovered.clone(), &[3, 4]), Spare), [3, 4]);
         assert_eq!((with(&recovered, Voter), with(&recovered, StandBy)), (vec![1, 2, 3], vec![4]));
     }
 
@@ -280,13 +280,13 @@ mod tests {
     fn a_voter_is_replaced_from_its_own_failure_domain() {
         let of_three =
             members(&[(1, Voter, 1), (2, Voter, 2), (3, Voter, 3), (4, StandBy, 1), (5, StandBy, 2), (6, StandBy, 3)]);
-        assert_eq!(with(&silent(of_three, &[3]), Voter), [1, 2, 6]);
+        assert_eq!(with(&unresponsive(of_three, &[3]), Voter), [1, 2, 6]);
     }
 
     #[test]
     fn voters_are_exchanged_one_at_a_time_and_silent_ones_first() {
         let five = members(&[(1, Voter, 0), (2, Voter, 0), (3, Voter, 0), (4, StandBy, 0), (5, StandBy, 0)]);
-        let five = silent(five, &[3]);
+        let five = unresponsive(five, &[3]);
         let next = |present: [NodeId; 3], wanted: &[NodeId]| {
             next_voters(&present.into(), &wanted.iter().copied().collect(), &five)
         };
@@ -358,9 +358,9 @@ mod tests {
             let useful = members.values().filter(|member| member.is_reachable || member.role == Some(Voter)).count();
             prop_assert_eq!(voters.len(), counts.voters.min(useful));
             prop_assert_eq!(assigned[&1], Voter);
-            let silent_votes = voters.iter().any(|id| !members[id].is_reachable);
+            let unresponsive_votes = voters.iter().any(|id| !members[id].is_reachable);
             let idle = members.iter().any(|(id, member)| member.is_reachable && assigned[id] != Voter);
-            prop_assert!(!(silent_votes && idle), "{:?}", assigned);
+            prop_assert!(!(unresponsive_votes && idle), "{:?}", assigned);
         }
 
         #[test]

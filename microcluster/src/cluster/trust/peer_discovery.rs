@@ -14,7 +14,7 @@ use microcluster_client::{Address, Name};
 use super::Peers;
 use crate::cluster::dns;
 use crate::cluster::local::LocalMember;
-use crate::cluster::trust::TrustKeeper;
+use crate::cluster::trust::TrustRefresher;
 
 /// Pause between two rounds, which limits the DNS queries for a member that is down.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ const CURRENT_TIMEOUT: Duration = Duration::from_secs(1);
 const SEARCHES_MAX: usize = 16;
 
 /// Runs the requested searches until the tasks are stopped.
-pub(crate) async fn keep_searching(keeper: Arc<TrustKeeper>) {
+pub(crate) async fn keep_searching(keeper: Arc<TrustRefresher>) {
     // The cached members lack their ids, and have outdated addresses after a recovery. The trust keeper retries.
     keeper.refresh().await.ok();
     loop {

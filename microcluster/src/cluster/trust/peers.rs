@@ -26,7 +26,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::peer_addresses::Locations;
-use crate::db::recovery::RecoveryMark;
+use crate::db::recovery::RecoveryId;
 use crate::db::{NodeId, NotTrusted, PROTOCOL, Peer, PeerConnector, PeerStream, RecoveryGeneration};
 use crate::tls::MEMBER_SERVER_NAME;
 use crate::trust_store::{Trust, TrustSet, TrustedMember};
@@ -94,7 +94,7 @@ impl Peers {
     }
 
     /// The recovery that this member's database stems from, if known.
-    pub fn recovery(&self) -> Option<RecoveryMark> {
+    pub fn recovery(&self) -> Option<RecoveryId> {
         self.shared.lock().era.own()
     }
 
@@ -249,14 +249,14 @@ fn verifier(trust: &Trust, wanted: Option<Name>) -> Arc<PinnedVerifier> {
 }
 
 /// Adds the header [`Peers::RECOVERY`] to all requests of a client.
-fn marked(client: Client, recovery: Option<RecoveryMark>) -> Client {
+fn marked(client: Client, recovery: Option<RecoveryId>) -> Client {
     match recovery {
         Some(recovery) => client.header(Peers::RECOVERY, to_header(recovery)),
         None => client,
     }
 }
 
-fn to_header(recovery: RecoveryMark) -> HeaderValue {
+fn to_header(recovery: RecoveryId) -> HeaderValue {
     // Digits and dashes are always valid in a header.
     HeaderValue::try_from(recovery.to_string()).unwrap_or(HeaderValue::from_static(""))
 }

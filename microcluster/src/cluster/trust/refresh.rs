@@ -8,7 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use http::Method;
 use microcluster_client::{Address, Client, Error, Fingerprint, Member, MemberLocal, Role};
 
-use crate::cluster::trust::TrustKeeper;
+use crate::cluster::trust::TrustRefresher;
 use crate::db;
 use crate::error::Chain;
 use crate::tasks::blocking;
@@ -31,7 +31,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// While a member was down, a new member may have joined and become the leader. The log would tell of that leader, but
 /// only the leader sends the log. So when a client shows an unknown certificate, this member asks the members that it
 /// knows for the list.
-pub(crate) async fn keep_trust(keeper: Arc<TrustKeeper>) {
+pub(crate) async fn keep_trust(keeper: Arc<TrustRefresher>) {
     let (mut changes, mut trusted) = (keeper.system_db.watch(["core_cluster_members"]), keeper.local.trust.watch());
     // The members that are trusted at the start may not be on disk yet.
     trusted.mark_changed();
@@ -55,7 +55,7 @@ pub(crate) async fn keep_trust(keeper: Arc<TrustKeeper>) {
                 }
                 store(&keeper).await;
             }
-            () = keeper.stranger.notified() => {
+            () = keeper.unauthenticated.notified() => {
                 keeper.fetch_members().await;
                 tokio::time::sleep(ASK_INTERVAL).await;
             }
@@ -63,7 +63,7 @@ pub(crate) async fn keep_trust(keeper: Arc<TrustKeeper>) {
     }
 }
 
-impl TrustKeeper {
+impl TrustRefresher {
     /// Tells the other members of a new one, so that they trust it before it connects. A member that does not answer
     /// finds it in the log, or asks when it sees the unknown certificate.
     pub async fn introduce(&self, member: &MemberLocal) {
@@ -117,7 +117,7 @@ impl TrustKeeper {
         let cluster = self.local.cluster_certificate.current().fingerprint();
         let by_certificate = |address| Some(self.local.peers.client(address));
         let by_cluster = |address| self.local.peers.pinned_client(address, cluster).ok();
-        let Some(members) = first_answer(&addresses, by_certificate, by_cluster, ask).await else { return };
+        let Some(members) = first_response(&addresses, by_certificate, by_cluster, ask).await else { return };
         let known = self.local.trust.current();
         let learned = members.into_iter().filter_map(|member| {
             let Member { name, address, certificate, role, .. } = member;
@@ -135,7 +135,7 @@ impl TrustKeeper {
 
 /// Why an address gave no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum NoAnswer {
+enum NoResponse {
     /// The server has an unexpected certificate.
     OtherCertificate,
     Failed,
@@ -145,43 +145,44 @@ enum NoAnswer {
 /// server with the cluster's certificate, because a member that was removed and has joined again has a new certificate
 /// of its own. A removed member has the cluster's certificate too, so its answer counts only when no trusted member
 /// answers.
-async fn first_answer<C, A, F>(
+async fn first_response<C, A, F>(
     addresses: &[Address],
     by_certificate: impl Fn(Address) -> Option<C>,
     by_cluster: impl Fn(Address) -> Option<C>,
     ask: impl Fn(C) -> F,
 ) -> Option<A>
 where
-    F: Future<Output = Result<A, NoAnswer>>,
+    F: Future<Output = Result<A, NoResponse>>,
 {
     let questions = addresses.iter().filter_map(|address| Some((*address, ask(by_certificate(*address)?))));
     // All at the same time, so that a silent member does not delay the answer.
-    let mut questions: FuturesUnordered<_> = questions.map(async |(address, answer)| (address, answer.await)).collect();
+    let mut questions: FuturesUnordered<_> =
+        questions.map(async |(address, response)| (address, response.await)).collect();
     let mut others = Vec::new();
-    while let Some((address, answer)) = questions.next().await {
-        match answer {
-            Ok(answer) => return Some(answer),
-            Err(NoAnswer::OtherCertificate) => others.push(address),
-            Err(NoAnswer::Failed) => {}
+    while let Some((address, response)) = questions.next().await {
+        match response {
+            Ok(response) => return Some(response),
+            Err(NoResponse::OtherCertificate) => others.push(address),
+            Err(NoResponse::Failed) => {}
         }
     }
     let mut questions: FuturesUnordered<_> = others.into_iter().filter_map(by_cluster).map(ask).collect();
-    while let Some(answer) = questions.next().await {
-        if let Ok(answer) = answer {
-            return Some(answer);
+    while let Some(response) = questions.next().await {
+        if let Ok(response) = response {
+            return Some(response);
         }
     }
     None
 }
 
-async fn ask(client: Client) -> Result<Vec<Member>, NoAnswer> {
+async fn ask(client: Client) -> Result<Vec<Member>, NoResponse> {
     let client = client.timeout(ASK_TIMEOUT).notification();
-    let answer = client.query::<Vec<Member>>(Method::GET, "/core/1.0/cluster", ()).await;
-    answer.map_err(|e| if matches!(e, Error::Tls { .. }) { NoAnswer::OtherCertificate } else { NoAnswer::Failed })
+    let response = client.query::<Vec<Member>>(Method::GET, "/core/1.0/cluster", ()).await;
+    response.map_err(|e| if matches!(e, Error::Tls { .. }) { NoResponse::OtherCertificate } else { NoResponse::Failed })
 }
 
 /// Writes the cache. A failure is only logged, because the table is authoritative and the next change retries.
-async fn store(keeper: &TrustKeeper) {
+async fn store(keeper: &TrustRefresher) {
     let _storing = keeper.storing.lock().await;
     let members = keeper.local.trust.current();
     keeper.local.peers.retain(&members);
@@ -203,33 +204,33 @@ mod tests {
 
     /// Asks at two addresses, where only the servers in `answering` answer. Returns the servers that were asked, and
     /// the one whose answer counts.
-    async fn asked(answering: &[&str], no_answer: NoAnswer) -> (Vec<String>, Option<String>) {
+    async fn asked(answering: &[&str], no_answer: NoResponse) -> (Vec<String>, Option<String>) {
         let addresses: Vec<Address> = ["10.0.0.1:1", "10.0.0.2:1"].map(|text| text.parse().unwrap()).into();
         let asked = RefCell::new(Vec::new());
         let as_member = |address: Address| Some(format!("member {address}"));
         let as_cluster = |address: Address| Some(format!("cluster {address}"));
-        let answer = first_answer(&addresses, as_member, as_cluster, |server: String| {
+        let response = first_response(&addresses, as_member, as_cluster, |server: String| {
             asked.borrow_mut().push(server.clone());
             async move { if answering.contains(&server.as_str()) { Ok(server) } else { Err(no_answer) } }
         });
-        let answer = answer.await;
-        (asked.into_inner(), answer)
+        let response = response.await;
+        (asked.into_inner(), response)
     }
 
     /// A removed member still has the cluster's certificate, and answers at its old address.
     #[tokio::test]
     async fn the_answer_of_a_member_beats_that_of_a_server_with_the_cluster_certificate() {
-        let (asked, answer) = asked(&["cluster 10.0.0.1:1", "member 10.0.0.2:1"], NoAnswer::OtherCertificate).await;
-        assert_eq!(answer.as_deref(), Some("member 10.0.0.2:1"));
+        let (asked, response) = asked(&["cluster 10.0.0.1:1", "member 10.0.0.2:1"], NoResponse::OtherCertificate).await;
+        assert_eq!(response.as_deref(), Some("member 10.0.0.2:1"));
         assert_eq!(asked, ["member 10.0.0.1:1", "member 10.0.0.2:1"]);
     }
 
     #[tokio::test]
     async fn the_cluster_certificate_counts_when_no_member_answers() {
-        let (servers, answer) = asked(&["cluster 10.0.0.2:1"], NoAnswer::OtherCertificate).await;
-        assert_eq!(answer.as_deref(), Some("cluster 10.0.0.2:1"));
+        let (servers, response) = asked(&["cluster 10.0.0.2:1"], NoResponse::OtherCertificate).await;
+        assert_eq!(response.as_deref(), Some("cluster 10.0.0.2:1"));
         assert_eq!(servers.len(), 4);
-        let (servers, answer) = asked(&["cluster 10.0.0.2:1"], NoAnswer::Failed).await;
-        assert_eq!((servers.len(), answer), (2, None), "a silent server is not asked twice");
+        let (servers, response) = asked(&["cluster 10.0.0.2:1"], NoResponse::Failed).await;
+        assert_eq!((servers.len(), response), (2, None), "a silent server is not asked twice");
     }
 }

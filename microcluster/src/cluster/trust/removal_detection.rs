@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::liveness::NEWS;
 use crate::cluster::members;
-use crate::cluster::trust::{Peers, TrustKeeper};
-use crate::db::recovery::RecoveryMark;
+use crate::cluster::trust::{Peers, TrustRefresher};
+use crate::db::recovery::RecoveryId;
 use crate::db::{self, Consistency, PingError};
 use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
@@ -46,7 +46,7 @@ pub(crate) struct Membership {
     pub is_member: bool,
     /// The recovery that the answering member's database stems from; members of earlier versions leave it out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recovery: Option<RecoveryMark>,
+    pub recovery: Option<RecoveryId>,
     /// Whether the answering member reaches the caller at its cluster address; members of earlier versions leave it
     /// out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -69,14 +69,14 @@ enum Finding {
 
 /// What one server answers.
 #[derive(Clone, Copy, Debug)]
-struct Answer {
+struct PeerResponse {
     finding: Finding,
     /// Whether it reaches this member.
     reaches: Option<bool>,
 }
 
 /// Returns true as soon as it is certain that this member was removed, and false when the tasks are stopped.
-pub(crate) async fn removal_found(keeper: Arc<TrustKeeper>, tasks: Tasks) -> bool {
+pub(crate) async fn removal_found(keeper: Arc<TrustRefresher>, tasks: Tasks) -> bool {
     keeper.store_recovery().await;
     tokio::select! {
         () = tasks.stopping() => false,
@@ -84,7 +84,7 @@ pub(crate) async fn removal_found(keeper: Arc<TrustKeeper>, tasks: Tasks) -> boo
     }
 }
 
-async fn find_removal(keeper: &TrustKeeper) -> bool {
+async fn find_removal(keeper: &TrustRefresher) -> bool {
     let (mut status, mut backoff) = (keeper.system_db.status_watch(), BACKOFF);
     loop {
         if status.borrow().has_quorum {
@@ -105,10 +105,10 @@ async fn find_removal(keeper: &TrustKeeper) -> bool {
         let calls = others
             .map(|member| async { (member.name.clone(), ask(&keeper.local.peers, cluster, member.address).await) });
         let answers = join_all(calls).await;
-        if is_removed(&answers.iter().map(|(_, answer)| answer.finding).collect::<Vec<_>>()) {
+        if is_removed(&answers.iter().map(|(_, response)| response.finding).collect::<Vec<_>>()) {
             return true;
         }
-        let without_way = answers.into_iter().filter(|(_, answer)| answer.reaches == Some(false));
+        let without_way = answers.into_iter().filter(|(_, response)| response.reaches == Some(false));
         keeper.liveness.set_not_reached_by(without_way.map(|(name, _)| name).collect());
         backoff.wait().await;
     }
@@ -122,12 +122,12 @@ pub(crate) async fn was_removed(
     others: impl IntoIterator<Item = Address>,
 ) -> bool {
     let answers = join_all(others.into_iter().map(|address| ask(peers, cluster, address))).await;
-    is_removed(&answers.into_iter().map(|answer| answer.finding).collect::<Vec<_>>())
+    is_removed(&answers.into_iter().map(|response| response.finding).collect::<Vec<_>>())
 }
 
 /// Asks the server at `address` twice. For one question it has to show a member's certificate, for the other the
 /// cluster's.
-async fn ask(peers: &Peers, cluster: Fingerprint, address: Address) -> Answer {
+async fn ask(peers: &Peers, cluster: Fingerprint, address: Address) -> PeerResponse {
     let ask = |client: Option<Client>| async move {
         let client = client?.timeout(ASK_TIMEOUT);
         match client.query::<Membership>(Method::GET, PATH, ()).await {
@@ -140,22 +140,23 @@ async fn ask(peers: &Peers, cluster: Fingerprint, address: Address) -> Answer {
     };
     let (by_member, by_cluster) =
         tokio::join!(ask(Some(peers.client(address))), ask(peers.pinned_client(address, cluster).ok()));
-    let reaches = by_member.and_then(|answer| answer.reaches);
-    Answer { finding: finding(peers.recovery(), by_member, by_cluster), reaches }
+    let reaches = by_member.and_then(|response| response.reaches);
+    PeerResponse { finding: finding(peers.recovery(), by_member, by_cluster), reaches }
 }
 
 /// Interprets the two responses from one address: one under a member certificate, and one under the
 /// cluster certificate. `own` is the recovery that this member's database comes from, which may be
 /// unknown if the database is lost.
-fn finding(local: Option<RecoveryMark>, by_member: Option<Membership>, by_cluster: Option<Membership>) -> Finding {
+fn finding(local: Option<RecoveryId>, by_member: Option<Membership>, by_cluster: Option<Membership>) -> Finding {
     let answers: Vec<Membership> = by_member.into_iter().chain(by_cluster).collect();
-    let is_other = |answer: &Membership| answer.recovery.is_some_and(|other| local.is_some_and(|local| local != other));
-    if answers.iter().any(|answer| answer.is_member) {
+    let is_other =
+        |response: &Membership| response.recovery.is_some_and(|other| local.is_some_and(|local| local != other));
+    if answers.iter().any(|response| response.is_member) {
         Finding::Member
     } else if answers.is_empty() || answers.iter().any(is_other) {
         Finding::Unknown
     } else {
-        Finding::Removed { is_proven: answers.len() == 2 && answers.iter().all(|answer| answer.recovery.is_some()) }
+        Finding::Removed { is_proven: answers.len() == 2 && answers.iter().all(|response| response.recovery.is_some()) }
     }
 }
 
@@ -170,7 +171,7 @@ fn is_removed(findings: &[Finding]) -> bool {
     is_removed
 }
 
-impl TrustKeeper {
+impl TrustRefresher {
     /// Whether the owner of a certificate has a row in the member table.
     pub async fn membership(&self, certificate: Fingerprint) -> Result<Membership, db::Error> {
         let rows = self.system_db.read(Consistency::Linearizable, members::all).await?;
@@ -232,13 +233,13 @@ mod tests {
 
     #[test]
     fn an_answer_from_another_recovery_proves_nothing() {
-        let mark = |term| Some(RecoveryMark { term, ..RecoveryMark::default() });
+        let mark = |term| Some(RecoveryId { term, ..RecoveryId::default() });
         let says = |is_member, recovery| Some(Membership { is_member, recovery, reaches: None });
-        let (same, other, silent) = (says(false, mark(1)), says(false, mark(2)), says(false, None));
+        let (same, other, unresponsive) = (says(false, mark(1)), says(false, mark(2)), says(false, None));
         for own in [mark(1), None] {
             assert_eq!(finding(own, same, same), PROVEN);
             assert_eq!(finding(own, same, None), CLAIMED, "without the certificate of the cluster");
-            assert_eq!(finding(own, silent, silent), CLAIMED, "its recovery is unknown");
+            assert_eq!(finding(own, unresponsive, unresponsive), CLAIMED, "its recovery is unknown");
             assert_eq!(finding(own, None, None), Finding::Unknown);
             assert_eq!(finding(own, says(true, None), same), Finding::Member);
         }

@@ -24,7 +24,7 @@ pub(super) enum Absence {
     /// An operator has named the member.
     Named,
     /// The member's last heartbeat is too long ago.
-    Silent,
+    Unresponsive,
     /// An earlier upgrade skipped the member.
     LeftBehind,
 }
@@ -37,7 +37,7 @@ pub(crate) enum LeaveOutError {
     #[error("no upgrade waits for {name}, because no member has a newer version; upgrade another member first")]
     NotBehind { name: Name },
     #[error("{name} is responding, so the upgrade waits for it; install the new version there, or stop its daemon")]
-    Answers { name: Name },
+    Responsive { name: Name },
     #[error("{}", schema::UPGRADING)]
     Upgrading,
     #[error("cannot record that the upgrade proceeds without a member")]
@@ -57,11 +57,11 @@ pub(super) fn find(
         return Ok(BTreeMap::new());
     }
     let settings = settings::all(db)?.unwrap_or_default();
-    let silence_max = settings::upgrade_without_after(&settings);
+    let idle_timeout = settings::upgrade_without_after(&settings);
     let absence = |row: &&MemberRow| {
         // The note is for one upgrade, and not for a later one.
         let is_named = settings.get(&note(row.id)) == Some(&target.to_string());
-        Some((row.id, absence(row, cluster, is_named, silence_max, now)?))
+        Some((row.id, absence(row, cluster, is_named, idle_timeout, now)?))
     };
     Ok(behind.iter().filter_map(absence).collect())
 }
@@ -70,17 +70,17 @@ fn absence(
     row: &MemberRow,
     cluster: &Level,
     is_named: bool,
-    silence_max: Option<Duration>,
+    idle_timeout: Option<Duration>,
     now: Timestamp,
 ) -> Option<Absence> {
-    let is_silent = silence_max.zip(now.since(row.last_heartbeat)).is_some_and(|(max, silence)| silence >= max);
+    let is_unresponsive = idle_timeout.zip(now.since(row.last_heartbeat)).is_some_and(|(max, silence)| silence >= max);
     if row.level().is_behind(cluster) {
         Some(Absence::LeftBehind)
     } else if is_named {
         Some(Absence::Named)
     } else {
         // A joiner has a timeout of its own.
-        (is_silent && !row.role.is_joining()).then_some(Absence::Silent)
+        (is_unresponsive && !row.role.is_joining()).then_some(Absence::Unresponsive)
     }
 }
 
@@ -107,7 +107,7 @@ impl Upgrades {
                 return Err(LeaveOutError::NotBehind { name });
             }
             if row.id == self.local.id || self.local.responds(row).await {
-                return Err(LeaveOutError::Answers { name });
+                return Err(LeaveOutError::Responsive { name });
             }
             notes.push(Statement::new(settings::PUT).bind(note(row.id)).bind(target.to_string()));
         }
@@ -133,7 +133,7 @@ impl Upgrades {
 
     /// Whether the members are still silent that this leader is about to leave behind.
     pub(super) async fn are_still_absent(&self, view: &View) -> Result<bool, db::Error> {
-        for row in view.absent_by(Absence::Silent) {
+        for row in view.absent_by(Absence::Unresponsive) {
             // After a stop of the whole cluster all heartbeats are old, so this leader must have missed it too.
             if !self.liveness.unreachable().contains(&row.id) || self.local.responds(row).await {
                 return Ok(false);
@@ -171,7 +171,7 @@ mod tests {
         };
         assert_eq!(absence(1, false, None), None, "without the setting, the upgrade waits for ever");
         assert_eq!(absence(1, false, Some(61)), None);
-        assert_eq!(absence(1, false, Some(60)), Some(Absence::Silent));
+        assert_eq!(absence(1, false, Some(60)), Some(Absence::Unresponsive));
         assert_eq!(absence(1, true, None), Some(Absence::Named));
         assert_eq!(absence(2, false, None), Some(Absence::LeftBehind));
     }

@@ -34,13 +34,13 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The advice that follows the error of a failed migration.
 pub(super) const ROLL_BACK: &str = "; roll back to the previous version, or install one with a corrected migration";
 
-struct Keeper {
+struct Coordinator {
     upgrades: Arc<Upgrades>,
     /// Whether this member's row has its versions.
     is_recorded: bool,
     postponed: Option<Postponed>,
     /// When this member last handed the leadership over.
-    handed_over: Option<Instant>,
+    transferred: Option<Instant>,
 }
 
 /// An update that has failed, or waits because some members have other rows.
@@ -56,7 +56,7 @@ struct Postponed {
 pub(crate) async fn keep_upgraded(upgrades: Arc<Upgrades>, tasks: Tasks) -> Result<(), TooOld> {
     let (mut changes, mut restores) = (upgrades.system_db.changes(), upgrades.system_db.watch([TABLE]));
     let (mut deciding, mut raft) = (upgrades.system_db.watch(DECIDING_TABLES), upgrades.system_db.status_watch());
-    let mut keeper = Keeper { upgrades: upgrades.clone(), is_recorded: false, postponed: None, handed_over: None };
+    let mut keeper = Coordinator { upgrades: upgrades.clone(), is_recorded: false, postponed: None, transferred: None };
     loop {
         changes.mark_unchanged();
         let pause = match keeper.step().await {
@@ -91,7 +91,7 @@ pub(crate) async fn keep_upgraded(upgrades: Arc<Upgrades>, tasks: Tasks) -> Resu
     }
 }
 
-impl Keeper {
+impl Coordinator {
     async fn step(&mut self) -> Result<Standing, db::Error> {
         let upgrades = self.upgrades.clone();
         let mut standing = upgrades.refresh().await?;
@@ -109,7 +109,7 @@ impl Keeper {
         }
         if !upgrades.system_db.status().is_leader() {
             self.postponed = None;
-        } else if !self.hand_over(&serving).await? {
+        } else if !self.transfer_leadership(&serving).await? {
             self.apply_due_updates().await?;
         }
         let mut standing = upgrades.refresh().await?;
@@ -136,8 +136,8 @@ impl Keeper {
 
     /// Transfers leadership to a responsive voter in `serving`, so that the application's work on the
     /// leader continues. Returns whether it did.
-    async fn hand_over(&mut self, serving: &BTreeSet<NodeId>) -> Result<bool, db::Error> {
-        if serving.is_empty() || self.handed_over.is_some_and(|at| at.elapsed() < INTERVAL) {
+    async fn transfer_leadership(&mut self, serving: &BTreeSet<NodeId>) -> Result<bool, db::Error> {
+        if serving.is_empty() || self.transferred.is_some_and(|at| at.elapsed() < INTERVAL) {
             return Ok(false);
         }
         let upgrades = &self.upgrades;
@@ -148,7 +148,7 @@ impl Keeper {
         if answering.is_empty() {
             return Ok(false);
         }
-        self.handed_over = Some(Instant::now());
+        self.transferred = Some(Instant::now());
         tracing::info!(to = ?answering, "transferring leadership while this member waits for an upgrade");
         if let Err(e) = upgrades.system_db.transfer_leadership_to(&answering).await {
             tracing::warn!(error = %e, "cannot transfer leadership");

@@ -29,14 +29,14 @@ pub(crate) async fn keep_feeds(upgrades: Arc<Upgrades>) {
 impl Upgrades {
     /// Whether the cluster has all schema migrations of this application and its modules. Until then
     /// the feeds keep the previous release's triggers, because this release's tables may be missing.
-    fn has_product_schema(&self, cluster: &Level) -> bool {
+    fn has_application_schema(&self, cluster: &Level) -> bool {
         let Level { external, modules, .. } = self.local.versions.level();
         cluster.is_same(&Level { external, modules, ..cluster.clone() })
     }
 
     /// The feed triggers that keep this member from serving; `None` if they all exist.
     pub(super) async fn waits_for_feeds(&self, cluster: &Level) -> Result<Option<WaitsForUpgrade>, db::Error> {
-        if !self.has_product_schema(cluster) {
+        if !self.has_application_schema(cluster) {
             return Ok(None);
         }
         let error = match self.feeds.are_made(&self.app_db, cluster.updates()).await {
@@ -61,7 +61,7 @@ impl Upgrades {
     /// whether it can.
     pub(super) async fn create_feeds(&self) -> Result<bool, db::Error> {
         let cluster = self.system_db.read(Consistency::Local, level).await?;
-        if !self.has_product_schema(&cluster) || cluster.is_behind(&self.serves_since) {
+        if !self.has_application_schema(&cluster) || cluster.is_behind(&self.serves_since) {
             return Ok(false);
         }
         self.feeds.make(&self.app_db, cluster.updates()).await.map(|()| true)
@@ -71,12 +71,12 @@ impl Upgrades {
     /// way, and makes the new ones.
     pub(super) async fn upgrade_with_feeds(&self, upgrade: Upgrade<'_>) -> Result<bool, db::Error> {
         let reached = upgrade.from.highest(&upgrade.to);
-        let mut plans_triggers = self.has_product_schema(&reached) && !self.has_product_schema(&upgrade.from);
+        let mut plans_triggers = self.has_application_schema(&reached) && !self.has_application_schema(&upgrade.from);
         let mut first = String::new();
         loop {
             let mut finally = upgrade.finally.to_owned();
             if plans_triggers {
-                let texts = Upgrade { first: &first, ..upgrade.clone() }.product_texts();
+                let texts = Upgrade { first: &first, ..upgrade.clone() }.application_texts();
                 let triggers = self.feeds.triggers_after(&self.app_db, texts, reached.updates()).await?;
                 finally.extend(triggers.map(|triggers| format!(";\n{triggers}")));
             }

@@ -53,7 +53,7 @@ fn member(view: &View, row: &MemberRow, target: &Level, status: Option<&ServerSt
     member.is_upgraded = !row.level().delays(target, &view.cluster);
     member.is_left_out = match view.absent.get(&row.id) {
         Some(Absence::LeftBehind) => true,
-        Some(Absence::Named | Absence::Silent) => !member.answers,
+        Some(Absence::Named | Absence::Unresponsive) => !member.answers,
         None => false,
     };
     member

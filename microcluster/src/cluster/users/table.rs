@@ -311,20 +311,20 @@ mod tests {
         granted(&db, "alice", &["viewers", "a", "a"], token("1")).await.unwrap();
         granted(&db, "alice", &[], token("2")).await.unwrap();
         granted(&db, "alice", &["a", "viewers"], token("3")).await.unwrap();
-        let refused = granted(&db, "alice", &["admins"], token("4")).await.unwrap_err();
-        assert!(refused.contains("a,viewers"), "{refused}");
+        let rejected = granted(&db, "alice", &["admins"], token("4")).await.unwrap_err();
+        assert!(rejected.contains("a,viewers"), "{rejected}");
         let (users, credentials) = rows(&db).await;
         assert_eq!(users, [(name("alice"), vec![name("a"), name("viewers")])]);
         assert_eq!(credentials.len(), 3);
         for number in 4..=OWN_CREDENTIALS_MAX {
             granted(&db, "alice", &[], token(&format!("more {number}"))).await.unwrap();
         }
-        let refused = granted(&db, "alice", &[], token("5")).await.unwrap_err();
-        assert!(refused.contains("32 credentials"), "{refused}");
+        let rejected = granted(&db, "alice", &[], token("5")).await.unwrap_err();
+        assert!(rejected.contains("32 credentials"), "{rejected}");
         let many: Vec<String> = (0..=GROUPS_MAX).map(|number| format!("g{number}")).collect();
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
-        let refused = granted(&db, "bob", &many, token("6")).await.unwrap_err();
-        assert!(refused.contains("at most 32 groups, and 33 were given"), "{refused}");
+        let rejected = granted(&db, "bob", &many, token("6")).await.unwrap_err();
+        assert!(rejected.contains("at most 32 groups, and 33 were given"), "{rejected}");
         granted(&db, "bob", &many[1..], token("6")).await.unwrap();
     }
 

@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::tls::{CertificateCell, KeyPair, server_config};
 
 /// How many connections are answered at the same time; others wait in the system's queue.
-const ANSWERS_MAX: usize = 16;
+const HANDSHAKES_MAX: usize = 16;
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after a failed accept: the process is out of files, so an immediate retry would fail, too.
@@ -35,7 +35,7 @@ pub(super) async fn answering<T>(
         tokio::select! {
             done = &mut work => return Ok(done),
             Some(()) = answers.next() => {}
-            accepted = tcp.accept(), if answers.len() < ANSWERS_MAX => answers.push(answer(&acceptor, accepted)),
+            accepted = tcp.accept(), if answers.len() < HANDSHAKES_MAX => answers.push(answer(&acceptor, accepted)),
         }
     }
 }

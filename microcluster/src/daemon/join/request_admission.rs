@@ -54,7 +54,7 @@ pub(super) async fn request_admission(
             Err(e) => e,
         };
         // The cluster may have lost its leader. Admission is idempotent, so a retry is safe.
-        let is_passing = matches!(failed, InitError::Refused { code: 503 | 504, .. });
+        let is_passing = matches!(failed, InitError::Rejected { code: 503 | 504, .. });
         if !is_passing || begun.elapsed() >= RETRY_TIMEOUT {
             return Err(failed);
         }
@@ -87,7 +87,7 @@ async fn request_once(
                 Ok(client) => client,
                 Err(Error::Tls { source, .. }) => return Err(source.into()),
                 Err(e) => {
-                    return Err(InitError::BadAnswer { reason: e.to_string() });
+                    return Err(InitError::BadResponse { reason: e.to_string() });
                 }
             };
             tried.push(async move { (address, request_from(&client, path, request, is_reached).await) });
@@ -134,17 +134,17 @@ impl Failures {
     fn add(&mut self, address: Address, error: Error) -> Result<(), InitError> {
         match error {
             Error::Status { code, message, retry_after } => {
-                let refused = InitError::Refused { code, message, retry_after };
+                let rejected = InitError::Rejected { code, message, retry_after };
                 if code < 500 {
-                    return Err(refused);
+                    return Err(rejected);
                 }
-                self.not_now = Some(refused);
+                self.not_now = Some(rejected);
             }
             Error::Tls { source: TlsError::WrongCertificate { .. }, .. } => {
                 self.other_cluster = Some(address);
             }
             Error::Body { source, .. } => {
-                return Err(InitError::BadAnswer { reason: source.to_string() });
+                return Err(InitError::BadResponse { reason: source.to_string() });
             }
             error => self.tried.push(Chain(&error).to_string()),
         }
@@ -154,7 +154,7 @@ impl Failures {
     /// The failure that tells the operator most.
     fn most_informative(self) -> InitError {
         match (self.not_now, self.other_cluster) {
-            (Some(refused), _) => refused,
+            (Some(rejected), _) => rejected,
             (None, Some(address)) => InitError::OtherCluster { address },
             (None, None) => InitError::Unreachable { tried: self.tried },
         }
@@ -166,7 +166,7 @@ impl Failures {
 fn checked(response: JoinResponse) -> Result<JoinResponse, InitError> {
     if response.member_id == 0 {
         let reason = "it assigned no id to the new member; does it run another implementation?".into();
-        return Err(InitError::BadAnswer { reason });
+        return Err(InitError::BadResponse { reason });
     }
     Ok(response)
 }
@@ -187,8 +187,8 @@ mod tests {
         let address: Address = "127.0.0.1:9001".parse().unwrap();
         let mut failures = Failures::default();
         assert!(failures.add(address, status(503)).is_ok());
-        let refused = failures.add(address, status(404)).unwrap_err();
-        assert!(matches!(refused, InitError::Refused { code: 404, .. }));
+        let rejected = failures.add(address, status(404)).unwrap_err();
+        assert!(matches!(rejected, InitError::Rejected { code: 404, .. }));
     }
 
     #[test]
@@ -208,6 +208,6 @@ mod tests {
         let mut failures = Failures::default();
         failures.add(address, other()).unwrap();
         failures.add(address, status(503)).unwrap();
-        assert!(matches!(failures.most_informative(), InitError::Refused { code: 503, .. }));
+        assert!(matches!(failures.most_informative(), InitError::Rejected { code: 503, .. }));
     }
 }

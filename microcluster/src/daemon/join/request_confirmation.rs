@@ -10,10 +10,10 @@ use http::Method;
 use microcluster_client::{Backoff, MemberLocal};
 
 use crate::cluster::join::{Claim, JoinRecord};
-use crate::cluster::{Confirmation, HookRefusal, Node};
+use crate::cluster::{Confirmation, HookRejection, Node};
 use crate::daemon::hedged_calls::NEXT_CALL_AFTER;
 use crate::error::Chain;
-use crate::state::{InitError, NotNow};
+use crate::state::{InitError, LifecycleError};
 use crate::tasks::Tasks;
 
 /// How long to ask before the log says that the join waits.
@@ -31,8 +31,8 @@ pub(super) async fn request_confirmation(
     changes: &Tasks,
 ) -> Result<(), InitError> {
     tokio::select! {
-        () = changes.stopping() => Err(InitError::NotNow(NotNow::ShuttingDown)),
-        answer = ask_all(record, claim, node, timeout) => answer,
+        () = changes.stopping() => Err(InitError::NotNow(LifecycleError::ShuttingDown)),
+        response = ask_all(record, claim, node, timeout) => response,
     }
 }
 
@@ -41,8 +41,8 @@ async fn ask_all(record: &JoinRecord, claim: &Claim, node: &Node, timeout: Durat
     let path = path.as_str();
     let ask = |member: MemberLocal| async move {
         let client = node.peers.client(member.address).timeout(timeout);
-        let answer = client.query::<Confirmation>(Method::POST, path, claim).await;
-        (member, answer)
+        let response = client.query::<Confirmation>(Method::POST, path, claim).await;
+        (member, response)
     };
     let mut to_ask: VecDeque<MemberLocal> = record.members.iter().cloned().collect();
     let (mut to_ask_again, mut denied) = (VecDeque::new(), BTreeSet::new());
@@ -52,14 +52,14 @@ async fn ask_all(record: &JoinRecord, claim: &Claim, node: &Node, timeout: Durat
     loop {
         calls.extend(to_ask.pop_front().map(ask));
         tokio::select! {
-            Some((member, answer)) = calls.next() => match answer {
+            Some((member, response)) = calls.next() => match response {
                 Ok(Confirmation { refused: None }) => return Ok(()),
-                Ok(Confirmation { refused: Some(HookRefusal { code, message }) }) => {
+                Ok(Confirmation { refused: Some(HookRejection { code, message }) }) => {
                     return Err(InitError::NotTakenIn { code, message });
                 }
                 // A joiner that may vote deletes its log after this answer. So it counts only from a member of this
                 // cluster, or from all members.
-                Err(e) if e.code() == Some(404) && node.trust_keeper.is_of_this_cluster(member.address).await => {
+                Err(e) if e.code() == Some(404) && node.trust_refresher.is_of_this_cluster(member.address).await => {
                     return Err(InitError::Gone);
                 }
                 Err(e) if e.code() == Some(404) => {

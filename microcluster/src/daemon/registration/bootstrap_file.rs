@@ -71,8 +71,8 @@ mod tests {
             ("name: c1\naddress: 10.0.0.1:9443\nadress: x", "adress"),
             ("name: c1\naddress: 10.0.0.1:9443\nowner: x", "owner"),
         ] {
-            let refused = BootstrapFile::parse(wrong).unwrap_err();
-            assert!(refused.contains(named), "{refused}");
+            let rejected = BootstrapFile::parse(wrong).unwrap_err();
+            assert!(rejected.contains(named), "{rejected}");
         }
     }
 }

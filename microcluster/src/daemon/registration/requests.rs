@@ -11,7 +11,7 @@ use rand::RngExt;
 use rustls::pki_types::ServerName;
 use tokio::net::lookup_host;
 
-use crate::cluster::fleet::registrations::{RegistrationAnswer, RegistrationRequest};
+use crate::cluster::fleet::registrations::{RegistrationRequest, RegistrationResponse};
 use crate::error::Chain;
 use crate::tls::{KeyPair, TICKET_SERVER_NAME};
 
@@ -25,7 +25,7 @@ const NAME_UNKNOWN: &str = "machine";
 pub(super) enum RequestError {
     /// The answer of the cluster.
     #[error("{message}")]
-    Refused { message: String },
+    Rejected { message: String },
     #[error(
         "the server at {address} does not have the ticket's key: it belongs to another cluster, or all tickets of \
          its cluster were revoked after this one was created"
@@ -66,7 +66,7 @@ impl Requests {
         machine: &KeyPair,
         port: u16,
         version: &str,
-    ) -> Result<RegistrationAnswer, RequestError> {
+    ) -> Result<RegistrationResponse, RequestError> {
         let config = client_config(Some(&machine.identity()), &ServerTrust::Pinned(ticket.fingerprint))?;
         let server = ServerName::try_from(TICKET_SERVER_NAME)
             .map_err(|_| TlsError::Name { name: TICKET_SERVER_NAME.to_owned() })?;
@@ -82,15 +82,15 @@ impl Requests {
             };
             let new = || Client::tls_with_name(address, server.clone(), config.clone());
             let client = self.clients.entry(address).or_insert_with(new).timeout(TIMEOUT);
-            match client.query::<RegistrationAnswer>(Method::POST, "/core/internal/registrations", request).await {
-                Ok(answer) => {
-                    let others = answer.addresses.iter().copied().filter(|other| *other != address);
+            match client.query::<RegistrationResponse>(Method::POST, "/core/internal/registrations", request).await {
+                Ok(response) => {
+                    let others = response.addresses.iter().copied().filter(|other| *other != address);
                     self.known = std::iter::once(address).chain(others).collect();
                     self.clients.retain(|known, _| *known == address);
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 Err(Error::Status { code, message, .. }) if code < 500 => {
-                    return Err(RequestError::Refused { message });
+                    return Err(RequestError::Rejected { message });
                 }
                 Err(Error::Tls { source: TlsError::WrongCertificate { .. }, .. }) => other_cluster = Some(address),
                 Err(e) => tried.push(Chain(&e).to_string()),

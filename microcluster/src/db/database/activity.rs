@@ -72,7 +72,7 @@ impl Database {
         let others = status
             .nodes
             .iter()
-            .filter(|(id, peer)| **id != status.node_id && !self.is_silent(**id, &peer.address, TIMEOUT));
+            .filter(|(id, peer)| **id != status.node_id && !self.is_unresponsive(**id, &peer.address, TIMEOUT));
         let mut replies = Vec::new();
         for (id, peer) in others {
             let reply = tokio::time::timeout(TIMEOUT, peers.call(*id, &peer.address, call()));

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::db::entry::{NodeId, now_ms};
-use crate::db::raft::SilenceTimeout;
+use crate::db::raft::ResponseTimeout;
 use crate::db::raft::network::message::{Call, Reply};
 use crate::db::{Database, Level};
 
@@ -61,7 +61,7 @@ impl Database {
         &self,
         id: NodeId,
         address: &str,
-        patience: SilenceTimeout,
+        patience: ResponseTimeout,
     ) -> Option<ClockOffset> {
         if id == self.inner.node_id() {
             return Some(ClockOffset::default());

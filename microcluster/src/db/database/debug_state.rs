@@ -24,7 +24,7 @@ impl Database {
         let (consensus, status) = (&self.inner.consensus, self.status());
         let position = tokio::time::timeout(RAFT_TIMEOUT, consensus.vote_and_committed()).await.ok().flatten();
         let nodes = status.nodes.iter().map(|(id, peer)| (id, json!({"name": peer.name, "address": peer.address})));
-        let damage = self.damage().borrow().clone();
+        let corruption = self.corruption().borrow().clone();
         json!({
             "node_id": status.node_id,
             "state": format!("{:?}", status.state),
@@ -43,7 +43,7 @@ impl Database {
             "is_joint": status.is_joint,
             "nodes": nodes.collect::<BTreeMap<_, _>>(),
             "recovery": self.era().own().map(|recovery| recovery.to_string()),
-            "damage": damage,
+            "damage": corruption,
             "timings": format!("{:?}", self.inner.timings),
         })
     }

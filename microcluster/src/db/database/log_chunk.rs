@@ -8,7 +8,7 @@ use crate::db::raft::LogHold;
 
 /// Consecutive log entries in their binary form.
 #[derive(Debug)]
-pub(crate) struct LogPiece {
+pub(crate) struct LogChunk {
     pub bytes: Vec<u8>,
     /// The index of the last entry; if there is none, that of the preceding entry.
     pub last: u64,
@@ -23,7 +23,7 @@ pub(crate) struct LogPiece {
 impl Database {
     /// The entries after the index `after` up to `until`, as far as they fit into about `bytes_max`, and up to the next
     /// restore. `None` if the log lacks the entry at `after`.
-    pub(crate) async fn log_piece(&self, after: u64, until: u64, bytes_max: u64) -> Result<Option<LogPiece>, Error> {
+    pub(crate) async fn log_chunk(&self, after: u64, until: u64, bytes_max: u64) -> Result<Option<LogChunk>, Error> {
         let log = &self.inner.log;
         let failed = |error| Error::Fatal(crate::error::chain(&error));
         let previous = log.entries(after..after + 1).await.map_err(failed)?;
@@ -33,7 +33,7 @@ impl Database {
         super::blocking(move || {
             let (entries, rest) = entries.split_at(entries.iter().position(is_restore).unwrap_or(entries.len()));
             let last = entries.last().unwrap_or(&previous);
-            Ok(Some(LogPiece {
+            Ok(Some(LogChunk {
                 bytes: chunk::encode(entries),
                 last: last.log_id.index,
                 last_digest: Sha256::digest(chunk::encode(std::slice::from_ref(last))).into(),

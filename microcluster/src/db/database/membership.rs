@@ -42,7 +42,7 @@ impl Database {
 
     /// Hands the lead to one of the `preferred` voters if possible.
     pub(crate) async fn transfer_leadership_to(&self, preferred: &BTreeSet<NodeId>) -> Result<(), Error> {
-        self.inner.consensus.hand_over(Successor::Preferably(preferred)).await.map(drop)
+        self.inner.consensus.transfer_leadership(Successor::Preferably(preferred)).await.map(drop)
     }
 
     /// Checks that the voter `id` could take over from this leader.
@@ -52,7 +52,7 @@ impl Database {
 
     /// Asks only the voter `id` to take over, and returns the new leader.
     pub(crate) async fn make_leader(&self, id: NodeId) -> Result<NodeId, Error> {
-        self.inner.consensus.hand_over(Successor::OneOf(&BTreeSet::from([id]))).await
+        self.inner.consensus.transfer_leadership(Successor::OneOf(&BTreeSet::from([id]))).await
     }
 
     /// Sets the members that should lead if they can. Empty for no preference.

@@ -206,7 +206,7 @@ impl Database {
 
 impl Upgrade<'_> {
     /// The SQL that migrates the application's tables, excluding function migrations.
-    pub fn product_texts(&self) -> Vec<String> {
+    pub fn application_texts(&self) -> Vec<String> {
         let updates = Upgrade { internal: &[], finally: "", ..self.clone() }.updates();
         let updates: Vec<SchemaUpdate> = updates.into_iter().map(SchemaUpdate).collect();
         // As in the log entry, because SQLite stores the text of an index up to its semicolon.
@@ -229,8 +229,8 @@ impl Upgrade<'_> {
         });
         let [first, finally] =
             [self.first, self.finally].map(|sql| (!sql.is_empty()).then(|| Update::Sql(sql.to_owned())));
-        let of_product = external.iter().chain(modules).map(|update| update.0.clone());
-        first.into_iter().chain(internal).chain(of_product).chain(finally).collect()
+        let of_application = external.iter().chain(modules).map(|update| update.0.clone());
+        first.into_iter().chain(internal).chain(of_application).chain(finally).collect()
     }
 }
 

@@ -15,7 +15,9 @@ use crate::db::log::{LogError, LogOptions, LogStore};
 use crate::db::raft::{Consensus, Options, Start};
 use crate::db::rpc_server::Service;
 use crate::db::state::activity::SHUTDOWN_GRACE;
-use crate::db::state::{Level, ReadScheduler, Standing, StateMachine, corruption, is_damage, state_file, watch_room};
+use crate::db::state::{
+    Level, ReadScheduler, Standing, StateMachine, corruption, means_corruption, state_file, watch_space,
+};
 use crate::db::write::{Caller, Forwarder, Sequencer, Transactions};
 use crate::error::chain;
 use crate::runtimes::run_on;
@@ -97,8 +99,8 @@ impl Database {
         );
         tasks.spawn(task);
         let (state, state_dir) = (Arc::clone(&shared), folder.join("state"));
-        let watch_room = async move { watch_room(&state_dir, &state.room, state.applied.subscribe()).await };
-        tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_room));
+        let watch_space = async move { watch_space(&state_dir, &state.space, state.applied.subscribe()).await };
+        tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_space));
 
         let service = Arc::new(Service {
             node_id,
@@ -167,7 +169,7 @@ impl Database {
 /// The log and the state.
 fn open_files(dir: PathBuf, node_id: NodeId, is_member: bool) -> Result<(LogStore, StateMachine), OpenError> {
     let folder = |source| OpenError::Folder { dir: dir.clone(), source };
-    let damaged = |message| OpenError::Damaged { dir: dir.clone(), message };
+    let corrupt = |message| OpenError::Damaged { dir: dir.clone(), message };
     let state_dir = dir.join("state");
     // The database contains secrets, such as join tokens, so only the daemon's user may read it.
     DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(folder)?;
@@ -176,21 +178,21 @@ fn open_files(dir: PathBuf, node_id: NodeId, is_member: bool) -> Result<(LogStor
     // A joiner votes before any other write syncs this name. Without the folder, a power cut would take its log.
     File::open(dir.join("..")).and_then(|parent| parent.sync_all()).map_err(folder)?;
     let log = LogStore::open(&dir.join("log"), LogOptions::default()).map_err(|error| match &error {
-        LogError::Damaged { .. } => damaged(chain(&error)),
+        LogError::Corrupt { .. } => corrupt(chain(&error)),
         _ => OpenError::Log { dir: dir.clone(), message: chain(&error) },
     })?;
-    let state_machine = StateMachine::open(&state_dir).map_err(|error| match is_damage(&error) {
-        true => damaged(chain(&error)),
+    let state_machine = StateMachine::open(&state_dir).map_err(|error| match means_corruption(&error) {
+        true => corrupt(chain(&error)),
         false => OpenError::State { dir: dir.clone(), message: chain(&error) },
     })?;
     if is_member {
         let snapshot = state_file::snapshot_index(&state_dir).map_err(folder)?;
         let (vote, (purged, last), applied) = (log.vote(), log.ends(), state_machine.applied_at_start());
-        Standing { vote, purged, last, applied, snapshot }.check().map_err(damaged)?;
+        Standing { vote, purged, last, applied, snapshot }.check().map_err(corrupt)?;
     }
     // The damage is in the state alone. The vote in the log may be needed until the other members remove this one.
     if let Some(reason) = corruption::condemned(&dir, node_id).map_err(folder)? {
-        state_machine.shared().damage.send_replace(Some(reason));
+        state_machine.shared().corruption.send_replace(Some(reason));
     }
     Ok((log, state_machine))
 }

@@ -11,7 +11,7 @@ use rand::random;
 use sha2::{Digest, Sha256};
 
 use super::Database;
-use crate::db::entry::{Body, Error, Restoration};
+use crate::db::entry::{Body, Error, RestoreParameters};
 use crate::db::raft::is_majority;
 use crate::db::raft::network::message::RestoreFileStart;
 use crate::db::raft::network::restore::send_file;
@@ -82,7 +82,7 @@ impl Database {
     pub(crate) async fn restore(
         &self,
         mut file: RestoreFile,
-        mut restoration: Restoration,
+        mut restore_parameters: RestoreParameters,
         reached: impl Fn(&str),
     ) -> Result<Restored, RestoreError> {
         let path = file.path();
@@ -104,9 +104,9 @@ impl Database {
         let start = RestoreFileStart { file: file.id, size, digest };
         let without_file = self.send_to_all(&start, &file.path()).await?;
         reached("restore sent");
-        restoration.file = file.id;
+        restore_parameters.file = file.id;
         file.is_named = true;
-        let index = match self.submit(Body::Restore(restoration), None).await {
+        let index = match self.submit(Body::Restore(restore_parameters), None).await {
             Ok((index, _)) => index,
             Err(error @ Error::OutcomeUnknown { .. }) => self.outcome_of(&file.path(), error).await?,
             Err(error) => {

@@ -10,7 +10,7 @@ use rusqlite::Connection;
 use rusqlite::backup::Backup;
 
 use super::Database;
-use crate::db::state::{SnapshotError, check_room, read_position, state_file};
+use crate::db::state::{SnapshotError, check_space, read_position, state_file};
 use crate::state_dir::ignore_missing;
 
 const NAME: &str = "replaced.db";
@@ -59,7 +59,7 @@ impl Database {
         if !held.exists() || !dir.join(MARK).exists() {
             return Ok(false);
         }
-        check_room(&dir, fs::metadata(&held)?.len())?;
+        check_space(&dir, fs::metadata(&held)?.len())?;
         let (source, mut target) = (Connection::open(&held)?, Connection::open(to)?);
         // All pages at once.
         Backup::new(&source, &mut target)?.step(-1)?;

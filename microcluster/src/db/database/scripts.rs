@@ -94,12 +94,12 @@ impl Database {
             (Arc::clone(&self.inner.shared), self.inner.cancelled.clone(), Handle::current());
         let permissions = self.caller.permissions.clone();
         self.inner.tasks.spawn_blocking(move || {
-            let send = |piece| {
+            let send = |chunk| {
                 runtime.block_on(async {
                     tokio::select! {
                         biased;
                         () = cancelled.cancelled() => Err(Error::ShuttingDown),
-                        sent = sender.send_timeout(piece, CHUNK_LIMIT) => sent.map_err(|_| Error::TooLong {
+                        sent = sender.send_timeout(chunk, CHUNK_LIMIT) => sent.map_err(|_| Error::TooLong {
                             what: "the reader of a dump",
                             limit: CHUNK_LIMIT,
                         }),

@@ -17,7 +17,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Figures of this member's database.
 #[derive(Debug)]
-pub(crate) struct Figures {
+pub(crate) struct Stats {
     /// `None` if Raft's task is busy.
     pub commit_index: Option<u64>,
     /// How many entries each follower lacks, while this member leads.
@@ -49,13 +49,13 @@ impl Database {
     }
 
     /// Reads the figures. Needs no other member.
-    pub(crate) async fn figures(&self) -> Figures {
+    pub(crate) async fn stats(&self) -> Stats {
         let inner = &self.inner;
         let position = tokio::time::timeout(COMMIT_TIMEOUT, inner.consensus.vote_and_committed()).await;
         let (last, stored) = (self.status().last_log_index, inner.consensus.stored_by_followers());
         let lag = stored.into_iter().map(|(id, stored)| (id, last.saturating_sub(stored))).collect();
         let dir = inner.service.dir.join("state");
-        Figures {
+        Stats {
             commit_index: position.ok().flatten().map(|(_, committed)| committed.map_or(0, |log_id| log_id.index)),
             lag,
             candidacies: inner.consensus.leadership.candidacies.load(Ordering::Relaxed),

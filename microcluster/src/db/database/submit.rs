@@ -21,7 +21,7 @@ pub(crate) enum WriteForm {
     Parts,
     /// Like `Parts`, for one chunk of a longer script. A transaction, or a span without foreign keys, may begin in one
     /// chunk and end in another.
-    Piece,
+    Chunk,
 }
 
 pub(crate) struct WriteOptions<'a> {
@@ -66,17 +66,17 @@ impl Database {
                     return Box::pin(self.read_parts(texts)).await;
                 }
             }
-            let is_piece = form == WriteForm::Piece;
+            let is_piece = form == WriteForm::Chunk;
             if let Some(key) = key {
                 return Box::pin(self.submit_keyed(key, Body::Parts { parts: bound(texts)?, is_piece })).await;
             }
             let body = match form {
                 WriteForm::Script => Body::Script(texts.into_iter().map(|text| text.sql).collect()),
-                WriteForm::Parts | WriteForm::Piece if self.has_version(Level::STATEMENTS) => {
+                WriteForm::Parts | WriteForm::Chunk if self.has_version(Level::STATEMENTS) => {
                     Body::Parts { parts: texts, is_piece }
                 }
                 WriteForm::Statements | WriteForm::Parts => Body::Statements(texts),
-                WriteForm::Piece => {
+                WriteForm::Chunk => {
                     let message = "sending a script in chunks requires all members to be upgraded; send it as one \
                          request of up to 16 MiB";
                     return Err(Error::Refused { message: message.to_owned() });
@@ -127,7 +127,7 @@ fn check(texts: &[Statement], form: WriteForm) -> Result<(), Error> {
     }
     texts.clone().try_for_each(|sql| without_end(sql).map(drop))?;
     // The sender of a piece repeats its settings in the next one.
-    if form == WriteForm::Piece {
+    if form == WriteForm::Chunk {
         return Ok(());
     }
     check_effect(texts)

@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 use super::{Consistency, Database};
 use crate::db::entry::{Error, IncomingSnapshot};
 use crate::db::state::vacuum::{CopyLost, ReadEntries, catch_up, copy_compactly};
-use crate::db::state::{Applier, SnapshotError, WriterError, check_room};
+use crate::db::state::{Applier, SnapshotError, WriterError, check_space};
 use crate::tasks::{TaskLost, blocking};
 
 /// The copy takes the place of the state once so few entries are missing: the writer thread applies them.
@@ -27,7 +27,7 @@ pub(crate) struct StateSize {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ShrinkError {
     #[error(transparent)]
-    Room(#[from] SnapshotError),
+    Space(#[from] SnapshotError),
     #[error("cannot copy the state file")]
     Copy(#[from] rusqlite::Error),
     #[error("copying the state file was aborted")]
@@ -64,7 +64,7 @@ impl Database {
         let mut read = self.entry_reader();
         let shared = std::sync::Arc::clone(&inner.shared);
         let copy = move || -> Result<IncomingSnapshot, ShrinkError> {
-            check_room(&dir, size.bytes.saturating_sub(size.unused))?;
+            check_space(&dir, size.bytes.saturating_sub(size.unused))?;
             let file = IncomingSnapshot::create(&dir).map_err(SnapshotError::from)?;
             copy_compactly(&shared.readers.path(), &file)?;
             let mut copy = Applier::open(file.path()).map_err(CopyLost::from)?;

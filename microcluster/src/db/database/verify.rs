@@ -7,14 +7,14 @@ use tokio::time::Instant;
 
 use crate::db::Database;
 use crate::db::entry::{Body, Error, NodeId, Peer};
-use crate::db::raft::{Call, Reply, SilenceTimeout};
+use crate::db::raft::{Call, Reply, ResponseTimeout};
 use crate::db::state::Digest;
 
 /// How long the members may take to compute their digests.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for an unresponsive member.
-const PATIENCE: SilenceTimeout =
-    SilenceTimeout { silence: Duration::from_millis(800), least: Duration::from_millis(400) };
+const PATIENCE: ResponseTimeout =
+    ResponseTimeout { silence: Duration::from_millis(800), least: Duration::from_millis(400) };
 /// The interval at which a pending digest is polled.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -61,9 +61,9 @@ impl Verification {
     /// they are at most half of all members and at least one other state could be read.
     pub(crate) fn wrong(&self) -> impl Iterator<Item = &(NodeId, Peer, Verdict)> {
         let count = |is: fn(&Verdict) -> bool| self.members.iter().filter(|(_, _, verdict)| is(verdict)).count();
-        let damaged = count(|verdict| matches!(verdict, Verdict::Damaged(_)));
+        let corrupt = count(|verdict| matches!(verdict, Verdict::Damaged(_)));
         let is_readable = count(|verdict| matches!(verdict, Verdict::Same)) > 0;
-        let is_rest_enough = is_readable && damaged * 2 <= self.members.len();
+        let is_rest_enough = is_readable && corrupt * 2 <= self.members.len();
         self.members.iter().filter(move |(_, _, verdict)| match verdict {
             Verdict::Different => self.digest.is_some(),
             Verdict::Damaged(_) => is_rest_enough,

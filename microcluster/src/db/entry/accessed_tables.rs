@@ -6,21 +6,21 @@ use serde::{Deserialize, Serialize};
 
 /// The tables that SQL reads and writes, those behind views, triggers and foreign keys included.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Touched {
+pub(crate) struct AccessedTables {
     pub reads: BTreeSet<String>,
     pub writes: BTreeSet<String>,
     /// The SQL changes the schema, which counts as a write to every table.
     pub schema: bool,
 }
 
-impl Touched {
+impl AccessedTables {
     /// All tables. A table that is both read and written comes twice.
     pub fn tables(&self) -> impl Iterator<Item = &String> {
         self.reads.iter().chain(&self.writes)
     }
 
     /// Adds what `more` touches.
-    pub fn add(&mut self, more: &Touched) {
+    pub fn add(&mut self, more: &AccessedTables) {
         for (ours, theirs) in [(&mut self.reads, &more.reads), (&mut self.writes, &more.writes)] {
             for table in theirs {
                 if !ours.contains(table) {

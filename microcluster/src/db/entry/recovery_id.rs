@@ -10,7 +10,7 @@ use super::raft_types::{LogId, NodeId};
 
 /// Identifies a recovery by its log id and a random number. All zeros mean no recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct RecoveryMark {
+pub(crate) struct RecoveryId {
     pub term: u64,
     /// The member on which the recovery ran.
     pub node: NodeId,
@@ -19,7 +19,7 @@ pub(crate) struct RecoveryMark {
     pub nonce: u64,
 }
 
-impl fmt::Display for RecoveryMark {
+impl fmt::Display for RecoveryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}-{}-{}", self.term, self.node, self.index, self.nonce)
     }
@@ -28,21 +28,21 @@ impl fmt::Display for RecoveryMark {
 /// The text is not a recovery mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a recovery generation must be four numbers separated by dashes")]
-pub(crate) struct NoRecovery;
+pub(crate) struct InvalidRecoveryId;
 
-impl FromStr for RecoveryMark {
-    type Err = NoRecovery;
+impl FromStr for RecoveryId {
+    type Err = InvalidRecoveryId;
 
-    fn from_str(text: &str) -> Result<Self, NoRecovery> {
-        let mut numbers = text.split('-').map(|number| number.parse::<u64>().map_err(|_| NoRecovery));
-        let mut next = || numbers.next().unwrap_or(Err(NoRecovery));
-        let mark = RecoveryMark { term: next()?, node: next()?, index: next()?, nonce: next()? };
-        numbers.next().map_or(Ok(mark), |_| Err(NoRecovery))
+    fn from_str(text: &str) -> Result<Self, InvalidRecoveryId> {
+        let mut numbers = text.split('-').map(|number| number.parse::<u64>().map_err(|_| InvalidRecoveryId));
+        let mut next = || numbers.next().unwrap_or(Err(InvalidRecoveryId));
+        let mark = RecoveryId { term: next()?, node: next()?, index: next()?, nonce: next()? };
+        numbers.next().map_or(Ok(mark), |_| Err(InvalidRecoveryId))
     }
 }
 
-impl From<RecoveryMark> for LogId {
-    fn from(RecoveryMark { term, node, index, .. }: RecoveryMark) -> Self {
+impl From<RecoveryId> for LogId {
+    fn from(RecoveryId { term, node, index, .. }: RecoveryId) -> Self {
         LogId::new(CommittedLeaderId::new(term, node), index)
     }
 }

@@ -13,7 +13,7 @@ use super::error::Error;
 use super::execution::{EXECUTED_VERSION, Execution};
 use super::parameters::Parameters;
 use super::raft_types::{Command, Entry};
-use super::restore::Restoration;
+use super::restore::RestoreParameters;
 use super::value::Value;
 
 /// The version of the encoding of [`Batch`].
@@ -24,7 +24,7 @@ const MARK_VERSION: u8 = 2;
 const RESTORE_VERSION: u8 = 3;
 
 /// The refusal of a write by a member without room. Version 8040838 compares with this text.
-pub(crate) const NO_ROOM: &str = "the disk of a member is full: make room on it, or delete rows; until then it takes no writes except DELETE and DROP";
+pub(crate) const NO_SPACE: &str = "the disk of a member is full: make room on it, or delete rows; until then it takes no writes except DELETE and DROP";
 
 /// One SQL statement with its bound parameters, for [`Database::batch`](crate::db::Database::batch).
 ///
@@ -172,7 +172,7 @@ pub(crate) enum Body {
     },
     /// Replaces the application's tables. The only request of its entry. Logged only once all members support it: see
     /// `restores_version`.
-    Restore(Restoration),
+    Restore(RestoreParameters),
     /// Stands in for a request that was rejected before the log, so that a retry gets the same outcome and the SQL
     /// never runs again. Only in an entry with an [`Execution`].
     Rejected(Failure),
@@ -187,7 +187,7 @@ impl Body {
             Body::Mark | Body::Rejected(_) => 0,
             Body::Script(script) => script.len(),
             Body::Client(write) => write.body.size(),
-            Body::Restore(restoration) => restoration.size(),
+            Body::Restore(restore_parameters) => restore_parameters.size(),
             Body::Statements(statements) | Body::Settled(statements) | Body::Parts { parts: statements, .. } => {
                 statements.iter().map(Statement::size).sum()
             }
@@ -277,7 +277,7 @@ impl From<Failure> for Error {
             Failure::Constraint { unique, message } => Error::Constraint { unique, message },
             Failure::Sql { message } => Error::Sql { message },
             // From a leader of version 8040838.
-            Failure::Refused { message } if message == NO_ROOM => Error::NoRoom { message },
+            Failure::Refused { message } if message == NO_SPACE => Error::NoRoom { message },
             Failure::Refused { message } => Error::Refused { message },
             Failure::ResultTooLarge { size, limit } => {
                 Error::TooLarge { what: "the result", size: size as usize, limit: limit as usize }

@@ -67,7 +67,7 @@ impl Counter {
 
 /// The product's tables of a file take the place of those in the state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Restoration {
+pub(crate) struct RestoreParameters {
     /// Names the file on each member.
     pub file: u64,
     /// The rows of `core_schema` that belong to the tables in the file.
@@ -77,7 +77,7 @@ pub(crate) struct Restoration {
     pub then: Vec<Statement>,
 }
 
-impl Restoration {
+impl RestoreParameters {
     /// About how many bytes it takes in the log.
     pub fn size(&self) -> usize {
         let counters = self.counters.iter();

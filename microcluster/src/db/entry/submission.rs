@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::accessed_tables::Touched;
+use super::accessed_tables::AccessedTables;
 use super::raft_types::{NodeId, Peer};
-use super::request::{Failure, NO_ROOM, Outcome, Request, RequestId};
+use super::request::{Failure, NO_SPACE, Outcome, Request, RequestId};
 
 /// A request to the leader's sequencer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ pub(crate) struct Submission {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Seen {
     pub index: u64,
-    pub touched: Touched,
+    pub touched: AccessedTables,
 }
 
 /// Why a request was not sequenced, or got no answer. Only after [`SubmitError::Lost`], the request may be in the log.
@@ -41,24 +41,24 @@ pub(crate) enum SubmitError {
     /// The leader stopped before it answered.
     #[error("the leader stopped before it responded")]
     Lost,
-    /// The disk of the leader is full. Version 8040838 gets [`Answer::no_room_for_8040838`] instead.
-    #[error("{NO_ROOM}")]
+    /// The disk of the leader is full. Version 8040838 gets [`WriteResponse::disk_full_for_0_1_1`] instead.
+    #[error("{NO_SPACE}")]
     NoRoom,
 }
 
 /// The outcome of a request and the log index that it was applied at.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct WriteResponse {
     pub index: u64,
     pub outcome: Outcome,
 }
 
-impl Answer {
+impl WriteResponse {
     /// [`SubmitError::NoRoom`] in the form that version 8040838 sends and knows.
-    pub fn no_room_for_8040838() -> Answer {
-        Answer { index: 0, outcome: Outcome::Failed(Failure::Refused { message: NO_ROOM.to_owned() }) }
+    pub fn disk_full_for_0_1_1() -> WriteResponse {
+        WriteResponse { index: 0, outcome: Outcome::Failed(Failure::Refused { message: NO_SPACE.to_owned() }) }
     }
 }
 
 /// A request, the log index at which it was applied, and its outcome.
-pub(crate) type Answered = (RequestId, u64, Outcome);
+pub(crate) type CompletedWrite = (RequestId, u64, Outcome);

@@ -22,7 +22,7 @@ pub(crate) enum LogError {
     },
     /// Data on stable storage is missing or changed.
     #[error("the Raft log is corrupt: {} at byte {offset}: {what}", file.display())]
-    Damaged { file: PathBuf, offset: u64, what: String },
+    Corrupt { file: PathBuf, offset: u64, what: String },
     /// Another build wrote the file in another format.
     #[error(
         "{} at byte {offset} has log format version {found}, this build reads version {FORMAT_VERSION}",

@@ -23,7 +23,7 @@ const PROLOGUE_MAGIC: &[u8; 8] = b"mc-raft\n";
 const GROUP_MAGIC: [u8; 4] = [0xa7, b'G', b'r', b'p'];
 const GROUP_HEADER_BYTES: usize = 24;
 /// The encoder keeps at least this capacity between groups.
-const ROOM_MIN: usize = 64 << 10;
+const CAPACITY_MIN: usize = 64 << 10;
 
 /// Builds the bytes of a group. All groups share one buffer.
 #[derive(Default)]
@@ -40,9 +40,9 @@ impl GroupEncoder {
     /// Starts a group at `offset` of a segment. At offset 0, the segment's prologue comes first.
     pub(super) fn start(&mut self, segment: u64, offset: u64) {
         // Frees the memory of a rare large group.
-        let room = (2 * self.bytes.len()).max(ROOM_MIN);
+        let space = (2 * self.bytes.len()).max(CAPACITY_MIN);
         self.bytes.clear();
-        self.bytes.shrink_to(room);
+        self.bytes.shrink_to(space);
         self.segment = segment;
         self.offset = offset;
         if offset == 0 {

@@ -93,11 +93,11 @@ impl Stretch {
         let offset = u64::from(position.offset);
         let at = (offset - self.start) as usize;
         let record = bytes.slice(at..at + position.len as usize);
-        let damaged = |what| LogError::Damaged { file: self.path.clone(), offset, what };
+        let corrupt = |what| LogError::Corrupt { file: self.path.clone(), offset, what };
         match format::decode_entry_record(self.segment, offset, record) {
             Ok(entry) if entry.log_id.index == index => Ok(entry),
-            Ok(entry) => Err(damaged(format!("found entry {} instead of entry {index}", entry.log_id.index))),
-            Err(FormatError::Malformed(what)) => Err(damaged(what)),
+            Ok(entry) => Err(corrupt(format!("found entry {} instead of entry {index}", entry.log_id.index))),
+            Err(FormatError::Malformed(what)) => Err(corrupt(what)),
             Err(FormatError::UnknownVersion(found)) => {
                 Err(LogError::UnknownVersion { file: self.path.clone(), offset, found })
             }

@@ -25,8 +25,8 @@ impl LogView {
         let mut tries = 1;
         loop {
             let storage = Box::new(ReadOnly(Directory::at(dir)));
-            match startup_scan::recover(&*storage) {
-                Ok(recovered) => return Ok(LogView(Shared::new(storage, recovered.index, 0))),
+            match startup_scan::scan_log(&*storage) {
+                Ok(scanned) => return Ok(LogView(Shared::new(storage, scanned.index, 0))),
                 Err(error) if tries == TRIES => return Err(error),
                 Err(_) => tries += 1,
             }

@@ -17,7 +17,7 @@ const EXTENSION: &str = ".log";
 
 /// The result of opening a log.
 #[derive(Default)]
-pub(super) struct Recovered {
+pub(super) struct ScannedLog {
     pub(super) index: Index,
     /// The end of the newest segment; `None` for an empty log.
     pub(super) tail: Option<Tail>,
@@ -55,27 +55,27 @@ pub(super) fn segment_name(sequence: u64) -> String {
 }
 
 /// Reads the log in `storage`. When this returns, all of the log is on stable storage.
-pub(super) fn recover(storage: &dyn Storage) -> Result<Recovered, LogError> {
+pub(super) fn scan_log(storage: &dyn Storage) -> Result<ScannedLog, LogError> {
     let (leftovers, segments) = list_segments(storage)?;
-    let mut scan = Scan { storage, recovered: Recovered::default(), bytes: Vec::new() };
+    let mut scan = Scan { storage, scanned: ScannedLog::default(), bytes: Vec::new() };
     for (at, &segment) in segments.iter().enumerate() {
         scan.segment(segment, at == 0, at + 1 == segments.len())?;
     }
-    let mut recovered = scan.recovered;
-    if let (Some(missing), Some(&oldest)) = (recovered.index.missing(), segments.first()) {
+    let mut scanned = scan.scanned;
+    if let (Some(missing), Some(&oldest)) = (scanned.index.missing(), segments.first()) {
         let what = format!("the segment is missing, and with it entries up to {missing}");
-        return Err(LogError::Damaged { file: storage.path(&segment_name(oldest - 1)), offset: 0, what });
+        return Err(LogError::Corrupt { file: storage.path(&segment_name(oldest - 1)), offset: 0, what });
     }
-    if let Some(tail) = &recovered.tail {
+    if let Some(tail) = &scanned.tail {
         // The last group may be in the page cache only. From now on the member relies on it, so it must be on the disk.
         let name = segment_name(tail.segment);
         tail.write_again().map_err(LogError::io("write the last group of", storage.path(&name)))?;
         tail.file.sync().map_err(LogError::io("sync", storage.path(&name)))?;
         storage.sync_dir().map_err(LogError::io("sync the directory of", storage.path(&name)))?;
     }
-    let removable = recovered.index.take_removable();
+    let removable = scanned.index.take_removable();
     remove_segments(storage, leftovers.into_iter().chain(removable));
-    Ok(recovered)
+    Ok(scanned)
 }
 
 /// Deletes obsolete segments. If that fails, the next opening of the log tries again.
@@ -106,7 +106,7 @@ fn parse_name(name: &str) -> Option<u64> {
 
 struct Scan<'a> {
     storage: &'a dyn Storage,
-    recovered: Recovered,
+    scanned: ScannedLog,
     /// The current segment. All segments share the buffer.
     bytes: Vec<u8>,
 }
@@ -146,7 +146,7 @@ impl Scan<'_> {
         }
         self.bytes = bytes;
         let (last_write, position) = (last_write as u64, end as u64);
-        self.recovered.tail = Some(Tail { segment, file, last_write, position, allocated });
+        self.scanned.tail = Some(Tail { segment, file, last_write, position, allocated });
         Ok(())
     }
 
@@ -162,11 +162,11 @@ impl Scan<'_> {
             return self.torn_start(contents, "the first group is not intact".to_owned());
         };
         if contents.oldest {
-            self.recovered.last_group = first.number.wrapping_sub(1);
-        } else if first.number != self.recovered.last_group + 1 {
+            self.scanned.last_group = first.number.wrapping_sub(1);
+        } else if first.number != self.scanned.last_group + 1 {
             return Err(self.lost_end(&first));
         }
-        self.recovered.index.add_segment(contents.segment, Arc::clone(file));
+        self.scanned.index.add_segment(contents.segment, Arc::clone(file));
         let (mut last_write, mut end) = (0, format::PROLOGUE_BYTES);
         while let Some(group) = contents.group_at(end) {
             self.group(contents, &group, end)?;
@@ -175,17 +175,17 @@ impl Scan<'_> {
             end = group.end();
         }
         self.check_end(contents, end)?;
-        if let Some(segment) = self.recovered.index.newest_mut() {
+        if let Some(segment) = self.scanned.index.newest_mut() {
             segment.bytes = end as u64;
         }
         Ok(Some((last_write, end)))
     }
 
     fn group(&mut self, contents: &Contents<'_>, group: &Group<'_>, at: usize) -> Result<(), LogError> {
-        let expected = self.recovered.last_group + 1;
+        let expected = self.scanned.last_group + 1;
         if group.number != expected {
             let what = format!("found group {} instead of group {expected}", group.number);
-            return Err(self.damaged(contents, at, what));
+            return Err(self.corrupt(contents, at, what));
         }
         let starts_segment = at == format::PROLOGUE_BYTES;
         let mut first = true;
@@ -193,7 +193,7 @@ impl Scan<'_> {
             let record = record.map_err(|error| self.error(contents, offset, error))?;
             let begins = matches!(record, Record::Mark(Mark::Begin(_)));
             if begins != (starts_segment && first) {
-                return Err(self.damaged(
+                return Err(self.corrupt(
                     contents,
                     offset,
                     "a segment must contain exactly one summary, as its first record".into(),
@@ -202,21 +202,21 @@ impl Scan<'_> {
             first = false;
             self.record(contents, offset, &record)
         })?;
-        self.recovered.last_group = group.number;
+        self.scanned.last_group = group.number;
         Ok(())
     }
 
     fn record(&mut self, contents: &Contents<'_>, offset: usize, record: &Record) -> Result<(), LogError> {
         if let Record::Mark(Mark::Begin(summary)) = record
             && !contents.oldest
-            && summary != self.recovered.index.summary()
+            && summary != self.scanned.index.summary()
         {
             let what = "the segment does not continue the previous one".to_owned();
-            return Err(self.damaged(contents, offset, what));
+            return Err(self.corrupt(contents, offset, what));
         }
-        self.recovered.index.apply(record).map_err(|gap| {
+        self.scanned.index.apply(record).map_err(|gap| {
             let what = format!("found entry {} instead of entry {}", gap.found, gap.expected);
-            self.damaged(contents, offset, what)
+            self.corrupt(contents, offset, what)
         })
     }
 
@@ -227,13 +227,13 @@ impl Scan<'_> {
         }
         if !contents.newest {
             let what = "a group is not intact, and a later segment shows that it had been synced".to_owned();
-            return Err(self.damaged(contents, end, what));
+            return Err(self.corrupt(contents, end, what));
         }
-        match contents.later_group(end, self.recovered.last_group + 1) {
+        match contents.later_group(end, self.scanned.last_group + 1) {
             None => Ok(()),
             Some(later) => {
                 let what = format!("a group is not intact, and one at byte {later} shows that it had been synced");
-                Err(self.damaged(contents, end, what))
+                Err(self.corrupt(contents, end, what))
             }
         }
     }
@@ -244,24 +244,24 @@ impl Scan<'_> {
         // The log deletes a segment only after the sync of a later one. So if the creation of this segment was
         // interrupted, the previous one still exists.
         let expected = !contents.oldest || contents.segment == FIRST;
-        let later = contents.later_group(0, self.recovered.last_group + 1);
+        let later = contents.later_group(0, self.scanned.last_group + 1);
         if contents.newest && expected && later.is_none() {
             return Ok(None);
         }
-        Err(self.damaged(contents, 0, what))
+        Err(self.corrupt(contents, 0, what))
     }
 
     /// The previous segment ends too early.
     fn lost_end(&self, first: &Group<'_>) -> LogError {
-        let (segment, offset) = self.recovered.tail.as_ref().map_or((FIRST, 0), |tail| (tail.segment, tail.position));
-        let last = self.recovered.last_group;
+        let (segment, offset) = self.scanned.tail.as_ref().map_or((FIRST, 0), |tail| (tail.segment, tail.position));
+        let last = self.scanned.last_group;
         let what = format!("this segment ends with group {last}, but the next one starts with group {}", first.number);
-        LogError::Damaged { file: self.storage.path(&segment_name(segment)), offset, what }
+        LogError::Corrupt { file: self.storage.path(&segment_name(segment)), offset, what }
     }
 
     fn error(&self, contents: &Contents<'_>, offset: usize, error: FormatError) -> LogError {
         match error {
-            FormatError::Malformed(what) => self.damaged(contents, offset, what),
+            FormatError::Malformed(what) => self.corrupt(contents, offset, what),
             FormatError::UnknownVersion(found) => LogError::UnknownVersion {
                 file: self.storage.path(&segment_name(contents.segment)),
                 offset: offset as u64,
@@ -270,9 +270,9 @@ impl Scan<'_> {
         }
     }
 
-    fn damaged(&self, contents: &Contents<'_>, offset: usize, what: String) -> LogError {
+    fn corrupt(&self, contents: &Contents<'_>, offset: usize, what: String) -> LogError {
         let file = self.storage.path(&segment_name(contents.segment));
-        LogError::Damaged { file, offset: offset as u64, what }
+        LogError::Corrupt { file, offset: offset as u64, what }
     }
 }
 

@@ -32,7 +32,7 @@ impl Consensus {
         sleep_until(Instant::now() + self.timeouts.quorum()).await;
         while status.wait_for(|status| !status.has_quorum).await.is_ok() {
             let lost_at = Instant::now();
-            let is_lost = || !self.status().has_quorum && !self.leadership.handing_over.load(Ordering::Acquire);
+            let is_lost = || !self.status().has_quorum && !self.leadership.transferring.load(Ordering::Acquire);
             while is_lost() {
                 // A majority that responds to probes is probably waiting for its disks, and an election would not
                 // help. The probes also give the responses time to arrive if this member has itself been paused.

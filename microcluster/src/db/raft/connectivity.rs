@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::network::{Call, CallError, LinkReport, Reply};
 use super::{Consensus, Status};
 use crate::db::entry::NodeId;
-use crate::db::state::{DiskRoom, Level};
+use crate::db::state::{DiskSpace, Level};
 
 /// The result of the last probe of each peer.
 #[derive(Debug, Default)]
@@ -58,7 +58,7 @@ impl Consensus {
         let mutual = self.connectivity.mutual(self.node_id);
         let round_trips = mutual.intersection(&status.voters).filter_map(|id| self.peers.link(*id).round_trip());
         let quorum_round_trip = nth_fastest(round_trips.chain([Duration::ZERO]), status.voters.len() / 2);
-        let is_sound = self.shared.damage.borrow().is_none() && *self.shared.room.borrow() == DiskRoom::Enough;
+        let is_sound = self.shared.corruption.borrow().is_none() && *self.shared.space.borrow() == DiskSpace::Enough;
         LinkReport {
             unreachable: self.connectivity.unreachable(),
             quorum_round_trip: quorum_round_trip.filter(|_| status.voters.contains(&self.node_id)),
@@ -91,7 +91,7 @@ impl Consensus {
             Ok(Ok(Reply::Probe(report))) => Some(Probed::Reachable(Some(report))),
             Ok(Ok(_)) => Some(Probed::Reachable(None)),
             // The peer responds to other calls, behind which the probe is queued.
-            Err(_) | Ok(Err(CallError::Full { .. })) if !self.peers.is_silent(id, address, patience) => None,
+            Err(_) | Ok(Err(CallError::Full { .. })) if !self.peers.is_unresponsive(id, address, patience) => None,
             _ => Some(Probed::Unreachable),
         };
         let is_reachable = {

@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 use super::connectivity::Connectivity;
 use super::elections::Elections;
 use super::group_apply::GroupApply;
-use super::leader_log::LeadingLog;
+use super::leader_log::LeaderLog;
 use super::leader_tracking::Leadership;
 use super::network::restore::fetch_state;
 use super::network::{
@@ -99,7 +99,7 @@ impl Consensus {
             visible: Arc::clone(&shared.visible),
         };
         let sender = Arc::clone(&replication);
-        let leading_log = LeadingLog::new(log.clone(), node_id, move |queued| sender.send(queued));
+        let leading_log = LeaderLog::new(log.clone(), node_id, move |queued| sender.send(queued));
         let raft = Raft::new(node_id, Arc::new(raft_config(&timings)?), network, leading_log, state_machine).await;
         let raft = raft.map_err(|error| error.to_string())?;
 
@@ -119,7 +119,7 @@ impl Consensus {
         tasks.spawn(status::watch_metrics(quorum.clone(), status_sender, Arc::clone(&leadership), stop()));
         let (read_index, confirm_reads) = ReadIndex::new(quorum.clone(), Arc::clone(&leadership), stop());
         tasks.spawn(confirm_reads);
-        let held = log_compaction::HeldEntries::new(shared.room.subscribe());
+        let held = log_compaction::HeldEntries::new(shared.space.subscribe());
         tasks.spawn(log_compaction::run(
             raft.clone(),
             log.clone(),
@@ -189,7 +189,7 @@ impl Consensus {
         let (replication, log, leadership) = (self.replication.clone(), self.log.clone(), self.leadership.clone());
         let (metrics, heartbeat) = (self.raft.server_metrics(), self.timings.heartbeat);
         let may_replace = move |members: &BTreeSet<NodeId>| {
-            leadership.handing_over.load(Ordering::Acquire)
+            leadership.transferring.load(Ordering::Acquire)
                 || is_majority(metrics.borrow().membership_config.membership().get_joint_config(), members)
         };
         async move { replication.send_heartbeats(heartbeat, &log, may_replace).await }

@@ -200,7 +200,7 @@ impl Elections {
     /// Starts an election if a majority would vote for this member.
     async fn try_election(&self) {
         // A member with a damaged state must not decide the outcome of writes if other voters can.
-        if self.shared.damage.borrow().is_some() && !self.is_only_voter() {
+        if self.shared.corruption.borrow().is_some() && !self.is_only_voter() {
             return;
         }
         let (before, last_contact) = (self.vote_and_state(), self.leadership.contact.last());
@@ -281,9 +281,9 @@ impl Elections {
         let last = self.log.ends().1;
         self.has_majority(|id, peer| async move {
             let patience = self.peers.extend(id, self.pre_vote_timeout);
-            let answer = timeout(patience, self.peers.call(id, &peer.address, Call::PreVote(last))).await;
+            let response = timeout(patience, self.peers.call(id, &peer.address, Call::PreVote(last))).await;
             // A member of an earlier version does not know the call.
-            matches!(answer, Ok(Ok(Reply::WouldVote(true) | Reply::Failed(_))))
+            matches!(response, Ok(Ok(Reply::WouldVote(true) | Reply::Failed(_))))
         })
         .await
     }
@@ -300,18 +300,22 @@ impl Elections {
                     let begun = Instant::now();
                     let request = VoteRequest::new(vote, last);
                     let call = Call::Vote(request.clone());
-                    let Ok(Reply::Vote(answer)) = self.peers.call(id, &peer.address, call).await else { return false };
-                    if answer.vote_granted || answer.vote > vote {
-                        self.peers.link(id).keep_ballot(request, answer.clone());
+                    let Ok(Reply::Vote(response)) = self.peers.call(id, &peer.address, call).await else {
+                        return false;
+                    };
+                    if response.vote_granted || response.vote > vote {
+                        self.peers.link(id).keep_ballot(request, response.clone());
                     }
-                    if answer.vote_granted {
+                    if response.vote_granted {
                         self.note_vote_time(begun.elapsed());
                         return true;
                     }
-                    if answer.vote > vote {
+                    if response.vote > vote {
                         later.notify_one();
                     }
-                    if answer.vote > vote || answer.last_log_id > last || self.leadership.contact.last() != last_contact
+                    if response.vote > vote
+                        || response.last_log_id > last
+                        || self.leadership.contact.last() != last_contact
                     {
                         return false;
                     }
@@ -341,8 +345,8 @@ impl Elections {
         let others = membership.nodes().filter(|(id, _)| **id != self.node_id && possible.contains(id));
         let mut answers: FuturesUnordered<_> = others
             .map(|(&id, peer)| {
-                let answer = ask(id, peer.clone());
-                async move { (id, answer.await) }
+                let response = ask(id, peer.clone());
+                async move { (id, response.await) }
             })
             .collect();
         let is_majority = |of: &BTreeSet<NodeId>| is_majority(membership.get_joint_config(), of);

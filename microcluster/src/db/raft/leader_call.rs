@@ -16,7 +16,7 @@ pub(crate) trait LeaderCall {
     /// How the leader is reached.
     type Leader;
     /// What the caller gets, be it a result or an error that no other attempt would change.
-    type Answer;
+    type Response;
     /// Why an attempt brought no answer.
     type Error;
 
@@ -33,7 +33,7 @@ pub(crate) trait LeaderCall {
         leader: Self::Leader,
         status: &mut watch::Receiver<Status>,
         maybe_done: bool,
-    ) -> impl Future<Output = Attempt<Self::Answer, Self::Error>>;
+    ) -> impl Future<Output = Attempt<Self::Response, Self::Error>>;
 }
 
 /// How an attempt ended.
@@ -47,7 +47,7 @@ pub(crate) enum Attempt<T, E> {
 }
 
 /// Why no leader has answered.
-pub(crate) enum NoAnswer<E> {
+pub(crate) enum NoResponse<E> {
     /// The time was over. `error` is of the last attempt; `None` if no leader was known.
     Late { maybe_done: bool, error: Option<E> },
     /// The database of this member has stopped.
@@ -59,7 +59,7 @@ pub(crate) async fn call_leader<C: LeaderCall>(
     mut call: C,
     mut status: watch::Receiver<Status>,
     mut deadline: Instant,
-) -> Result<C::Answer, NoAnswer<C::Error>> {
+) -> Result<C::Response, NoResponse<C::Error>> {
     let (mut maybe_done, mut last) = (false, None);
     loop {
         let leader_of = |status: &Status| if status.is_shut_down() { None } else { call.leader(status) };
@@ -70,12 +70,12 @@ pub(crate) async fn call_leader<C: LeaderCall>(
                 leader.is_some() || status.is_shut_down()
             });
             if timeout_at(deadline, known).await.is_err() {
-                return Err(NoAnswer::Late { maybe_done, error: last });
+                return Err(NoResponse::Late { maybe_done, error: last });
             }
         }
-        let Some(leader) = leader else { return Err(NoAnswer::ShutDown { maybe_done }) };
+        let Some(leader) = leader else { return Err(NoResponse::ShutDown { maybe_done }) };
         match call.attempt(leader, &mut status, maybe_done).await {
-            Attempt::Answered(answer) => return Ok(answer),
+            Attempt::Answered(response) => return Ok(response),
             Attempt::NotDone(error) => last = Some(error),
             Attempt::MaybeDone { error, deadline: later } => {
                 (maybe_done, last, deadline) = (true, Some(error), later);
@@ -83,7 +83,7 @@ pub(crate) async fn call_leader<C: LeaderCall>(
         }
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
-            return Err(NoAnswer::Late { maybe_done, error: last });
+            return Err(NoResponse::Late { maybe_done, error: last });
         }
         let _ = timeout(C::PAUSE.min(left), status.changed()).await;
     }

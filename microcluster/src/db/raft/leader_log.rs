@@ -15,7 +15,7 @@ use crate::db::log::{LogReader, LogStore};
 
 /// The log of the node `node_id`, which may lead.
 #[derive(Clone)]
-pub(crate) struct LeadingLog {
+pub(crate) struct LeaderLog {
     log: LogStore,
     node_id: NodeId,
     on_queued: Arc<dyn Fn(Queued<'_>) + Send + Sync>,
@@ -34,9 +34,9 @@ pub(crate) struct Queued<'a> {
     pub ticket: u64,
 }
 
-impl LeadingLog {
-    pub fn new(log: LogStore, node_id: NodeId, on_queued: impl Fn(Queued<'_>) + Send + Sync + 'static) -> LeadingLog {
-        LeadingLog { log, node_id, on_queued: Arc::new(on_queued) }
+impl LeaderLog {
+    pub fn new(log: LogStore, node_id: NodeId, on_queued: impl Fn(Queued<'_>) + Send + Sync + 'static) -> LeaderLog {
+        LeaderLog { log, node_id, on_queued: Arc::new(on_queued) }
     }
 
     /// The vote of this node and its last log id, if it is the leader. Only openraft's task changes them.
@@ -49,7 +49,7 @@ impl LeadingLog {
     }
 }
 
-impl RaftLogReader<TypeConfig> for LeadingLog {
+impl RaftLogReader<TypeConfig> for LeaderLog {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -62,7 +62,7 @@ impl RaftLogReader<TypeConfig> for LeadingLog {
     }
 }
 
-impl RaftLogStorage<TypeConfig> for LeadingLog {
+impl RaftLogStorage<TypeConfig> for LeaderLog {
     type LogReader = LogReader;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {

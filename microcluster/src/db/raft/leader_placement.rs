@@ -112,7 +112,7 @@ impl Consensus {
     }
 
     async fn transfer(&self, successor: Successor<'_>) {
-        if let Err(error) = self.hand_over(successor).await {
+        if let Err(error) = self.transfer_leadership(successor).await {
             tracing::warn!(%error, "cannot transfer leadership");
         }
     }

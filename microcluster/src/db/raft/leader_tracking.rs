@@ -10,7 +10,7 @@ use tokio::sync::{Notify, watch};
 use crate::db::entry::{NodeId, Vote};
 
 /// After this much silence, the leader's next message wakes the tasks that wait for it.
-pub(crate) const SILENCE: Duration = Duration::from_millis(200);
+pub(crate) const IDLE_THRESHOLD: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(crate) struct Leadership {
@@ -19,7 +19,7 @@ pub(crate) struct Leadership {
     /// The vote of the last leader whose log was found to have all that this member has applied.
     pub agreed: watch::Sender<Option<Vote>>,
     /// Whether this member hands the lead over. Then it takes no requests, because they would renew the leader's lease.
-    pub handing_over: AtomicBool,
+    pub transferring: AtomicBool,
     /// The members that should lead if they can. Empty without a preference.
     pub preferred: Mutex<BTreeSet<NodeId>>,
     /// Whether another voter is connected to a majority in both directions, and this member is not.
@@ -35,7 +35,7 @@ impl Default for Leadership {
         Leadership {
             contact: LeaderContact::default(),
             agreed: watch::Sender::new(None),
-            handing_over: AtomicBool::new(false),
+            transferring: AtomicBool::new(false),
             preferred: Mutex::default(),
             is_poorly_connected: AtomicBool::new(false),
             read_rounds: AtomicU64::new(0),
@@ -48,7 +48,7 @@ impl Default for Leadership {
 #[derive(Debug, Default)]
 pub(crate) struct LeaderContact {
     last: Mutex<Option<(Instant, Vote)>>,
-    /// Notified of the first message of a leader, and of the first one after [`SILENCE`].
+    /// Notified of the first message of a leader, and of the first one after [`IDLE_THRESHOLD`].
     pub again: Notify,
 }
 
@@ -61,7 +61,7 @@ impl LeaderContact {
             return;
         }
         let before = last.replace((now, vote));
-        if before.is_none_or(|(at, of)| of != vote || now.duration_since(at) > SILENCE) {
+        if before.is_none_or(|(at, of)| of != vote || now.duration_since(at) > IDLE_THRESHOLD) {
             self.again.notify_one();
         }
     }

@@ -43,23 +43,23 @@ pub(crate) enum Unfit {
 
 /// While this guard lives, the leader sends no heartbeats and takes no writes or reads, so that its lease ends. The
 /// other members keep their requests until the next leader is known.
-struct Silent<'a> {
+struct Paused<'a> {
     raft: &'a Raft,
-    handing_over: &'a AtomicBool,
+    transferring: &'a AtomicBool,
 }
 
-impl<'a> Silent<'a> {
-    fn begin(raft: &'a Raft, handing_over: &'a AtomicBool) -> Silent<'a> {
-        handing_over.store(true, Ordering::Release);
+impl<'a> Paused<'a> {
+    fn begin(raft: &'a Raft, transferring: &'a AtomicBool) -> Paused<'a> {
+        transferring.store(true, Ordering::Release);
         raft.runtime_config().heartbeat(false);
-        Silent { raft, handing_over }
+        Paused { raft, transferring }
     }
 }
 
-impl Drop for Silent<'_> {
+impl Drop for Paused<'_> {
     fn drop(&mut self) {
         self.raft.runtime_config().heartbeat(true);
-        self.handing_over.store(false, Ordering::Release);
+        self.transferring.store(false, Ordering::Release);
     }
 }
 
@@ -68,7 +68,7 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Error::NotLeader`] unless this member leads; [`Error::NoQuorum`] if no other voter took over.
-    pub async fn hand_over(&self, successor: Successor<'_>) -> Result<NodeId, Error> {
+    pub async fn transfer_leadership(&self, successor: Successor<'_>) -> Result<NodeId, Error> {
         let status = self.status();
         if !status.is_leader() {
             return Err(Error::NotLeader { leader: status.leader_peer().cloned() });
@@ -85,7 +85,7 @@ impl Consensus {
         // Lets a short transaction commit first, and keeps new ones from starting.
         let _turn = timeout(self.timeouts.write_lock(), self.turn.lock()).await;
         // Until the end, even if this future is dropped before.
-        let _silent = Silent::begin(&self.raft, &self.leadership.handing_over);
+        let _unresponsive = Paused::begin(&self.raft, &self.leadership.transferring);
         let mut changes = self.status_watch.clone();
         for _ in 0..TRANSFER_ROUNDS {
             // Entries in flight renew the lease, so wait for them first.

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::network::SnapshotTransfers;
 use crate::db::log::LogStore;
 use crate::db::raft::Raft;
-use crate::db::state::DiskRoom;
+use crate::db::state::DiskSpace;
 
 /// How large the log may grow.
 const LOG_BYTES_MAX: u64 = 32 << 20;
@@ -31,7 +31,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct HeldEntries {
     /// The index of the first one; `u64::MAX` without a hold.
     from: Arc<AtomicU64>,
-    room: watch::Receiver<DiskRoom>,
+    space: watch::Receiver<DiskSpace>,
 }
 
 /// Keeps entries in the log until it is dropped, at first all of them.
@@ -39,8 +39,8 @@ pub(crate) struct HeldEntries {
 pub(crate) struct LogHold(Arc<AtomicU64>);
 
 impl HeldEntries {
-    pub fn new(room: watch::Receiver<DiskRoom>) -> HeldEntries {
-        HeldEntries { from: Arc::new(AtomicU64::new(u64::MAX)), room }
+    pub fn new(space: watch::Receiver<DiskSpace>) -> HeldEntries {
+        HeldEntries { from: Arc::new(AtomicU64::new(u64::MAX)), space }
     }
 
     /// The caller has at most one hold at a time.
@@ -51,7 +51,7 @@ impl HeldEntries {
 
     /// The last entry that may be dropped from a log of this size. The bounds of the disk come before a hold.
     fn droppable_upto(&self, log_bytes: u64) -> u64 {
-        let is_affordable = log_bytes < LOG_BYTES_WHILE_HELD && *self.room.borrow() == DiskRoom::Enough;
+        let is_affordable = log_bytes < LOG_BYTES_WHILE_HELD && *self.space.borrow() == DiskSpace::Enough;
         if is_affordable { self.from.load(Ordering::Relaxed).saturating_sub(1) } else { u64::MAX }
     }
 }
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_hold_ends_at_the_bound_of_the_log() {
-        let held = HeldEntries::new(watch::channel(DiskRoom::Enough).1);
+        let held = HeldEntries::new(watch::channel(DiskSpace::Enough).1);
         let hold = held.hold();
         hold.keep_from(8);
         assert_eq!(held.droppable_upto(LOG_BYTES_MAX), 7);

@@ -31,7 +31,7 @@ pub use message::Pong;
 #[cfg(feature = "bench")]
 pub(crate) use message::put_call;
 pub(crate) use message::{Call, Follower, LinkReport, Reply};
-pub(crate) use peer_timeout::SilenceTimeout;
+pub(crate) use peer_timeout::ResponseTimeout;
 pub(super) use raft_network::NetworkFactory;
 pub(crate) use recovery_generation::RecoveryGeneration;
 pub(crate) use snapshot::SnapshotTransfers;

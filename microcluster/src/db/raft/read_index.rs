@@ -61,11 +61,11 @@ impl ReadIndex {
 
     /// On the leader: the index, confirmed by a quorum after this call began.
     pub async fn on_leader(&self) -> Result<u64, SubmitError> {
-        if self.leadership.handing_over.load(Ordering::Acquire) {
+        if self.leadership.transferring.load(Ordering::Acquire) {
             return Err(SubmitError::NotLeader { leader: None });
         }
-        let (answer, receiver) = oneshot::channel();
-        self.waiting.try_send(answer).map_err(|_| SubmitError::Busy)?;
+        let (response, receiver) = oneshot::channel();
+        self.waiting.try_send(response).map_err(|_| SubmitError::Busy)?;
         receiver.await.unwrap_or(Err(SubmitError::Lost))
     }
 
@@ -84,13 +84,14 @@ impl ReadIndex {
 
     /// Waits for the next comparison. Returns the reason if this member's state must no longer be used.
     pub async fn compared(&self) -> Option<String> {
-        let (mut agreed, mut damage) = (self.leadership.agreed.subscribe(), self.quorum.shared.damage.subscribe());
+        let (mut agreed, mut corruption) =
+            (self.leadership.agreed.subscribe(), self.quorum.shared.corruption.subscribe());
         if self.is_compared() {
             return None;
         }
         // An error means that the database is closed.
         tokio::select! {
-            damaged = damage.wait_for(Option::is_some) => damaged.ok().and_then(|reason| reason.clone()),
+            corrupt = corruption.wait_for(Option::is_some) => corrupt.ok().and_then(|reason| reason.clone()),
             _ = agreed.changed() => None,
         }
     }
@@ -99,7 +100,7 @@ impl ReadIndex {
     /// then.
     pub async fn for_follower(&self, follower: Option<Follower>) -> Result<u64, SubmitError> {
         if let Some(follower) = follower
-            && !self.leadership.handing_over.load(Ordering::Acquire)
+            && !self.leadership.transferring.load(Ordering::Acquire)
         {
             let leader_state = tokio::time::timeout(CONFIRM_TIMEOUT, self.quorum.leader_state()).await;
             let leader_state = leader_state.unwrap_or(Err(SubmitError::NoQuorum))?;
@@ -127,8 +128,8 @@ async fn run(
         let result =
             tokio::time::timeout(quorum.timeouts.extend(CONFIRM_TIMEOUT), quorum.confirm(&mut responsive)).await;
         let result = result.unwrap_or(Err(SubmitError::NoQuorum));
-        for answer in round.drain(..) {
-            let _ = answer.send(result.clone());
+        for response in round.drain(..) {
+            let _ = response.send(result.clone());
         }
     }
 }
@@ -180,8 +181,8 @@ impl Quorum {
         while !is_majority(&leader_state.voters, &confirmed) {
             match confirmations.next().await {
                 Some((id, Ok(Reply::Confirmed(true)))) => _ = confirmed.insert(id),
-                Some((peer, refused)) => {
-                    tracing::debug!(peer, ?refused, "a voter did not confirm this member's leadership")
+                Some((peer, rejected)) => {
+                    tracing::debug!(peer, refused = ?rejected, "a voter did not confirm this member's leadership")
                 }
                 None => return Err(SubmitError::NoQuorum),
             }

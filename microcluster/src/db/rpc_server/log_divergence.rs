@@ -28,7 +28,7 @@ const HOLD: Duration = Duration::from_millis(50);
      database.damaged",
     .local.index, .local.leader_id.term, .leaders.index, .leaders.leader_id.term
 )]
-pub(crate) struct Differs {
+pub(crate) struct Divergence {
     local: LogId,
     leaders: LogId,
 }
@@ -38,7 +38,7 @@ pub(crate) struct Differs {
 enum Compared {
     /// The leader's log has all entries that are committed here.
     Same,
-    Different(Differs),
+    Different(Divergence),
     /// This log id does not show it. A later message of the leader will.
     Unknown,
 }
@@ -48,7 +48,7 @@ impl Service {
     ///
     /// # Errors
     /// If the logs differ. Then Raft must not get the entries, and this member is rebuilt.
-    pub(super) async fn agree_on_entries(&self, request: &AppendRequest) -> Result<(), Differs> {
+    pub(super) async fn agree_on_entries(&self, request: &AppendRequest) -> Result<(), Divergence> {
         self.agree(request.vote, |committed| telling(request, committed.index)).await
     }
 
@@ -56,12 +56,12 @@ impl Service {
     ///
     /// # Errors
     /// As [`Service::agree_on_entries`].
-    pub(super) async fn agree_on_snapshot(&self, vote: Vote, last: Option<LogId>) -> Result<(), Differs> {
+    pub(super) async fn agree_on_snapshot(&self, vote: Vote, last: Option<LogId>) -> Result<(), Divergence> {
         self.agree(vote, |_| last).await
     }
 
     /// `leaders` gets the last committed log id here, and returns the log id of the leader to compare.
-    async fn agree(&self, vote: Vote, leaders: impl FnOnce(LogId) -> Option<LogId>) -> Result<(), Differs> {
+    async fn agree(&self, vote: Vote, leaders: impl FnOnce(LogId) -> Option<LogId>) -> Result<(), Divergence> {
         if *self.consensus.leadership.agreed.borrow() == Some(vote) {
             return Ok(());
         }
@@ -79,7 +79,7 @@ impl Service {
             Compared::Same => _ = self.consensus.leadership.agreed.send_replace(Some(vote)),
             Compared::Unknown => {}
             Compared::Different(differs) => {
-                if self.shared.damage.borrow().is_none() {
+                if self.shared.corruption.borrow().is_none() {
                     let last = committed.unwrap_or(differs.local);
                     let detail = format!("up to log entry {} of term {}", last.index, last.leader_id.term);
                     if let Err(error) = corruption::note_divergence(&self.dir, &detail) {
@@ -109,9 +109,9 @@ fn compare(committed: LogId, leaders: LogId, local: Option<LogId>) -> Compared {
         Some(local) if local == leaders && leaders.index >= committed.index => Compared::Same,
         // Both logs agree up to here, but the later committed entries are still to be compared.
         Some(local) if local == leaders => Compared::Unknown,
-        Some(local) if is_committed => Compared::Different(Differs { local, leaders }),
+        Some(local) if is_committed => Compared::Different(Divergence { local, leaders }),
         // Log ids grow within a log, so the leader's cannot come before the last committed one here.
-        None if is_committed && leaders > committed => Compared::Different(Differs { local: committed, leaders }),
+        None if is_committed && leaders > committed => Compared::Different(Divergence { local: committed, leaders }),
         // Raft replaces uncommitted entries, and asks for missing ones.
         _ => Compared::Unknown,
     }
@@ -178,7 +178,7 @@ mod tests {
             // The log no longer has this entry.
             (Some((3, 2)), &[], (2, 20), (3, 2)),
         ] {
-            let differs = Differs { local: id(local), leaders: id(leaders) };
+            let differs = Divergence { local: id(local), leaders: id(leaders) };
             assert_eq!(compared(previous, sent), Compared::Different(differs), "{previous:?}, {sent:?}");
         }
     }

@@ -7,13 +7,13 @@ use crate::db::entry::{Snapshot, SnapshotData};
 use crate::db::raft::network::connection::Frames;
 use crate::db::raft::network::message::{Frame, Reply, SnapshotStart};
 use crate::db::raft::network::receive_file::receive_file;
-use crate::db::state::check_room;
+use crate::db::state::check_space;
 
 /// Receives the snapshot that `start` announces and installs it.
 pub(crate) async fn receive(service: &Service, start: Frame, frames: &mut Frames) -> io::Result<Reply> {
     let start: SnapshotStart = start.decode().map_err(io::Error::other)?;
     tracing::info!(size = start.size, snapshot = %start.meta.snapshot_id, "receiving a snapshot");
-    if let Err(error) = check_room(&service.dir, start.size) {
+    if let Err(error) = check_space(&service.dir, start.size) {
         return Ok(Reply::Failed(error.to_string()));
     }
     if let Err(differs) = service.agree_on_snapshot(start.vote, start.meta.last_log_id).await {

@@ -13,14 +13,14 @@ use crate::db::raft::network::connection::Frames;
 use crate::db::raft::network::message::{self, Frame, Reply, RestoreFileStart, StateStart, kind};
 use crate::db::raft::network::receive_file::receive_file as receive;
 use crate::db::raft::network::snapshot::{CHUNK_BYTES, CHUNK_TIMEOUT, bounded, measure};
-use crate::db::state::{OwnState, check_room, restore, state_file};
+use crate::db::state::{OwnState, check_space, restore, state_file};
 use crate::tasks::blocking;
 
 /// Stores the file that `start` announces, where the log entry of the restore finds it.
 pub(crate) async fn receive_file(service: &Service, start: Frame, frames: &mut Frames) -> io::Result<Reply> {
     let start: RestoreFileStart = start.decode().map_err(io::Error::other)?;
     let dir = service.dir.join("state");
-    if let Err(error) = check_room(&dir, start.size) {
+    if let Err(error) = check_space(&dir, start.size) {
         return Ok(Reply::Failed(error.to_string()));
     }
     tracing::info!(size = start.size, "receiving a restore file");

@@ -22,7 +22,7 @@ use super::idempotency;
 use super::operation::{self, without_depth_limit};
 use super::written_tables::Written;
 use crate::db::entry::{
-    Answered, Batch, DecodeError, Entry, Execution, Failure, LogId, Outcome, QueryResult, Request, RequestId,
+    Batch, CompletedWrite, DecodeError, Entry, Execution, Failure, LogId, Outcome, QueryResult, Request, RequestId,
     StoredMembership,
 };
 use crate::error::chain;
@@ -164,7 +164,7 @@ impl Applier {
     }
 
     /// Applies the entries in order, and returns the outcome of each request.
-    pub fn apply(&mut self, entries: &[Entry]) -> Result<Vec<Answered>, ApplyError> {
+    pub fn apply(&mut self, entries: &[Entry]) -> Result<Vec<CompletedWrite>, ApplyError> {
         let mut answers = Vec::new();
         let mut rest = entries;
         if let Some(committed) = self.commit_pending(entries.first())? {
@@ -176,7 +176,7 @@ impl Applier {
         Ok(answers)
     }
 
-    fn run_entries(&mut self, entries: &[Entry]) -> Result<Vec<Answered>, ApplyError> {
+    fn run_entries(&mut self, entries: &[Entry]) -> Result<Vec<CompletedWrite>, ApplyError> {
         let decoded = entries.iter().map(Decoded::of).collect::<Result<Vec<_>, _>>()?;
         // SQLite checks deferred foreign keys at the end of a transaction. Then each request needs its own transaction,
         // or its outcome would depend on other requests.
@@ -213,7 +213,7 @@ impl Applier {
     }
 
     /// Applies all entries in one transaction. `None` if a request needs a transaction of its own.
-    fn apply_together(&mut self, decoded: &[Decoded<'_>]) -> Result<Option<Vec<Answered>>, ApplyError> {
+    fn apply_together(&mut self, decoded: &[Decoded<'_>]) -> Result<Option<Vec<CompletedWrite>>, ApplyError> {
         let mut answers = Vec::with_capacity(decoded.len());
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
         for decoded in decoded {
@@ -383,7 +383,7 @@ impl Place {
     }
 
     /// Moves on to the next request of the entry.
-    fn pass(&mut self, request: &Request, outcome: Outcome) -> Answered {
+    fn pass(&mut self, request: &Request, outcome: Outcome) -> CompletedWrite {
         self.follows_failure |= self.is_in_group() && !outcome.is_applied();
         (request.id, self.log_id.index, outcome)
     }

@@ -13,7 +13,7 @@ use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization, TransactionOperation};
 
 use super::determinism::Suspects;
-use crate::db::entry::{Scope, Touched};
+use crate::db::entry::{AccessedTables, Scope};
 use crate::db::sql::Directive;
 use catalog::Catalog;
 use permissions::Restriction;
@@ -105,12 +105,12 @@ pub(crate) struct Guard(Arc<Mutex<Inner>>);
 #[derive(Debug)]
 struct Inner {
     mode: Mode,
-    touched: Touched,
+    touched: AccessedTables,
     /// The statement creates, drops or alters something, so SQLite writes to its own tables.
     is_definition: bool,
     /// The statement drops or alters something, so SQLite reads the places of tables in the file.
     is_alteration: bool,
-    refusal: Option<String>,
+    rejection: Option<String>,
     asks_for_connection_state: bool,
     /// The statement itself, or a default or a check, uses `last_insert_rowid()` or `changes()`.
     asks_for_last_write: bool,
@@ -139,10 +139,10 @@ impl Guard {
     pub fn install(connection: &mut Connection) -> rusqlite::Result<Guard> {
         let guard = Guard(Arc::new(Mutex::new(Inner {
             mode: Mode::Engine,
-            touched: Touched::default(),
+            touched: AccessedTables::default(),
             is_definition: false,
             is_alteration: false,
-            refusal: None,
+            rejection: None,
             asks_for_connection_state: false,
             asks_for_last_write: false,
             rules: Rules::First,
@@ -165,7 +165,7 @@ impl Guard {
     pub fn set_mode(&self, mode: Mode) {
         let mut inner = self.0.lock();
         inner.mode = mode;
-        (inner.refusal, inner.directive, inner.asks_for_last_write) = (None, None, false);
+        (inner.rejection, inner.directive, inner.asks_for_last_write) = (None, None, false);
     }
 
     /// Switches to `mode` and returns the previous mode. Keeps the last refusal and directive.
@@ -214,17 +214,17 @@ impl Guard {
     }
 
     /// Why the last statement was refused, if it was.
-    pub fn take_refusal(&self) -> Option<String> {
-        self.0.lock().refusal.take()
+    pub fn take_rejection(&self) -> Option<String> {
+        self.0.lock().rejection.take()
     }
 
     /// Whether a statement was refused since the mode was set.
-    pub fn was_refused(&self) -> bool {
-        self.0.lock().refusal.is_some()
+    pub fn was_rejected(&self) -> bool {
+        self.0.lock().rejection.is_some()
     }
 
     /// The tables touched by the statements prepared since the last call.
-    pub fn take_touched(&self) -> Touched {
+    pub fn take_touched(&self) -> AccessedTables {
         let mut inner = self.0.lock();
         (inner.is_definition, inner.is_alteration, inner.asks_for_last_write) = (false, false, false);
         inner.is_recursive = false;
@@ -281,10 +281,10 @@ impl Inner {
         if self.rules() >= Rules::Frameworks && self.reads_root_page(&context.action) {
             return Authorization::Ignore;
         }
-        match self.refusal_of(context) {
+        match self.rejection_of(context) {
             None => Authorization::Allow,
-            Some(refusal) => {
-                self.refusal = Some(refusal);
+            Some(rejection) => {
+                self.rejection = Some(rejection);
                 Authorization::Deny
             }
         }
@@ -371,7 +371,7 @@ impl Inner {
         }
     }
 
-    fn refusal_of(&mut self, context: &AuthContext<'_>) -> Option<String> {
+    fn rejection_of(&mut self, context: &AuthContext<'_>) -> Option<String> {
         let rejects_temporary = self.rules() < Rules::Frameworks;
         match context.action {
             AuthAction::Transaction { .. } | AuthAction::Savepoint { .. } => {
@@ -401,7 +401,7 @@ impl Inner {
                 if self.rules() >= Rules::Sqlite && self.mode != Mode::Read && is_in(WRITTEN_PRAGMAS, pragma_name) {
                     return None;
                 }
-                pragmas::refusal(pragma_name, pragma_value, self.mode, self.rules())
+                pragmas::rejection(pragma_name, pragma_value, self.mode, self.rules())
             }
             AuthAction::Read { table_name, column_name } if matches!(self.mode, Mode::Write(_)) => {
                 let is_local = starts_with_ignoring_case(table_name, BOOKKEEPING_PREFIX)
@@ -432,7 +432,7 @@ impl Inner {
             }
             AuthAction::Insert { table_name }
             | AuthAction::Delete { table_name }
-            | AuthAction::Update { table_name, .. } => self.refused_write(table_name),
+            | AuthAction::Update { table_name, .. } => self.rejected_write(table_name),
             AuthAction::CreateVtable { module_name, .. } if !is_in(SAME_MODULES, module_name) => Some(format!(
                 "virtual tables of {module_name} are not supported: those of {} are",
                 SAME_MODULES.join(", ")
@@ -443,12 +443,12 @@ impl Inner {
             | AuthAction::DropVtable { table_name, .. }
             | AuthAction::AlterTable { table_name, .. }
             | AuthAction::CreateIndex { table_name, .. }
-            | AuthAction::CreateTrigger { table_name, .. } => self.refused_write(table_name),
+            | AuthAction::CreateTrigger { table_name, .. } => self.rejected_write(table_name),
             _ => None,
         }
     }
 
-    fn refused_write(&self, table: &str) -> Option<String> {
+    fn rejected_write(&self, table: &str) -> Option<String> {
         let (Mode::Write(scope) | Mode::Look(scope)) = self.mode else {
             return Some("this is a read: it may not write".to_owned());
         };

@@ -74,7 +74,7 @@ pub(crate) fn condemned(dir: &Path, node_id: NodeId) -> io::Result<Option<String
 }
 
 /// Whether an error, or one of its causes, means that a file is damaged.
-pub(crate) fn is_damage(error: &(dyn std::error::Error + 'static)) -> bool {
+pub(crate) fn means_corruption(error: &(dyn std::error::Error + 'static)) -> bool {
     let mut next = Some(error);
     while let Some(error) = next {
         if error.downcast_ref::<rusqlite::Error>().is_some_and(is_corruption)

@@ -122,8 +122,8 @@ impl Sessions {
         let is_number_used =
             NumberedWrite::of(id).is_some_and(|write| write.answered_below() == session.answered_below);
         session.outcomes.get(&id.sequence).cloned().or_else(|| {
-            let refusal = || Failure::Refused { message: NUMBER_USED.to_owned() };
-            is_number_used.then(|| Outcome::Failed(refusal()))
+            let rejection = || Failure::Refused { message: NUMBER_USED.to_owned() };
+            is_number_used.then(|| Outcome::Failed(rejection()))
         })
     }
 
@@ -136,7 +136,7 @@ impl Sessions {
     /// Keeps the outcome of a request that was applied with the log entry `index`.
     pub fn remember(&mut self, request: &Request, index: u64, outcome: &Outcome) {
         if !self.sessions.contains_key(&request.id.origin) {
-            self.forget_silent(request.time_ms, index);
+            self.forget_unresponsive(request.time_ms, index);
         }
         let session = self.sessions.entry(request.id.origin).or_default();
         session.last_request_ms = session.last_request_ms.max(request.time_ms);
@@ -166,7 +166,7 @@ impl Sessions {
         Ok(())
     }
 
-    fn forget_silent(&mut self, now_ms: i64, now_index: u64) {
+    fn forget_unresponsive(&mut self, now_ms: i64, now_index: u64) {
         let changed = &mut self.changed;
         self.sessions.retain(|origin, session| {
             let keep = now_ms.saturating_sub(session.last_request_ms) <= SESSION_MS_MAX

@@ -11,7 +11,7 @@ use rusqlite::types::ValueRef;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::corruption::is_damage;
+use super::corruption::means_corruption;
 use super::dump::columns;
 use super::executor::is_of_machine;
 use super::operation::without_depth_limit;
@@ -90,7 +90,7 @@ impl Digests {
 
 /// Whether an error shows a corrupt state, or only leaves the digest unknown.
 fn unreadable(error: &(dyn std::error::Error + 'static)) -> Digest {
-    if is_damage(error) {
+    if means_corruption(error) {
         return Digest::Damaged(chain(error));
     }
     tracing::warn!(error = chain(error), "cannot compute a digest of the state");
@@ -135,7 +135,7 @@ fn digest(connection: &Connection) -> rusqlite::Result<String> {
 fn feed_table(connection: &Connection, table: &str, hash: &mut Sha256) -> rusqlite::Result<()> {
     let before = hash.clone();
     match feed_rows(connection, table, "*", hash) {
-        Err(error) if !is_of_machine(&error) && !is_damage(&error) => {
+        Err(error) if !is_of_machine(&error) && !means_corruption(&error) => {
             *hash = before;
             let stored = columns(connection, table)?.into_iter().filter(|column| !column.is_virtual);
             let names: Vec<String> = stored.map(|column| identifier(&column.name)).collect();

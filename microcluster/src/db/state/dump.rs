@@ -24,7 +24,7 @@ pub(crate) struct Contents {
     /// The schema alone, without rows.
     pub schema_only: bool,
     /// Without the cluster's own tables.
-    pub product_only: bool,
+    pub application_only: bool,
     /// Tables whose rows are omitted.
     pub without_rows: Vec<String>,
     /// Only these tables and views, by their names in lower case, and without the triggers of feeds.
@@ -152,7 +152,7 @@ fn tables(connection: &Connection, contents: &Contents) -> rusqlite::Result<Vec<
 /// Whether the dump contains the table of that name, and its indexes and triggers.
 fn is_in(table: &str, contents: &Contents) -> bool {
     let table = table.to_ascii_lowercase();
-    !(table.starts_with(BOOKKEEPING_PREFIX) || contents.product_only && is_cluster_table(&table))
+    !(table.starts_with(BOOKKEEPING_PREFIX) || contents.application_only && is_cluster_table(&table))
         && contents.only.as_ref().is_none_or(|only| only.contains(&table))
 }
 
@@ -355,7 +355,7 @@ mod tests {
     use super::*;
 
     const EVERYTHING: Contents =
-        Contents { schema_only: false, product_only: false, without_rows: Vec::new(), only: None };
+        Contents { schema_only: false, application_only: false, without_rows: Vec::new(), only: None };
 
     /// A database that has loaded the text.
     fn restored(text: &str) -> Connection {
@@ -438,7 +438,7 @@ mod tests {
             CREATE INDEX i ON core_cluster_members(id); INSERT INTO core_cluster_members VALUES (3);
             CREATE TABLE core_post(a)";
         connection.execute_batch(schema).unwrap();
-        let text = dump(&connection, Contents { product_only: true, ..EVERYTHING }).unwrap();
+        let text = dump(&connection, Contents { application_only: true, ..EVERYTHING }).unwrap();
         assert_eq!(text, "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE core_post(a);\nCOMMIT;\n");
     }
 }

@@ -31,7 +31,7 @@ use super::determinism::{self, Environment, Hazard, clock, with_clock_in_checks}
 use super::operation;
 use super::step_limits::Work;
 use super::written_tables::{WriteNotes, Written};
-use crate::db::entry::{Failure, Permissions, QueryResult, Request, Scope, Touched};
+use crate::db::entry::{AccessedTables, Failure, Permissions, QueryResult, Request, Scope};
 use error_classification::{Stop, interrupted};
 use hazards::Rowids;
 use request_state::RequestState;
@@ -39,7 +39,7 @@ use request_state::RequestState;
 pub(crate) use closure::{Analysis, ConnectionState};
 pub(crate) use error_classification::{cut, is_of_machine};
 pub(crate) use full_disk::lacks_memory_or_disk;
-pub(crate) use reserved_names::refused_key;
+pub(crate) use reserved_names::rejected_key;
 pub(crate) use rows::{Queried, fetch, query};
 
 /// The size limit of all results of a request.
@@ -319,7 +319,7 @@ impl Executor {
     }
 
     /// The tables of the last statement; empty if the statement came from the cache.
-    fn end_compiling(&self) -> Touched {
+    fn end_compiling(&self) -> AccessedTables {
         let touched = self.guard.take_touched();
         self.schema_changed.set(self.schema_changed.get() | touched.schema);
         touched

@@ -69,13 +69,13 @@ impl Operation {
 
     /// Runs `work`, in which SQLite obeys this operation. After a stop, the connection should be closed.
     pub fn run<T>(&self, work: impl FnOnce() -> T) -> T {
-        struct Restore(*const Operation);
-        impl Drop for Restore {
+        struct ResetOnDrop(*const Operation);
+        impl Drop for ResetOnDrop {
             fn drop(&mut self) {
                 CURRENT.set(self.0);
             }
         }
-        let _restore = Restore(CURRENT.replace(self));
+        let _restore = ResetOnDrop(CURRENT.replace(self));
         if self.timeout.is_some() { stack::with_depth_limit(work) } else { work() }
     }
 

@@ -19,9 +19,9 @@ use super::authorizer::{Guard, Mode};
 use super::determinism::{self, Deadline, math};
 use super::executor::STATEMENTS_CACHED;
 use super::operation::{self, Operation, Stopped, without_depth_limit};
-use crate::db::entry::{Error, Scope, Touched, is_corruption};
+use crate::db::entry::{AccessedTables, Error, Scope, is_corruption};
 use crate::db::sql::Directive;
-use cached_view::KeptView;
+use cached_view::CachedView;
 use read_transaction::Pinned;
 
 pub(crate) use read_transaction::ReadTransaction;
@@ -44,10 +44,10 @@ const SORTING_MAX: usize = 2;
 /// Provides read-only connections to the present state file.
 pub(crate) struct Readers {
     pool: Mutex<Pool>,
-    kept_view: KeptView,
+    kept_view: CachedView,
     pinned: Pinned,
     /// Gets the reason when a read finds that the file is damaged.
-    damage: watch::Sender<Option<String>>,
+    corruption: watch::Sender<Option<String>>,
     /// A place for each read with memory for sorting.
     sorting: Semaphore,
     /// The running check of the file.
@@ -68,11 +68,11 @@ pub(crate) struct Reader {
 }
 
 impl Readers {
-    /// A pool of connections to `path`, which reports a damaged file through `damage`.
-    pub fn new(path: PathBuf, damage: watch::Sender<Option<String>>) -> Readers {
+    /// A pool of connections to `path`, which reports a damaged file through `corruption`.
+    pub fn new(path: PathBuf, corruption: watch::Sender<Option<String>>) -> Readers {
         let pool = Mutex::new(Pool { path, generation: 0, idle: Vec::new() });
         let (sorting, checking) = (Semaphore::new(SORTING_MAX), Mutex::default());
-        Readers { pool, kept_view: KeptView::default(), pinned: Pinned::default(), damage, sorting, checking }
+        Readers { pool, kept_view: CachedView::default(), pinned: Pinned::default(), corruption, sorting, checking }
     }
 
     /// Opens new connections on `path`. Running reads continue on their file.
@@ -197,8 +197,8 @@ impl Readers {
                 Err(Error::TooLong { what: "the read", limit })
             }
             (Err(Error::Sql { .. } | Error::Refused { .. }), Some(reason)) => Err(operation.failure(reason).into()),
-            (Err(Error::Sql { .. } | Error::Refused { .. }), None) if reader.guard.was_refused() => {
-                Err(Error::Refused { message: reader.guard.take_refusal().unwrap_or_default() })
+            (Err(Error::Sql { .. } | Error::Refused { .. }), None) if reader.guard.was_rejected() => {
+                Err(Error::Refused { message: reader.guard.take_rejection().unwrap_or_default() })
             }
             (result, _) => result,
         }
@@ -214,15 +214,15 @@ impl Readers {
         let connection = match open_read_only(&self.path()) {
             Ok(connection) => connection,
             Err(error) if is_corruption(&error) => {
-                self.damage.send_replace(Some(error.to_string()));
+                self.corruption.send_replace(Some(error.to_string()));
                 return;
             }
             Err(error) => return tracing::error!(%error, "the state file may be corrupt, and cannot be checked"),
         };
-        let (interrupt, damage) = (connection.get_interrupt_handle(), self.damage.clone());
+        let (interrupt, corruption) = (connection.get_interrupt_handle(), self.corruption.clone());
         let check = move || {
-            if let Some(reason) = damage_in(&connection) {
-                damage.send_replace(Some(reason));
+            if let Some(reason) = corruption_in(&connection) {
+                corruption.send_replace(Some(reason));
             }
         };
         match std::thread::Builder::new().name("sqlite-check".to_owned()).spawn(check) {
@@ -290,7 +290,11 @@ impl Reader {
     }
 
     /// The tables of the statements that `prepare` compiles; `None` if a statement does not compile.
-    pub fn analyze(&self, scope: Scope, prepare: impl FnOnce(&Connection) -> rusqlite::Result<()>) -> Option<Touched> {
+    pub fn analyze(
+        &self,
+        scope: Scope,
+        prepare: impl FnOnce(&Connection) -> rusqlite::Result<()>,
+    ) -> Option<AccessedTables> {
         // SQLite notices a schema change of another connection only when a statement runs.
         self.engine_query(read_applied_index).ok()?;
         self.guard.set_mode(Mode::Look(scope));
@@ -343,7 +347,7 @@ impl Drop for Readers {
 
 /// SQLite's message about damage in a state file or its indexes. Needs a new connection. A full-text index that does
 /// not match its table is not damage, because it is the same on every member.
-pub(super) fn damage_in(connection: &Connection) -> Option<String> {
+pub(super) fn corruption_in(connection: &Connection) -> Option<String> {
     let lines = without_depth_limit(|| {
         let mut check = connection.prepare("PRAGMA integrity_check")?;
         let rows = check.query_map([], |row| row.get::<_, String>(0))?;
@@ -393,9 +397,9 @@ mod tests {
         let at = bytes.windows(entry.len()).position(|window| window == entry).unwrap() + entry.len() - 1;
         bytes[at] = 77;
         std::fs::write(&path, bytes).unwrap();
-        let damage = watch::Sender::new(None);
-        let mut reported = damage.subscribe();
-        let readers = Readers::new(path, damage);
+        let corruption = watch::Sender::new(None);
+        let mut reported = corruption.subscribe();
+        let readers = Readers::new(path, corruption);
         let read = |sql: &'static str| {
             readers.with(Duration::from_secs(5), move |reader| {
                 Ok(reader.connection().query_row(sql, [], |row| row.get::<_, String>(0))?)

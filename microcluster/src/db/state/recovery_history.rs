@@ -2,7 +2,7 @@
 
 use rusqlite::{Connection, OptionalExtension};
 
-use crate::db::entry::RecoveryMark;
+use crate::db::entry::RecoveryId;
 
 pub(crate) const TABLE: &str = "CREATE TABLE IF NOT EXISTS microcluster_recovery(
     log_index INTEGER PRIMARY KEY,
@@ -12,7 +12,7 @@ pub(crate) const TABLE: &str = "CREATE TABLE IF NOT EXISTS microcluster_recovery
 ) STRICT";
 
 /// The recoveries in the history of the state behind `connection`, the last one first.
-pub(crate) fn recoveries(connection: &Connection) -> rusqlite::Result<Vec<RecoveryMark>> {
+pub(crate) fn recoveries(connection: &Connection) -> rusqlite::Result<Vec<RecoveryId>> {
     let has_table = "SELECT 1 FROM sqlite_schema WHERE name = 'microcluster_recovery'";
     if connection.query_row(has_table, [], |_| Ok(())).optional()?.is_none() {
         return Ok(Vec::new());
@@ -21,7 +21,7 @@ pub(crate) fn recoveries(connection: &Connection) -> rusqlite::Result<Vec<Recove
         connection.prepare("SELECT term, node, log_index, nonce FROM microcluster_recovery ORDER BY log_index DESC")?;
     let mark = |row: &rusqlite::Row<'_>| {
         let number = |column| row.get::<_, i64>(column).map(i64::cast_unsigned);
-        Ok(RecoveryMark { term: number(0)?, node: number(1)?, index: number(2)?, nonce: number(3)? })
+        Ok(RecoveryId { term: number(0)?, node: number(1)?, index: number(2)?, nonce: number(3)? })
     };
     rows.query_map([], mark)?.collect()
 }

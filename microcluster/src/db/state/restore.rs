@@ -32,12 +32,12 @@ use super::executor::{cut, is_of_machine};
 use super::readers::open_read_only;
 use super::state_file;
 use crate::db::entry::{
-    Answered, Batch, Body, Counter, DecodeError, Entry, Failure, LogId, Outcome, Request, Restoration, Scope,
-    Statement, is_corruption,
+    Batch, Body, CompletedWrite, Counter, DecodeError, Entry, Failure, LogId, Outcome, Request, RestoreParameters,
+    Scope, Statement, is_corruption,
 };
 use crate::db::sql::identifier;
 
-pub(crate) use prepare::{PreparedFile, ProductFileError, keep_product_tables};
+pub(crate) use prepare::{ApplicationFileError, PreparedFile, keep_application_tables};
 pub(crate) use sql_file::{SqlFileError, load_sql};
 
 /// The prefix of restore files in the state directory.
@@ -78,8 +78,8 @@ pub(crate) fn old_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// The file that a restore needs.
 pub(crate) fn needed_file(dir: &Path, entry: &Entry) -> Result<PathBuf, ApplyError> {
-    let (_, restoration) = decode(entry)?;
-    Ok(file_path(dir, restoration.file))
+    let (_, restore_parameters) = decode(entry)?;
+    Ok(file_path(dir, restore_parameters.file))
 }
 
 /// Applies the entry with the restore. `true`: `file` has the whole new state, and the caller puts it in place of the
@@ -89,22 +89,22 @@ pub(crate) fn apply(
     present: &Path,
     file: &Path,
     entry: &Entry,
-) -> Result<(Vec<Answered>, bool), ApplyError> {
-    let (request, restoration) = decode(entry)?;
+) -> Result<(Vec<CompletedWrite>, bool), ApplyError> {
+    let (request, restore_parameters) = decode(entry)?;
     if applier.earlier_outcome(request.id).is_some() {
         return Ok((applier.apply(std::slice::from_ref(entry))?, false));
     }
     if !file.exists() {
         return Err(ApplyError::LacksFile { index: entry.log_id.index });
     }
-    match make_state(applier, present, file, entry, &request, restoration) {
+    match make_state(applier, present, file, entry, &request, restore_parameters) {
         // All members have the same file, so this is the same on each.
         Err(ApplyError::Sqlite(error)) if !is_of_machine(&error) => {
             if is_corruption(&error) && !is_sound(&Connection::open(file)?)? {
                 return Err(ApplyError::LacksFile { index: entry.log_id.index });
             }
             let failure = Failure::Sql { message: cut(format!("the tables cannot be restored: {error}")) };
-            return Ok((vec![applier.refuse(entry, &request, failure)?], false));
+            return Ok((vec![applier.reject(entry, &request, failure)?], false));
         }
         made => made?,
     }
@@ -115,7 +115,7 @@ pub(crate) fn apply(
     let outcome = Sessions::load(&new)?.earlier_outcome(request.id).ok_or_else(missing)?;
     match outcome {
         Outcome::Done(_) => Ok((vec![(request.id, entry.log_id.index, outcome)], true)),
-        Outcome::Failed(failure) => Ok((vec![applier.refuse(entry, &request, failure)?], false)),
+        Outcome::Failed(failure) => Ok((vec![applier.reject(entry, &request, failure)?], false)),
     }
 }
 
@@ -126,7 +126,7 @@ fn make_state(
     file: &Path,
     entry: &Entry,
     request: &Request,
-    restoration: Restoration,
+    restore_parameters: RestoreParameters,
 ) -> Result<(), ApplyError> {
     let at = position_in(file)?;
     if at == Some(entry.log_id) {
@@ -135,17 +135,17 @@ fn make_state(
     if at.is_none() || at != applier.position().last_applied {
         take_over(file, present)?;
     }
-    let statements = statements(present, file, restoration)?;
+    let statements = statements(present, file, restore_parameters)?;
     Applier::open(file)?.apply(&[with_statements(entry, request, statements)?]).map(drop)
 }
 
-fn decode(entry: &Entry) -> Result<(Request, Restoration), ApplyError> {
+fn decode(entry: &Entry) -> Result<(Request, RestoreParameters), ApplyError> {
     let failed = |source| ApplyError::Entry { index: entry.log_id.index, source };
     let EntryPayload::Normal(command) = &entry.payload else { return Err(failed(DecodeError::Empty)) };
     let mut batch = Batch::decode(command).map_err(failed)?;
     let request = batch.requests.pop().ok_or_else(|| failed(DecodeError::Empty))?;
     match &request.body {
-        Body::Restore(restoration) => Ok((request.clone(), restoration.clone())),
+        Body::Restore(restore_parameters) => Ok((request.clone(), restore_parameters.clone())),
         _ => Err(failed(DecodeError::Empty)),
     }
 }
@@ -228,8 +228,12 @@ fn copy_sequences(new: &Connection) -> rusqlite::Result<()> {
 
 /// The statements to run on the new tables: they record the schema versions, advance the counters, and finish with
 /// those of the entry.
-fn statements(present: &Path, file: &Path, restoration: Restoration) -> Result<Vec<Statement>, ApplyError> {
-    let Restoration { schema, counters, then, .. } = restoration;
+fn statements(
+    present: &Path,
+    file: &Path,
+    restore_parameters: RestoreParameters,
+) -> Result<Vec<Statement>, ApplyError> {
+    let RestoreParameters { schema, counters, then, .. } = restore_parameters;
     let (present, new) = (open_read_only(present)?, open_read_only(file)?);
     let old = "DELETE FROM core_schema WHERE kind = 'external' OR kind LIKE 'module %'";
     let row = "INSERT INTO core_schema (kind, version) VALUES (?1, ?2)";

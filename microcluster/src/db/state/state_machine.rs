@@ -18,7 +18,7 @@ use crate::db::entry::{
     StorageIOError, StoredMembership, TypeConfig,
 };
 
-pub(crate) use disk_space::{DiskRoom, check_room, free_bytes, watch_room};
+pub(crate) use disk_space::{DiskSpace, check_space, free_bytes, watch_space};
 pub(crate) use snapshot::{OwnState, PinnedSnapshot, SnapshotError};
 
 /// Gets the state of another member that has applied the log up to an index at least, as a file in a folder with its

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::corruption::is_damage;
+use super::corruption::means_corruption;
 use super::state_file;
 use super::writer::WriterError;
 use crate::error::chain;
@@ -53,11 +53,11 @@ struct Progress {
 }
 
 impl Checkpointer {
-    /// Starts the thread, which reports a damaged file through `damage`.
-    pub fn start(damage: watch::Sender<Option<String>>) -> std::io::Result<Checkpointer> {
+    /// Starts the thread, which reports a damaged file through `corruption`.
+    pub fn start(corruption: watch::Sender<Option<String>>) -> std::io::Result<Checkpointer> {
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
         let progress = Arc::new(Progress::default());
-        let thread = Thread { open: None, progress: Arc::clone(&progress), damage };
+        let thread = Thread { open: None, progress: Arc::clone(&progress), corruption };
         let thread =
             std::thread::Builder::new().name("sqlite-checkpoint".to_owned()).spawn(move || thread.run(receiver))?;
         Ok(Checkpointer { running: Mutex::new(Some((jobs, thread))), progress })
@@ -141,7 +141,7 @@ impl Drop for Checkpointer {
 struct Thread {
     open: Option<Open>,
     progress: Arc<Progress>,
-    damage: watch::Sender<Option<String>>,
+    corruption: watch::Sender<Option<String>>,
 }
 
 /// The open state file.
@@ -157,13 +157,13 @@ impl Thread {
         while let Some(job) = jobs.blocking_recv() {
             match job {
                 Job::Checkpoint { path } => {
-                    if let Err(error) = self.copy_most(&path).inspect_err(|e| self.note_damage(e)) {
+                    if let Err(error) = self.copy_most(&path).inspect_err(|e| self.note_corruption(e)) {
                         tracing::warn!(error = %chain(&error), "cannot copy the write-ahead log into the state file");
                     }
                     self.progress.is_running.store(false, Ordering::Release);
                 }
                 Job::Sync { path, done } => {
-                    let synced = self.sync(&path).inspect_err(|e| self.note_damage(e));
+                    let synced = self.sync(&path).inspect_err(|e| self.note_corruption(e));
                     // The receiver is gone if the caller was cancelled.
                     drop(done.send(synced));
                 }
@@ -214,9 +214,9 @@ impl Thread {
         self.open.as_ref().ok_or(WriterError::Ended)
     }
 
-    fn note_damage(&self, error: &WriterError) {
-        if is_damage(error) {
-            self.damage.send_replace(Some(chain(error)));
+    fn note_corruption(&self, error: &WriterError) {
+        if means_corruption(error) {
+            self.corruption.send_replace(Some(chain(error)));
         }
     }
 }

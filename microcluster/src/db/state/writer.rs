@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::activity::{Activity, Kind};
 use super::apply::{Applier, ApplyError, Candidate, Position};
-use super::corruption::is_damage;
+use super::corruption::means_corruption;
 use super::digest::{Digest, Digests};
 use super::file_lock::FileLock;
 use super::operation::{Operation, without_depth_limit};
@@ -21,13 +21,13 @@ use super::readers::Readers;
 use super::recovery_history::recoveries;
 use super::restore;
 use super::state_file;
-use super::state_machine::DiskRoom;
+use super::state_machine::DiskSpace;
 use super::vacuum::{CopyLost, ReadEntries, catch_up};
 use super::waiters::Waiters;
 use super::wal_checkpoint::Checkpointer;
 use super::watch::TableClock;
 use super::written_tables::Written;
-use crate::db::entry::{ClusterClock, Command, Entry, NodeId, RecoveryMark, is_mark, is_restore};
+use crate::db::entry::{ClusterClock, Command, Entry, NodeId, RecoveryId, is_mark, is_restore};
 use crate::error::chain;
 use crate::test_breakpoints;
 
@@ -52,11 +52,11 @@ pub(crate) struct Shared {
     /// includes what earlier leaders have told other members.
     pub visible: Arc<AtomicU64>,
     /// The reason why this member's files must not be used any more; `None` if they may be used.
-    pub damage: watch::Sender<Option<String>>,
+    pub corruption: watch::Sender<Option<String>>,
     /// The last recovery from a lost quorum in the history of the state; all zeros if there was none.
-    pub recovery: watch::Sender<RecoveryMark>,
+    pub recovery: watch::Sender<RecoveryId>,
     /// The room on the disk of the state.
-    pub room: watch::Sender<DiskRoom>,
+    pub space: watch::Sender<DiskSpace>,
     /// The time of new entries.
     pub clock: ClusterClock,
     /// The highest version of the cluster's own tables that this member has seen in its replica.
@@ -156,24 +156,24 @@ impl Writer {
         state_file::sync(&path)?;
         let position = applier.position().clone();
         let applied = position.last_applied.map_or(0, |log_id| log_id.index);
-        let damage = watch::Sender::new(None);
+        let corruption = watch::Sender::new(None);
         let shared = Arc::new(Shared {
             waiters: Waiters::default(),
-            readers: Readers::new(path.clone(), damage.clone()),
+            readers: Readers::new(path.clone(), corruption.clone()),
             gate: FileLock::default(),
             activity: Arc::default(),
             digests: Digests::default(),
             tables: Arc::default(),
             applied: watch::Sender::new(applied),
             visible: Arc::new(AtomicU64::new(applied)),
-            damage,
+            corruption,
             recovery: watch::Sender::new(last_recovery(&applier)?),
-            room: watch::Sender::new(DiskRoom::Enough),
+            space: watch::Sender::new(DiskSpace::Enough),
             clock: ClusterClock::default(),
             known_version: AtomicU64::default(),
         });
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
-        let checkpointer = Arc::new(Checkpointer::start(shared.damage.clone())?);
+        let checkpointer = Arc::new(Checkpointer::start(shared.corruption.clone())?);
         checkpointer.follow(applier.connection_mut())?;
         let state = State {
             dir: dir.to_owned(),
@@ -272,7 +272,7 @@ impl State {
             match job {
                 Job::Execute { candidates, leader, done } => self.execute(candidates, leader, done),
                 Job::Apply { entries, done } => {
-                    drop(done.send(self.apply(&entries).inspect_err(|e| self.note_damage(e))))
+                    drop(done.send(self.apply(&entries).inspect_err(|e| self.note_corruption(e))))
                 }
                 Job::Install { file, snapshot, done } => drop(done.send(self.install(&file, snapshot))),
                 Job::Exchange { copy, mut read, done } => drop(done.send(self.exchange(&copy, &mut *read))),
@@ -303,8 +303,8 @@ impl State {
         let executed = self.applier.execute_first(candidates, leader, &self.shared.activity, propose);
         if let Err(error) = executed {
             // If the connection stays unusable, the next apply fails and stops the daemon.
-            let error = WriterError::from(self.applier.recover().err().unwrap_or(error));
-            self.note_damage(&error);
+            let error = WriterError::from(self.applier.reset_connection().err().unwrap_or(error));
+            self.note_corruption(&error);
             match done {
                 Some(done) => drop(done.send(Err(error))),
                 None => tracing::debug!(error = %chain(&error), "an executed entry will be applied again"),
@@ -399,9 +399,9 @@ impl State {
     }
 
     /// Called before the caller gets the error, so that the caller already finds the damage.
-    fn note_damage(&self, error: &WriterError) {
-        if is_damage(error) {
-            self.shared.damage.send_replace(Some(chain(error)));
+    fn note_corruption(&self, error: &WriterError) {
+        if means_corruption(error) {
+            self.shared.corruption.send_replace(Some(chain(error)));
         }
     }
 
@@ -431,6 +431,6 @@ fn groups(entries: &[Entry]) -> impl Iterator<Item = &[Entry]> {
     entries.chunk_by(|one, next| !is_mark(one) && !is_restore(one) && !is_restore(next))
 }
 
-fn last_recovery(applier: &Applier) -> rusqlite::Result<RecoveryMark> {
+fn last_recovery(applier: &Applier) -> rusqlite::Result<RecoveryId> {
     Ok(recoveries(applier.connection())?.first().copied().unwrap_or_default())
 }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use crate::db::entry::Touched;
+use crate::db::entry::AccessedTables;
 
 /// The limit of remembered statements. Above it all are dropped, and count as writes to every table until SQLite
 /// compiles them again.
@@ -29,7 +29,7 @@ pub(crate) struct WriteNotes {
 
 impl WriteNotes {
     /// Notes a statement that ran and writes. `touched` is empty if the statement came from the cache.
-    pub fn note(&self, sql: &str, touched: Touched) {
+    pub fn note(&self, sql: &str, touched: AccessedTables) {
         let mut written = self.written.borrow_mut();
         let mut statements = self.statements.borrow_mut();
         if touched.schema {
@@ -56,7 +56,7 @@ impl WriteNotes {
     }
 
     /// Notes a statement that does not go into the cache.
-    pub fn note_once(&self, touched: Touched) {
+    pub fn note_once(&self, touched: AccessedTables) {
         let mut written = self.written.borrow_mut();
         written.everything |= touched.schema;
         written.tables.extend(touched.writes.iter().map(|table| Arc::from(table.to_lowercase())));
@@ -77,8 +77,12 @@ impl WriteNotes {
 mod tests {
     use super::*;
 
-    fn touched(writes: &[&str], schema: bool) -> Touched {
-        Touched { writes: writes.iter().map(|table| (*table).to_owned()).collect(), schema, ..Touched::default() }
+    fn touched(writes: &[&str], schema: bool) -> AccessedTables {
+        AccessedTables {
+            writes: writes.iter().map(|table| (*table).to_owned()).collect(),
+            schema,
+            ..AccessedTables::default()
+        }
     }
 
     fn tables(written: &Written) -> Vec<&str> {
@@ -90,16 +94,16 @@ mod tests {
         let notes = WriteNotes::default();
         notes.note("a", touched(&["T", "log"], false));
         assert_eq!(tables(&notes.take()), ["log", "t"]);
-        notes.note("a", Touched::default());
+        notes.note("a", AccessedTables::default());
         assert_eq!(tables(&notes.take()), ["log", "t"]);
         notes.note("a", touched(&["t_docsize"], false));
         assert_eq!(tables(&notes.take()), ["log", "t", "t_docsize"], "its own tables are added");
         assert_eq!(notes.take(), Written::default());
-        notes.note("never seen", Touched::default());
+        notes.note("never seen", AccessedTables::default());
         assert!(notes.take().everything);
         notes.note("b", touched(&["sqlite_master"], true));
         assert!(notes.take().everything);
-        notes.note("a", Touched::default());
+        notes.note("a", AccessedTables::default());
         assert!(notes.take().everything, "after a change of the schema, the tables are unknown");
         notes.note_once(touched(&["T"], false));
         assert_eq!(tables(&notes.take()), ["t"]);

@@ -61,9 +61,9 @@ async fn a_request_that_fails_on_every_member_changes_nothing() {
     assert!(verification.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same), "{verification:?}");
 }
 
-/// By hand, for a million statements: `REQUESTS=350000 TEST_SEED=1 cargo test --workspace --lib random_trouble`.
+/// By hand, for a million statements: `REQUESTS=350000 TEST_SEED=1 cargo test --workspace --lib random_requests`.
 #[tokio::test]
-async fn random_trouble_has_the_outcome_that_sqlite_gives() {
+async fn random_requests_have_the_outcome_that_sqlite_gives() {
     let requests = std::env::var("REQUESTS").map_or(REQUESTS, |count| count.parse().unwrap());
     for seed in seeds(ROUNDS) {
         println!("random trouble: run again with TEST_SEED={seed}");

@@ -244,7 +244,7 @@ impl Cluster {
     }
 
     /// Changes bytes in the state file of a member that is down.
-    pub fn damage_state(&self, id: NodeId, find: &[u8], replacement: &[u8]) {
+    pub fn corrupt_state(&self, id: NodeId, find: &[u8], replacement: &[u8]) {
         let path = crate::db::state::state_file::current(&self.dirs[&id].path().join("state")).unwrap();
         // The write-ahead log has its own checksums, so the bytes must be in the main file.
         let connection = rusqlite::Connection::open(&path).unwrap();

@@ -27,7 +27,7 @@ async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
     let entered = db.inner.shared.gate.enter_as_writer();
     // The limit of one member.
     let mut ours = FuturesUnordered::new();
-    let refused = loop {
+    let rejected = loop {
         let mut write = Box::pin(db.execute("INSERT INTO t VALUES (1)", ()));
         match write.as_mut().now_or_never() {
             None => ours.push(write),
@@ -35,12 +35,12 @@ async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
         }
         assert!(ours.len() < 10_000, "no bound");
     };
-    assert!(matches!(refused, Error::Busy { .. }), "{refused:?}");
-    assert_eq!(code(refused), 503);
+    assert!(matches!(rejected, Error::Busy { .. }), "{rejected:?}");
+    assert_eq!(code(rejected), 503);
     // The leader's limit for all members.
     let sequencer = &db.inner.service.sequencer;
     let mut theirs = FuturesUnordered::new();
-    let refused = loop {
+    let rejected = loop {
         let request = insertion(theirs.len() as u64 + 1, Value::Integer(2));
         let patient =
             Terms { client: String::new(), execution: Duration::from_secs(60), queue: Duration::from_secs(600) };
@@ -51,7 +51,7 @@ async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
         }
         assert!(theirs.len() < 20_000, "no bound");
     };
-    assert_eq!(refused, SubmitError::Busy);
+    assert_eq!(rejected, SubmitError::Busy);
     drop(entered);
     // The waiting writes are done, and the refused ones are not.
     let (one, two) = (ours.len(), theirs.len());
@@ -72,7 +72,7 @@ async fn the_bytes_that_wait_for_the_leader_have_a_bound() {
     let entered = db.inner.shared.gate.enter_as_writer();
     let megabytes = |count: usize| Value::Blob(vec![0; count << 20]);
     let mut waiting = Vec::new();
-    let refused = loop {
+    let rejected = loop {
         let request = insertion(waiting.len() as u64 + 1, megabytes(15));
         let mut submitted = Box::pin(db.inner.service.sequencer.submit(request, None));
         match submitted.as_mut().now_or_never() {
@@ -81,7 +81,7 @@ async fn the_bytes_that_wait_for_the_leader_have_a_bound() {
         }
         assert!(waiting.len() < 20, "no bound");
     };
-    assert_eq!(refused, SubmitError::Busy);
+    assert_eq!(rejected, SubmitError::Busy);
     assert!(waiting.len() <= 4, "{} of 15 MiB wait", waiting.len());
     let error = db.execute("INSERT INTO t VALUES (?1)", vec![megabytes(15)]).await.unwrap_err();
     assert!(matches!(error, Error::Busy { .. }), "{error:?}");
@@ -101,7 +101,7 @@ async fn writes_that_wait_together_share_an_entry() {
         waiting.push(submitted);
     }
     drop(holder);
-    let indices: Vec<u64> = waiting.map(|answer| answer.unwrap().index).collect().await;
+    let indices: Vec<u64> = waiting.map(|response| response.unwrap().index).collect().await;
     // A batch that has run for 50 ms is closed, and a busy machine can pause for that long.
     assert!(indices.iter().max().unwrap() - indices.iter().min().unwrap() <= 1, "{indices:?}");
 }
@@ -127,13 +127,13 @@ async fn a_member_with_thousands_of_writes_in_flight_still_gets_answers() {
         }
     }
     let asked = peers.call(id, &address, Call::Ping);
-    let answer = tokio::time::timeout(Duration::from_secs(10), asked).await;
-    assert!(matches!(answer, Ok(Ok(Reply::Pong(_)))), "{answer:?}");
+    let response = tokio::time::timeout(Duration::from_secs(10), asked).await;
+    assert!(matches!(response, Ok(Ok(Reply::Pong(_)))), "{response:?}");
     // The writes that the leader's sequencer does not get at once wait, and are not refused.
     drop(entered);
     for write in writes {
-        let answer = write.await.unwrap();
-        assert!(!matches!(answer, Ok(Reply::Submit(Err(SubmitError::Busy)))), "{answer:?}");
+        let response = write.await.unwrap();
+        assert!(!matches!(response, Ok(Reply::Submit(Err(SubmitError::Busy)))), "{response:?}");
     }
 }
 

@@ -38,7 +38,7 @@ async fn a_read_can_ask_for_what_another_member_has_seen() {
 async fn another_node_at_an_address_is_told_from_no_node() {
     let mut cluster = Cluster::new(3).await;
     let db = cluster.db(1);
-    let timeout = crate::db::SilenceTimeout { silence: Duration::from_secs(5), least: Duration::from_secs(5) };
+    let timeout = crate::db::ResponseTimeout { silence: Duration::from_secs(5), least: Duration::from_secs(5) };
     let ping = async |id, at| db.is_there(id, &harness::address(at), timeout).await;
     assert_eq!(ping(2, 2).await.unwrap().node_id, 2);
     let error = ping(9, 2).await.unwrap_err();
@@ -336,7 +336,7 @@ async fn a_damaged_state_file_is_found() {
     let verification = cluster.db(2).verify().await.unwrap();
     assert!(verification.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same), "{verification:?}");
     cluster.kill(3).await;
-    cluster.damage_state(3, b"brown fox", b"brown fix");
+    cluster.corrupt_state(3, b"brown fox", b"brown fix");
     cluster.start(3).await;
     cluster.db(3).linearize().await.unwrap();
     let verification = cluster.db(1).verify().await.unwrap();

@@ -23,8 +23,8 @@ async fn linearizable_reads_that_arrive_together_share_a_round_of_the_quorum() {
     let rounds = || db.inner.consensus.leadership.read_rounds.load(Ordering::Relaxed);
     let before = rounds();
     let read = || db.query_row(Consistency::Linearizable, "SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0));
-    for answer in join_all((0..READS).map(|_| read())).await {
-        assert_eq!(answer.unwrap(), Some(0));
+    for response in join_all((0..READS).map(|_| read())).await {
+        assert_eq!(response.unwrap(), Some(0));
     }
     let taken = rounds() - before;
     assert!((1..READS as u64 / 4).contains(&taken), "{READS} reads took {taken} rounds");

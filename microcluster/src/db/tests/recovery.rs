@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use super::count;
 use super::harness::{Cluster, peer, until};
 use crate::db::Consistency;
-use crate::db::entry::RecoveryMark;
+use crate::db::entry::RecoveryId;
 use crate::db::recovery::{Draft, OfflineError, look, recoveries};
 
 /// Makes member 1 the only voter, from its own disk.
-async fn recover(dir: PathBuf) -> Result<RecoveryMark, OfflineError> {
+async fn recover(dir: PathBuf) -> Result<RecoveryId, OfflineError> {
     let work = move || {
         let target = dir.join("new");
         let (draft, outline) = Draft::copy(&dir, 1, &target)?;
@@ -95,5 +95,5 @@ async fn a_damaged_database_cannot_be_recovered() {
     std::fs::remove_dir_all(cluster.dir(1).join("log")).unwrap();
     std::fs::create_dir(cluster.dir(1).join("log")).unwrap();
     let error = recover(cluster.dir(1).to_owned()).await.unwrap_err();
-    assert!(matches!(error, OfflineError::Damaged { .. }), "{error:?}");
+    assert!(matches!(error, OfflineError::Corrupt { .. }), "{error:?}");
 }

@@ -4,19 +4,21 @@ mod round_trip;
 
 use super::harness::{Cluster, until};
 use crate::db::database::RestoreFile;
-use crate::db::{Consistency, Counter, Database, Error, Restoration, RestoreError, Verdict, keep_product_tables};
+use crate::db::{
+    Consistency, Counter, Database, Error, RestoreError, RestoreParameters, Verdict, keep_application_tables,
+};
 
 /// The file for a restore of the present tables.
 async fn taken(db: &Database) -> RestoreFile {
     let (copy, ()) = db.copy(|_| Ok(())).await.unwrap();
     let file = db.restore_file();
     std::fs::copy(copy.path(), file.path()).unwrap();
-    keep_product_tables(&file.path(), &[], &[]).unwrap();
+    keep_application_tables(&file.path(), &[], &[]).unwrap();
     file
 }
 
-fn restoration(counters: Vec<Counter>) -> Restoration {
-    Restoration { file: 0, schema: Vec::new(), counters, then: Vec::new() }
+fn restore_parameters(counters: Vec<Counter>) -> RestoreParameters {
+    RestoreParameters { file: 0, schema: Vec::new(), counters, then: Vec::new() }
 }
 
 async fn texts(db: &Database, sql: &str) -> Vec<String> {
@@ -44,7 +46,7 @@ async fn a_restore_is_one_change_of_all_members() {
         Counter::new("SELECT max(number) FROM history", ["INSERT INTO history(number) VALUES (?1)"]),
         Counter::new("SELECT max(a) FROM gone", ["INSERT INTO gone VALUES (?1)"]),
     ];
-    let restored = db.restore(file, restoration(counters), |_| ()).await.unwrap();
+    let restored = db.restore(file, restore_parameters(counters), |_| ()).await.unwrap();
     assert!(restored.without_file.is_empty() && restored.index > 0, "{restored:?}");
     for id in 1..=3 {
         let db = cluster.db(id);
@@ -76,7 +78,7 @@ async fn a_member_without_the_file_gets_the_state_of_another_one() {
     let file = taken(&db).await;
     db.execute("UPDATE t SET a = 'later'", ()).await.unwrap();
     cluster.kill(away).await;
-    let restored = db.restore(file, restoration(Vec::new()), |_| ()).await.unwrap();
+    let restored = db.restore(file, restore_parameters(Vec::new()), |_| ()).await.unwrap();
     assert_eq!(restored.without_file.len(), 1, "{restored:?}");
     db.execute("INSERT INTO t VALUES ('y')", ()).await.unwrap();
     cluster.start(away).await;
@@ -90,8 +92,8 @@ async fn a_member_without_the_file_gets_the_state_of_another_one() {
     for id in (1..=3).filter(|id| *id != leader) {
         cluster.kill(id).await;
     }
-    let (path, refused) = (file.path(), db.restore(file, restoration(Vec::new()), |_| ()).await.unwrap_err());
-    assert!(matches!(refused, RestoreError::Members { .. }), "{refused}");
+    let (path, rejected) = (file.path(), db.restore(file, restore_parameters(Vec::new()), |_| ()).await.unwrap_err());
+    assert!(matches!(rejected, RestoreError::Members { .. }), "{rejected}");
     assert!(!path.exists(), "the file of a restore that was refused is removed");
 }
 
@@ -104,7 +106,7 @@ async fn a_restore_that_fails_changes_nothing() {
     db.execute("INSERT INTO t VALUES (2)", ()).await.unwrap();
     let before = cluster.dump(1).await;
     let counter = Counter::new("SELECT max(a) FROM t", ["INSERT INTO t SELECT NULL WHERE ?1"]);
-    let failed = db.restore(file, restoration(vec![counter]), |_| ()).await.unwrap_err();
+    let failed = db.restore(file, restore_parameters(vec![counter]), |_| ()).await.unwrap_err();
     assert!(matches!(failed, RestoreError::Database(Error::Constraint { .. })), "{failed:?}");
     assert_eq!(cluster.dump(1).await, before);
     db.execute("INSERT INTO t VALUES (3)", ()).await.unwrap();

@@ -99,7 +99,7 @@ async fn a_dump_of_sqlite3_loads_and_so_does_our_own() {
     db.linearize().await.unwrap();
     let ours = {
         let shared = std::sync::Arc::clone(&db.inner.shared);
-        let contents = Contents { product_only: true, ..Contents::default() };
+        let contents = Contents { application_only: true, ..Contents::default() };
         shared
             .readers
             .with(Duration::from_secs(9), |reader| crate::db::state::dump::dump(reader.connection(), contents))
@@ -311,7 +311,7 @@ async fn statements_do_what_they_do_in_sqlite() {
             assert_eq!(text.as_deref(), expected, "{pragma}");
         }
     }
-    for refused in [
+    for rejected in [
         "BEGIN",
         "COMMIT",
         "BEGIN; INSERT INTO task(name) VALUES ('x')",
@@ -320,8 +320,8 @@ async fn statements_do_what_they_do_in_sqlite() {
         "PRAGMA journal_mode=DELETE",
         "PRAGMA case_sensitive_like=ON",
     ] {
-        let error = run(&db, refused).await.unwrap_err();
-        assert!(matches!(error, Error::Refused { .. }), "{refused}: {error:?}");
+        let error = run(&db, rejected).await.unwrap_err();
+        assert!(matches!(error, Error::Refused { .. }), "{rejected}: {error:?}");
     }
     cluster.restart(1).await;
     assert_eq!(told(&cluster.db(1), "PRAGMA user_version").await, Value::Integer(3));
@@ -413,8 +413,8 @@ async fn statements_with_parameters_of_their_own_are_one_transaction() {
     assert_eq!(count(&cluster, 1, "t").await, 4);
     // Pieces of a longer text: a transaction begins in one and ends in another.
     done(&db, "CREATE TABLE p(id INTEGER PRIMARY KEY); CREATE TABLE c(p REFERENCES p(id))").await;
-    for piece in ["PRAGMA foreign_keys=OFF; BEGIN; INSERT INTO c VALUES (1)", "INSERT INTO p VALUES (1); COMMIT"] {
-        db.write(vec![Statement::new(piece)], WriteForm::Piece.into()).await.unwrap();
+    for chunk in ["PRAGMA foreign_keys=OFF; BEGIN; INSERT INTO c VALUES (1)", "INSERT INTO p VALUES (1); COMMIT"] {
+        db.write(vec![Statement::new(chunk)], WriteForm::Chunk.into()).await.unwrap();
     }
     members_agree(&cluster).await;
 }

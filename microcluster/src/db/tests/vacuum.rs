@@ -69,10 +69,10 @@ async fn a_follower_without_any_room_waits() {
     cluster.wait_same().await;
     let free = cluster.dir(follower).join("free-bytes");
     fs::write(&free, "1").unwrap();
-    let room = cluster.db(follower).room();
+    let space = cluster.db(follower).space();
     until("the follower has seen it", || async {
         db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
-        *room.borrow() == crate::db::DiskRoom::None
+        *space.borrow() == crate::db::DiskSpace::None
     })
     .await;
     let before = cluster.db(follower).status().last_log_index;

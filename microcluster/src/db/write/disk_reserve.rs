@@ -2,14 +2,14 @@
 
 use microcluster_client::sql::statements;
 
-pub(super) use crate::db::entry::NO_ROOM;
+pub(super) use crate::db::entry::NO_SPACE;
 use crate::db::entry::{Body, Scope};
 use crate::db::sql::begins_with;
-use crate::db::state::DiskRoom;
+use crate::db::state::DiskSpace;
 
 /// Whether the request may use the reserve: it is the cluster's own, such as the removal of a member, or it only
 /// deletes, and the log has room for that.
-pub(super) fn may_use_reserve(scope: Scope, body: &Body, room: DiskRoom) -> bool {
+pub(super) fn may_use_reserve(scope: Scope, body: &Body, space: DiskSpace) -> bool {
     let deletes = |text: &str| {
         statements(text).all(|statement| ["DELETE", "DROP"].iter().any(|word| begins_with(statement.text, &[word])))
     };
@@ -21,5 +21,5 @@ pub(super) fn may_use_reserve(scope: Scope, body: &Body, room: DiskRoom) -> bool
             parts.iter().all(|part| deletes(&part.sql))
         }
     };
-    scope == Scope::Core || room > DiskRoom::None && only_deletes()
+    scope == Scope::Core || space > DiskSpace::None && only_deletes()
 }

@@ -15,16 +15,16 @@ const CLOSED: &str = "microcluster: closed fence";
 pub(crate) struct Fence {
     guard: Arc<Statement>,
     /// The error of a refused write.
-    refusal: Arc<str>,
+    rejection: Arc<str>,
 }
 
 impl Fence {
-    /// `condition` is an SQL expression about replicated tables. A refused write fails with `refusal`.
-    pub fn new(condition: &str, parameters: Vec<Value>, refusal: &str) -> Fence {
+    /// `condition` is an SQL expression about replicated tables. A refused write fails with `rejection`.
+    pub fn new(condition: &str, parameters: Vec<Value>, rejection: &str) -> Fence {
         // Outside of triggers SQL has no RAISE. A wrong JSON path fails too, in a query that writes nothing, and every
         // released member can apply it.
         let sql = format!("SELECT json_type('{{}}', CASE WHEN {condition} THEN '$' ELSE '{CLOSED}' END)");
-        Fence { guard: Arc::new(Statement { sql, parameters }), refusal: refusal.into() }
+        Fence { guard: Arc::new(Statement { sql, parameters }), rejection: rejection.into() }
     }
 
     /// The same request with the condition. It comes last, because the place of a statement decides its random numbers.
@@ -49,7 +49,7 @@ impl Fence {
 
     pub(super) fn refused(&self, error: Error) -> Error {
         match error {
-            Error::Sql { message } if message.contains(CLOSED) => Error::Fenced { message: self.refusal.to_string() },
+            Error::Sql { message } if message.contains(CLOSED) => Error::Fenced { message: self.rejection.to_string() },
             other => other,
         }
     }
@@ -62,7 +62,7 @@ mod tests {
     use crate::db::tests::harness::Cluster;
     use crate::db::{Consistency, Database};
 
-    fn is_refused<T: std::fmt::Debug>(result: Result<T, Error>) {
+    fn is_rejected<T: std::fmt::Debug>(result: Result<T, Error>) {
         match result.unwrap_err() {
             Error::Fenced { message } => assert_eq!(message, "it is closed"),
             other => panic!("{other:?}"),
@@ -104,7 +104,7 @@ mod tests {
         };
         assert_eq!(count().await, 7);
         db.execute("UPDATE part SET generation = 2", ()).await.unwrap();
-        write(&fenced).await.into_iter().for_each(is_refused);
+        write(&fenced).await.into_iter().for_each(is_rejected);
         assert_eq!(count().await, 7, "nothing of a refused write stays");
         assert!(write(&db).await.iter().all(Result::is_ok), "other writes have no fence");
     }

@@ -15,16 +15,16 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::caller::Caller;
-use super::disk_reserve::{NO_ROOM, may_use_reserve};
+use super::disk_reserve::{NO_SPACE, may_use_reserve};
 use super::sequencer::Sequencer;
 use crate::db::entry::{
     Body, Error, Grant, LockCall, LockReply, Outcome, QueryResult, Request, RequestId, Scope, Seen, Submission, Terms,
     TransactionGroup,
 };
 use crate::db::raft::{Peers, ReadIndex, Status};
-use crate::db::state::{DiskRoom, Level, NumberedWrite, Shared};
+use crate::db::state::{DiskSpace, Level, NumberedWrite, Shared};
 pub(super) use calls::BUSY;
-use calls::{AskingIndex, Leader, Locking, Submitting};
+use calls::{Leader, Locking, ReadingIndex, Submitting};
 use read_index_batch::ReadIndexBatch;
 
 /// How many requests of this member may be in flight. The sessions of the replicated state remember as many.
@@ -134,10 +134,10 @@ impl Forwarder {
 
     async fn send(&self, submission: Submission, terms: Option<Terms>) -> Result<(u64, Vec<QueryResult>), Error> {
         self.check(submission.request.scope, &submission.request.body)?;
-        let answer = self.ask_leader(Submitting { submission, terms }, Instant::now() + self.timeout).await?;
-        self.answered.fetch_max(answer.index, Ordering::AcqRel);
-        match answer.outcome {
-            Outcome::Done(results) => Ok((answer.index, results)),
+        let response = self.ask_leader(Submitting { submission, terms }, Instant::now() + self.timeout).await?;
+        self.answered.fetch_max(response.index, Ordering::AcqRel);
+        match response.outcome {
+            Outcome::Done(results) => Ok((response.index, results)),
             Outcome::Failed(failure) => Err(failure.into()),
         }
     }
@@ -153,8 +153,8 @@ impl Forwarder {
             return Err(Error::TooLarge { what: "the request", size, limit: REQUEST_BYTES_MAX });
         }
         // Whether the log has room is for the leader to say.
-        if *self.shared.room.borrow() < DiskRoom::Enough && !may_use_reserve(scope, body, DiskRoom::Reserve) {
-            return Err(Error::NoRoom { message: NO_ROOM.to_owned() });
+        if *self.shared.space.borrow() < DiskSpace::Enough && !may_use_reserve(scope, body, DiskSpace::Reserve) {
+            return Err(Error::NoRoom { message: NO_SPACE.to_owned() });
         }
         Ok(())
     }
@@ -213,7 +213,7 @@ impl Forwarder {
     pub async fn read_index(&self) -> Result<u64, Error> {
         loop {
             self.compared().await?;
-            let index = self.ask_leader(AskingIndex, Instant::now() + self.timeout).await?;
+            let index = self.ask_leader(ReadingIndex, Instant::now() + self.timeout).await?;
             // The answer may come from a leader whose log has not been compared yet.
             if self.is_compared() {
                 return Ok(index);
@@ -234,7 +234,7 @@ impl Forwarder {
                     return Err(Error::ShuttingDown);
                 }
                 tokio::select! {
-                    damage = self.read_index.compared() => if let Some(reason) = damage {
+                    corruption = self.read_index.compared() => if let Some(reason) = corruption {
                         return Err(Error::NoQuorum { detail: format!("this member is being rebuilt: {reason}") });
                     },
                     changed = status.changed() => if changed.is_err() { return Err(Error::ShuttingDown) },

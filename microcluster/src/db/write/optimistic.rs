@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use rusqlite::Connection;
 
-use crate::db::entry::{Body, Request, Seen, Touched};
+use crate::db::entry::{AccessedTables, Body, Request, Seen};
 use crate::db::state::Readers;
 use analysis::writes_touched;
 
@@ -59,7 +59,7 @@ impl History {
 }
 
 /// What the leader validates for a transaction that has used the `touched` tables on the state at `index`.
-pub(super) fn seen(connection: &Connection, index: u64, mut touched: Touched) -> Seen {
+pub(super) fn seen(connection: &Connection, index: u64, mut touched: AccessedTables) -> Seen {
     // A virtual table reads further tables while it runs, so the transaction conflicts with every write.
     let is_virtual = |table: &String| {
         let sql = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?1 AND type = 'table' AND rootpage = 0)";

@@ -19,14 +19,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::disk_reserve::may_use_reserve;
 use crate::db::entry::{
-    Answer, Body, Failure, LockCall, LockReply, Outcomes, Request, Scope, Submission, SubmitError, Terms,
-    TransactionGroup,
+    Body, Failure, LockCall, LockReply, Outcomes, Request, Scope, Submission, SubmitError, Terms, TransactionGroup,
+    WriteResponse,
 };
 use crate::db::raft::Consensus;
 use crate::db::state::operation::TIMEOUT_MAX;
-use crate::db::state::{DiskRoom, Shared, Writer};
+use crate::db::state::{DiskSpace, Shared, Writer};
 use lock_queue::{Group, Queue};
-use task::Turns;
+use task::SequencerTask;
 
 /// How many bytes of plain writes may wait or be in flight.
 const BYTES_MAX: usize = 64 << 20;
@@ -54,7 +54,7 @@ impl Sequencer {
             Sequencer { queue: Arc::default(), consensus, shared, bytes: Arc::new(Semaphore::new(BYTES_MAX)) };
         let handle = sequencer.clone();
         let task = async move {
-            cancelled.run_until_cancelled(Turns::new(handle.clone(), writer).run()).await;
+            cancelled.run_until_cancelled(SequencerTask::new(handle.clone(), writer).run()).await;
             handle.queue.close();
             handle.shared.waiters.close();
         };
@@ -63,9 +63,9 @@ impl Sequencer {
 
     /// Queues a plain write and waits until this member has applied it. A member that does not know the write lock
     /// sends no `terms`.
-    pub async fn submit(&self, submission: Submission, terms: Option<Terms>) -> Result<Answer, SubmitError> {
+    pub async fn submit(&self, submission: Submission, terms: Option<Terms>) -> Result<WriteResponse, SubmitError> {
         self.check_leader()?;
-        self.check_room(submission.request.scope, &submission.request.body)?;
+        self.check_space(submission.request.scope, &submission.request.body)?;
         let bytes = u32::try_from(submission.request.size()).unwrap_or(u32::MAX);
         // Held until the request is applied, even if the caller stops waiting.
         let permit = Arc::clone(&self.bytes).try_acquire_many_owned(bytes).map_err(|_| SubmitError::Busy)?;
@@ -75,8 +75,8 @@ impl Sequencer {
             let execution = if is_core { timings.writes.migration } else { timings.writes.execution };
             Terms { client: String::new(), execution, queue: timings.request }
         });
-        let answer = self.queue.push_write(submission, terms, permit)?;
-        answer.await.unwrap_or(Err(SubmitError::Lost))
+        let response = self.queue.push_write(submission, terms, permit)?;
+        response.await.unwrap_or(Err(SubmitError::Lost))
     }
 
     /// Serves a call about the write lock. A lease expires when the caller's connection is `closed`.
@@ -133,11 +133,11 @@ impl Sequencer {
             self.consensus.read_index.on_leader().await?;
             return if self.consensus.term() == term { Ok(Outcomes::default()) } else { Err(SubmitError::Conflict) };
         }
-        requests.iter().try_for_each(|request| self.check_room(request.scope, &request.body))?;
+        requests.iter().try_for_each(|request| self.check_space(request.scope, &request.body))?;
         requests.iter_mut().for_each(|request| request.only_in_term = Some(lease.term));
         let (answers, receivers): (Vec<_>, Vec<_>) = requests.iter().map(|_| oneshot::channel()).unzip();
         lease.group.send(Group { requests, answers, is_isolated }).map_err(|_| NOT_LEADER)?;
-        outcomes(receivers.into_iter().map(|answer| async { answer.await.unwrap_or(Err(SubmitError::Lost)) })).await
+        outcomes(receivers.into_iter().map(|response| async { response.await.unwrap_or(Err(SubmitError::Lost)) })).await
     }
 
     /// Decides the outcome of a resent group through the log. Each request gets its first outcome if it has one.
@@ -152,22 +152,26 @@ impl Sequencer {
 
     fn check_leader(&self) -> Result<(), SubmitError> {
         let status = self.consensus.status_watch.borrow();
-        if !status.is_leader() || self.consensus.leadership.handing_over.load(Ordering::Acquire) {
+        if !status.is_leader() || self.consensus.leadership.transferring.load(Ordering::Acquire) {
             return Err(NOT_LEADER);
         }
         if status.has_quorum { Ok(()) } else { Err(SubmitError::NoQuorum) }
     }
 
-    fn check_room(&self, scope: Scope, body: &Body) -> Result<(), SubmitError> {
-        let room = *self.shared.room.borrow();
-        if room == DiskRoom::Enough || may_use_reserve(scope, body, room) { Ok(()) } else { Err(SubmitError::NoRoom) }
+    fn check_space(&self, scope: Scope, body: &Body) -> Result<(), SubmitError> {
+        let space = *self.shared.space.borrow();
+        if space == DiskSpace::Enough || may_use_reserve(scope, body, space) {
+            Ok(())
+        } else {
+            Err(SubmitError::NoRoom)
+        }
     }
 }
 
 async fn outcomes(
-    answers: impl Iterator<Item = impl Future<Output = Result<Answer, SubmitError>>>,
+    answers: impl Iterator<Item = impl Future<Output = Result<WriteResponse, SubmitError>>>,
 ) -> Result<Outcomes, SubmitError> {
     let answers = futures_util::future::try_join_all(answers).await?;
-    let index = answers.iter().map(|answer| answer.index).max().unwrap_or_default();
-    Ok(Outcomes { index, outcomes: answers.into_iter().map(|answer| answer.outcome).collect() })
+    let index = answers.iter().map(|response| response.index).max().unwrap_or_default();
+    Ok(Outcomes { index, outcomes: answers.into_iter().map(|response| response.outcome).collect() })
 }

@@ -21,7 +21,7 @@ const INTERRUPTED: i32 = 130;
 
 /// The flags that say what to read from an address in S3.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Moment {
+pub(in crate::cli) struct RestorePoint {
     /// Point in time to use instead of the latest state (S3 only), such as "2026-12-24 10:05" (UTC), "2026-12-24 11:05
     /// +01:00" or "5m ago"
     #[arg(long, value_name = "TIME", value_parser = |text: &str| moment(text, SystemTime::now()))]
@@ -37,7 +37,7 @@ pub(in crate::cli) struct LocalFile {
     _folder: Option<TempDir>,
 }
 
-impl Moment {
+impl RestorePoint {
     /// The file itself, or a backup that is made from the bucket at this address.
     pub async fn local_file(&self, source: &Path) -> anyhow::Result<LocalFile> {
         let Some(bucket) = open(source, self.backup_key.as_deref())? else {

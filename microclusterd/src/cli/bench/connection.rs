@@ -59,7 +59,7 @@ impl Connection {
                 && head.end <= self.buffer.len()
             {
                 let body = &self.buffer[head.body..head.end];
-                return Ok(if head.status == 200 { Ok(()) } else { Err(refusal(head.status, body)) });
+                return Ok(if head.status == 200 { Ok(()) } else { Err(rejection(head.status, body)) });
             }
         }
     }
@@ -96,7 +96,7 @@ impl Head {
     }
 }
 
-fn refusal(status: u16, body: &[u8]) -> String {
+fn rejection(status: u16, body: &[u8]) -> String {
     let envelope: Option<serde_json::Value> = serde_json::from_slice(body).ok();
     let message = envelope.as_ref().and_then(|envelope| envelope.get("error")?.as_str());
     format!("{status}: {}", message.unwrap_or("the daemon gave no reason"))

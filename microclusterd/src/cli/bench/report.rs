@@ -16,14 +16,14 @@ pub(super) struct Report {
     pub size: u32,
     /// Whether the load polled for answers before it slept.
     pub busy_poll: bool,
-    pub workloads: Vec<Figures>,
+    pub workloads: Vec<Stats>,
     /// 4 KiB appends with fdatasync, one after the other, without a database.
     pub disk: Option<Disk>,
 }
 
 /// The figures of one workload.
 #[derive(Debug, Serialize)]
-pub(super) struct Figures {
+pub(super) struct Stats {
     workload: &'static str,
     operations: u64,
     operations_per_second: f64,
@@ -36,15 +36,15 @@ pub(super) struct Figures {
     first_error: Option<String>,
 }
 
-impl Figures {
+impl Stats {
     pub fn new(
         workload: &'static str,
         latencies: &Histogram<u64>,
         took: Duration,
         errors: u64,
         first_error: Option<String>,
-    ) -> Figures {
-        Figures {
+    ) -> Stats {
+        Stats {
             workload,
             operations: latencies.len(),
             operations_per_second: latencies.len() as f64 / took.as_secs_f64(),
@@ -61,14 +61,14 @@ impl Figures {
 impl Report {
     pub fn listing(&self) -> Listing {
         let mut listing = Listing::new(["WORKLOAD", "OPS/S", "P50 MS", "P90 MS", "P99 MS", "MAX MS", "ERRORS"]);
-        for figures in &self.workloads {
-            let errors = match &figures.first_error {
-                None => figures.errors.to_string(),
-                Some(first) => format!("{} ({first})", figures.errors),
+        for stats in &self.workloads {
+            let errors = match &stats.first_error {
+                None => stats.errors.to_string(),
+                Some(first) => format!("{} ({first})", stats.errors),
             };
-            let rate = format!("{:.0}", figures.operations_per_second);
-            let [p50, p90, p99, max] = [figures.p50_us, figures.p90_us, figures.p99_us, figures.max_us].map(millis);
-            listing.row([figures.workload.to_owned(), rate, p50, p90, p99, max, errors].map(Field::new));
+            let rate = format!("{:.0}", stats.operations_per_second);
+            let [p50, p90, p99, max] = [stats.p50_us, stats.p90_us, stats.p99_us, stats.max_us].map(millis);
+            listing.row([stats.workload.to_owned(), rate, p50, p90, p99, max, errors].map(Field::new));
         }
         if let Some(disk) = &self.disk {
             let rate = format!("{:.0}", disk.syncs_per_second);

@@ -21,12 +21,12 @@ pub struct Role {
     /// Name of the member
     name: Name,
     #[command(flatten)]
-    wish: Wish,
+    wish: Eligibility,
 }
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-struct Wish {
+struct Eligibility {
     /// Never make this member a voter or a stand-by
     #[arg(long)]
     never_vote: bool,

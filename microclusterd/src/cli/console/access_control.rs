@@ -31,7 +31,7 @@ const POLICY: HeaderValue = HeaderValue::from_static(
 const COOKIE_NAME: &str = "console";
 
 /// The secrets of one console.
-pub(super) struct Door {
+pub(super) struct AccessControl {
     address: SocketAddr,
     /// The path below which everything is, such as `/4f…`.
     folder: String,
@@ -46,9 +46,9 @@ struct Key {
     user: Option<u32>,
 }
 
-impl Door {
-    pub fn new(address: SocketAddr) -> Door {
-        Door { address, folder: format!("/{}", secret()), cookie: secret().into(), keys: Mutex::default() }
+impl AccessControl {
+    pub fn new(address: SocketAddr) -> AccessControl {
+        AccessControl { address, folder: format!("/{}", secret()), cookie: secret().into(), keys: Mutex::default() }
     }
 
     /// A new link for whoever reads the terminal.
@@ -96,7 +96,7 @@ fn secret() -> String {
 
 /// GET `/open/{key}`: trades the key of a link for a cookie.
 pub(super) async fn open(
-    State(door): State<Arc<Door>>,
+    State(door): State<Arc<AccessControl>>,
     ConnectInfo(client): ConnectInfo<SocketAddr>,
     Path(key): Path<String>,
 ) -> Response {
@@ -111,7 +111,7 @@ pub(super) async fn open(
 }
 
 /// Lets a request into the folder if it has the cookie and comes from the page itself.
-pub(super) async fn check(State(door): State<Arc<Door>>, request: Request, next: Next) -> Response {
+pub(super) async fn check(State(door): State<Arc<AccessControl>>, request: Request, next: Next) -> Response {
     let headers = request.headers();
     if !door.knows(headers) {
         return refuse("This browser is not signed in.");

@@ -9,7 +9,7 @@ use microcluster_client::{Approval, Name, Secret, TokenRequest};
 use serde::{Deserialize, Serialize};
 
 use super::Console;
-use super::response::Answer;
+use super::response::ApiResult;
 use crate::cli::exit_code::about_member;
 use crate::cli::program_name::named;
 
@@ -27,7 +27,7 @@ pub(super) async fn member_remove(
     State(console): State<Arc<Console>>,
     Path(name): Path<String>,
     Query(removal): Query<Removal>,
-) -> Answer<()> {
+) -> ApiResult<()> {
     let name = name.parse()?;
     console.client().remove_cluster_member(&name, removal.force).await.map_err(about_member(&name))?;
     Ok(Json(()))
@@ -47,7 +47,7 @@ pub(super) struct Command {
 pub(super) async fn token_add(
     State(console): State<Arc<Console>>,
     Json(NewMember { name }): Json<NewMember>,
-) -> Answer<Command> {
+) -> ApiResult<Command> {
     let name: Name = name.parse()?;
     let request = TokenRequest { name: name.clone(), expire_after: Some(TOKEN_TIME) };
     let token = match console.client().add_token(&request).await {
@@ -55,7 +55,7 @@ pub(super) async fn token_add(
             let known = console.client().tokens().await?.into_iter().find(|token| token.name == name);
             known.map(|known| known.token).ok_or(error)?
         }
-        answer => answer?,
+        response => response?,
     };
     let command = named(&format!("microctl --state-dir DIR init {name} IP:PORT --token {}", token.expose()));
     Ok(Json(Command { command: command.into() }))
@@ -66,14 +66,14 @@ pub(super) async fn machine_approve(
     State(console): State<Arc<Console>>,
     Path(machine): Path<String>,
     Json(NewMember { name }): Json<NewMember>,
-) -> Answer<()> {
+) -> ApiResult<()> {
     let approval = if name.is_empty() { Approval::default() } else { Approval::named(name.parse()?) };
     console.client().approve(&machine.parse()?, &approval).await?;
     Ok(Json(()))
 }
 
 /// DELETE `/machines/{fingerprint}`
-pub(super) async fn machine_reject(State(console): State<Arc<Console>>, Path(machine): Path<String>) -> Answer<()> {
+pub(super) async fn machine_reject(State(console): State<Arc<Console>>, Path(machine): Path<String>) -> ApiResult<()> {
     console.client().refuse(&machine.parse()?).await?;
     Ok(Json(()))
 }

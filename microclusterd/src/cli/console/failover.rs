@@ -13,7 +13,7 @@ use crate::cli::kubeconfig::reachable_address;
 /// The name of the API server among the additional servers.
 const API_SERVER: &str = "apiserver";
 /// How long a member may take to tell of the cluster.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Contact {
     /// The client that all other commands use.
@@ -33,7 +33,7 @@ pub(super) struct View {
 /// What a member can do for the console, the least first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Ability {
-    Answers,
+    Responsive,
     /// The member starts, or waits for the upgrade of other members.
     HasQuorum,
     Serves,
@@ -78,12 +78,12 @@ impl Contact {
 
     /// A client of the current member's API server. `None` if it has none, or if the console is not remote.
     pub async fn api_server(&self) -> anyhow::Result<Option<Client>> {
-        let client = self.client().timeout(ANSWER_TIMEOUT);
+        let client = self.client().timeout(RESPONSE_TIMEOUT);
         let (servers, member) = tokio::try_join!(client.daemon_servers(), client.status())?;
         let listens = servers.into_iter().find(|(name, _)| name.as_str() == API_SERVER);
         let Some(((_, server), member)) = listens.zip(member.address) else { return Ok(None) };
         let client = self.credential.server_client(reachable_address(server.address, member).into())?;
-        Ok(client.map(|client| client.timeout(ANSWER_TIMEOUT)))
+        Ok(client.map(|client| client.timeout(RESPONSE_TIMEOUT)))
     }
 
     /// Keeps the credential valid; never returns.
@@ -93,7 +93,7 @@ impl Contact {
 
     /// Leaves nothing of the console in the cluster.
     pub async fn close(&self) -> anyhow::Result<()> {
-        self.credential.give_up(&self.client().timeout(ANSWER_TIMEOUT)).await
+        self.credential.give_up(&self.client().timeout(RESPONSE_TIMEOUT)).await
     }
 
     /// The first member to answer that serves, or else the best one that answers.
@@ -107,7 +107,7 @@ impl Contact {
         while let Some(look) = looks.join_next().await {
             match look {
                 Ok(Ok((client, view))) if view.ability() == Ability::Serves => return Some((client, view)),
-                Ok(Ok(answer)) => answers.push(answer),
+                Ok(Ok(response)) => answers.push(response),
                 Ok(Err(_)) | Err(_) => {}
             }
         }
@@ -127,14 +127,14 @@ impl Contact {
 
 impl View {
     async fn of(client: &Client) -> Result<View, Error> {
-        let client = client.timeout(ANSWER_TIMEOUT);
+        let client = client.timeout(RESPONSE_TIMEOUT);
         let (report, members) = tokio::try_join!(client.daemon_report(), client.cluster_report())?;
         Ok(View { report, members })
     }
 
     fn ability(&self) -> Ability {
         match (self.report.status.quorum, self.report.status.ready) {
-            (false, _) => Ability::Answers,
+            (false, _) => Ability::Responsive,
             (true, false) => Ability::HasQuorum,
             (true, true) => Ability::Serves,
         }

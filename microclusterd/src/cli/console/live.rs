@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Console;
 use super::failover::{Contact, View};
-use super::response::Answer;
+use super::response::ApiResult;
 use crate::cli::exit_code::one_line;
 use crate::cli::metrics_sample::{Rates, Sample};
 use crate::cli::program_name::named;
@@ -26,7 +26,7 @@ use crate::cli::status::problems::{self, Problem};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Most moments in the graphs: ten minutes.
-const MOMENTS_MAX: usize = 300;
+const DATA_POINTS_MAX: usize = 300;
 const EVENTS_MAX: usize = 200;
 /// Time before the events are asked for again after an error.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ struct Seen {
     /// Why no member answered at the last look.
     error: Option<String>,
     samples: BTreeMap<Name, Sample>,
-    moments: VecDeque<Moment>,
+    moments: VecDeque<DataPoint>,
     /// The number of the newest moment.
     number: u64,
     events: VecDeque<ClusterEvent>,
@@ -107,14 +107,14 @@ impl Probed {
 
 /// The rates of all members in the time before a moment.
 #[derive(Clone, Serialize)]
-struct Moment {
+struct DataPoint {
     number: u64,
     at: Timestamp,
-    members: BTreeMap<Name, Figures>,
+    members: BTreeMap<Name, Stats>,
 }
 
 #[derive(Clone, Serialize)]
-struct Figures {
+struct Stats {
     lag: f64,
     #[serde(flatten)]
     rates: Rates,
@@ -133,7 +133,7 @@ pub(super) struct News {
     now: Timestamp,
     error: Option<String>,
     cluster: Option<Arc<Cluster>>,
-    moments: Vec<Moment>,
+    moments: Vec<DataPoint>,
     events: Vec<Event>,
 }
 
@@ -145,7 +145,7 @@ struct Event {
 }
 
 /// GET `/live`: the cluster now, and the moments and events that the page does not have yet.
-pub(super) async fn live_show(State(console): State<Arc<Console>>, Query(known): Query<Known>) -> Answer<News> {
+pub(super) async fn live_show(State(console): State<Arc<Console>>, Query(known): Query<Known>) -> ApiResult<News> {
     let seen = console.live.0.lock();
     let moments = seen.moments.iter().filter(|moment| moment.number > known.moment).cloned().collect();
     let events = seen.events.iter().filter(|event| event.number > known.event);
@@ -206,12 +206,12 @@ impl Seen {
         let Survey { report, members, samples: now, probes, .. } = survey;
         let newest = now.values().map(|sample| sample.last_index).fold(0.0, f64::max);
         let lag = |sample: &Sample| newest - sample.applied_index;
-        let figures = now.iter().filter_map(|(name, sample)| {
+        let stats = now.iter().filter_map(|(name, sample)| {
             let rates = sample.since(self.samples.get(name)?);
-            Some((name.clone(), Figures { lag: lag(sample), rates }))
+            Some((name.clone(), Stats { lag: lag(sample), rates }))
         });
-        let figures = figures.collect();
-        self.push(figures);
+        let stats = stats.collect();
+        self.push(stats);
         let member = |MemberReport { member, labels, .. }: MemberReport| {
             let (sample, probe) = (now.get(&member.name), probes.get(&member.name));
             let links = probe.into_iter().flat_map(|probe| &probe.links);
@@ -257,10 +257,10 @@ impl Seen {
         self.error = Some(error);
     }
 
-    fn push(&mut self, members: BTreeMap<Name, Figures>) {
+    fn push(&mut self, members: BTreeMap<Name, Stats>) {
         self.number += 1;
-        self.moments.push_back(Moment { number: self.number, at: Timestamp::now(), members });
-        if self.moments.len() > MOMENTS_MAX {
+        self.moments.push_back(DataPoint { number: self.number, at: Timestamp::now(), members });
+        if self.moments.len() > DATA_POINTS_MAX {
             self.moments.pop_front();
         }
     }

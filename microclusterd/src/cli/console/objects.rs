@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Console;
-use super::response::Answer;
+use super::response::ApiResult;
 use super::session::Caller;
 
 /// Most objects of a list.
@@ -56,7 +56,7 @@ pub(super) struct Kind {
 }
 
 /// GET `/objects`: the kinds that have objects which the user may list, the application's first.
-pub(super) async fn kinds_list(State(console): State<Arc<Console>>) -> Answer<Vec<Kind>> {
+pub(super) async fn kinds_list(State(console): State<Arc<Console>>) -> ApiResult<Vec<Kind>> {
     let mut kinds = match Source::of(&console).await? {
         Some(Source::Database(client)) => database::kinds(&client).await?,
         Some(Source::ApiServer(client)) => api_server::kinds(&client).await?,
@@ -82,7 +82,7 @@ pub(super) struct Listed {
 pub(super) async fn objects_list(
     State(console): State<Arc<Console>>,
     Path(resource): Path<String>,
-) -> Answer<Vec<Listed>> {
+) -> ApiResult<Vec<Listed>> {
     Ok(Json(match Source::required(&console).await? {
         Source::Database(client) => database::list(&client, &resource).await?,
         Source::ApiServer(client) => api_server::list(&client, &resource).await?,
@@ -100,7 +100,7 @@ pub(super) async fn object_show(
     State(console): State<Arc<Console>>,
     Path((resource, name)): Path<(String, String)>,
     Query(Place { namespace }): Query<Place>,
-) -> Answer<String> {
+) -> ApiResult<String> {
     let mut object = match Source::required(&console).await? {
         Source::Database(client) => database::object(&client, &resource, &namespace, &name).await?,
         Source::ApiServer(client) => api_server::object(&client, &resource, &namespace, &name).await?,

@@ -8,19 +8,19 @@ use serde_json::json;
 
 use crate::cli::exit_code::one_line;
 
-pub(super) type Answer<T> = Result<Json<T>, Failure>;
+pub(super) type ApiResult<T> = Result<Json<T>, ApiError>;
 
 /// An error that the page shows, as the other commands print it.
 #[derive(Debug)]
-pub(super) struct Failure(anyhow::Error);
+pub(super) struct ApiError(anyhow::Error);
 
-impl<E: Into<anyhow::Error>> From<E> for Failure {
+impl<E: Into<anyhow::Error>> From<E> for ApiError {
     fn from(error: E) -> Self {
-        Failure(error.into())
+        ApiError(error.into())
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let status = match self.0.downcast_ref::<Error>() {
             Some(error) => {

@@ -9,7 +9,7 @@ use microcluster_client::{Client, Error, TablePattern, WhoAmI};
 use serde::Serialize;
 
 use super::Console;
-use super::response::Answer;
+use super::response::ApiResult;
 
 #[derive(Serialize)]
 pub(super) struct Session {
@@ -34,7 +34,7 @@ struct Permissions {
 pub(super) struct Caller(WhoAmI);
 
 /// GET `/session`
-pub(super) async fn session_show(State(console): State<Arc<Console>>) -> Answer<Session> {
+pub(super) async fn session_show(State(console): State<Arc<Console>>) -> ApiResult<Session> {
     let client = console.client();
     let (caller, routes) = tokio::try_join!(Caller::of(&client), permitted_routes(&client))?;
     let may =

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Console;
-use super::response::Answer;
+use super::response::ApiResult;
 use super::session::Caller;
 use crate::cli::sql::is_system_table;
 
@@ -35,7 +35,7 @@ pub(super) struct Tables {
 }
 
 /// GET `/tables`
-pub(super) async fn tables_list(State(console): State<Arc<Console>>) -> Answer<Tables> {
+pub(super) async fn tables_list(State(console): State<Arc<Console>>) -> ApiResult<Tables> {
     let client = console.client();
     let (caller, rows) = (Caller::of(&client).await?, rows(&client, SqlRequest::new(TABLES)).await?);
     let names = rows.into_iter().flatten().filter_map(|name| name.as_str().map(str::to_owned));
@@ -79,7 +79,7 @@ pub(super) struct Table {
 }
 
 /// POST `/query`
-pub(super) async fn query_run(State(console): State<Arc<Console>>, Json(query): Json<Query>) -> Answer<Outcome> {
+pub(super) async fn query_run(State(console): State<Arc<Console>>, Json(query): Json<Query>) -> ApiResult<Outcome> {
     let writes = statements(&query.text).filter(|statement| may_write(statement.text)).count();
     if writes > 0 && !query.may_write {
         return Ok(Json(Outcome::Asks { statements: writes }));

@@ -8,11 +8,11 @@ use microcluster_client::{Name, Secret, UserRecord, UserRequest};
 use serde::{Deserialize, Serialize};
 
 use super::Console;
-use super::response::Answer;
+use super::response::ApiResult;
 use crate::cli::users::find;
 
 /// GET `/users`
-pub(super) async fn users_list(State(console): State<Arc<Console>>) -> Answer<Vec<UserRecord>> {
+pub(super) async fn users_list(State(console): State<Arc<Console>>) -> ApiResult<Vec<UserRecord>> {
     Ok(Json(console.client().users().await?))
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Credential {
 }
 
 /// POST `/users`
-pub(super) async fn user_add(State(console): State<Arc<Console>>, Json(user): Json<NewUser>) -> Answer<Credential> {
+pub(super) async fn user_add(State(console): State<Arc<Console>>, Json(user): Json<NewUser>) -> ApiResult<Credential> {
     let groups = user.groups.split([',', ' ']).filter(|group| !group.is_empty());
     let groups = groups.map(str::parse).collect::<Result<Vec<Name>, _>>()?;
     let kind = if user.token { UserRequest::token } else { UserRequest::invitation };
@@ -42,7 +42,7 @@ pub(super) async fn user_add(State(console): State<Arc<Console>>, Json(user): Js
 }
 
 /// DELETE `/users/{name}`
-pub(super) async fn user_remove(State(console): State<Arc<Console>>, Path(name): Path<String>) -> Answer<()> {
+pub(super) async fn user_remove(State(console): State<Arc<Console>>, Path(name): Path<String>) -> ApiResult<()> {
     console.client().remove_user(&name.parse()?).await?;
     Ok(Json(()))
 }
@@ -51,7 +51,7 @@ pub(super) async fn user_remove(State(console): State<Arc<Console>>, Path(name):
 pub(super) async fn credential_revoke(
     State(console): State<Arc<Console>>,
     Path((name, fingerprint)): Path<(String, String)>,
-) -> Answer<()> {
+) -> ApiResult<()> {
     let (name, users) = (name.parse()?, console.client().users().await?);
     console.client().revoke_credential(&name, find(&users, &name, &fingerprint)?).await?;
     Ok(Json(()))

@@ -20,7 +20,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::oauth::{Flow, OAuthClient, OAuthError, Refusal, form};
+use super::oauth::{Flow, OAuthClient, OAuthError, Rejection, form};
 use super::tokens::{Account, Tokens};
 use crate::cli::console::has_desktop;
 use crate::cli::exit_code::one_line;
@@ -38,7 +38,7 @@ const POLL_FAILURES_MAX: u32 = 5;
 
 /// The flags that say how to sign in.
 #[derive(Debug, Args)]
-pub(super) struct Way {
+pub(super) struct LoginFlags {
     /// Sign in with a device code, for machines without a browser
     #[arg(long)]
     device_code: bool,
@@ -66,7 +66,7 @@ struct Localhost {
     v6: Option<TcpListener>,
 }
 
-impl Way {
+impl LoginFlags {
     pub async fn sign_in(&self, account: &Account) -> anyhow::Result<Tokens> {
         let (issuer, flow) = (&account.issuer, if self.device_code { Flow::Device } else { Flow::Browser });
         let client = OAuthClient::new(account.web()?, issuer, flow);
@@ -146,25 +146,25 @@ async fn with_browser(
         drop(open::that_detached(&link));
     }
     let (sender, mut answers) = mpsc::channel(1);
-    let come_back = async move |Query(answer): Query<HashMap<String, String>>| {
-        if answer.get("state") != Some(&state) {
+    let come_back = async move |Query(response): Query<HashMap<String, String>>| {
+        if response.get("state") != Some(&state) {
             return (StatusCode::BAD_REQUEST, "This page belongs to another sign-in. Use the newest link.");
         }
         // Only the first answer counts.
-        drop(sender.try_send(answer));
+        drop(sender.try_send(response));
         (StatusCode::OK, "You can close this page and return to the terminal.")
     };
-    let answer = tokio::select! {
+    let response = tokio::select! {
         served = localhost.serve(Router::new().route("/", get(come_back))) => {
             served?;
             None
         }
-        answer = answers.recv() => answer,
+        response = answers.recv() => response,
     };
-    let mut answer = answer.unwrap_or_default();
-    let Some(code) = answer.remove("code") else {
-        let error = answer.remove("error").unwrap_or_default();
-        bail!(Refusal { error, error_description: answer.remove("error_description") });
+    let mut response = response.unwrap_or_default();
+    let Some(code) = response.remove("code") else {
+        let error = response.remove("error").unwrap_or_default();
+        bail!(Rejection { error, error_description: response.remove("error_description") });
     };
     let grant = [
         ("grant_type", "authorization_code"),
@@ -204,8 +204,8 @@ async fn with_code(client: &OAuthClient, endpoint: &str, token_endpoint: &str) -
             Err(error) => error,
         };
         failures = match error.downcast_ref() {
-            Some(OAuthError::Refused { refusal, .. }) if refusal.error == "authorization_pending" => 0,
-            Some(OAuthError::Refused { refusal, .. }) if refusal.error == "slow_down" => {
+            Some(OAuthError::Rejected { rejection, .. }) if rejection.error == "authorization_pending" => 0,
+            Some(OAuthError::Rejected { rejection, .. }) if rejection.error == "slow_down" => {
                 seconds += POLL_SECONDS;
                 0
             }

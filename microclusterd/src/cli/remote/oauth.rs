@@ -40,7 +40,7 @@ pub(super) struct Granted {
 
 /// An OAuth 2.0 error response.
 #[derive(Debug, Deserialize, thiserror::Error)]
-pub(super) struct Refusal {
+pub(super) struct Rejection {
     pub error: String,
     pub error_description: Option<String>,
 }
@@ -49,8 +49,8 @@ pub(super) struct Refusal {
 pub(super) enum OAuthError {
     #[error(transparent)]
     NoResponse(#[from] WebError),
-    #[error("{refusal}")]
-    Refused { status: StatusCode, refusal: Refusal },
+    #[error("{rejection}")]
+    Rejected { status: StatusCode, rejection: Rejection },
     /// Omits the parser's message, which may quote a token.
     #[error("{endpoint} returned {status} with a body that is not an OAuth 2.0 response")]
     Malformed { endpoint: String, status: StatusCode },
@@ -81,8 +81,8 @@ impl OAuthClient {
         if status.is_success() {
             return Ok(serde_json::from_slice(response.body()).map_err(malformed)?);
         }
-        let refusal = serde_json::from_slice(response.body()).map_err(malformed)?;
-        Err(OAuthError::Refused { status, refusal }.into())
+        let rejection = serde_json::from_slice(response.body()).map_err(malformed)?;
+        Err(OAuthError::Rejected { status, rejection }.into())
     }
 }
 
@@ -91,14 +91,14 @@ impl OAuthError {
     pub fn is_temporary(&self) -> bool {
         match self {
             OAuthError::NoResponse(error) => matches!(error, WebError::Connection { .. } | WebError::Timeout { .. }),
-            OAuthError::Refused { status, .. } | OAuthError::Malformed { status, .. } => {
+            OAuthError::Rejected { status, .. } | OAuthError::Malformed { status, .. } => {
                 status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS
             }
         }
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the issuer returned {}", escape::line(&self.error))?;
         self.error_description.iter().try_for_each(|description| write!(f, ": {}", escape::line(description)))

@@ -7,7 +7,7 @@ use microcluster_client::{Client, Fingerprint, HostAddress, Issuer, Name, Secret
 
 use super::Remote;
 use super::endpoints::Endpoints;
-use super::login::Way;
+use super::login::LoginFlags;
 use super::tokens::Account;
 use crate::cli::exit_code::Usage;
 use crate::cli::output::note;
@@ -21,7 +21,7 @@ pub(super) async fn add(
     (address, fingerprint): (HostAddress, Fingerprint),
     name: Option<&Name>,
     ca_file: Option<PathBuf>,
-    way: &Way,
+    way: &LoginFlags,
 ) -> anyhow::Result<()> {
     let endpoints = Endpoints::at(address);
     let issuer = chosen_issuer(&Client::any(endpoints.resolve()?, &ServerTrust::Pinned(fingerprint))?, name).await?;
@@ -41,7 +41,7 @@ pub(super) async fn add(
 }
 
 /// Signs in, and stores the tokens once the cluster has accepted them.
-pub(super) async fn login(mut remote: Remote, way: &Way) -> anyhow::Result<()> {
+pub(super) async fn login(mut remote: Remote, way: &LoginFlags) -> anyhow::Result<()> {
     let Some(account) = &mut remote.account else {
         bail!("this remote cluster uses a client certificate, so there is no need to sign in");
     };

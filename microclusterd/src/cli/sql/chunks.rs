@@ -3,22 +3,22 @@
 use anyhow::bail;
 use microcluster_client::sql::{Span, Splitter};
 
-use super::classify::{Kind, Setting, kind, only_adds, refuse_invalid};
+use super::classify::{Kind, Setting, kind, only_adds, reject_invalid};
 
 /// A piece with this many bytes ends at the end of its last line. Other clients can write between two pieces.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 /// The limit for a statement and for a piece. A request has at most 16 MiB, including the JSON around its text.
 pub(super) const REQUEST_BYTES_MAX: usize = (16 << 20) - 4096;
 
 /// Takes a text in parts and returns its pieces. Its memory does not grow with the text.
 #[derive(Debug)]
-pub(super) struct Pieces {
+pub(super) struct Chunker {
     splitter: Splitter,
     /// The part of the text that is still needed. It begins with the byte `offset` of the text.
     text: Vec<u8>,
     offset: usize,
     is_ended: bool,
-    piece: Piece,
+    piece: Chunk,
     /// An earlier load has run the lines before this one.
     from_line: usize,
     /// Whether a piece can have settings. Otherwise foreign keys stay on.
@@ -27,13 +27,13 @@ pub(super) struct Pieces {
     settings: Vec<Setting>,
     /// Statements that write the schema directly. They come last, because SQLite refuses writes to the tables behind a
     /// virtual table as soon as the virtual table exists.
-    schema: Piece,
+    schema: Chunk,
     foreign_keys_were_off: bool,
 }
 
 /// Statements that run as one transaction.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(super) struct Piece {
+pub(super) struct Chunk {
     pub text: String,
     /// The lines on which the statements begin: in the piece, and in the whole text.
     lines: Vec<(usize, usize)>,
@@ -43,21 +43,21 @@ pub(super) struct Piece {
     last: usize,
 }
 
-impl Pieces {
+impl Chunker {
     const LATER: &str = "only when all members of the cluster run this version";
 
     /// At the beginning of a text. The pieces leave out the statements before `from_line`.
     pub fn new(from_line: usize, has_settings: bool) -> Self {
-        Pieces {
+        Chunker {
             splitter: Splitter::new(),
             text: Vec::new(),
             offset: 0,
             is_ended: false,
-            piece: Piece::default(),
+            piece: Chunk::default(),
             from_line,
             has_settings,
             settings: Vec::new(),
-            schema: Piece::default(),
+            schema: Chunk::default(),
             foreign_keys_were_off: false,
         }
     }
@@ -81,14 +81,14 @@ impl Pieces {
     }
 
     /// The next piece; `None` if that needs more text, and after the last piece.
-    pub fn next(&mut self) -> anyhow::Result<Option<Piece>> {
+    pub fn next(&mut self) -> anyhow::Result<Option<Chunk>> {
         loop {
             let boundary = self.splitter.read(&self.text[self.splitter.position() - self.offset..]);
             let Some(span) = boundary.or_else(|| if self.is_ended { self.splitter.finish() } else { None }) else {
                 break;
             };
-            if let Some(piece) = self.take(span)? {
-                return Ok(Some(piece));
+            if let Some(chunk) = self.take(span)? {
+                return Ok(Some(chunk));
             }
         }
         if let Some((start, line)) = self.splitter.open_statement()
@@ -102,7 +102,7 @@ impl Pieces {
             return Ok(None);
         }
         let last = [std::mem::take(&mut self.piece), std::mem::take(&mut self.schema)];
-        let mut last = last.into_iter().filter(|piece| !piece.text.is_empty());
+        let mut last = last.into_iter().filter(|chunk| !chunk.text.is_empty());
         let next = last.next();
         self.schema = last.next().unwrap_or_default();
         Ok(next)
@@ -110,11 +110,11 @@ impl Pieces {
 
     /// Adds a statement to the present piece. If that piece is already long enough, returns it and begins the next
     /// piece with the statement.
-    fn take(&mut self, span: Span) -> anyhow::Result<Option<Piece>> {
+    fn take(&mut self, span: Span) -> anyhow::Result<Option<Chunk>> {
         let Span { start, end, line } = span;
         let bytes = &self.text[start - self.offset..end - self.offset];
         let text = std::str::from_utf8(bytes)?;
-        refuse_invalid(text, line)?;
+        reject_invalid(text, line)?;
         match kind(text) {
             // Left out, because each piece is a transaction of its own.
             Kind::Transaction => return Ok(None),
@@ -160,7 +160,7 @@ impl Pieces {
         if is_too_long && !is_new_line {
             bail!("line {line}: more than 16 MiB of statements on one line; put each on its own line");
         }
-        let full = (is_too_long || length >= PIECE_BYTES && is_new_line).then(|| std::mem::take(&mut self.piece));
+        let full = (is_too_long || length >= CHUNK_BYTES && is_new_line).then(|| std::mem::take(&mut self.piece));
         if self.piece.text.is_empty() && self.has_settings {
             self.piece.text.extend(self.settings.iter().map(Setting::to_string));
         }
@@ -169,7 +169,7 @@ impl Pieces {
     }
 }
 
-impl Piece {
+impl Chunk {
     /// The line in the whole text on which it begins.
     pub fn first_line(&self) -> usize {
         self.lines.first().map_or(1, |(_, line)| *line)

@@ -74,7 +74,7 @@ pub(super) fn only_adds(statement: &str) -> bool {
 }
 
 /// Refuses commands of `sqlite3`, and statements with a NUL byte, where SQLite stops reading. The error names the line.
-pub(super) fn refuse_invalid(statement: &str, line: usize) -> anyhow::Result<()> {
+pub(super) fn reject_invalid(statement: &str, line: usize) -> anyhow::Result<()> {
     if statement.starts_with('.') {
         let command = statement.split_whitespace().next().unwrap_or_default();
         bail!("line {line}: {command} is a command of the sqlite3 shell, not SQL; remove the line");
@@ -89,9 +89,9 @@ pub(super) fn refuse_invalid(statement: &str, line: usize) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Like [`refuse_invalid`], for all statements of a text.
-pub(super) fn refuse_invalid_in(text: &str) -> anyhow::Result<()> {
-    statements(text).try_for_each(|statement| refuse_invalid(statement.text, statement.line))
+/// Like [`reject_invalid`], for all statements of a text.
+pub(super) fn reject_invalid_in(text: &str) -> anyhow::Result<()> {
+    statements(text).try_for_each(|statement| reject_invalid(statement.text, statement.line))
 }
 
 #[cfg(test)]
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn refusals_name_the_line() {
-        let refused = |text: &str| refuse_invalid_in(text).map_err(|error| error.to_string()).err().unwrap_or_default();
+        let refused = |text: &str| reject_invalid_in(text).map_err(|error| error.to_string()).err().unwrap_or_default();
         assert!(
             refused("SELECT 1;\n\n.mode csv\nSELECT 2;").starts_with("line 3: .mode is a command of the sqlite3 shell")
         );

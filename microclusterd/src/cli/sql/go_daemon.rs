@@ -8,7 +8,7 @@ use serde_json::Value;
 /// Where the daemon takes SQL, since its version 3.1 and before.
 const SQL_PATHS: [&str; 2] = ["/core/control/sql", "/core/internal/sql"];
 /// The rows of all tables come in one answer, because only the queries of one request see the same state.
-const ANSWER_BYTES_MAX: usize = 1 << 30;
+const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
 /// For each object of the schema its type, name and definition, the names of its columns, and an expression for a row.
 const SCHEMA: &str = r#"SELECT o.type, o.name, o.sql,
@@ -20,8 +20,8 @@ const SEQUENCES: [&str; 3] = ["sqlite_sequence", "name,seq", "quote(name) || ','
 
 /// Whether a Go daemon answers. Each answer of the other daemons has an id.
 pub(super) async fn is_go_daemon(client: &Client) -> Result<bool, Error> {
-    let answer = client.query_raw(Method::GET, "/core/1.0", "").await?;
-    Ok(!answer.headers().contains_key("x-request-id"))
+    let response = client.query_raw(Method::GET, "/core/1.0", "").await?;
+    Ok(!response.headers().contains_key("x-request-id"))
 }
 
 /// All tables of the product and of the daemon.
@@ -60,7 +60,7 @@ async fn dump_from(client: &Client, path: &str) -> Result<String, Error> {
 
 /// The rows of each query.
 async fn run(client: &Client, path: &str, queries: &str) -> Result<Vec<Vec<Vec<Value>>>, Error> {
-    let client = client.response_limit(ANSWER_BYTES_MAX);
+    let client = client.response_limit(RESPONSE_BYTES_MAX);
     let results: SqlResults = client.query(Method::POST, path, SqlRequest::new(queries)).await?;
     Ok(results.results.into_iter().flatten().map(|result| result.rows.unwrap_or_default()).collect())
 }

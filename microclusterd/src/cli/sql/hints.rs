@@ -30,7 +30,7 @@ const DATABASES: [(&str, &[&str]); 2] = [
 const MEMBER_TABLES: [&str; 2] = ["CREATE TABLE core_cluster_members", "CREATE TABLE \"core_cluster_members\""];
 
 /// Reads and returns the first bytes of a file. Fails if they belong to a known binary format.
-pub(super) fn refuse_binary(file: impl Read) -> anyhow::Result<Vec<u8>> {
+pub(super) fn reject_binary(file: impl Read) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     file.take(16).read_to_end(&mut bytes).context("cannot read the input")?;
     if bytes.starts_with(b"SQLite format 3\0") {
@@ -98,11 +98,11 @@ mod tests {
 
     #[test]
     fn files_that_are_no_text_are_named() {
-        let refused = |bytes: &[u8]| refuse_binary(bytes).unwrap_err().to_string();
+        let refused = |bytes: &[u8]| reject_binary(bytes).unwrap_err().to_string();
         assert!(refused(b"SQLite format 3\0\x10").contains("microctl restore"));
         assert!(refused(b"\x1f\x8b\x08").contains("gunzip"));
         assert!(refused(b"PK\x03\x04").contains("as CSV"));
-        assert_eq!(refuse_binary(&b"SELECT 1"[..]).unwrap(), b"SELECT 1");
+        assert_eq!(reject_binary(&b"SELECT 1"[..]).unwrap(), b"SELECT 1");
     }
 
     #[test]

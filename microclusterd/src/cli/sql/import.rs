@@ -71,14 +71,14 @@ fn separator(text: &str) -> Result<u8, String> {
     }
 }
 
-/// Adds the rows of a file to `table`. Files up to 16 MiB are one transaction unless `in_pieces` is set.
+/// Adds the rows of a file to `table`. Files up to 16 MiB are one transaction unless `in_chunks` is set.
 pub(super) async fn import(
     client: &Client,
     form: Form,
     path: &Path,
     table: &str,
     csv: &Csv,
-    in_pieces: bool,
+    in_chunks: bool,
     from_line: usize,
 ) -> anyhow::Result<()> {
     let file = open(path)?;
@@ -93,7 +93,7 @@ pub(super) async fn import(
     survey.notes.iter().for_each(|text| note(&escape::line(text)));
     let (mut source, mut text) = (Statements::new(&file, survey, table)?, Vec::new());
     source.by_ref().take(REQUEST_BYTES_MAX as u64 + 1).read_to_end(&mut text)?;
-    if in_pieces || text.len() > REQUEST_BYTES_MAX {
+    if in_chunks || text.len() > REQUEST_BYTES_MAX {
         let load = Load::begin(client.clone(), form, from_line, Some(file)).await?;
         return load.run_all(Cursor::new(text).chain(source)).await;
     }
@@ -127,7 +127,7 @@ fn open(path: &Path) -> anyhow::Result<File> {
             File::open(path).and_then(|mut file| if file.metadata()?.is_file() { Ok(file) } else { copy(&mut file) });
         opened.with_context(|| format!("cannot read {}", path.display()))?
     };
-    hints::refuse_binary(&file)?;
+    hints::reject_binary(&file)?;
     Ok(file)
 }
 

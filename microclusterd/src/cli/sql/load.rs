@@ -10,8 +10,8 @@ use microcluster_client::text::Reader;
 use microcluster_client::{Client, Error, SqlRequest, SqlResult, SqlResultType, SqlResults};
 use serde_json::Value;
 
-use super::chunks::{Piece, Pieces, REQUEST_BYTES_MAX};
-use super::classify::refuse_invalid_in;
+use super::chunks::{Chunk, Chunker, REQUEST_BYTES_MAX};
+use super::classify::reject_invalid_in;
 use super::{Form, hints, print_results, run};
 use crate::cli::output::{note, tell};
 use crate::cli::progress::Progress;
@@ -25,19 +25,19 @@ const PART_BYTES: u64 = 1 << 20;
 /// How many rows with a missing parent an error names.
 const ORPHANS_SHOWN: usize = 3;
 
-/// Runs the statements on standard input. Texts up to 16 MiB are one transaction unless `in_pieces` is set.
-pub(super) async fn load(client: &Client, form: Form, in_pieces: bool, from_line: usize) -> anyhow::Result<()> {
-    let start = tokio::task::spawn_blocking(|| hints::refuse_binary(io::stdin())).await??;
+/// Runs the statements on standard input. Texts up to 16 MiB are one transaction unless `in_chunks` is set.
+pub(super) async fn load(client: &Client, form: Form, in_chunks: bool, from_line: usize) -> anyhow::Result<()> {
+    let start = tokio::task::spawn_blocking(|| hints::reject_binary(io::stdin())).await??;
     let mut input = Reader::sql(Cursor::new(start).chain(io::stdin()));
     let mut text = Vec::new();
     let mut is_whole = false;
-    while !is_whole && text.len() <= REQUEST_BYTES_MAX && (text.is_empty() || !in_pieces) {
+    while !is_whole && text.len() <= REQUEST_BYTES_MAX && (text.is_empty() || !in_chunks) {
         let (returned, part) = read(input).await?;
         input = returned;
         is_whole = part.is_empty();
         text.extend(part);
     }
-    if text.len() > REQUEST_BYTES_MAX || in_pieces && !text.is_empty() {
+    if text.len() > REQUEST_BYTES_MAX || in_chunks && !text.is_empty() {
         let file = io::stdin().as_fd().try_clone_to_owned().ok().map(File::from);
         return Load::begin(client.clone(), form, from_line, file).await?.run(input, text).await;
     }
@@ -45,7 +45,7 @@ pub(super) async fn load(client: &Client, form: Form, in_pieces: bool, from_line
     if matches!(text.trim(), ".dump" | ".schema") {
         return run(client, &text, form).await;
     }
-    refuse_invalid_in(&text)?;
+    reject_invalid_in(&text)?;
     if text.trim().is_empty() {
         note("The script is empty, so nothing was run.");
         return Ok(());
@@ -58,9 +58,9 @@ pub(super) async fn load(client: &Client, form: Form, in_pieces: bool, from_line
 pub(super) struct Load {
     client: Client,
     form: Form,
-    pieces: Pieces,
+    pieces: Chunker,
     /// Whether the daemon supports pieces. Otherwise each piece is an ordinary request.
-    has_pieces: bool,
+    has_chunks: bool,
     from_line: usize,
     /// The first line that is not loaded.
     next_line: usize,
@@ -74,7 +74,7 @@ pub(super) struct Load {
 impl Load {
     pub async fn begin(client: Client, form: Form, from_line: usize, file: Option<File>) -> anyhow::Result<Load> {
         // A daemon of an earlier version refuses pieces, and so does a cluster during an upgrade.
-        let has_pieces = match client.sql_piece("SELECT 1").await {
+        let has_chunks = match client.sql_piece("SELECT 1").await {
             Ok(_) => true,
             Err(error) if error.code() == Some(400) => false,
             Err(error) => return Err(error.into()),
@@ -85,8 +85,8 @@ impl Load {
         Ok(Load {
             client,
             form,
-            pieces: Pieces::new(from_line, has_pieces),
-            has_pieces,
+            pieces: Chunker::new(from_line, has_chunks),
+            has_chunks,
             from_line,
             next_line: from_line,
             progress: Progress::new("loaded", size),
@@ -111,10 +111,10 @@ impl Load {
             self.bytes_read += part.len() as u64;
             if part.is_empty() {
                 self.pieces.end();
-                break self.run_pieces().await;
+                break self.run_chunks().await;
             }
             self.pieces.push(&part);
-            if let Err(error) = self.run_pieces().await {
+            if let Err(error) = self.run_chunks().await {
                 break Err(error);
             }
             (input, part) = match read(input).await {
@@ -130,12 +130,12 @@ impl Load {
     }
 
     /// Runs all pieces that are complete.
-    async fn run_pieces(&mut self) -> anyhow::Result<()> {
-        while let Some(piece) = self.pieces.next().map_err(|error| anyhow!("{error}; {}", self.next_step()))? {
-            let sent = send(&self.client, &piece.text, self.has_pieces).await;
-            let results = sent.map_err(|error| self.failed(&error, &piece))?;
+    async fn run_chunks(&mut self) -> anyhow::Result<()> {
+        while let Some(chunk) = self.pieces.next().map_err(|error| anyhow!("{error}; {}", self.next_step()))? {
+            let sent = send(&self.client, &chunk.text, self.has_chunks).await;
+            let results = sent.map_err(|error| self.failed(&error, &chunk))?;
             self.rows_affected += results.results.iter().flatten().map(|result| result.rows_affected).sum::<u64>();
-            self.next_line = self.next_line.max(piece.last_line() + 1);
+            self.next_line = self.next_line.max(chunk.last_line() + 1);
             let rows = results.into_iter().filter(|result| result.kind == SqlResultType::Select).collect::<Vec<_>>();
             if !rows.is_empty() {
                 self.progress.clear();
@@ -151,8 +151,8 @@ impl Load {
     }
 
     /// Names the line that has failed, the lines that are loaded, and the next step.
-    fn failed(&self, error: &Error, piece: &Piece) -> anyhow::Error {
-        let (first, last) = (piece.first_line(), piece.last_line());
+    fn failed(&self, error: &Error, chunk: &Chunk) -> anyhow::Error {
+        let (first, last) = (chunk.first_line(), chunk.last_line());
         if error.outcome_unknown() && last < self.next_line {
             return anyhow!(
                 "{error}: all rows were loaded, but the virtual tables may not have been; if they are missing, load \
@@ -169,9 +169,9 @@ impl Load {
         }
         let message = error.to_string();
         let (place, message) = match place(&message) {
-            Some((line, message)) => (format!("line {}", piece.line(line)), message),
+            Some((line, message)) => (format!("line {}", chunk.line(line)), message),
             // The daemon names no line for the first statement.
-            None if self.has_pieces || first == last => (format!("line {first}"), message.as_str()),
+            None if self.has_chunks || first == last => (format!("line {first}"), message.as_str()),
             None => (format!("lines {first} to {last}"), message.as_str()),
         };
         anyhow!("{place}: {message}; {}", self.next_step())
@@ -187,10 +187,10 @@ impl Load {
 }
 
 /// Sends statements. Retries while the cluster answers 503, because refused statements have changed nothing.
-async fn send(client: &Client, text: &str, is_piece: bool) -> Result<SqlResults, Error> {
+async fn send(client: &Client, text: &str, is_chunk: bool) -> Result<SqlResults, Error> {
     let begun = Instant::now();
     loop {
-        let sent = if is_piece { client.sql_piece(text).await } else { client.sql(&SqlRequest::new(text)).await };
+        let sent = if is_chunk { client.sql_piece(text).await } else { client.sql(&SqlRequest::new(text)).await };
         match sent {
             Err(error) if error.code() == Some(503) && begun.elapsed() < RETRIES_DURATION => {
                 tokio::time::sleep(error.retry_after().unwrap_or(RETRY_INTERVAL)).await;
@@ -211,10 +211,10 @@ pub(super) fn place(message: &str) -> Option<(usize, &str)> {
 /// Fails if rows refer to missing rows, after a text that has switched foreign keys off.
 async fn check_foreign_keys(client: &Client) -> anyhow::Result<()> {
     let sql = "SELECT \"table\", rowid, parent FROM pragma_foreign_key_check LIMIT 4";
-    let answer = client.sql(&SqlRequest::new(sql)).await;
-    let answer = answer
+    let response = client.sql(&SqlRequest::new(sql)).await;
+    let response = response
         .context("the script was loaded, but its foreign keys could not be checked; run PRAGMA foreign_key_check")?;
-    let rows: Vec<_> = answer.into_iter().flat_map(|result| result.rows.unwrap_or_default()).collect();
+    let rows: Vec<_> = response.into_iter().flat_map(|result| result.rows.unwrap_or_default()).collect();
     if rows.is_empty() {
         return Ok(());
     }

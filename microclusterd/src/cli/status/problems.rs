@@ -15,7 +15,7 @@ pub(in crate::cli) use self::diagnosis::of;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::cli) enum Problem {
     NoQuorum {
-        silent: String,
+        unresponsive: String,
     },
     /// The other members have a quorum.
     CutOff,
@@ -31,7 +31,7 @@ pub(in crate::cli) enum Problem {
         to: String,
     },
     /// The leader has not said whether it reaches the member.
-    SilentHere {
+    UnresponsiveHere {
         member: String,
     },
     Setting {
@@ -45,7 +45,7 @@ pub(in crate::cli) enum Problem {
         member: String,
         reason: String,
     },
-    NoRoom {
+    TooManyFullDisks {
         full: String,
     },
     NoneServes,
@@ -58,10 +58,10 @@ pub(in crate::cli) enum Problem {
     },
     Waits,
     NotStarted,
-    Silent {
+    Unresponsive {
         member: String,
     },
-    SilentInUpgrade {
+    UnresponsiveInUpgrade {
         member: String,
     },
     NotTrusted {
@@ -168,7 +168,7 @@ impl Problem {
                 | Problem::CutOff
                 | Problem::NoWrites { .. }
                 | Problem::NotReached { .. }
-                | Problem::NoRoom { .. }
+                | Problem::TooManyFullDisks { .. }
                 | Problem::NoneServes
         )
     }
@@ -178,10 +178,12 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Problem::NoQuorum { silent } if silent.is_empty() => f.write_str(
+            Problem::NoQuorum { unresponsive } if unresponsive.is_empty() => f.write_str(
                 "This member cannot reach a majority of the voters. Check the other members and the network.",
             ),
-            Problem::NoQuorum { silent } => write!(f, "Too few voters are reachable. Start the daemons on: {silent}"),
+            Problem::NoQuorum { unresponsive } => {
+                write!(f, "Too few voters are reachable. Start the daemons on: {unresponsive}")
+            }
             Problem::CutOff => f.write_str("This member cannot reach the leader. Other members still accept writes."),
             Problem::NoWrites { reason } => {
                 write!(f, "A test write failed on every reachable member: {reason}. Check the leader's log.")
@@ -194,7 +196,7 @@ impl fmt::Display for Problem {
                 "{from} cannot reach {to}, which is running. Check the network and firewalls between them. You do not \
                  need to remove a member."
             ),
-            Problem::SilentHere { member } => {
+            Problem::UnresponsiveHere { member } => {
                 write!(f, "{member} is unreachable from this member. For advice, run on the leader: microctl status")
             }
             Problem::Setting { name, values } => {
@@ -209,7 +211,7 @@ impl fmt::Display for Problem {
                 f,
                 "{member} cannot switch to its next certificate: {reason}. Fix or delete server_next.crt there."
             ),
-            Problem::NoRoom { full } => write!(f, "Too many disks are full. Free disk space on: {full}"),
+            Problem::TooManyFullDisks { full } => write!(f, "Too many disks are full. Free disk space on: {full}"),
             Problem::NoneServes => f.write_str("All reachable members are waiting for the upgrade."),
             Problem::SlowWrite { what, id } => {
                 write!(f, "A write is holding the write lock: {what}. To cancel it, run: microctl sql --cancel {id}")
@@ -224,12 +226,12 @@ impl fmt::Display for Problem {
                 f.write_str("This member serves no requests until the upgrade completes. Use another member.")
             }
             Problem::NotStarted => f.write_str("This member is still starting. Its log shows what it is waiting for."),
-            Problem::Silent { member } => write!(
+            Problem::Unresponsive { member } => write!(
                 f,
                 "{member} is unreachable. Start it, or if it is permanently lost, run: microctl cluster remove \
                  {member} --force"
             ),
-            Problem::SilentInUpgrade { member } => {
+            Problem::UnresponsiveInUpgrade { member } => {
                 write!(f, "{member} is unreachable. Start it with the new version.")
             }
             Problem::NotTrusted { member } => {
@@ -323,24 +325,24 @@ mod tests {
     fn all() -> Vec<Problem> {
         let text = || "…".to_owned();
         vec![
-            Problem::NoQuorum { silent: String::new() },
-            Problem::NoQuorum { silent: text() },
+            Problem::NoQuorum { unresponsive: String::new() },
+            Problem::NoQuorum { unresponsive: text() },
             Problem::CutOff,
             Problem::NoWrites { reason: text() },
             Problem::Unconfirmed { members: text(), reason: text() },
             Problem::Link { from: text(), to: text() },
-            Problem::SilentHere { member: text() },
+            Problem::UnresponsiveHere { member: text() },
             Problem::Setting { name: text(), values: text() },
             Problem::Diverged { member: text() },
             Problem::Renewal { member: text(), reason: text() },
-            Problem::NoRoom { full: text() },
+            Problem::TooManyFullDisks { full: text() },
             Problem::NoneServes,
             Problem::SlowWrite { what: text(), id: text() },
             Problem::SlowApply { what: text() },
             Problem::Waits,
             Problem::NotStarted,
-            Problem::Silent { member: text() },
-            Problem::SilentInUpgrade { member: text() },
+            Problem::Unresponsive { member: text() },
+            Problem::UnresponsiveInUpgrade { member: text() },
             Problem::NotTrusted { member: text() },
             Problem::OtherDaemon { member: text() },
             Problem::DiskFull { member: text() },

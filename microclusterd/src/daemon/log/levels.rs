@@ -41,7 +41,7 @@ impl Levels {
         Arc::new(move |change| {
             let mut current = current.lock();
             if let Some(text) = change {
-                refuse_bare_targets(text)?;
+                reject_bare_targets(text)?;
                 let levels = Levels::parse(text).map_err(|error| format!("{error:#}"))?;
                 handle.reload(levels).map_err(|error| error.to_string())?;
                 text.clone_into(&mut current);
@@ -66,7 +66,7 @@ impl Levels {
 
 /// The flag of the daemon takes a target without a level, for all its lines. Here such a word is a mistyped level,
 /// which would silence the log.
-fn refuse_bare_targets(text: &str) -> Result<(), String> {
+fn reject_bare_targets(text: &str) -> Result<(), String> {
     let is_bare = |part: &&str| !part.is_empty() && !part.contains('=') && part.parse::<LevelFilter>().is_err();
     match text.split(',').map(str::trim).find(is_bare) {
         Some(part) => Err(format!(
@@ -103,10 +103,10 @@ mod tests {
         assert!(targets.would_enable("microcluster::db", &Level::DEBUG));
         assert!(!targets.would_enable("hyper", &Level::INFO));
         assert!(!targets.would_enable("openraft::core", &Level::ERROR));
-        let refused = format!("{:#}", Levels::parse("microcluster=loud").unwrap_err());
-        assert!(refused.contains("microcluster=loud"), "{refused}");
-        let refused = format!("{:#}", Levels::parse("[member]=debug").unwrap_err());
-        assert!(refused.contains("spans"), "{refused}");
+        let rejected = format!("{:#}", Levels::parse("microcluster=loud").unwrap_err());
+        assert!(rejected.contains("microcluster=loud"), "{rejected}");
+        let rejected = format!("{:#}", Levels::parse("[member]=debug").unwrap_err());
+        assert!(rejected.contains("spans"), "{rejected}");
     }
 
     #[test]

@@ -56,7 +56,7 @@ pub struct AuditPolicy {
     omitted: Vec<Stage>,
     omits_managed_fields: bool,
     /// Refused requests have a line whatever the rules say.
-    has_refusals: bool,
+    has_rejections: bool,
 }
 
 /// The text of a policy.
@@ -135,7 +135,7 @@ pub(super) struct Decision {
     pub omitted: Vec<Stage>,
     pub omits_managed_fields: bool,
     /// The level if the request is refused.
-    pub refused: Level,
+    pub rejected: Level,
 }
 
 impl Default for AuditPolicy {
@@ -161,7 +161,7 @@ impl Default for AuditPolicy {
             Rule { resources: quiet, ..Rule::default() },
             Rule { level: Level::Metadata, ..Rule::default() },
         ];
-        AuditPolicy { rules, omitted: vec![Stage::RequestReceived], omits_managed_fields: false, has_refusals: true }
+        AuditPolicy { rules, omitted: vec![Stage::RequestReceived], omits_managed_fields: false, has_rejections: true }
     }
 }
 
@@ -179,7 +179,7 @@ impl AuditPolicy {
             return Err(AuditPolicyError::Empty);
         }
         let (omitted, omits_managed_fields) = (file.omit_stages, file.omit_managed_fields);
-        Ok(AuditPolicy { rules: file.rules, omitted, omits_managed_fields, has_refusals: false })
+        Ok(AuditPolicy { rules: file.rules, omitted, omits_managed_fields, has_rejections: false })
     }
 
     pub(super) fn decide(&self, user: &Requester, action: &Action) -> Decision {
@@ -190,7 +190,7 @@ impl AuditPolicy {
             level,
             omitted: [&self.omitted, stages].concat(),
             omits_managed_fields: rule.and_then(|rule| rule.omit_managed_fields).unwrap_or(self.omits_managed_fields),
-            refused: if self.has_refusals { level.max(Level::Metadata) } else { level },
+            rejected: if self.has_rejections { level.max(Level::Metadata) } else { level },
         }
     }
 }
@@ -267,7 +267,7 @@ mod tests {
             assert_eq!(level(&policy, verb, group, resource, "n"), expected, "{verb} {resource}");
         }
         let read = Action::on_path("get", "/version");
-        assert_eq!(policy.decide(&Requester::new("ann", []), &read).refused, Level::Metadata);
+        assert_eq!(policy.decide(&Requester::new("ann", []), &read).rejected, Level::Metadata);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use microcluster::axum::http::HeaderMap;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
-use crate::auth::client_ca::Authority;
+use crate::auth::client_ca::ClientCa;
 use crate::auth::requester::Requester;
 
 pub(super) const CONFIG_MAP: &str = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
@@ -21,14 +21,14 @@ const USUAL_USER_HEADER: &str = "x-remote-user";
 pub(super) struct Authentication {
     data: Value,
     /// An unusable CA trusts nothing: keeping the previous one would trust a CA that the host has removed.
-    clients: Result<Authority, String>,
+    clients: Result<ClientCa, String>,
     front_proxy: Result<FrontProxy, String>,
 }
 
 /// How the host's API server identifies itself and its users. Header names are in lower case.
 #[derive(Debug)]
 pub(super) struct FrontProxy {
-    authority: Authority,
+    authority: ClientCa,
     /// The common names that its certificate may have. An empty list allows all.
     allowed_names: Vec<String>,
     user_headers: Vec<String>,
@@ -115,8 +115,8 @@ impl FrontProxy {
     }
 }
 
-fn authority(data: &Value, key: &str) -> Result<Authority, String> {
+fn authority(data: &Value, key: &str) -> Result<ClientCa, String> {
     let pem = data[key].as_str().filter(|pem| !pem.trim().is_empty());
     let pem = pem.ok_or_else(|| format!("{NAME} has no {key}; start the host's kube-apiserver with --{key}"))?;
-    Authority::parse(pem).map_err(|reason| format!("{key} in {NAME} is unusable: {reason}"))
+    ClientCa::parse(pem).map_err(|reason| format!("{key} in {NAME} is unusable: {reason}"))
 }

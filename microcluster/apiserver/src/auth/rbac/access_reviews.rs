@@ -4,9 +4,9 @@ use microcluster::State;
 use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 
-use super::{Action, Rights, Rule};
+use super::{Action, Rbac, Rule};
 use crate::auth::requester::Requester;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{map, text};
 use crate::wire::request::ResourcePath;
 
@@ -72,8 +72,8 @@ impl Review {
 
 /// The object of the client with the answer in its status. `owner` has the token that a question is about, with the
 /// audiences that the token is for.
-pub(crate) async fn answer_review(
-    rights: &Rights,
+pub(crate) async fn complete_review(
+    rbac: &Rbac,
     state: &State,
     user: &Requester,
     review: Review,
@@ -82,15 +82,15 @@ pub(crate) async fn answer_review(
     owner: Option<(Requester, Vec<String>)>,
 ) -> Result<Value> {
     if !object.is_object() {
-        return Err(Failure::bad_request("the body must be an object"));
+        return Err(ApiError::bad_request("the body must be an object"));
     }
     let status = match review {
-        Review::OwnAccess => access(rights, state, user, None, &object["spec"]).await?,
+        Review::OwnAccess => access(rbac, state, user, None, &object["spec"]).await?,
         Review::Access => {
             let other = subject(&object["spec"])?;
-            access(rights, state, &other, namespace, &object["spec"]).await?
+            access(rbac, state, &other, namespace, &object["spec"]).await?
         }
-        Review::OwnRules => rules(rights, state, user, text(&object, "/spec/namespace")).await?,
+        Review::OwnRules => rules(rbac, state, user, text(&object, "/spec/namespace")).await?,
         Review::OwnName => json!({"userInfo": user_info(user)}),
         Review::Token => match owner {
             Some((user, audiences)) => {
@@ -104,19 +104,13 @@ pub(crate) async fn answer_review(
     Ok(object)
 }
 
-async fn access(
-    rights: &Rights,
-    state: &State,
-    user: &Requester,
-    namespace: Option<&str>,
-    spec: &Value,
-) -> Result<Value> {
+async fn access(rbac: &Rbac, state: &State, user: &Requester, namespace: Option<&str>, spec: &Value) -> Result<Value> {
     let field = |field: &str| spec["resourceAttributes"][field].as_str().unwrap_or_default();
     let action = match (&spec["resourceAttributes"], &spec["nonResourceAttributes"]) {
         (Value::Object(_), Value::Null) => {
             if namespace.is_some_and(|namespace| namespace != field("namespace")) {
                 let message = "spec.resourceAttributes.namespace must be the namespace of the path";
-                return Err(Failure::bad_request(message));
+                return Err(ApiError::bad_request(message));
             }
             let resource = match field("subresource") {
                 "" => field("resource").to_owned(),
@@ -128,17 +122,17 @@ async fn access(
         (Value::Null, path @ Value::Object(_)) => Action::on_path(text(path, "/verb"), text(path, "/path")),
         _ => {
             let message = "spec needs either resourceAttributes or nonResourceAttributes";
-            return Err(Failure::bad_request(message));
+            return Err(ApiError::bad_request(message));
         }
     };
-    match rights.allows(state, user, &action).await? {
+    match rbac.allows(state, user, &action).await? {
         true => Ok(json!({"allowed": true})),
         false => Ok(json!({"allowed": false, "reason": format!("no role of {:?} allows it", user.name)})),
     }
 }
 
-async fn rules(rights: &Rights, state: &State, user: &Requester, namespace: &str) -> Result<Value> {
-    let rules = rights.roles(&state.database()?).await?.list(user, Some(namespace));
+async fn rules(rbac: &Rbac, state: &State, user: &Requester, namespace: &str) -> Result<Value> {
+    let rules = rbac.roles(&state.database()?).await?.list(user, Some(namespace));
     let mut except: Vec<&str> = rules.iter().flat_map(|rule| rule.except.iter().copied()).collect();
     except.sort_unstable();
     except.dedup();
@@ -156,7 +150,7 @@ async fn rules(rights: &Rights, state: &State, user: &Requester, namespace: &str
 fn subject(spec: &Value) -> Result<Requester> {
     let groups = Vec::<String>::deserialize(&spec["groups"]).unwrap_or_default();
     match text(spec, "/user") {
-        "" if groups.is_empty() => Err(Failure::bad_request("spec needs a user or groups")),
+        "" if groups.is_empty() => Err(ApiError::bad_request("spec needs a user or groups")),
         name => Ok(Requester { name: name.into(), uid: text(spec, "/uid").into(), groups, ..Requester::default() }),
     }
 }

@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::auth::authenticator::Question;
 use crate::auth::requester::Requester;
-use crate::wire::api_error::{Failure, Subject};
+use crate::wire::api_error::{ApiError, Subject};
 use crate::wire::request::{Parameters, Path, ResourcePath};
 
 /// What a request wants to do.
@@ -112,10 +112,10 @@ impl Action {
     }
 
     /// The refusal of the action.
-    pub fn refuse(&self, user: &Requester) -> Failure {
+    pub fn reject(&self, user: &Requester) -> ApiError {
         let (user, verb) = (&user.name, &self.verb);
         match &self.on {
-            On::Path(path) => Failure::forbidden(format!("forbidden: User {user:?} cannot {verb} path {path:?}")),
+            On::Path(path) => ApiError::forbidden(format!("forbidden: User {user:?} cannot {verb} path {path:?}")),
             On::Resource { group, resource, namespace, name } => {
                 let place = match namespace {
                     Some(namespace) => format!("in the namespace {namespace:?}"),
@@ -125,7 +125,7 @@ impl Action {
                     format!("User {user:?} cannot {verb} resource {resource:?} in API group {group:?} {place}");
                 let plural = resource.split('/').next().unwrap_or_default();
                 let name = name.clone().unwrap_or_default();
-                Failure::forbidden_for(Subject { group: group.clone(), kind: plural.into(), name }, &reason)
+                ApiError::forbidden_for(Subject { group: group.clone(), kind: plural.into(), name }, &reason)
             }
         }
     }
@@ -206,17 +206,20 @@ mod tests {
     #[test]
     fn a_refusal_has_the_words_of_kubernetes() {
         let user = Requester::new("ann", []);
-        let refusal = |action: Action| action.refuse(&user).to_string();
+        let rejection = |action: Action| action.reject(&user).to_string();
         let on = |resource, namespace, name| Action::on_resource("get", "a.b", resource, namespace, name);
         assert_eq!(
-            refusal(on("hosts/status", Some("n"), Some("h"))),
+            rejection(on("hosts/status", Some("n"), Some("h"))),
             "hosts.a.b \"h\" is forbidden: User \"ann\" cannot get resource \"hosts/status\" in API group \"a.b\" in the \
              namespace \"n\""
         );
         assert_eq!(
-            refusal(on("hosts", None, None)),
+            rejection(on("hosts", None, None)),
             "hosts.a.b is forbidden: User \"ann\" cannot get resource \"hosts\" in API group \"a.b\" at the cluster scope"
         );
-        assert_eq!(refusal(Action::on_path("get", "/metrics")), "forbidden: User \"ann\" cannot get path \"/metrics\"");
+        assert_eq!(
+            rejection(Action::on_path("get", "/metrics")),
+            "forbidden: User \"ann\" cannot get path \"/metrics\""
+        );
     }
 }

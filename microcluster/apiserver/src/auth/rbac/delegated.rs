@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use super::{Action, On, Rights};
+use super::{Action, On, Rbac};
 use crate::auth::host_cluster::is_delegated;
 use crate::auth::requester::Requester;
 use crate::wire::api_error::{Result, Subject};
 
-impl Rights {
+impl Rbac {
     /// Decides for a user of the host. This server's roles and groups never apply to such a user.
     pub(super) async fn ask_host(&self, user: &Requester, action: &Action) -> Result<bool> {
         let Some(host) = &self.host else { return Ok(false) };

@@ -7,16 +7,16 @@ use serde_json::Value;
 use super::built_in_roles::GROUP;
 use super::cluster_roles::has_expressions;
 use super::roles::Binding;
-use super::{Action, Rights, Rule};
+use super::{Action, Rbac, Rule};
 use crate::auth::requester::Requester;
-use crate::wire::api_error::{Failure, Result, Subject};
+use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::wire::object::text;
 use crate::{Cause, FieldError};
 
 /// Checks a new or changed role or binding: the user needs all its rights, or the verb `escalate` on the role, or
 /// `bind` for a binding. `kind` is the plural name with the group, and `old` the object before the change.
 pub(crate) async fn check_grant(
-    rights: &Rights,
+    rbac: &Rbac,
     state: &State,
     user: &Requester,
     (kind, namespace): (&str, &str),
@@ -25,12 +25,12 @@ pub(crate) async fn check_grant(
 ) -> Result<()> {
     let Some(plural) = kind.strip_suffix(GROUP).and_then(|kind| kind.strip_suffix('.')) else { return Ok(()) };
     // Earlier versions ignore the expressions, so for them the selector would match every role, also `cluster-admin`.
-    if has_expressions(new) && !rights.roles(&state.database()?).await?.is_migrated {
+    if has_expressions(new) && !rbac.roles(&state.database()?).await?.is_migrated {
         let subject =
             Subject { group: GROUP.into(), kind: "ClusterRole".into(), name: text(new, "/metadata/name").into() };
         let message = "matchExpressions are available once all members have been upgraded to 0.1.4";
         let error = FieldError::new("aggregationRule.clusterRoleSelectors", Cause::Forbidden, message);
-        return Err(Failure::invalid(subject, vec![error]));
+        return Err(ApiError::invalid(subject, vec![error]));
     }
     let fields = ["rules", "aggregationRule", "subjects", "roleRef"];
     // Another role may take the rules of this one because of its labels.
@@ -41,7 +41,7 @@ pub(crate) async fn check_grant(
     if user.may_everything() || is_same {
         return Ok(());
     }
-    let roles = rights.roles(&state.database()?).await?;
+    let roles = rbac.roles(&state.database()?).await?;
     let role_name = new["metadata"]["name"].as_str();
     let mut is_role_missing = false;
     let (verb, resource, name, rules) = match plural {
@@ -69,9 +69,9 @@ pub(crate) async fn check_grant(
         None => Ok(()),
         // Flux finds out by this answer that it has to apply the role first.
         Some(_) if is_role_missing => {
-            Err(Failure::not_found(Subject { group: GROUP.into(), kind: resource, name: name.unwrap_or_default() }))
+            Err(ApiError::not_found(Subject { group: GROUP.into(), kind: resource, name: name.unwrap_or_default() }))
         }
-        Some(missing) => Err(Failure::forbidden(format!(
+        Some(missing) => Err(ApiError::forbidden(format!(
             "{:?} cannot grant permissions that the user does not hold: {missing}. The verb {verb:?} on {resource} \
              allows it",
             user.name

@@ -25,7 +25,7 @@ pub(super) struct Loader {
 }
 
 #[derive(Deserialize)]
-struct Definition {
+struct Crd {
     spec: Spec,
 }
 
@@ -77,7 +77,7 @@ impl Loader {
 /// Whether a CRD is namespaced.
 fn read_scope(connection: &Connection, rowid: i64) -> rusqlite::Result<bool> {
     connection.prepare_cached("SELECT body FROM apiserver_objects WHERE rowid = ?1")?.query_row([rowid], |row| {
-        let definition = serde_json::from_str::<Definition>(row.get_ref(0)?.as_str()?);
+        let definition = serde_json::from_str::<Crd>(row.get_ref(0)?.as_str()?);
         Ok(definition.is_ok_and(|definition| definition.spec.scope == "Namespaced"))
     })
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::keep_metadata;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{items, name, text, uid};
 use crate::wire::webhook::{CallError, Endpoint};
 use crate::{Cause, FieldError};
@@ -49,8 +49,8 @@ impl ConversionWebhook {
         self.call(objects, to).await.map_err(|error| {
             let message = format!("conversion webhook for {from} failed: {error}");
             match error {
-                CallError::Busy => Failure::too_many(message),
-                CallError::Failed(_) => Failure::internal(message),
+                CallError::Busy => ApiError::too_many(message),
+                CallError::Failed(_) => ApiError::internal(message),
             }
         })
     }

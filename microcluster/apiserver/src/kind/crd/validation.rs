@@ -28,7 +28,7 @@ pub(crate) fn complete(definition: &mut Value) {
 /// What is wrong with a complete definition, whose types are right.
 pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -> Vec<FieldError> {
     let mut errors = Vec::new();
-    let mut refuse = |field: &str, cause: Cause, detail: &str| {
+    let mut report = |field: &str, cause: Cause, detail: &str| {
         let pointer = format!("/{}", field.replace(['.', '['], "/").replace(']', ""));
         let value = definition.pointer(&pointer).filter(|value| !value.is_array());
         errors.push(reject(field, cause, value, detail));
@@ -36,48 +36,48 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
     let spec = &definition["spec"];
     let (group, names) = (text(spec, "/group"), Names::parse(&spec["names"]));
     if text(definition, "/metadata/name") != format!("{}.{group}", names.plural) {
-        refuse("metadata.name", Cause::Invalid, r#"must be spec.names.plural+"."+spec.group"#);
+        report("metadata.name", Cause::Invalid, r#"must be spec.names.plural+"."+spec.group"#);
     }
     if old.is_none() && builtin.has(text(definition, "/metadata/name")) {
-        refuse("metadata.name", Cause::Forbidden, "conflicts with a built-in kind");
+        report("metadata.name", Cause::Forbidden, "conflicts with a built-in kind");
     }
     let lacks_dot = (!group.contains('.')).then_some("should be a domain with at least one dot");
     if let Some(fault) = dns_name_fault(group).or(lacks_dot) {
-        refuse("spec.group", Cause::Invalid, fault);
+        report("spec.group", Cause::Invalid, fault);
     }
     for (field, name) in [("plural", &names.plural), ("singular", &names.singular)] {
         if !is_dns_label(name) {
-            refuse(&format!("spec.names.{field}"), Cause::Invalid, DNS_1035_LABEL);
+            report(&format!("spec.names.{field}"), Cause::Invalid, DNS_1035_LABEL);
         }
     }
     for (field, name) in [("kind", &names.kind), ("listKind", &names.list)] {
         if !is_dns_label(&name.to_lowercase()) {
-            refuse(&format!("spec.names.{field}"), Cause::Invalid, &format!("{MIXED_CASE}{DNS_1035_LABEL}"));
+            report(&format!("spec.names.{field}"), Cause::Invalid, &format!("{MIXED_CASE}{DNS_1035_LABEL}"));
         }
     }
     if names.kind == names.list {
-        refuse("spec.names.listKind", Cause::Invalid, "kind and listKind may not be the same");
+        report("spec.names.listKind", Cause::Invalid, "kind and listKind may not be the same");
     }
     for (index, _) in names.short.iter().enumerate().filter(|(_, short)| !is_dns_label(short)) {
-        refuse(&format!("spec.names.shortNames[{index}]"), Cause::Invalid, DNS_1035_LABEL);
+        report(&format!("spec.names.shortNames[{index}]"), Cause::Invalid, DNS_1035_LABEL);
     }
     if spec["preserveUnknownFields"] == true {
         let detail = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema \
                       instead";
-        refuse("spec.preserveUnknownFields", Cause::Invalid, detail);
+        report("spec.preserveUnknownFields", Cause::Invalid, detail);
     }
     match text(spec, "/conversion/strategy") {
         "None" if !spec["conversion"]["webhook"].is_null() => {
-            refuse(
+            report(
                 "spec.conversion.webhook",
                 Cause::Forbidden,
                 "should not be set when strategy is not set to Webhook",
             );
         }
         "None" | "Webhook" => {}
-        _ => refuse("spec.conversion.strategy", Cause::NotSupported, &supported_values(["None", "Webhook"])),
+        _ => report("spec.conversion.strategy", Cause::NotSupported, &supported_values(["None", "Webhook"])),
     }
-    check_versions(items(&spec["versions"]), &mut refuse);
+    check_versions(items(&spec["versions"]), &mut report);
     // A version that an update drops, although objects can still be stored in it.
     let versions = |definition: &Value| -> BTreeSet<String> {
         items(&definition["spec"]["versions"]).iter().map(|version| text(version, "/name").to_owned()).collect()
@@ -89,17 +89,17 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
             "must include {version}, because objects may be stored in it: rewrite them all, and remove it from \
              status.storedVersions first"
         );
-        refuse("spec.versions", Cause::Invalid, &message);
+        report("spec.versions", Cause::Invalid, &message);
     }
     if let Some(old) = old.filter(|old| super::names::is_established(old)) {
         if super::names::has_usable_bundle(old) && !super::names::has_usable_bundle(definition) {
             let message = "unable to load root certificates: it must contain a PEM certificate";
-            refuse("spec.conversion.webhookClientConfig.caBundle", Cause::Invalid, message);
+            report("spec.conversion.webhookClientConfig.caBundle", Cause::Invalid, message);
         }
         for field in ["scope", "names.kind"] {
             let pointer = format!("/spec/{}", field.replace('.', "/"));
             if definition.pointer(&pointer) != old.pointer(&pointer) {
-                refuse(&format!("spec.{field}"), Cause::Invalid, "field is immutable");
+                report(&format!("spec.{field}"), Cause::Invalid, "field is immutable");
             }
         }
     }
@@ -114,18 +114,18 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
     errors
 }
 
-fn check_versions(versions: &[Value], refuse: &mut impl FnMut(&str, Cause, &str)) {
+fn check_versions(versions: &[Value], report: &mut impl FnMut(&str, Cause, &str)) {
     if versions.iter().filter(|version| version["storage"] == true).count() != 1 {
-        refuse("spec.versions", Cause::Invalid, "must have exactly one version marked as storage version");
+        report("spec.versions", Cause::Invalid, "must have exactly one version marked as storage version");
     }
     let mut names = BTreeSet::new();
     for (index, version) in versions.iter().enumerate() {
         let (name, field) = (text(version, "/name"), format!("spec.versions[{index}].name"));
         if !is_dns_label(name) {
-            refuse(&field, Cause::Invalid, DNS_1035_LABEL);
+            report(&field, Cause::Invalid, DNS_1035_LABEL);
         }
         if !names.insert(name) {
-            refuse("spec.versions", Cause::Invalid, "must contain unique version names");
+            report("spec.versions", Cause::Invalid, "must contain unique version names");
         }
     }
 }

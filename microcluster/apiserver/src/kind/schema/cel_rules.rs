@@ -32,21 +32,21 @@ impl Definition {
         let mut text = |keyword: &str| {
             let text = reader.text(source, keyword)?;
             if text.trim().is_empty() {
-                reader.refuse(source, keyword, Cause::Invalid, "must be non-empty if specified");
+                reader.report(source, keyword, Cause::Invalid, "must be non-empty if specified");
             }
             Some(text.trim().to_owned())
         };
         let (rule, message) = (text("rule").unwrap_or_default(), text("message"));
         let (message_expression, field) = (text("messageExpression"), text("fieldPath").unwrap_or_default());
         if !source.keywords.get("rule").is_some_and(|rule| *rule != "") {
-            reader.refuse(source, "rule", Cause::Required, "rule is not specified");
+            reader.report(source, "rule", Cause::Required, "rule is not specified");
         }
         match &message {
             Some(message) if message.contains(['\n', '\r']) => {
-                reader.refuse(source, "message", Cause::Invalid, "must not contain line breaks");
+                reader.report(source, "message", Cause::Invalid, "must not contain line breaks");
             }
             None if rule.contains(['\n', '\r']) => {
-                reader.refuse(
+                reader.report(
                     source,
                     "message",
                     Cause::Required,
@@ -55,9 +55,9 @@ impl Definition {
             }
             _ => {}
         }
-        let optional_former = source.keywords.get("optionalOldSelf").and_then(Value::as_bool);
+        let optional_previous = source.keywords.get("optionalOldSelf").and_then(Value::as_bool);
         let cause = cause(reader, source);
-        Self { rule, message, message_expression, cause, field, optional_former, has_former: place.has_former }
+        Self { rule, message, message_expression, cause, field, optional_previous, has_previous: place.has_previous }
     }
 }
 
@@ -65,7 +65,7 @@ fn cause(reader: &mut Reader, source: Source<'_>) -> Cause {
     let causes = [Cause::Duplicate, Cause::Forbidden, Cause::Invalid, Cause::Required];
     let Some(reason) = reader.text(source, "reason") else { return Cause::Invalid };
     causes.into_iter().find(|cause| cause.reason() == reason).unwrap_or_else(|| {
-        reader.refuse(source, "reason", Cause::NotSupported, &supported_values(causes.map(Cause::reason)));
+        reader.report(source, "reason", Cause::NotSupported, &supported_values(causes.map(Cause::reason)));
         Cause::Invalid
     })
 }

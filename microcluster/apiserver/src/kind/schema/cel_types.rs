@@ -161,26 +161,26 @@ impl Declarer {
     }
 
     fn compile(&mut self, definition: Definition, value: &Type, path: &Path<'_>, count: u64) -> Option<FieldRule> {
-        let optional = definition.optional_former == Some(true);
-        let former = if optional { Type::optional(value.clone()) } else { value.clone() };
-        let environment = Environment::new().with("self", value.clone()).with("oldSelf", former);
+        let optional = definition.optional_previous == Some(true);
+        let previous = if optional { Type::optional(value.clone()) } else { value.clone() };
+        let environment = Environment::new().with("self", value.clone()).with("oldSelf", previous);
 
         let rule = self.expression(&definition.rule, &environment, &Type::bool(), (path, "rule"), count)?;
         let message_expression = definition
             .message_expression
             .as_ref()
             .and_then(|text| self.expression(text, &environment, &Type::string(), (path, "messageExpression"), 1));
-        let uses_former = rule.uses("oldSelf");
-        if uses_former && !definition.has_former {
+        let uses_previous = rule.uses("oldSelf");
+        if uses_previous && !definition.has_previous {
             let detail = "oldSelf cannot be used on the uncorrelatable portion of the schema: a list without keys, or \
                           an atomic map";
             self.errors.push(reject(Path::Field(path, "rule"), Cause::Invalid, &json!(definition.rule), detail));
         }
-        if !uses_former && definition.optional_former.is_some() {
+        if !uses_previous && definition.optional_previous.is_some() {
             let detail = "may not be set if oldSelf is not used in rule";
             self.errors.push(reject(Path::Field(path, "optionalOldSelf"), Cause::Invalid, &json!(optional), detail));
         }
-        Some(FieldRule { definition, rule, uses_former, message_expression })
+        Some(FieldRule { definition, rule, uses_previous, message_expression })
     }
 
     fn expression(

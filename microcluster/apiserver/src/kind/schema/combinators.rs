@@ -63,7 +63,7 @@ fn node(reader: &mut Reader, source: Source<'_>, outer: &Node) -> Node {
     for (keyword, absent) in OUTSIDE {
         let empty = [Value::Null, json!(""), json!(false), json!([])];
         if source.keywords.get(keyword).is_some_and(|value| !empty.contains(value)) {
-            reader.refuse(source, keyword, Cause::Forbidden, &format!("must be {absent} to be structural"));
+            reader.report(source, keyword, Cause::Forbidden, &format!("must be {absent} to be structural"));
         }
     }
     let unknown = Node::default();

@@ -20,9 +20,9 @@ pub(crate) enum Nulls {
 }
 
 /// Counts what defaults add.
-pub(super) struct Room(usize);
+pub(super) struct SizeBudget(usize);
 
-impl Room {
+impl SizeBudget {
     pub(super) fn new() -> Self {
         Self(ADDED_MAX)
     }
@@ -38,8 +38,8 @@ impl Room {
 }
 
 /// Sets the defaults, as long as there is room for them.
-pub(super) fn apply(node: &Node, value: &mut Value, nulls: Nulls, room: &mut Room) {
-    if room.is_full() {
+pub(super) fn apply(node: &Node, value: &mut Value, nulls: Nulls, space: &mut SizeBudget) {
+    if space.is_full() {
         return;
     }
     match value {
@@ -51,7 +51,7 @@ pub(super) fn apply(node: &Node, value: &mut Value, nulls: Nulls, room: &mut Roo
                     }
                     (Some(Value::Null), _) if node.nullable => {}
                     (None | Some(Value::Null), Some(default)) => {
-                        fields.insert(name.clone(), room.copy(node, default));
+                        fields.insert(name.clone(), space.copy(node, default));
                     }
                     _ => {}
                 }
@@ -61,11 +61,11 @@ pub(super) fn apply(node: &Node, value: &mut Value, nulls: Nulls, room: &mut Roo
                 fields
                     .retain(|_, value| !value.is_null() || node.nullable || default.is_some() || nulls == Nulls::Keep);
                 let missing = fields.values_mut().filter(|value| value.is_null() && !node.nullable);
-                missing.for_each(|value| *value = default.map(|default| room.copy(node, default)).unwrap_or_default());
+                missing.for_each(|value| *value = default.map(|default| space.copy(node, default)).unwrap_or_default());
             }
             for (name, value) in fields.iter_mut() {
                 if let Some(node) = node.field(name) {
-                    apply(node, value, nulls, room);
+                    apply(node, value, nulls, space);
                 }
             }
         }
@@ -73,9 +73,9 @@ pub(super) fn apply(node: &Node, value: &mut Value, nulls: Nulls, room: &mut Roo
             let Some(node) = &node.items else { return };
             for item in items {
                 if let Some(default) = node.default.as_ref().filter(|_| item.is_null() && !node.nullable) {
-                    *item = room.copy(node, default);
+                    *item = space.copy(node, default);
                 }
-                apply(node, item, nulls, room);
+                apply(node, item, nulls, space);
             }
         }
         _ => {}

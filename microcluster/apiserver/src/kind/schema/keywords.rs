@@ -25,7 +25,7 @@ pub(super) struct Place {
     /// Why the schema may have no default.
     pub(super) no_defaults: Option<&'static str>,
     /// Whether a value has a former value to compare with: not in lists without keys, which may shift.
-    pub(super) has_former: bool,
+    pub(super) has_previous: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub(super) struct Reader {
 
 impl Reader {
     /// Rejects the value of a keyword.
-    pub(super) fn refuse(&mut self, source: Source<'_>, keyword: &str, cause: Cause, detail: &str) {
+    pub(super) fn report(&mut self, source: Source<'_>, keyword: &str, cause: Cause, detail: &str) {
         let value = source.keywords.get(keyword).unwrap_or(&Value::Null);
         self.errors.push(reject(Path::Field(source.path, keyword), cause, value, detail));
     }
@@ -60,7 +60,7 @@ impl Reader {
         let value = source.keywords.get(keyword).filter(|value| !value.is_null())?;
         let read = read(value);
         if read.is_none() {
-            self.refuse(source, keyword, Cause::TypeInvalid, &format!("must be {wanted}"));
+            self.report(source, keyword, Cause::TypeInvalid, &format!("must be {wanted}"));
         }
         read
     }
@@ -93,7 +93,7 @@ impl Reader {
         let texts: Option<_> =
             self.array(source, keyword).iter().map(|text| text.as_str().map(str::to_owned)).collect();
         texts.unwrap_or_else(|| {
-            self.refuse(source, keyword, Cause::TypeInvalid, "must be a list of strings");
+            self.report(source, keyword, Cause::TypeInvalid, "must be a list of strings");
             Vec::new()
         })
     }
@@ -110,7 +110,7 @@ impl Reader {
             }
             Err(error) => {
                 let detail = format!("must be a valid regular expression, but isn't: {error}");
-                self.refuse(source, keyword, Cause::Invalid, &detail);
+                self.report(source, keyword, Cause::Invalid, &detail);
                 None
             }
         }

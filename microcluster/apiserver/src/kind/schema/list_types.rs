@@ -15,12 +15,12 @@ use crate::{Cause, FieldError};
 /// What is wrong with an object, unless its former state was wrong in such a way too: then a request may change other
 /// parts.
 pub(super) fn new_errors(root: &Node, new: &Value, old: Option<&Value>) -> Vec<FieldError> {
-    let (mut errors, mut former) = (Vec::new(), Vec::new());
+    let (mut errors, mut previous) = (Vec::new(), Vec::new());
     check(root, new, &Path::Root, &mut errors);
     if let Some(old) = old.filter(|_| !errors.is_empty()) {
-        check(root, old, &Path::Root, &mut former);
+        check(root, old, &Path::Root, &mut previous);
     }
-    if former.is_empty() { errors } else { Vec::new() }
+    if previous.is_empty() { errors } else { Vec::new() }
 }
 
 pub(super) fn check(node: &Node, value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {

@@ -73,9 +73,9 @@ pub(super) struct Definition {
     /// The field that errors name, relative to the value of the rule.
     pub(super) field: String,
     /// Whether `oldSelf` is an optional. The rule runs for new values too then.
-    pub(super) optional_former: Option<bool>,
+    pub(super) optional_previous: Option<bool>,
     /// Whether the rule may use `oldSelf`.
-    pub(super) has_former: bool,
+    pub(super) has_previous: bool,
 }
 
 /// A compiled rule.
@@ -84,7 +84,7 @@ pub(super) struct FieldRule {
     pub(super) definition: Definition,
     pub(super) rule: Rule,
     /// The rule compares with the former value.
-    pub(super) uses_former: bool,
+    pub(super) uses_previous: bool,
     pub(super) message_expression: Option<Rule>,
 }
 

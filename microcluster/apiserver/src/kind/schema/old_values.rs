@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::list_types::key;
 use super::node::{List, Node};
 
-pub(super) struct FormerItems<'a> {
+pub(super) struct OldItems<'a> {
     keys: &'a [String],
     items: BTreeMap<String, &'a Value>,
 }
@@ -25,7 +25,7 @@ pub(super) fn is_unchanged(node: &Node, new: &Value, old: &Value) -> bool {
         }
         (Value::Array(items), Value::Array(before), Some(item_node)) if matches!(node.list, List::Map(_)) => {
             // Each former item counts once.
-            let FormerItems { keys, items: mut left } = FormerItems::new(&node.list, Some(old));
+            let OldItems { keys, items: mut left } = OldItems::new(&node.list, Some(old));
             let is_same = |item: &Value| {
                 key(item, keys).and_then(|key| left.remove(&key)).is_some_and(|old| is_unchanged(item_node, item, old))
             };
@@ -35,7 +35,7 @@ pub(super) fn is_unchanged(node: &Node, new: &Value, old: &Value) -> bool {
     }
 }
 
-impl<'a> FormerItems<'a> {
+impl<'a> OldItems<'a> {
     /// `old` is the former list, if there was one.
     pub(super) fn new(list: &'a List, old: Option<&'a Value>) -> Self {
         let (List::Map(keys), Some(Value::Array(old))) = (list, old) else {

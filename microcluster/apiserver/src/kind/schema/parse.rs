@@ -17,7 +17,7 @@ const NODE_BYTES: usize = 32;
 /// The root, and what is wrong with the schema.
 pub(super) fn parse(schema: &Value) -> (Node, Vec<FieldError>) {
     let mut reader = Reader::default();
-    let root = Place { level: Level::Root, in_metadata: false, no_defaults: None, has_former: true };
+    let root = Place { level: Level::Root, in_metadata: false, no_defaults: None, has_previous: true };
     let node = match reader.schema(schema, &Path::Root) {
         Some(source) => node(&mut reader, source, root),
         None => Node::default(),
@@ -26,7 +26,7 @@ pub(super) fn parse(schema: &Value) -> (Node, Vec<FieldError>) {
 }
 
 fn node(reader: &mut Reader, source: Source<'_>, place: Place) -> Node {
-    structural::refuse_unsupported(reader, source, place);
+    structural::reject_unsupported(reader, source, place);
     let mut node = Node {
         kind: kind(reader, source),
         int_or_string: reader.flag(source, "x-kubernetes-int-or-string"),
@@ -44,8 +44,8 @@ fn node(reader: &mut Reader, source: Source<'_>, place: Place) -> Node {
     node.additional = additional(reader, source, place);
     if let Some(items) = source.keywords.get("items") {
         let path = Path::Field(source.path, "items");
-        let has_former = place.has_former && matches!(node.list, List::Map(_));
-        let place = Place { level: Level::Item, has_former, ..place };
+        let has_previous = place.has_previous && matches!(node.list, List::Map(_));
+        let place = Place { level: Level::Item, has_previous, ..place };
         node.items = reader.schema(items, &path).map(|source| Box::new(self::node(reader, source, place)));
     }
     let mut limits = constraints::read(reader, source, node.kind);
@@ -62,10 +62,10 @@ fn kind(reader: &mut Reader, source: Source<'_>) -> Option<Kind> {
     let name = reader.text(source, "type")?;
     let kind = Kind::ALL.into_iter().find(|(known, _)| *known == name);
     if name == "null" {
-        reader.refuse(source, "type", Cause::Forbidden, "type cannot be set to null, use nullable as an alternative");
+        reader.report(source, "type", Cause::Forbidden, "type cannot be set to null, use nullable as an alternative");
     }
     if kind.is_none() {
-        reader.refuse(source, "type", Cause::NotSupported, &supported_values(Kind::ALL.map(|(name, _)| name)));
+        reader.report(source, "type", Cause::NotSupported, &supported_values(Kind::ALL.map(|(name, _)| name)));
     }
     kind.map(|(_, kind)| kind)
 }
@@ -78,7 +78,7 @@ fn list(reader: &mut Reader, source: Source<'_>) -> List {
         None | Some("atomic") => List::Atomic,
         Some(_) => {
             let supported = &supported_values(["atomic", "set", "map"]);
-            reader.refuse(source, "x-kubernetes-list-type", Cause::NotSupported, supported);
+            reader.report(source, "x-kubernetes-list-type", Cause::NotSupported, supported);
             List::Atomic
         }
     }
@@ -98,7 +98,7 @@ fn properties(reader: &mut Reader, source: Source<'_>, place: Place, node: &Node
                 (true, Level::Root) => Some("must not be set in top-level metadata"),
                 _ => place.no_defaults,
             },
-            has_former: place.has_former && !node.atomic_map,
+            has_previous: place.has_previous && !node.atomic_map,
         };
         if let Some(source) = reader.schema(schema, &path) {
             properties.insert(name.clone(), self::node(reader, source, place));

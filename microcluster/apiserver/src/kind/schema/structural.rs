@@ -19,21 +19,21 @@ const LIST_TYPE: &str = "x-kubernetes-list-type";
 const KEYS: &str = "x-kubernetes-list-map-keys";
 const MAP_TYPES: [&str; 2] = ["atomic", "granular"];
 
-pub(super) fn refuse_unsupported(reader: &mut Reader, source: Source<'_>, place: Place) {
+pub(super) fn reject_unsupported(reader: &mut Reader, source: Source<'_>, place: Place) {
     for keyword in UNSUPPORTED {
         if source.keywords.get(keyword).is_some_and(|value| !value.is_null() && *value != "") {
-            reader.refuse(source, keyword, Cause::Forbidden, &format!("{keyword} is not supported"));
+            reader.report(source, keyword, Cause::Forbidden, &format!("{keyword} is not supported"));
         }
     }
     if reader.flag(source, "uniqueItems") {
         let message = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
-        reader.refuse(source, "uniqueItems", Cause::Forbidden, message);
+        reader.report(source, "uniqueItems", Cause::Forbidden, message);
     }
     if let Some(reason) = place.no_defaults.filter(|_| source.keywords.contains_key("default")) {
-        reader.refuse(source, "default", Cause::Forbidden, reason);
+        reader.report(source, "default", Cause::Forbidden, reason);
     }
     if source.keywords.get(PRESERVE) == Some(&Value::Bool(false)) {
-        reader.refuse(source, PRESERVE, Cause::Invalid, "must be true or undefined");
+        reader.report(source, PRESERVE, Cause::Invalid, "must be true or undefined");
     }
 }
 
@@ -57,51 +57,51 @@ fn check_type(reader: &mut Reader, source: Source<'_>, place: Place, node: &Node
     match node.kind {
         // A type that is unknown has its error already.
         None if source.keywords.get("type").is_some_and(|kind| *kind != "") => {}
-        None if !is_untyped || node.embedded => reader.refuse(source, "type", Cause::Required, missing),
+        None if !is_untyped || node.embedded => reader.report(source, "type", Cause::Required, missing),
         None | Some(Kind::Object) => {}
-        Some(_) if node.embedded => reader.refuse(source, "type", Cause::Invalid, missing),
+        Some(_) if node.embedded => reader.report(source, "type", Cause::Invalid, missing),
         Some(_) if place.level == Level::Root => {
-            reader.refuse(source, "type", Cause::Invalid, "must be object at the root");
+            reader.report(source, "type", Cause::Invalid, "must be object at the root");
         }
         Some(_) => {}
     }
     if node.kind == Some(Kind::Array) && node.items.is_none() {
-        reader.refuse(source, "items", Cause::Required, "must be specified");
+        reader.report(source, "items", Cause::Required, "must be specified");
     }
     if place.level == Level::Root && node.nullable {
-        reader.refuse(source, "nullable", Cause::Forbidden, "nullable cannot be true at the root");
+        reader.report(source, "nullable", Cause::Forbidden, "nullable cannot be true at the root");
     }
     if node.int_or_string && (node.keeps_unknown || node.embedded) {
         let keyword = if node.embedded { EMBEDDED } else { PRESERVE };
-        reader.refuse(source, keyword, Cause::Invalid, "must be false if x-kubernetes-int-or-string is true");
+        reader.report(source, keyword, Cause::Invalid, "must be false if x-kubernetes-int-or-string is true");
     }
 }
 
 fn check_fields(reader: &mut Reader, source: Source<'_>, place: Place, node: &Node) {
     if source.keywords.contains_key("additionalProperties") {
         let any = matches!(node.additional, Some(Additional::Any));
-        let mut refuse = |detail| reader.refuse(source, "additionalProperties", Cause::Forbidden, detail);
+        let mut report = |detail| reader.report(source, "additionalProperties", Cause::Forbidden, detail);
         if place.level == Level::Root {
-            refuse("must not be used at the root");
+            report("must not be used at the root");
         } else if node.embedded {
-            refuse("must not be used if x-kubernetes-embedded-resource is set");
+            report("must not be used if x-kubernetes-embedded-resource is set");
         } else if !node.properties.is_empty() && !any {
-            refuse("additionalProperties and properties are mutual exclusive");
+            report("additionalProperties and properties are mutual exclusive");
         }
     }
     if node.embedded && place.in_metadata {
-        reader.refuse(source, EMBEDDED, Cause::Forbidden, "must not be used inside of resource meta");
+        reader.report(source, EMBEDDED, Cause::Forbidden, "must not be used inside of resource meta");
     }
     if node.embedded && !node.keeps_unknown && node.properties.is_empty() {
         let detail = format!("must not be empty if {EMBEDDED} is true without {PRESERVE}");
-        reader.refuse(source, "properties", Cause::Required, &detail);
+        reader.report(source, "properties", Cause::Required, &detail);
     }
     if let Some(map_type) = reader.text(source, "x-kubernetes-map-type") {
         if node.kind != Some(Kind::Object) {
-            reader.refuse(source, "type", Cause::Invalid, "must be object if x-kubernetes-map-type is specified");
+            reader.report(source, "type", Cause::Invalid, "must be object if x-kubernetes-map-type is specified");
         }
         if !MAP_TYPES.contains(&map_type) {
-            reader.refuse(source, "x-kubernetes-map-type", Cause::NotSupported, &supported_values(MAP_TYPES));
+            reader.report(source, "x-kubernetes-map-type", Cause::NotSupported, &supported_values(MAP_TYPES));
         }
     }
 }
@@ -112,7 +112,7 @@ fn check_metadata(reader: &mut Reader, source: Source<'_>, place: Place, node: &
     for (name, wanted) in [("apiVersion", Kind::String), ("kind", Kind::String), ("metadata", Kind::Object)] {
         let path = Path::Key(&properties, name);
         if let Some((_, source)) = property(node, source, name, &path).filter(|(node, _)| node.kind != Some(wanted)) {
-            reader.refuse(source, "type", Cause::Invalid, &format!("must be {}", wanted.name()));
+            reader.report(source, "type", Cause::Invalid, &format!("must be {}", wanted.name()));
         }
     }
 
@@ -129,11 +129,11 @@ fn check_list(reader: &mut Reader, source: Source<'_>, node: &Node) {
     let has_keys = source.keywords.get(KEYS).is_some_and(|keys| *keys != Value::Array(Vec::new()));
     let list_type = source.keywords.get(LIST_TYPE);
     if list_type.is_some() && node.kind != Some(Kind::Array) {
-        reader.refuse(source, "type", Cause::Invalid, "must be array if x-kubernetes-list-type is specified");
+        reader.report(source, "type", Cause::Invalid, "must be array if x-kubernetes-list-type is specified");
     }
     if has_keys && !matches!(node.list, List::Map(_)) {
         let cause = if list_type.is_some() { Cause::Invalid } else { Cause::Required };
-        reader.refuse(source, LIST_TYPE, cause, "must be map if x-kubernetes-list-map-keys is non-empty");
+        reader.report(source, LIST_TYPE, cause, "must be map if x-kubernetes-list-map-keys is non-empty");
     }
     let (Some(items), Some(Value::Object(keywords))) = (&node.items, source.keywords.get("items")) else { return };
     let path = Path::Field(source.path, "items");
@@ -141,17 +141,17 @@ fn check_list(reader: &mut Reader, source: Source<'_>, node: &Node) {
     if !matches!(node.list, List::Atomic) && items.nullable {
         let list_type = list_type.and_then(Value::as_str).unwrap_or_default();
         let detail = format!("cannot be nullable when {LIST_TYPE} is {list_type}");
-        reader.refuse(item, "nullable", Cause::Forbidden, &detail);
+        reader.report(item, "nullable", Cause::Forbidden, &detail);
     }
     match &node.list {
         List::Atomic => {}
         List::Set => {
             let detail = "must be atomic as item of a list with x-kubernetes-list-type=set";
             if !matches!(items.list, List::Atomic) {
-                reader.refuse(item, LIST_TYPE, Cause::Invalid, detail);
+                reader.report(item, LIST_TYPE, Cause::Invalid, detail);
             }
             if items.kind == Some(Kind::Object) && !items.atomic_map {
-                reader.refuse(item, "x-kubernetes-map-type", Cause::Invalid, detail);
+                reader.report(item, "x-kubernetes-map-type", Cause::Invalid, detail);
             }
         }
         List::Map(keys) => check_keys(reader, source, item, items, keys),
@@ -163,31 +163,31 @@ fn check_keys(reader: &mut Reader, source: Source<'_>, item: Source<'_>, items: 
     const IN_MAP: &str = "if parent array's x-kubernetes-list-type is map";
     const IS_KEY: &str = "this property is in x-kubernetes-list-map-keys, so it";
     if keys.is_empty() {
-        return reader.refuse(source, KEYS, Cause::Required, "must not be empty if x-kubernetes-list-type is map");
+        return reader.report(source, KEYS, Cause::Required, "must not be empty if x-kubernetes-list-type is map");
     }
     if items.kind != Some(Kind::Object) {
-        return reader.refuse(item, "type", Cause::Invalid, &format!("must be object {IN_MAP}"));
+        return reader.report(item, "type", Cause::Invalid, &format!("must be object {IN_MAP}"));
     }
     if keys.iter().collect::<BTreeSet<_>>().len() < keys.len() {
-        reader.refuse(source, KEYS, Cause::Invalid, "must not contain duplicate entries");
+        reader.report(source, KEYS, Cause::Invalid, "must not contain duplicate entries");
     }
     let required: BTreeSet<&String> = items.limits.iter().flat_map(|limits| &limits.required).collect();
     let properties = Path::Field(item.path, "properties");
     for key in keys {
         let path = Path::Key(&properties, key);
         let Some((node, source)) = property(items, item, key, &path) else {
-            reader.refuse(source, KEYS, Cause::Invalid, "entries must all be names of item properties");
+            reader.report(source, KEYS, Cause::Invalid, "entries must all be names of item properties");
             continue;
         };
         if matches!(node.kind, Some(Kind::Array | Kind::Object)) {
-            reader.refuse(source, "type", Cause::Invalid, &format!("must be a scalar type {IN_MAP}"));
+            reader.report(source, "type", Cause::Invalid, &format!("must be a scalar type {IN_MAP}"));
         }
         if node.default.is_none() && !required.contains(key) {
             let detail = format!("{IS_KEY} must have a default or be a required property");
-            reader.refuse(source, "default", Cause::Required, &detail);
+            reader.report(source, "default", Cause::Required, &detail);
         }
         if node.nullable {
-            reader.refuse(source, "nullable", Cause::Forbidden, &format!("{IS_KEY} cannot be nullable"));
+            reader.report(source, "nullable", Cause::Forbidden, &format!("{IS_KEY} cannot be nullable"));
         }
     }
 }

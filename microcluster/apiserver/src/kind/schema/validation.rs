@@ -3,7 +3,7 @@
 use serde_json::{Map, Number, Value};
 
 use super::node::{Bound, Kind, Limits, Node, Sizes, is_whole};
-use super::old_values::{FormerItems, is_unchanged};
+use super::old_values::{OldItems, is_unchanged};
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::field_path::Path;
 use crate::wire::validation::{reject, supported_values};
@@ -27,7 +27,7 @@ pub(super) fn check(node: &Node, value: &Value, old: Option<&Value>, path: &Path
 }
 
 fn check_all(node: &Node, value: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    if let Some(wanted) = refused_type(node, value) {
+    if let Some(wanted) = rejected_type(node, value) {
         let found = Kind::name_of(value);
         let message = format!("Invalid value: {found:?}: {} in body must be of type {wanted}: {found:?}", path.shown());
         errors.push(path.error(Cause::TypeInvalid, message));
@@ -49,9 +49,9 @@ fn check_all(node: &Node, value: &Value, old: Option<&Value>, path: &Path<'_>, e
         }
         Value::Array(items) => {
             if let Some(item_node) = &node.items {
-                let former = FormerItems::new(&node.list, old);
+                let previous = OldItems::new(&node.list, old);
                 for (index, item) in items.iter().enumerate() {
-                    check(item_node, item, former.find(item), &Path::Index(path, index), errors);
+                    check(item_node, item, previous.find(item), &Path::Index(path, index), errors);
                 }
             }
         }
@@ -60,7 +60,7 @@ fn check_all(node: &Node, value: &Value, old: Option<&Value>, path: &Path<'_>, e
 }
 
 /// The type that the value should have, if it has another one.
-fn refused_type(node: &Node, value: &Value) -> Option<&'static str> {
+fn rejected_type(node: &Node, value: &Value) -> Option<&'static str> {
     if node.nullable && value.is_null() {
         return None;
     }

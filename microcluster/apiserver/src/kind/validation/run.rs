@@ -18,14 +18,14 @@ use crate::wire::types::{Shape, Type};
 const BUDGET: u64 = 10_000_000;
 
 /// How often each test fails for each value. Paths are left out because the items of a list can move.
-pub(super) type Mistakes = HashMap<(*const Test, String), usize>;
+pub(super) type Violations = HashMap<(*const Test, String), usize>;
 
 pub(super) struct Run<'a> {
     object: &'a Value,
     operation: Value,
     budget: Budget,
     mode: Mode,
-    mistakes: Mistakes,
+    mistakes: Violations,
     errors: Vec<FieldError>,
 }
 
@@ -52,11 +52,11 @@ struct At<'a> {
 
 impl<'a> Run<'a> {
     pub fn new(object: &'a Value, operation: &str) -> Self {
-        let (budget, mistakes) = (Budget::new(BUDGET), Mistakes::new());
+        let (budget, mistakes) = (Budget::new(BUDGET), Violations::new());
         Run { object, operation: operation.into(), budget, mode: Mode::Values, mistakes, errors: Vec::new() }
     }
 
-    pub fn tolerating(self, mistakes: Mistakes) -> Self {
+    pub fn tolerating(self, mistakes: Violations) -> Self {
         Run { mistakes, ..self }
     }
 
@@ -67,7 +67,7 @@ impl<'a> Run<'a> {
     }
 
     /// The mistakes in the parts of the object that differ from `other`.
-    pub fn mistakes(mut self, of: &'static Type, other: &Value) -> Mistakes {
+    pub fn mistakes(mut self, of: &'static Type, other: &Value) -> Violations {
         self.mode = Mode::Count;
         self.walk(of, self.object, other, &Path::Root);
         self.mistakes

@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Checks, Identity, Proof};
 use crate::auth::rbac::{Action, BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, KINDS, ROLES};
 use crate::auth::requester::Requester;
-use crate::store::objects::{Change, Store, follow_topics, topic};
-use crate::wire::api_error::{Failure, Result};
+use crate::store::objects::{ObjectEvent, Store, follow_topics, topic};
+use crate::wire::api_error::{ApiError, Result};
 
 /// The wait before a check, plus up to twice as much at random. It merges bursts of changes, spreads the checks of many
 /// streams, and lets most writes finish without one.
@@ -43,7 +43,7 @@ pub(crate) struct Admitted {
 
 /// The changes that can affect a request.
 struct Subscription {
-    objects: Follower<Change>,
+    objects: Follower<ObjectEvent>,
     /// The signing key or the signed certificates. Their tables have no history.
     credentials: Option<Watch>,
 }
@@ -68,7 +68,7 @@ impl Checks {
     }
 
     fn is_polled(&self, caller: &Caller, identity: &Identity) -> bool {
-        self.polls_authentication(caller, identity) || (self.rights.has_own() && !identity.user.is_member())
+        self.polls_authentication(caller, identity) || (self.rbac.has_own() && !identity.user.is_member())
     }
 
     fn polls_authentication(&self, caller: &Caller, identity: &Identity) -> bool {
@@ -139,7 +139,7 @@ impl Admitted {
             };
             let current = checks.authenticate(state, caller, &chain, headers).await?;
             if current.user.name != identity.user.name {
-                return Err(Failure::unauthorized("the credential now belongs to another user"));
+                return Err(ApiError::unauthorized("the credential now belongs to another user"));
             }
             *identity = current;
         }
@@ -171,7 +171,7 @@ impl Admitted {
     async fn next_cause(&self, subscription: &mut Subscription) -> Cause {
         let checks = &self.checks;
         // An impersonated user is subject to the authorizer even if the caller is not.
-        let is_polled = checks.rights.has_own()
+        let is_polled = checks.rbac.has_own()
             || self.identity.user.is_from_host
             || checks.polls_authentication(&self.caller, &self.identity);
         tokio::select! {
@@ -214,6 +214,6 @@ impl Subscription {
     }
 }
 
-fn is_rejection(failure: &Failure) -> bool {
+fn is_rejection(failure: &ApiError) -> bool {
     matches!(failure.code, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
 }

@@ -429,8 +429,8 @@ mod tests {
             (wrong, "invalid CRD for \"disks.fleet.example\""),
             (json!([]), "invalid CRD for \"\""),
         ] {
-            let refused = all(second).err().unwrap_or_default();
-            assert!(refused.contains(named), "{refused}");
+            let rejected = all(second).err().unwrap_or_default();
+            assert!(rejected.contains(named), "{rejected}");
         }
     }
 }

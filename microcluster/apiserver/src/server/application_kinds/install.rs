@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::Own;
 use crate::kind::crd::has_names;
 use crate::server::handler::{self, Service};
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{map, name, text};
 use crate::wire::offload;
 use crate::wire::request::Path;
@@ -23,7 +23,7 @@ const PATH_OF_DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourced
 /// Timeout for one member's answer.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The largest answer, in bytes. A definition has at most the 3 MiB of a request.
-const ANSWER_MAX: usize = 16 << 20;
+const RESPONSE_MAX: usize = 16 << 20;
 /// How often a replacement is tried again after the definition has changed meanwhile.
 const ATTEMPTS_MAX: usize = 5;
 
@@ -32,48 +32,48 @@ const ATTEMPTS_MAX: usize = 5;
 pub(super) async fn install(
     service: &Service,
     state: &State,
-    product_kind: &Own,
+    application_kind: &Own,
     replaces: bool,
 ) -> Result<Vec<String>> {
-    let place = format!("{PATH_OF_DEFINITIONS}/{}", name(&product_kind.definition));
+    let place = format!("{PATH_OF_DEFINITIONS}/{}", name(&application_kind.definition));
     for _ in 0..ATTEMPTS_MAX {
         let (status, stored) = call(service, state, Method::GET, &place, Value::Null).await?;
         let is_there = status == StatusCode::OK;
-        if is_there && (!replaces || stored["spec"] == product_kind.definition["spec"]) {
-            product_kind.is_provided.store(true, Ordering::Relaxed);
+        if is_there && (!replaces || stored["spec"] == application_kind.definition["spec"]) {
+            application_kind.is_provided.store(true, Ordering::Relaxed);
             return check_names(&stored);
         }
-        let lacking = members_without(state, product_kind).await?;
+        let lacking = members_without(state, application_kind).await?;
         if !lacking.is_empty() {
             return Ok(lacking);
         }
-        let (status, answer) = if is_there {
+        let (status, response) = if is_there {
             let mut new = stored;
-            new["spec"] = product_kind.definition["spec"].clone();
+            new["spec"] = application_kind.definition["spec"].clone();
             call(service, state, Method::PUT, &place, new).await?
         } else {
             let mut new = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"});
-            new["spec"] = product_kind.definition["spec"].clone();
-            new["metadata"] = product_kind.definition["metadata"].clone();
+            new["spec"] = application_kind.definition["spec"].clone();
+            new["metadata"] = application_kind.definition["metadata"].clone();
             map(&mut new, "metadata").remove("creationTimestamp");
             call(service, state, Method::POST, PATH_OF_DEFINITIONS, new).await?
         };
         match status {
             StatusCode::OK | StatusCode::CREATED => {
-                tracing::info!(kind = name(&product_kind.definition), "installed the CRD of this release");
+                tracing::info!(kind = name(&application_kind.definition), "installed the CRD of this release");
             }
             // Another member was quicker.
             StatusCode::CONFLICT => {}
             _ => {
-                return Err(Failure::internal(format!(
+                return Err(ApiError::internal(format!(
                     "cannot add {}: {}",
-                    name(&product_kind.definition),
-                    text(&answer, "/message")
+                    name(&application_kind.definition),
+                    text(&response, "/message")
                 )));
             }
         }
     }
-    Err(Failure::unavailable(format!("the CRD {} keeps changing concurrently", name(&product_kind.definition))))
+    Err(ApiError::unavailable(format!("the CRD {} keeps changing concurrently", name(&application_kind.definition))))
 }
 
 /// A definition of a client can have taken a name before.
@@ -82,18 +82,19 @@ fn check_names(definition: &Value) -> Result<Vec<String>> {
         return Ok(Vec::new());
     }
     let message = text(definition, "/status/conditions/0/message");
-    Err(Failure::unavailable(format!("the kind {} cannot be used: {message}", name(definition))))
+    Err(ApiError::unavailable(format!("the kind {} cannot be used: {message}", name(definition))))
 }
 
 /// The other members that do not have the same definition, or do not answer.
-async fn members_without(state: &State, product_kind: &Own) -> Result<Vec<String>> {
+async fn members_without(state: &State, application_kind: &Own) -> Result<Vec<String>> {
     let ask = |member: microcluster::MemberClient| async move {
         member.client.query::<BTreeMap<String, String>>(Method::GET, PATH, ()).await
     };
     let answers = state.connect()?.query_all(true, MEMBER_TIMEOUT, ask).await;
-    let has_it =
-        |digests: &BTreeMap<String, String>| digests.get(name(&product_kind.definition)) == Some(&product_kind.digest);
-    let lacking = answers.into_iter().filter(|(_, answer)| !answer.as_ref().is_ok_and(has_it));
+    let has_it = |digests: &BTreeMap<String, String>| {
+        digests.get(name(&application_kind.definition)) == Some(&application_kind.digest)
+    };
+    let lacking = answers.into_iter().filter(|(_, response)| !response.as_ref().is_ok_and(has_it));
     Ok(lacking.map(|(member, _)| member.to_string()).collect())
 }
 
@@ -105,11 +106,11 @@ async fn call(
     body: Value,
 ) -> Result<(StatusCode, Value)> {
     let body = if body.is_null() { Body::empty() } else { Body::from(body.to_string()) };
-    let wrong = |error: &dyn std::fmt::Display| Failure::internal(format!("cannot call the API server: {error}"));
+    let wrong = |error: &dyn std::fmt::Display| ApiError::internal(format!("cannot call the API server: {error}"));
     let request = Request::builder().method(method).uri(path).body(body).map_err(|error| wrong(&error))?;
     let (parts, body) = request.into_parts();
     let response = offload::spare(handler::serve(service, state, Path::parse(path), parts, body)).await;
     let status = response.status();
-    let body = to_bytes(response.into_body(), ANSWER_MAX).await.map_err(|error| wrong(&error))?;
+    let body = to_bytes(response.into_body(), RESPONSE_MAX).await.map_err(|error| wrong(&error))?;
     Ok((status, serde_json::from_slice(&body).unwrap_or_default()))
 }

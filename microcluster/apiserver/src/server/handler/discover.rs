@@ -12,19 +12,19 @@ use crate::verb::{discovery, openapi, paths};
 use crate::wire::api_error::Result;
 use crate::wire::offload;
 use crate::wire::request::{Form, Path};
-use crate::wire::response::{Answer, Content};
+use crate::wire::response::{ApiResponse, Content};
 
 const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// About how much discovery says of a kind.
 const DISCOVERY_BYTES: usize = 400;
 
 impl Request<'_> {
-    pub(super) async fn discover(&self, path: &Path) -> Result<Answer> {
+    pub(super) async fn discover(&self, path: &Path) -> Result<ApiResponse> {
         match path {
-            Path::Version => return Ok(Answer::ok(self.service.settings.version.to_json())),
+            Path::Version => return Ok(ApiResponse::ok(self.service.settings.version.to_json())),
             Path::Metrics => {
                 let content = Content::Text(METRICS_TYPE, self.state.metrics_text().await?);
-                return Ok(Answer { content, ..Answer::text("") });
+                return Ok(ApiResponse { content, ..ApiResponse::text("") });
             }
             Path::Unknown => return Ok(nothing(self.parts.uri.path())),
             _ => {}
@@ -55,7 +55,7 @@ impl Request<'_> {
             (Path::OpenApiV3Group(group, version), _) => openapi::document(&kinds, group, version),
             _ => None,
         };
-        Ok(document.map_or_else(|| nothing(self.parts.uri.path()), Answer::ok))
+        Ok(document.map_or_else(|| nothing(self.parts.uri.path()), ApiResponse::ok))
     }
 
     /// Where clients reach this server. Without a listener of the daemon, that is where this client has reached it.
@@ -67,21 +67,24 @@ impl Request<'_> {
     }
 
     /// Clients in Go ask for protobuf.
-    fn openapi_v2(&self, kinds: &Catalog) -> Answer {
+    fn openapi_v2(&self, kinds: &Catalog) -> ApiResponse {
         let accepted = self.parts.headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (format, content_type) = match accepted.contains("proto-openapi") {
             true => (Format::Protobuf, "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"),
             false => (Format::Json, "application/json"),
         };
-        Answer { content: Content::Compressed(content_type, openapi::version_2(kinds, format)), ..Answer::text("") }
+        ApiResponse {
+            content: Content::Compressed(content_type, openapi::version_2(kinds, format)),
+            ..ApiResponse::text("")
+        }
     }
 }
 
 /// Clients know this form by its type.
-fn aggregated(groups: Value, meta: &str) -> Answer {
+fn aggregated(groups: Value, meta: &str) -> ApiResponse {
     let content_type = match meta {
         "v2" => "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList",
         _ => "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList",
     };
-    Answer { content: Content::Text(content_type, groups.to_string()), ..Answer::text("") }
+    ApiResponse { content: Content::Text(content_type, groups.to_string()), ..ApiResponse::text("") }
 }

@@ -23,7 +23,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::Cause;
 use crate::auth::requester::Requester;
-use crate::server::auth_filter::{Gate, SignedIn};
+use crate::server::auth_filter::{AuthFilter, Authenticated};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a failed `accept`, such as for lack of file descriptors.
@@ -68,15 +68,15 @@ async fn converse(stream: TcpStream, tls: TlsAcceptor, state: State) -> Result<(
     let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??;
     let user = stream.get_ref().1.peer_certificates().and_then(|chain| {
         let (_, certificate) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
-        Requester::of_subject(certificate.subject()).map(|user| SignedIn(Arc::new(user)))
+        Requester::of_subject(certificate.subject()).map(|user| Authenticated(Arc::new(user)))
     });
-    let gate = state.shared::<Gate>().ok_or("the daemon has no API server")?;
+    let auth_filter = state.shared::<AuthFilter>().ok_or("the daemon has no API server")?;
     let service = service_fn(move |request: Request<Incoming>| {
-        let (gate, state, mut request) = (gate.clone(), state.clone(), request.map(Body::new));
+        let (auth_filter, state, mut request) = (auth_filter.clone(), state.clone(), request.map(Body::new));
         if let Some(user) = user.clone() {
             request.extensions_mut().insert(user);
         }
-        async move { Ok::<_, Infallible>(Box::pin(gate.serve(state, &Caller::Anonymous, request)).await) }
+        async move { Ok::<_, Infallible>(Box::pin(auth_filter.serve(state, &Caller::Anonymous, request)).await) }
     });
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http2().max_concurrent_streams(None);

@@ -5,7 +5,7 @@ use base64::alphabet::STANDARD as ALPHABET;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
 use serde_json::Value;
 
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{as_map, map, text};
 use crate::{Cause, FieldError};
 
@@ -45,7 +45,7 @@ pub(super) fn check_string_data(secret: &Value) -> Result<()> {
     match &secret["stringData"] {
         Value::Null => Ok(()),
         Value::Object(values) if values.values().all(|value| value.is_string() || value.is_null()) => Ok(()),
-        _ => Err(Failure::bad_request("stringData must be a map of keys to strings, such as {\"password\": \"…\"}")),
+        _ => Err(ApiError::bad_request("stringData must be a map of keys to strings, such as {\"password\": \"…\"}")),
     }
 }
 

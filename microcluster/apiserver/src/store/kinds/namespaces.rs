@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::kind::crd::Kind;
 use crate::store::objects::{Condition, Freshness, Left, NAMESPACES, Place, Store};
-use crate::wire::api_error::{Failure, Result, Subject};
+use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::wire::object::{is_deleting, map, name, now, uid};
 use crate::wire::validation::is_dns_label;
 use crate::{Cause, FieldError};
@@ -25,10 +25,10 @@ pub(crate) async fn provide(store: &Store, subject: Subject, namespace: &str, is
     let place = Place { resource: NAMESPACES, namespace: "", name: namespace };
     if let Some(stored) = store.read(Freshness::Newest, place).await? {
         let is_deleting = serde_json::from_str(&stored.body).is_ok_and(|object: Value| is_deleting(&object));
-        return if is_deleting { Err(Failure::terminating(subject, namespace)) } else { Ok(()) };
+        return if is_deleting { Err(ApiError::terminating(subject, namespace)) } else { Ok(()) };
     }
     if !is_dns_label(namespace) {
-        return Err(Failure::invalid(subject, vec![wrong_name("metadata.namespace")]));
+        return Err(ApiError::invalid(subject, vec![wrong_name("metadata.namespace")]));
     }
     if !is_dry {
         let (uid, mut object) = (uid(), plain(namespace));
@@ -66,7 +66,7 @@ fn wrong_name(field: &str) -> FieldError {
 /// Refuses to delete what clients rely on.
 pub(crate) fn check_deletion(kind: &Kind, name: &str) -> Result<()> {
     match kind.resource == NAMESPACES && KEPT.contains(&name) {
-        true => Err(Failure::forbidden(format!("the namespace {name} cannot be deleted, because clients rely on it"))),
+        true => Err(ApiError::forbidden(format!("the namespace {name} cannot be deleted, because clients rely on it"))),
         false => Ok(()),
     }
 }

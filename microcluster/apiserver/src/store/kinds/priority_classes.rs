@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::kind::crd::Kind;
 use crate::store::objects::{Condition, Freshness, Place, Store};
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{timestamp, uid};
 
 /// The kind of priority classes.
@@ -44,7 +44,7 @@ async fn provide(store: &Store, name: &str) -> Result<()> {
 /// Rejects the deletion of a class of the system.
 pub(crate) fn check_deletion(kind: &Kind, name: &str) -> Result<()> {
     if kind.is_builtin() && kind.resource == CLASSES && system_class(name).is_some() {
-        return Err(Failure::forbidden_for(
+        return Err(ApiError::forbidden_for(
             kind.subject(name),
             "this is a system priority class and cannot be deleted",
         ));

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::compute_resources::{Amounts, ONE, add, show};
 use crate::store::objects::{Charge, Place, QUOTAS, Snapshot, Store};
-use crate::wire::api_error::{Failure, Result, Subject};
+use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::wire::object::name;
 pub(super) use check::check;
 use usage::{CLASS_ANNOTATION, counted_kind, is_in_scope, is_measured, unspecified, usage};
@@ -34,7 +34,7 @@ pub(crate) async fn charge(
     }
     let (resource, old, new) = (place.resource.to_owned(), old.cloned(), new.clone());
     let verdict = store.measure(place.namespace, move |snapshot| judge(snapshot, &resource, old.as_ref(), &new));
-    verdict.await?.map(Some).map_err(|reason| Failure::forbidden_for(subject, &reason))
+    verdict.await?.map(Some).map_err(|reason| ApiError::forbidden_for(subject, &reason))
 }
 
 /// The status that a quota should have.
@@ -65,7 +65,7 @@ fn judge(
 ) -> rusqlite::Result<Result<Charge, String>> {
     let mut quotas = Vec::new();
     snapshot.each(QUOTAS, |quota| quotas.push(quota))?;
-    let (mut share, mut room) = (0, i64::MAX);
+    let (mut share, mut space) = (0, i64::MAX);
     for quota in quotas.iter().filter(|quota| is_in_scope(quota, resource, new)) {
         let keys = limits(quota).map(|(key, _)| key.as_str());
         if let Some(missing) = unspecified(resource, new, keys).filter(|_| old.is_none()) {
@@ -90,7 +90,7 @@ fn judge(
             }
             // Both round against the write, also beyond the error of the division.
             share = share.max((added(key) as f64 / hard as f64 * WHOLE) as i64 + 2);
-            room = room.min((left as f64 / hard as f64 * WHOLE) as i64);
+            space = space.min((left as f64 / hard as f64 * WHOLE) as i64);
         }
         if !exceeded.is_empty() {
             let column = |index: usize| exceeded.iter().map(|row| row[index].as_str()).collect::<Vec<_>>().join(",");
@@ -100,7 +100,7 @@ fn judge(
             )));
         }
     }
-    snapshot.charge(resource, share, room).map(Ok)
+    snapshot.charge(resource, share, space).map(Ok)
 }
 
 /// What the objects of a kind use that are in the scope of a quota.

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::kind::crd::Kind;
 use crate::store::objects::{Condition, Freshness, Place, Store};
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{as_map, items, items_mut, map, name, provide, text, timestamp, uid};
 use crate::{Cause, FieldError};
 
@@ -49,10 +49,11 @@ pub(super) fn carry_over(service: &mut Value, old: &Value) {
         }
     }
     let (is_on_nodes, is_balanced, given) = (is_on_nodes(spec), is_load_balancer(spec), node_ports(spec));
-    let (former_ports, mut kept) = (items(&old["ports"]), HashSet::new());
+    let (previous_ports, mut kept) = (items(&old["ports"]), HashSet::new());
     for port in items_mut(spec, "ports") {
-        let former = former_ports.iter().find(|former| former["name"] == port["name"]);
-        let number = former.and_then(|former| former["nodePort"].as_u64()).filter(|number| !given.contains(number));
+        let previous = previous_ports.iter().find(|previous| previous["name"] == port["name"]);
+        let number =
+            previous.and_then(|previous| previous["nodePort"].as_u64()).filter(|number| !given.contains(number));
         // Two ports can share a node port only while their protocols differ.
         if is_on_nodes && kept.insert((number, port["protocol"].clone())) {
             provide(port, &["nodePort"], number);
@@ -92,7 +93,7 @@ pub(crate) async fn allocate(
     let (addresses, mut ports) = store.service_addresses(&namespace, &subject.name).await?;
     let taken = |field: String, what: &str| {
         let error = FieldError::new(field, Cause::Invalid, format!("provided {what} is already allocated"));
-        Failure::invalid(subject.clone(), vec![error])
+        ApiError::invalid(subject.clone(), vec![error])
     };
     if addresses.contains(text(spec, "/clusterIP")) {
         return Err(taken("spec.clusterIP".into(), "IP"));
@@ -107,7 +108,7 @@ pub(crate) async fn allocate(
         return Err(taken("spec.healthCheckNodePort".into(), "port"));
     }
     ports.extend(node_ports(spec));
-    let full = |what: &str| Failure::forbidden(format!("all {what} are in use: delete a service that has one"));
+    let full = |what: &str| ApiError::forbidden(format!("all {what} are in use: delete a service that has one"));
     let mut candidates = from_random(ADDRESSES).map(|bits| Ipv4Addr::from_bits(bits).to_string());
     let address = candidates.find(|address| !addresses.contains(address)).ok_or_else(|| full("addresses"))?;
     provide(spec, &["clusterIP"], address);

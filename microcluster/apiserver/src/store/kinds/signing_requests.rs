@@ -34,11 +34,11 @@ pub(crate) async fn check_signer(admission: &Admission, old: &Value, new: &Value
     let signer = text(old, "/spec/signerName");
     let action = |name: &str| Action::on_resource(verb, "certificates.k8s.io", "signers", None, Some(name));
     let domain = format!("{}/*", signer.split('/').next().unwrap_or_default());
-    let Admission { rights, state, user, .. } = admission;
-    if rights.allows(state, user, &action(&domain)).await? {
+    let Admission { rbac, state, user, .. } = admission;
+    if rbac.allows(state, user, &action(&domain)).await? {
         return Ok(());
     }
-    rights.check(state, user, &action(signer)).await
+    rbac.check(state, user, &action(signer)).await
 }
 
 /// The right to write the status is not the right to approve.

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::Store;
 use crate::kind::crd::{DEFINITIONS, Kind};
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::nesting_limit::readable;
 
 /// The most texts that a change keeps: usually, all watches need the same one.
@@ -17,7 +17,7 @@ const TEXTS_MAX: usize = 3;
 
 /// One change of an object. All watches of a member share it.
 #[derive(Debug)]
-pub(crate) struct Change {
+pub(crate) struct ObjectEvent {
     pub version: u64,
     pub resource: String,
     pub namespace: String,
@@ -46,10 +46,10 @@ impl PartialEq for TextKey {
 }
 
 /// The history of all kinds. The daemon runs it; see [`microcluster::Module::history`].
-pub(crate) fn history(kept: Kept) -> History<Change> {
+pub(crate) fn history(kept: Kept) -> History<ObjectEvent> {
     let carried = &["resource", "namespace", "name", "body", "previous"];
     let columns = Columns { table: "apiserver_changes", number: "version", time: "at", carried };
-    History::new(columns, kept, Change::read).with_topics(|Change { resource, namespace, name, .. }| {
+    History::new(columns, kept, ObjectEvent::read).with_topics(|ObjectEvent { resource, namespace, name, .. }| {
         vec![
             topic(resource, None, None),
             topic(resource, Some(namespace), None),
@@ -70,15 +70,15 @@ pub(crate) fn topic(resource: &str, namespace: Option<&str>, name: Option<&str>)
 /// Follows the changes with one of these [topics](topic), from the newest version on this member.
 pub(crate) async fn follow_topics(
     store: &Store,
-    history: &History<Change>,
+    history: &History<ObjectEvent>,
     topics: Vec<String>,
-) -> Result<Follower<Change>> {
+) -> Result<Follower<ObjectEvent>> {
     let version = store.version().await? as i64;
-    history.follow_topics(&store.database, Some(version), topics).await.map_err(refused)
+    history.follow_topics(&store.database, Some(version), topics).await.map_err(rejected)
 }
 
-impl Change {
-    fn read(row: &Row<'_>) -> rusqlite::Result<Change> {
+impl ObjectEvent {
+    fn read(row: &Row<'_>) -> rusqlite::Result<ObjectEvent> {
         let version: i64 = row.get("version")?;
         let resource: String = row.get("resource")?;
         let text = |column: &str| -> rusqlite::Result<Option<String>> {
@@ -86,7 +86,7 @@ impl Change {
         };
         let (body, previous) = (text("body")?, text("previous")?);
         let redefines = resource == DEFINITIONS && previous.is_some() && spec(&body) != spec(&previous);
-        Ok(Change {
+        Ok(ObjectEvent {
             version: version as u64,
             resource,
             namespace: row.get("namespace")?,
@@ -105,9 +105,9 @@ impl Change {
         (namespace, name): &(String, String),
         body: Option<String>,
         previous: Option<String>,
-    ) -> Change {
+    ) -> ObjectEvent {
         let (resource, namespace, name) = (resource.to_owned(), namespace.clone(), name.clone());
-        Change { version, resource, namespace, name, body, previous, redefines: false, texts: Mutex::default() }
+        ObjectEvent { version, resource, namespace, name, body, previous, redefines: false, texts: Mutex::default() }
     }
 
     /// About how much memory the change takes, without the texts of events.
@@ -138,10 +138,10 @@ fn spec(definition: &Option<String>) -> Option<serde_json::Value> {
 /// Follows the changes of one kind, as long as its definition stays the same.
 pub(crate) struct StoredChanges {
     store: Store,
-    history: History<Change>,
+    history: History<ObjectEvent>,
     kind: Arc<Kind>,
     topics: [String; 2],
-    follower: Follower<Change>,
+    follower: Follower<ObjectEvent>,
 }
 
 impl StoredChanges {
@@ -149,7 +149,7 @@ impl StoredChanges {
     /// the history has lost some of them.
     pub async fn after(
         store: Store,
-        history: History<Change>,
+        history: History<ObjectEvent>,
         kind: Arc<Kind>,
         (namespace, name): (Option<&str>, Option<&str>),
         version: u64,
@@ -162,7 +162,7 @@ impl StoredChanges {
 
     /// The next change. `None` if the kind is described in another way from now on, or is gone, or if this member
     /// cannot go on: the client can, from its last version. Dropping the future loses nothing.
-    pub async fn next(&mut self) -> Option<Result<Arc<Change>>> {
+    pub async fn next(&mut self) -> Option<Result<Arc<ObjectEvent>>> {
         loop {
             let change = match self.follower.next().await {
                 Ok(change) => change,
@@ -194,28 +194,28 @@ impl StoredChanges {
 
 async fn follow(
     store: &Store,
-    history: &History<Change>,
+    history: &History<ObjectEvent>,
     resource: &str,
     topics: &[String],
     version: i64,
-) -> Result<Follower<Change>> {
+) -> Result<Follower<ObjectEvent>> {
     let mut after = version;
     loop {
         // No list has version 1, because the definition of its kind was a later write.
         if version <= 1 || version < store.lost(resource).await? {
-            return Err(Failure::expired(None));
+            return Err(ApiError::expired(None));
         }
         match history.follow_topics(&store.database, Some(after), topics).await {
             // Only changes of other kinds are gone, unless the history was shortened since the line above.
             Err(FollowError::TooLate { oldest, .. }) => after = oldest - 1,
-            followed => return followed.map_err(refused),
+            followed => return followed.map_err(rejected),
         }
     }
 }
 
-fn refused(error: FollowError) -> Failure {
+fn rejected(error: FollowError) -> ApiError {
     match error {
         FollowError::Database(error) => error.into(),
-        _ => Failure::expired(None),
+        _ => ApiError::expired(None),
     }
 }

@@ -23,7 +23,7 @@ use super::list::{BYTES_MAX, COUNTED_MAX, OBJECTS_MAX};
 use super::{Page, Place, Query, Stored};
 use crate::kind::crd::Write;
 use crate::store::source::AnySource;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::json_diff::without_nulls;
 use crate::wire::nesting_limit::readable;
 use crate::wire::object::{map, name, text, uid_of};
@@ -93,7 +93,7 @@ impl Computed {
         let (version, objects) = {
             let known = self.known.lock();
             let version = query.version.unwrap_or(known.version());
-            (version, known.objects_at(version).ok_or_else(|| Failure::expired(None))?)
+            (version, known.objects_at(version).ok_or_else(|| ApiError::expired(None))?)
         };
         let is_wanted = |key: &FullName| {
             query.namespace.as_ref().is_none_or(|wanted| *wanted == key.0)

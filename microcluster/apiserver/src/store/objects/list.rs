@@ -5,7 +5,7 @@ use microcluster::db::rusqlite::{self, Connection, named_params};
 
 use super::{Freshness, LOST, Store, Stored, stored};
 use crate::kind::selector::Selector;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::offload;
 
 /// The largest page: more objects, or more bytes, are read with further queries. Each list that is being sent keeps
@@ -96,9 +96,9 @@ impl Store {
         loop {
             let read = self.database.read(consistency, move |connection| Ok((page(connection, &query)?, query)));
             let (part, same_query) = read.await?;
-            let (page, refused) = part.ok_or_else(|| Failure::expired(None))?;
-            let Some(refused) = refused else { return Ok(page) };
-            query = Query { after: Some(refused), version: Some(page.version), ..same_query };
+            let (page, rejected) = part.ok_or_else(|| ApiError::expired(None))?;
+            let Some(rejected) = rejected else { return Ok(page) };
+            query = Query { after: Some(rejected), version: Some(page.version), ..same_query };
             consistency = Consistency::Local;
         }
     }

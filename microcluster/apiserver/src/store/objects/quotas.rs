@@ -83,9 +83,9 @@ impl Snapshot<'_> {
         Ok(())
     }
 
-    /// The charge of a write that takes `share` of a limit at most, and leaves `room` of each at least.
-    pub fn charge(&self, resource: &str, share: i64, room: i64) -> rusqlite::Result<Charge> {
-        let counter_max = self.value::<i64>(COUNTER, resource)?.saturating_add(room);
+    /// The charge of a write that takes `share` of a limit at most, and leaves `space` of each at least.
+    pub fn charge(&self, resource: &str, share: i64, space: i64) -> rusqlite::Result<Charge> {
+        let counter_max = self.value::<i64>(COUNTER, resource)?.saturating_add(space);
         Ok(Charge { limits: self.value(LIMITS, resource)?, counter_max, share })
     }
 

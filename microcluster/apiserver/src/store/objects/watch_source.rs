@@ -5,7 +5,7 @@ use std::sync::Arc;
 use microcluster::changes::History;
 
 use super::Store;
-use super::changes::{Change, StoredChanges};
+use super::changes::{ObjectEvent, StoredChanges};
 use super::computed::ComputedChanges;
 use crate::kind::crd::Kind;
 use crate::wire::api_error::Result;
@@ -21,7 +21,7 @@ impl Changes {
     /// changes can be among them. Fails if some of the changes are lost.
     pub async fn after(
         store: Store,
-        history: History<Change>,
+        history: History<ObjectEvent>,
         kind: Arc<Kind>,
         place: (Option<&str>, Option<&str>),
         version: u64,
@@ -35,7 +35,7 @@ impl Changes {
 
     /// The next change. `None` if the client has to watch anew from its last version. Dropping the future loses
     /// nothing.
-    pub async fn next(&mut self) -> Option<Result<Arc<Change>>> {
+    pub async fn next(&mut self) -> Option<Result<Arc<ObjectEvent>>> {
         match self {
             Changes::Stored(changes) => changes.next().await,
             Changes::Computed(changes) => changes.next().await,

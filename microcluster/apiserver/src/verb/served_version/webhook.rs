@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::Served;
 use crate::kind::metadata;
 use crate::store::objects::Stored;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::text;
 
 #[derive(Default, Deserialize)]
@@ -55,7 +55,7 @@ impl Served {
         let mut converted = webhook.convert(objects, &self.api_version()).await?;
         for object in &mut converted {
             let wrong =
-                |failure| Failure::internal(format!("the conversion webhook returned invalid metadata: {failure}"));
+                |failure| ApiError::internal(format!("the conversion webhook returned invalid metadata: {failure}"));
             metadata::normalize(object).map_err(wrong)?;
             self.fit(object);
         }

@@ -108,17 +108,17 @@ pub(super) fn keep_nulls(merged: &mut Value, applied: &Value) {
     }
 }
 
-/// Removes the parts of a value that are in `former` and not in `kept`.
-pub(super) fn remove(shape: Shape<'_>, value: &mut Value, former: &Fields, kept: &Fields) {
+/// Removes the parts of a value that are in `previous` and not in `kept`.
+pub(super) fn remove(shape: Shape<'_>, value: &mut Value, previous: &Fields, kept: &Fields) {
     let parts = shape.parts(value);
     // The owner of a part owns the fields of the schema around it too, but neither keys of a map nor elements.
     let stays = |shape: Shape<'_>, value: &mut Value, name: &str, is_field: bool| {
         let owned = |fields: &Fields| fields.part(name).is_some_and(|fields| fields.is_member || is_field);
-        if owned(former) && !owned(kept) {
+        if owned(previous) && !owned(kept) {
             return false;
         }
-        if let Some(former) = former.part(name) {
-            remove(shape, value, former, kept.part(name).unwrap_or(&Fields::default()));
+        if let Some(previous) = previous.part(name) {
+            remove(shape, value, previous, kept.part(name).unwrap_or(&Fields::default()));
         }
         true
     };

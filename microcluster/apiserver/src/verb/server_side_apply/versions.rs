@@ -23,13 +23,13 @@ pub(crate) async fn translate_fields(served: &Served, writer: Writer<'_>, curren
         return Ok(None);
     };
     let mut own = others.remove(place);
-    let Some(former) = served.sibling(own.version.rsplit('/').next().unwrap_or_default()) else { return Ok(None) };
+    let Some(previous) = served.sibling(own.version.rsplit('/').next().unwrap_or_default()) else { return Ok(None) };
     let mut kept = Fields::default();
     others.iter().for_each(|manager| kept.add(&manager.fields));
 
-    let whole = former.convert(current).await?;
+    let whole = previous.convert(current).await?;
     let mut reduced = whole.clone();
-    merge::remove(former.version().schema.shape(), &mut reduced, &own.fields, &kept);
+    merge::remove(previous.version().schema.shape(), &mut reduced, &own.fields, &kept);
     // A conversion may need the removed fields. They then stay.
     let Ok(reduced) = served.convert(&reduced).await else { return Ok(None) };
     let difference = compare(served.version().schema.shape(), Some(&served.convert(&whole).await?), Some(&reduced));

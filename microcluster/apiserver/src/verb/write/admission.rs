@@ -25,7 +25,7 @@ use crate::wire::limits::without_place;
 use configuration::{Configuration, GROUP, Mutator};
 
 pub(crate) use configuration::{Configurations, VALIDATING_POLICIES, check, is_changed};
-pub(super) use request::Attempt;
+pub(super) use request::AdmissionRequest;
 pub(crate) use type_check::type_warnings;
 
 /// The webhooks and policies for one request.
@@ -49,7 +49,7 @@ impl Admitter {
 
     /// Runs the mutators in their order. Those that ask for it run once more if a later one has changed the object.
     /// Returns whether any has changed it.
-    pub(super) async fn mutate(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<bool> {
+    pub(super) async fn mutate(&self, attempt: &AdmissionRequest<'_>, object: &mut Value) -> Result<bool> {
         let mutators = &self.configuration.mutators;
         // For each mutator, the number of changes after its last run.
         let (mut changes, mut seen) = (0, vec![None; mutators.len()]);
@@ -71,7 +71,7 @@ impl Admitter {
         Ok(changes > 0)
     }
 
-    pub(super) async fn validate(&self, attempt: &Attempt<'_>, new: &Value) -> Result<()> {
+    pub(super) async fn validate(&self, attempt: &AdmissionRequest<'_>, new: &Value) -> Result<()> {
         let configuration = &self.configuration;
         for binding in &configuration.validating_policies {
             binding.validate(attempt, new).await?;

@@ -5,7 +5,7 @@ mod service_account;
 
 use serde_json::{Value, json};
 
-use super::subresource::Part;
+use super::subresource::Subresource;
 use super::target::Target;
 use crate::store::kinds::pods::PODS;
 use crate::store::kinds::priority_classes::CLASSES;
@@ -21,9 +21,9 @@ const NODE_FAILURES: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernet
 const TOLERATION_SECONDS: u32 = 300;
 
 /// Runs the plugins for the kind. A second run changes nothing.
-pub(super) async fn admit(target: &Target, part: Part, old: Option<&Value>, new: &mut Value) -> Result<()> {
+pub(super) async fn admit(target: &Target, part: Subresource, old: Option<&Value>, new: &mut Value) -> Result<()> {
     let (kind, features) = (&target.served.kind, target.features);
-    let Some(admitter) = target.admitter.as_ref().filter(|_| kind.is_builtin() && part == Part::Object) else {
+    let Some(admitter) = target.admitter.as_ref().filter(|_| kind.is_builtin() && part == Subresource::Object) else {
         return Ok(());
     };
     match kind.resource.as_str() {

@@ -5,16 +5,16 @@ use serde_json::{Value, json};
 
 use super::create::check_open;
 use super::decode::{Unknown, check_growth, check_name, check_type, prune, set_namespace};
-use super::pipeline::{Current, Origin, Steps};
-use super::subresource::Part;
+use super::pipeline::{Current, Origin, Pipeline};
+use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
 use crate::store::kinds;
 use crate::store::objects::Freshness;
 use crate::verb::server_side_apply::{self, Conflict};
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{metadata, name, text};
 use crate::wire::request::{Document, FieldValidation, WriteParameters};
-use crate::wire::response::{Answer, Written};
+use crate::wire::response::{ApiResponse, Written};
 use crate::{Cause, FieldError};
 
 /// The largest number of conflicts that an answer names.
@@ -24,18 +24,18 @@ const CONFLICTS_MAX: usize = 100;
 pub(super) async fn apply_config(
     target: &Target,
     wanted: &str,
-    part: Part,
+    part: Subresource,
     options: WriteParameters,
     document: &Document,
-) -> Result<Answer> {
+) -> Result<ApiResponse> {
     target.announce(document.bytes).await;
     let Document { value: mut config, repeated, .. } = document.clone();
     let wrong_kind = check_type(&target.served, &config)?;
     if let Some(wrong) = wrong_kind {
-        return Err(Failure::bad_request(wrong.to_string()));
+        return Err(ApiError::bad_request(wrong.to_string()));
     }
     if config.pointer("/metadata/managedFields").is_some_and(|managers| !managers.is_null()) {
-        return Err(Failure::bad_request("metadata.managedFields must be unset: the server manages it"));
+        return Err(ApiError::bad_request("metadata.managedFields must be unset: the server manages it"));
     }
     if name(&config).is_empty() {
         metadata(&mut config).insert("name".into(), wanted.into());
@@ -52,15 +52,17 @@ pub(super) async fn apply_config(
         let current = stored.map(|stored| Current::new(target, stored)).transpose()?;
         let (status, changed) = match &current {
             Some(current) => (StatusCode::OK, change(target, part, &options, current, &config).await?),
-            None if part == Part::Object => (StatusCode::CREATED, Box::pin(create(target, &options, &config)).await?),
-            None => return Err(Failure::not_found(target.subject(wanted))),
+            None if part == Subresource::Object => {
+                (StatusCode::CREATED, Box::pin(create(target, &options, &config)).await?)
+            }
+            None => return Err(ApiError::not_found(target.subject(wanted))),
         };
         if let Some(written) = changed {
             warnings.extend(current.iter().flat_map(|current| current.lost_fields(target, &written)));
-            return Ok(Answer { status, warnings, ..Answer::written(written) });
+            return Ok(ApiResponse { status, warnings, ..ApiResponse::written(written) });
         }
     }
-    Err(Failure::modified(target.subject(wanted)))
+    Err(ApiError::modified(target.subject(wanted)))
 }
 
 /// Refuses unknown fields, which could have no owner, and returns the warnings for repeated ones.
@@ -71,9 +73,9 @@ fn check_fields(
     validation: FieldValidation,
 ) -> Result<Vec<String>> {
     let unknown = prune(&target.served, config)?;
-    let refused = if validation == FieldValidation::Strict { repeated } else { &[] };
+    let rejected = if validation == FieldValidation::Strict { repeated } else { &[] };
     let undeclared = unknown.iter().map(|field| format!(".{field}: field not declared in schema"));
-    match refused.iter().cloned().chain(undeclared).collect::<Vec<_>>() {
+    match rejected.iter().cloned().chain(undeclared).collect::<Vec<_>>() {
         wrong if !wrong.is_empty() => Err(Unknown::Fields(wrong.join(", ")).into()),
         _ if validation == FieldValidation::Warn => Ok(repeated.to_vec()),
         _ => Ok(Vec::new()),
@@ -83,7 +85,7 @@ fn check_fields(
 /// Merges the configuration into a stored object. `None` if that has changed meanwhile.
 pub(super) async fn change(
     target: &Target,
-    part: Part,
+    part: Subresource,
     options: &WriteParameters,
     current: &Current,
     config: &Value,
@@ -92,7 +94,7 @@ pub(super) async fn change(
     let new = apply(target, options, part, translated.as_ref().unwrap_or(&current.object), config)?;
     check_growth(&current.stored, &current.object, &new)?;
     current.check_versions(target, &new)?;
-    Ok(Steps { target, part, options, current: Some(current), origin: &Origin::Applied }.run(new).await?.written())
+    Ok(Pipeline { target, part, options, current: Some(current), origin: &Origin::Applied }.run(new).await?.written())
 }
 
 /// Creates an object from the configuration. `None` if there is one with this name now.
@@ -100,15 +102,21 @@ async fn create(target: &Target, options: &WriteParameters, config: &Value) -> R
     check_open(target).await?;
     if !text(config, "/metadata/uid").is_empty() {
         let reason = "no object has the uid given in the configuration";
-        return Err(Failure::conflict(target.subject(name(config)), reason));
+        return Err(ApiError::conflict(target.subject(name(config)), reason));
     }
-    let (part, origin) = (Part::Object, &Origin::Applied);
+    let (part, origin) = (Subresource::Object, &Origin::Applied);
     let new = apply(target, options, part, &json!({}), config)?;
-    Ok(Steps { target, part, options, current: None, origin }.run(new).await?.written())
+    Ok(Pipeline { target, part, options, current: None, origin }.run(new).await?.written())
 }
 
 /// Merges the configuration into an object. Conflicts become an error that names each field and its manager.
-fn apply(target: &Target, options: &WriteParameters, part: Part, current: &Value, config: &Value) -> Result<Value> {
+fn apply(
+    target: &Target,
+    options: &WriteParameters,
+    part: Subresource,
+    current: &Value,
+    config: &Value,
+) -> Result<Value> {
     let merged = server_side_apply::apply(&target.served, part.writer(options), options.force, current, config);
     merged.map_err(|conflicts| {
         let count = conflicts.count();
@@ -116,7 +124,7 @@ fn apply(target: &Target, options: &WriteParameters, part: Part, current: &Value
         let message = conflict_message(count, &conflicts);
         let cause =
             |Conflict { manager, path }| FieldError::new(path, Cause::Conflict, format!("conflict with {manager}"));
-        Failure::managed(message, conflicts.into_iter().map(cause).collect())
+        ApiError::managed(message, conflicts.into_iter().map(cause).collect())
     })
 }
 
@@ -139,10 +147,10 @@ fn conflict_message(count: usize, conflicts: &[Conflict]) -> String {
 }
 
 /// Keeps the fields that the request can change: the status alone, or all others.
-fn keep_part(config: &mut Value, part: Part, has_status: bool) {
+fn keep_part(config: &mut Value, part: Subresource, has_status: bool) {
     let Value::Object(fields) = config else { return };
     match part {
-        Part::Status | Part::Approval => {
+        Subresource::Status | Subresource::Approval => {
             fields.retain(|field, _| ["apiVersion", "kind", "metadata", "status"].contains(&field.as_str()));
             // The metadata can only say which state of the object the status is for.
             metadata(config).retain(|field, _| ["uid", "resourceVersion"].contains(&field.as_str()));

@@ -6,31 +6,36 @@ use serde_json::{Value, json};
 use super::decode::check_name;
 use super::delete::{delete, delete_stored};
 use super::disruption_budgets::{self, Disruption};
-use super::pipeline::{Current, Origin, Steps};
-use super::subresource::Part;
+use super::pipeline::{Current, Origin, Pipeline};
+use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::metadata;
 use crate::store::kinds::pods;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{is_deleting, map, text};
 use crate::wire::request::{WriteParameters, delete_options};
-use crate::wire::response::Answer;
+use crate::wire::response::ApiResponse;
 use crate::{Cause, FieldError};
 
 /// Assigns a pod to the node that a `Binding` names.
-pub(crate) async fn bind(target: &Target, name: &str, options: WriteParameters, binding: &Value) -> Result<Answer> {
+pub(crate) async fn bind(
+    target: &Target,
+    name: &str,
+    options: WriteParameters,
+    binding: &Value,
+) -> Result<ApiResponse> {
     let binding = &target.admit_part(("v1", "Binding"), name, None, binding, options.dry_run).await?;
     let (node, uid) = (text(binding, "/target/name"), text(binding, "/metadata/uid"));
     if node.is_empty() {
         let error = FieldError::new("target.name", Cause::Required, "Required value");
-        return Err(Failure::invalid(target.served.kind.content(name), vec![error]));
+        return Err(ApiError::invalid(target.served.kind.content(name), vec![error]));
     }
     for _ in 0..ATTEMPTS_MAX {
         let current = Current::read(target, name).await?;
-        let conflict = |reason: String| Err(Failure::conflict(target.subject(name), &format!("pod {name} {reason}")));
+        let conflict = |reason: String| Err(ApiError::conflict(target.subject(name), &format!("pod {name} {reason}")));
         match (text(&current.object, "/metadata/uid"), text(&current.object, "/spec/nodeName")) {
             (present, _) if !uid.is_empty() && uid != present => {
-                return Err(Failure::other_uid(target.subject(name), uid, present));
+                return Err(ApiError::other_uid(target.subject(name), uid, present));
             }
             _ if is_deleting(&current.object) => {
                 return conflict("is being deleted, cannot be assigned to a host".into());
@@ -47,17 +52,27 @@ pub(crate) async fn bind(target: &Target, name: &str, options: WriteParameters, 
             }
         }
         metadata::normalize(&mut new)?;
-        let steps =
-            Steps { target, part: Part::Binding, options: &options, current: Some(&current), origin: &Origin::Sent };
+        let steps = Pipeline {
+            target,
+            part: Subresource::Binding,
+            options: &options,
+            current: Some(&current),
+            origin: &Origin::Sent,
+        };
         if steps.run(new).await?.written().is_some() {
             return Ok(done());
         }
     }
-    Err(Failure::modified(target.subject(name)))
+    Err(ApiError::modified(target.subject(name)))
 }
 
 /// Deletes a pod with the options that an `Eviction` has, if its disruption budget allows that.
-pub(crate) async fn evict(target: &Target, name: &str, options: WriteParameters, eviction: &Value) -> Result<Answer> {
+pub(crate) async fn evict(
+    target: &Target,
+    name: &str,
+    options: WriteParameters,
+    eviction: &Value,
+) -> Result<ApiResponse> {
     check_name(eviction, name)?;
     let eviction = target.admit_part(("policy/v1", "Eviction"), name, None, eviction, options.dry_run).await?;
     let mut deletion = delete_options(&eviction["deleteOptions"])?;
@@ -73,10 +88,10 @@ pub(crate) async fn evict(target: &Target, name: &str, options: WriteParameters,
             Disruption::Free | Disruption::Stale => {}
         }
     }
-    Err(Failure::too_many("the pod or its disruption budget keeps changing; try again"))
+    Err(ApiError::too_many("the pod or its disruption budget keeps changing; try again"))
 }
 
-fn done() -> Answer {
+fn done() -> ApiResponse {
     let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
-    Answer { status: StatusCode::CREATED, ..Answer::ok(status) }
+    ApiResponse { status: StatusCode::CREATED, ..ApiResponse::ok(status) }
 }

@@ -35,8 +35,8 @@ pub(super) fn keep_finalizer(current: &Value, new: &mut Value) {
 
 /// Accepts definitions of a group whose names have become free.
 pub(super) async fn accept_again(store: &Store, group: &str) -> Result<()> {
-    for refused in store.definitions_in_conflict(group).await? {
-        let place = Place { resource: crd::DEFINITIONS, namespace: "", name: &refused };
+    for rejected in store.definitions_in_conflict(group).await? {
+        let place = Place { resource: crd::DEFINITIONS, namespace: "", name: &rejected };
         for _ in 0..ATTEMPTS_MAX {
             let Some(stored) = store.read(Freshness::Newest, place).await? else { break };
             let Ok(mut object) = serde_json::from_str::<Value>(&stored.body) else { break };

@@ -3,17 +3,17 @@
 use microcluster::axum::http::StatusCode;
 
 use super::decode::{check_type, complete_type, drop_unknown, set_namespace};
-use super::pipeline::{Origin, Outcome, Steps, contended};
-use super::subresource::Part;
+use super::pipeline::{Origin, Outcome, Pipeline, contended};
+use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::metadata;
 use crate::store::kinds;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::request::{Document, WriteParameters};
-use crate::wire::response::Answer;
+use crate::wire::response::ApiResponse;
 
 /// Creates the object in the body.
-pub(crate) async fn create(target: &Target, options: WriteParameters, document: Document) -> Result<Answer> {
+pub(crate) async fn create(target: &Target, options: WriteParameters, document: Document) -> Result<ApiResponse> {
     let served = &target.served;
     check_open(target).await?;
     target.announce(document.bytes).await;
@@ -26,14 +26,14 @@ pub(crate) async fn create(target: &Target, options: WriteParameters, document: 
     warnings.extend(metadata::warnings(&object));
     warnings.extend(kinds::warning(&served.kind));
     set_namespace(&target.namespace, &mut object)?;
-    let steps = Steps { target, part: Part::Object, options: &options, current: None, origin: &origin };
+    let steps = Pipeline { target, part: Subresource::Object, options: &options, current: None, origin: &origin };
     for _ in 0..ATTEMPTS_MAX {
         match steps.run(object.clone()).await? {
             Outcome::Done(written) => {
-                return Ok(Answer { status: StatusCode::CREATED, warnings, ..Answer::written(written) });
+                return Ok(ApiResponse { status: StatusCode::CREATED, warnings, ..ApiResponse::written(written) });
             }
             Outcome::NameTaken(name) => {
-                return Err(Failure::already_exists(target.subject(&name)));
+                return Err(ApiError::already_exists(target.subject(&name)));
             }
             Outcome::Stale => {}
         }
@@ -45,7 +45,7 @@ pub(crate) async fn create(target: &Target, options: WriteParameters, document: 
 pub(super) async fn check_open(target: &Target) -> Result<()> {
     let kind = &target.served.kind;
     if kind.is_deleting {
-        return Err(Failure::forbidden(format!("cannot create {} while the CRD is being deleted", kind.resource)));
+        return Err(ApiError::forbidden(format!("cannot create {} while the CRD is being deleted", kind.resource)));
     }
     target.require_namespace().await
 }

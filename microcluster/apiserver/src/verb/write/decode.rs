@@ -7,7 +7,7 @@ use crate::kind::schema::Nulls;
 use crate::store::kinds;
 use crate::store::objects::Stored;
 use crate::verb::served_version::Served;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::nesting_limit::{self, DEPTH_MAX, TOO_DEEP};
 use crate::wire::object::{api_version, name, text};
 use crate::wire::request::FieldValidation;
@@ -30,7 +30,7 @@ pub(super) fn complete_type(served: &Served, object: &mut Value) {
 /// Refuses an object with more levels than objects may have, unless an earlier release has stored it so.
 pub(super) fn check_depth(new: &Value, old: Option<&Value>) -> Result<()> {
     let is_deep = !nesting_limit::fits(new, DEPTH_MAX) && old.is_none_or(|old| nesting_limit::fits(old, DEPTH_MAX));
-    if is_deep { Err(Failure::bad_request(TOO_DEEP)) } else { Ok(()) }
+    if is_deep { Err(ApiError::bad_request(TOO_DEEP)) } else { Ok(()) }
 }
 
 /// Refuses a patch that adds to a very large object. The limit for bodies does not hold for what several patches add.
@@ -39,7 +39,7 @@ pub(super) fn check_growth(stored: &Stored, current: &Value, new: &Value) -> Res
     if stored.body.len() <= PATCHED_BYTES_MAX || bytes(new) <= bytes(current) {
         return Ok(());
     }
-    Err(Failure::too_large(format!("the object exceeds {PATCHED_BYTES_MAX} bytes, so a patch may only shrink it")))
+    Err(ApiError::too_large(format!("the object exceeds {PATCHED_BYTES_MAX} bytes, so a patch may only shrink it")))
 }
 
 /// Sets the defaults, and converts the object to the form in which it is stored. Rejects an object that the defaults
@@ -48,7 +48,7 @@ pub(super) fn apply_defaults(served: &Served, object: &mut Value, nulls: Nulls) 
     kinds::normalize(&served.kind, object);
     if !served.version().schema.complete(object, nulls) {
         let message = "the schema's defaults would make the object too large: too many values need defaults";
-        return Err(Failure::too_large(message));
+        return Err(ApiError::too_large(message));
     }
     kinds::apply_defaults(&served.kind, object);
     Ok(())
@@ -57,15 +57,15 @@ pub(super) fn apply_defaults(served: &Served, object: &mut Value, nulls: Nulls) 
 /// Checks that the body is an object of the kind, and says if only the name of the kind is wrong.
 pub(super) fn check_type(served: &Served, object: &Value) -> Result<Option<FieldError>> {
     if !object.is_object() {
-        return Err(Failure::bad_request("the body must be an object"));
+        return Err(ApiError::bad_request("the body must be an object"));
     }
     let (given, kind) = (text(object, "/apiVersion"), text(object, "/kind"));
     if given.is_empty() || kind.is_empty() {
-        return Err(Failure::bad_request("the object must have apiVersion and kind"));
+        return Err(ApiError::bad_request("the object must have apiVersion and kind"));
     }
     if given != served.api_version() {
         let message = format!("the object has the apiVersion {given}, but the path has {}", served.api_version());
-        let mut failure = Failure::bad_request(message);
+        let mut failure = ApiError::bad_request(message);
         let (versions, group) = (&served.kind.versions, given.split_once('/').map_or("", |(group, _)| group));
         if group == served.kind.group
             && !versions.iter().any(|version| given == api_version(&served.kind.group, &version.name))
@@ -107,19 +107,19 @@ pub(super) fn prune(served: &Served, object: &mut Value) -> Result<Vec<String>> 
 pub(super) enum Unknown {
     /// It has unknown or repeated fields, and the client wants none.
     Fields(String),
-    Failure(Failure),
+    Failure(ApiError),
 }
 
-impl From<Failure> for Unknown {
-    fn from(failure: Failure) -> Unknown {
+impl From<ApiError> for Unknown {
+    fn from(failure: ApiError) -> Unknown {
         Unknown::Failure(failure)
     }
 }
 
-impl From<Unknown> for Failure {
-    fn from(unknown: Unknown) -> Failure {
+impl From<Unknown> for ApiError {
+    fn from(unknown: Unknown) -> ApiError {
         match unknown {
-            Unknown::Fields(message) => Failure::bad_request(format!("strict decoding error: {message}")),
+            Unknown::Fields(message) => ApiError::bad_request(format!("strict decoding error: {message}")),
             Unknown::Failure(failure) => failure,
         }
     }
@@ -135,7 +135,7 @@ pub(super) fn set_namespace(namespace: &str, object: &mut Value) -> Result<()> {
     }
     if !given.is_empty() && given != namespace {
         let message = format!("the object has the namespace {given:?}, but the path has {namespace:?}");
-        return Err(Failure::bad_request(message));
+        return Err(ApiError::bad_request(message));
     }
     metadata(object).insert("namespace".into(), namespace.into());
     Ok(())
@@ -145,7 +145,7 @@ pub(super) fn check_name(object: &Value, expected: &str) -> Result<()> {
     match name(object) {
         found if found == expected => Ok(()),
         actual => {
-            Err(Failure::bad_request(format!("the object has the name {actual:?}, but the path has {expected:?}")))
+            Err(ApiError::bad_request(format!("the object has the name {actual:?}, but the path has {expected:?}")))
         }
     }
 }
@@ -171,7 +171,7 @@ mod tests {
         check_growth(&stored(&small), &small, &large).unwrap();
         check_growth(&stored(&large), &large, &small).unwrap();
         check_growth(&stored(&large), &large, &large).unwrap();
-        let refused = check_growth(&stored(&large), &large, &object(PATCHED_BYTES_MAX + 1)).unwrap_err();
-        assert_eq!(refused.code, StatusCode::PAYLOAD_TOO_LARGE);
+        let rejected = check_growth(&stored(&large), &large, &object(PATCHED_BYTES_MAX + 1)).unwrap_err();
+        assert_eq!(rejected.code, StatusCode::PAYLOAD_TOO_LARGE);
     }
 }

@@ -15,14 +15,14 @@ use crate::store::kinds::{namespaces, priority_classes};
 use crate::store::objects::{CLEANUP, Freshness, NAMESPACES, Page, Place, Store, Stored};
 use crate::verb::registry::read_kind;
 use crate::verb::served_version::Served;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{finalizers, is_deleting, map, parse_time, text, timestamp};
 use crate::wire::request::{DeleteOptions, ListParameters};
-use crate::wire::response::{Answer, Content};
+use crate::wire::response::{ApiResponse, Content};
 
 /// The most bytes of the objects in the answer to the deletion of a collection. Beyond that, the answer is only that it
 /// is done, which is as good for clients.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The kinds whose deletion Kubernetes answers with the object, and not with a `Status`.
 const RETURNED: [&str; 16] = [
@@ -51,15 +51,15 @@ pub(crate) fn with_default_policy(kind: &Kind, options: DeleteOptions) -> Delete
 }
 
 /// Deletes one object.
-pub(crate) async fn delete(target: &Target, name: &str, options: &DeleteOptions) -> Result<Answer> {
+pub(crate) async fn delete(target: &Target, name: &str, options: &DeleteOptions) -> Result<ApiResponse> {
     for _ in 0..ATTEMPTS_MAX {
         let stored = target.read(Freshness::Newest, name).await?;
-        if let Some(answer) = delete_stored(target, &stored, options).await? {
+        if let Some(response) = delete_stored(target, &stored, options).await? {
             let warnings = target.served.deprecation().into_iter().collect();
-            return Ok(Answer { warnings, ..Answer::ok(answer) });
+            return Ok(ApiResponse { warnings, ..ApiResponse::ok(response) });
         }
     }
-    Err(Failure::modified(target.subject(name)))
+    Err(ApiError::modified(target.subject(name)))
 }
 
 /// Deletes all objects that the selectors accept, and answers with the list of them, unless that is long.
@@ -67,10 +67,10 @@ pub(crate) async fn delete_collection(
     target: &Target,
     list: &ListParameters,
     options: &DeleteOptions,
-) -> Result<Answer> {
+) -> Result<ApiResponse> {
     let served = &target.served;
     if served.kind.resource == NAMESPACES {
-        return Err(Failure::method_not_allowed("namespaces must be deleted individually"));
+        return Err(ApiError::method_not_allowed("namespaces must be deleted individually"));
     }
     let selector = Selector::parse(&list.labels, &list.fields, &served.version().selectable)?;
     // As text, because values take several times as much memory.
@@ -79,7 +79,7 @@ pub(crate) async fn delete_collection(
         let page = target.page(&selector, after, list.limit.map(|limit| limit - count)).await?;
         delete_page(target, &page, options).await?;
         for stored in &page.objects {
-            if items.len() <= ANSWER_BYTES_MAX {
+            if items.len() <= RESPONSE_BYTES_MAX {
                 if count > 0 {
                     items.push(b',');
                 }
@@ -90,8 +90,8 @@ pub(crate) async fn delete_collection(
         after = page.objects.last().map(Stored::key);
         if !page.has_more || list.limit.is_some_and(|limit| count >= limit) {
             let warnings = served.deprecation().into_iter().collect();
-            if items.len() > ANSWER_BYTES_MAX {
-                return Ok(Answer { warnings, ..Answer::ok(served.all_deleted()) });
+            if items.len() > RESPONSE_BYTES_MAX {
+                return Ok(ApiResponse { warnings, ..ApiResponse::ok(served.all_deleted()) });
             }
             let metadata = json!({"continue": "", "resourceVersion": page.version.to_string()});
             let (kind, api_version) = (&served.kind.names.list, served.api_version());
@@ -100,7 +100,7 @@ pub(crate) async fn delete_collection(
             head.push_str(",\"items\":[");
             items.splice(..0, head.into_bytes());
             items.extend(b"]}");
-            return Ok(Answer { status: StatusCode::OK, content: Content::Json(items), warnings });
+            return Ok(ApiResponse { status: StatusCode::OK, content: Content::Json(items), warnings });
         }
     }
 }
@@ -166,10 +166,10 @@ pub(crate) async fn delete_free(target: &Target, objects: &[&Stored]) -> Result<
 }
 
 /// Sets the finalizers of a namespace, as the body has them.
-pub(crate) async fn finalize(target: &Target, name: &str, body: &Value) -> Result<Answer> {
+pub(crate) async fn finalize(target: &Target, name: &str, body: &Value) -> Result<ApiResponse> {
     let finalizers = &body["spec"]["finalizers"];
     if !finalizers.is_null() && !finalizers.as_array().is_some_and(|list| list.iter().all(Value::is_string)) {
-        return Err(Failure::bad_request("spec.finalizers must be a list of strings"));
+        return Err(ApiError::bad_request("spec.finalizers must be a list of strings"));
     }
     for _ in 0..ATTEMPTS_MAX {
         let stored = target.read(Freshness::Newest, name).await?;
@@ -182,10 +182,10 @@ pub(crate) async fn finalize(target: &Target, name: &str, body: &Value) -> Resul
         change(&mut object);
         target.review(Some(&current), &object, false).await?;
         if release(target, &stored, change).await? {
-            return Ok(Answer::ok(object));
+            return Ok(ApiResponse::ok(object));
         }
     }
-    Err(Failure::modified(target.subject(name)))
+    Err(ApiError::modified(target.subject(name)))
 }
 
 /// Changes the finalizers of an object. If it is being deleted, it goes with the last one. `false` if the object has
@@ -260,14 +260,14 @@ pub(super) async fn delete_stored(target: &Target, stored: &Stored, options: &De
     let mut object = target.served.show(stored)?;
     let uid = text(&object, "/metadata/uid").to_owned();
     if let Some(wanted) = options.uid.as_ref().filter(|wanted| **wanted != uid) {
-        return Err(Failure::other_uid(kind.content(name), wanted, &uid));
+        return Err(ApiError::other_uid(kind.content(name), wanted, &uid));
     }
     if let Some(wanted) = options.version.as_ref().filter(|wanted| **wanted != stored.version.to_string()) {
         let reason = format!(
             "Precondition failed: ResourceVersion in precondition: {wanted}, ResourceVersion in object meta: {}",
             stored.version
         );
-        return Err(Failure::conflict(kind.content(name), &reason));
+        return Err(ApiError::conflict(kind.content(name), &reason));
     }
     let mut kept: Vec<String> = finalizers(&object).into_iter().map(Into::into).collect();
     if options.is_background {
@@ -292,8 +292,8 @@ pub(super) async fn delete_stored(target: &Target, stored: &Stored, options: &De
     }
     if is_removed {
         let is_returned = kind.is_builtin() && RETURNED.contains(&kind.resource.as_str());
-        let answer = if is_returned { object } else { target.served.deleted(name, &uid) };
-        return Ok((options.dry_run || remove(target, stored).await?).then_some(answer));
+        let response = if is_returned { object } else { target.served.deleted(name, &uid) };
+        return Ok((options.dry_run || remove(target, stored).await?).then_some(response));
     }
     if options.dry_run {
         return Ok(Some(object));

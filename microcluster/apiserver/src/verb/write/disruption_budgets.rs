@@ -7,7 +7,7 @@ use super::target::Target;
 use crate::kind::selector::Selector;
 use crate::kind::selector_string::label_text;
 use crate::store::objects::Stored;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{is_deleting, items, map, name, set_condition, text, timestamp};
 
 const BUDGETS: &str = "poddisruptionbudgets.policy";
@@ -42,7 +42,7 @@ pub(super) async fn charge(pods: &Target, pod: &Value, is_dry_run: bool) -> Resu
         return Ok(Disruption::Free);
     }
     let rejected = |reason: &str, retry_after| {
-        Err(Failure::disruption_budget(&format!("The disruption budget {} {reason}", stored.name), retry_after))
+        Err(ApiError::disruption_budget(&format!("The disruption budget {} {reason}", stored.name), retry_after))
     };
     let is_backlogged = budget["status"]["disruptedPods"].as_object().is_some_and(|pods| pods.len() > DISRUPTED_MAX);
     if is_backlogged || status("observedGeneration") < budget["metadata"]["generation"].as_i64().unwrap_or_default() {
@@ -82,7 +82,7 @@ async fn find(budgets: &Target, pod: &Value, waits: bool) -> Result<Option<(Stor
             if counts && found.replace((stored, budget)).is_some() {
                 let message =
                     "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
-                return Err(Failure::internal(message));
+                return Err(ApiError::internal(message));
             }
         }
         if !page.has_more {

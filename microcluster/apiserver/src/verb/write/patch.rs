@@ -4,16 +4,16 @@ use serde_json::Value;
 
 use super::apply::apply_config;
 use super::decode::{Unknown, check_growth, check_name, check_type, drop_unknown, set_namespace};
-use super::pipeline::{Current, Origin, Steps};
-use super::subresource::Part;
+use super::pipeline::{Current, Origin, Pipeline};
+use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::crd::Kind;
 use crate::kind::metadata;
 use crate::store::kinds;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::patch::{OPERATIONS_MAX, apply, merge};
 use crate::wire::request::{Document, FieldValidation, WriteParameters, parse_json, parse_yaml};
-use crate::wire::response::Answer;
+use crate::wire::response::ApiResponse;
 use crate::wire::types::Type;
 use crate::{Cause, FieldError};
 
@@ -38,10 +38,10 @@ pub(crate) enum Edit {
 pub(crate) async fn patch(
     target: &Target,
     name: &str,
-    part: Part,
+    part: Subresource,
     options: WriteParameters,
     patch: &Patch,
-) -> Result<Answer> {
+) -> Result<ApiResponse> {
     let edit = match patch {
         Patch::Edit(edit) => edit,
         Patch::Apply(config) => return apply_config(target, name, part, options, config).await,
@@ -58,20 +58,20 @@ pub(crate) async fn patch(
         warnings.extend(unknown_of_patch(target, &mut new, edit, options.field_validation)?);
         warnings.extend(metadata::unite_owners(&mut new));
         current.check_versions(target, &new)?;
-        let steps = Steps { target, part, options: &options, current: Some(&current), origin: &origin };
+        let steps = Pipeline { target, part, options: &options, current: Some(&current), origin: &origin };
         if let Some(changed) = steps.run(new).await?.written() {
             warnings.extend(current.lost_fields(target, &changed));
-            return Ok(Answer { warnings, ..Answer::written(changed) });
+            return Ok(ApiResponse { warnings, ..ApiResponse::written(changed) });
         }
     }
-    Err(Failure::modified(target.subject(name)))
+    Err(ApiError::modified(target.subject(name)))
 }
 
 fn unknown_of_patch(target: &Target, new: &mut Value, edit: &Edit, validation: FieldValidation) -> Result<Vec<String>> {
     drop_unknown(&target.served, new, edit.repeated(), validation).map_err(|unknown| match unknown {
         Unknown::Fields(message) => {
             let error = FieldError::new("patch", Cause::Invalid, format!("strict decoding error: {message}"));
-            Failure::patch(error.to_string(), vec![error])
+            ApiError::patch(error.to_string(), vec![error])
         }
         Unknown::Failure(failure) => failure,
     })
@@ -85,7 +85,7 @@ impl Patch {
         let merge_patch = || -> Result<Document> {
             match parse_json(body)? {
                 document if document.value.is_object() => Ok(document),
-                _ => Err(Failure::bad_request("a merge patch must be an object")),
+                _ => Err(ApiError::bad_request("a merge patch must be an object")),
             }
         };
         match media_type {
@@ -98,13 +98,13 @@ impl Patch {
                     Ok(Patch::Edit(Edit::Json(operations)))
                 }
                 Value::Array(_) => {
-                    Err(Failure::too_large(format!("a patch may have at most {OPERATIONS_MAX} operations")))
+                    Err(ApiError::too_large(format!("a patch may have at most {OPERATIONS_MAX} operations")))
                 }
-                _ => Err(Failure::bad_request("a JSON patch must be a list of operations")),
+                _ => Err(ApiError::bad_request("a JSON patch must be a list of operations")),
             },
             // Most clients send JSON, which is read faster.
             "application/apply-patch+yaml" => parse_json(body).or_else(|_| parse_yaml(body)).map(Patch::Apply),
-            _ => Err(Failure::unsupported_media_type(Patch::POSSIBLE)),
+            _ => Err(ApiError::unsupported_media_type(Patch::POSSIBLE)),
         }
     }
 
@@ -119,7 +119,7 @@ impl Edit {
             Edit::Merge(patch) => merge(object, &patch.value),
             Edit::Strategic(patch, of) => kinds::merge(*of, object, &patch.value),
             Edit::Json(operations) => {
-                apply(object, operations).map_err(|error| Failure::patch(error.to_string(), Vec::new()))?;
+                apply(object, operations).map_err(|error| ApiError::patch(error.to_string(), Vec::new()))?;
             }
         }
         Ok(())

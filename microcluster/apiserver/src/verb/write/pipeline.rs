@@ -6,7 +6,7 @@ use microcluster::axum::http::StatusCode;
 use serde_json::Value;
 
 use super::decode::{apply_defaults, check_depth};
-use super::subresource::Part;
+use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
 use super::{admission, admission_plugins, crds, delete};
 use crate::kind::crd::Trait;
@@ -16,7 +16,7 @@ use crate::kind::schema::Nulls;
 use crate::store::kinds::{self, compute_resources, namespaces, server_fields, services, signing_requests};
 use crate::store::objects::{Condition, Freshness, Stored};
 use crate::verb::server_side_apply::{is_same, record};
-use crate::wire::api_error::{Failure, Result, Subject};
+use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::wire::object::{self, as_map, copy, finalizers, is_deleting, name, text, timestamp};
 use crate::wire::request::WriteParameters;
 use crate::wire::response::Written;
@@ -28,9 +28,9 @@ const SERVER_METADATA: [&str; 6] =
     ["uid", "resourceVersion", "generation", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"];
 
 /// One attempt to create or update an object.
-pub(super) struct Steps<'a> {
+pub(super) struct Pipeline<'a> {
     pub target: &'a Target,
-    pub part: Part,
+    pub part: Subresource,
     pub options: &'a WriteParameters,
     /// `None` for a creation.
     pub current: Option<&'a Current>,
@@ -62,14 +62,14 @@ pub(super) enum Outcome {
     Stale,
 }
 
-impl Steps<'_> {
+impl Pipeline<'_> {
     /// Runs all steps on a decoded object.
     pub async fn run(&self, mut object: Value) -> Result<Outcome> {
         let (target, old, is_dry_run) = (self.target, self.old(), self.options.dry_run);
         target.announce(self.current.map_or(0, |current| current.stored.body.len())).await;
         let is_unlabelled = object["metadata"]["labels"].is_null();
         // A scale and a binding are admitted as objects of their own.
-        let is_reviewed = !matches!(self.part, Part::Scale | Part::Binding);
+        let is_reviewed = !matches!(self.part, Subresource::Scale | Subresource::Binding);
 
         // 1. Defaults and conversion.
         self.set_defaults(&mut object)?;
@@ -128,7 +128,7 @@ impl Steps<'_> {
     }
 
     fn record_ownership(&self, object: &mut Value) {
-        if matches!(self.origin, Origin::Applied) || self.part == Part::Binding {
+        if matches!(self.origin, Origin::Applied) || self.part == Subresource::Binding {
             return;
         }
         let (served, writer) = (&self.target.served, self.part.writer(self.options));
@@ -153,7 +153,7 @@ impl Steps<'_> {
         if let Some(old) = self.old() {
             match self.graft(object) {
                 Some(changed) => *object = changed,
-                None if version.has_status && self.part != Part::Binding => copy("status", old, object),
+                None if version.has_status && self.part != Subresource::Binding => copy("status", old, object),
                 None => {}
             }
             if kind.is_definition() {
@@ -195,7 +195,7 @@ impl Steps<'_> {
     /// Returns the condition under which what it has allocated is still free.
     async fn allocate(&self, object: &mut Value) -> Result<Condition> {
         let Target { store, served, .. } = self.target;
-        if served.kind.resource == services::SERVICES && self.part == Part::Object {
+        if served.kind.resource == services::SERVICES && self.part == Subresource::Object {
             return Box::pin(services::allocate(store, &served.kind, object, self.old())).await;
         }
         Ok(if self.current.is_none() && !served.kind.is_builtin() { Condition::Defined } else { Condition::None })
@@ -218,7 +218,7 @@ impl Steps<'_> {
         let subject = served.kind.content(name(object));
         // The answer to a creation names the kind that the client has sent.
         let kind = if self.current.is_none() { text(object, "/kind").into() } else { subject.kind };
-        Err(Failure::invalid(Subject { kind, ..subject }, errors))
+        Err(ApiError::invalid(Subject { kind, ..subject }, errors))
     }
 
     fn errors(&self, new: &Value, old: Option<&Value>) -> Vec<FieldError> {
@@ -239,7 +239,7 @@ impl Steps<'_> {
             Some(old) => {
                 errors.extend(kinds::check(kind, new, Some(old)));
                 errors.extend(kinds::check_change(kind, self.part.subresource(), new, old));
-                if self.part == Part::Resize {
+                if self.part == Subresource::Resize {
                     errors.extend(compute_resources::check_resize(new, old));
                 }
                 errors.extend(new_finalizers(old, new));
@@ -292,8 +292,8 @@ impl Steps<'_> {
         let counts = |field: &&String| *field != "metadata" && !(has_status && *field == "status");
         let (Value::Object(before), Value::Object(after)) = (old, new) else { return false };
         match self.part {
-            Part::Binding => false,
-            Part::Object if server_fields::counts_metadata(kind, new, old) => true,
+            Subresource::Binding => false,
+            Subresource::Object if server_fields::counts_metadata(kind, new, old) => true,
             _ => before.keys().chain(after.keys()).filter(counts).any(|field| before.get(field) != after.get(field)),
         }
     }
@@ -338,14 +338,14 @@ impl Steps<'_> {
 
     async fn replace(&self, current: &Current, mut new: Value, condition: Condition) -> Result<Outcome> {
         let (target, Current { stored, object: old }) = (self.target, current);
-        if target.served.kind.is_definition() && self.part == Part::Object {
+        if target.served.kind.is_definition() && self.part == Subresource::Object {
             crds::accept(&target.store, &mut new).await?;
         }
         // The status says what a node has done already, so no quota rejects it.
-        let is_charged = matches!(self.part, Part::Object | Part::Resize);
+        let is_charged = matches!(self.part, Subresource::Object | Subresource::Resize);
         let charge = if is_charged { target.charge(Some(old), &new).await? } else { None };
         // Controllers come to rest because a change of nothing is no change.
-        if self.options.dry_run || (new == *old && !has_former_version(target, &stored.name).await?) {
+        if self.options.dry_run || (new == *old && !has_previous_version(target, &stored.name).await?) {
             return Ok(Outcome::Done(new.into()));
         }
         if delete::is_released(&target.served.kind, &new) {
@@ -389,11 +389,11 @@ impl Current {
     /// A patch can name the version and the uid of the object that it is for.
     pub fn check_versions(&self, target: &Target, new: &Value) -> Result<()> {
         if text(new, "/metadata/resourceVersion") != self.stored.version.to_string() {
-            return Err(Failure::modified(target.subject(&self.stored.name)));
+            return Err(ApiError::modified(target.subject(&self.stored.name)));
         }
         if text(new, "/metadata/uid") != text(&self.object, "/metadata/uid") {
             let error = FieldError::new("metadata.uid", Cause::Invalid, "field is immutable");
-            return Err(Failure::invalid(target.served.kind.content(&self.stored.name), vec![error]));
+            return Err(ApiError::invalid(target.served.kind.content(&self.stored.name), vec![error]));
         }
         Ok(())
     }
@@ -410,14 +410,14 @@ impl Current {
 }
 
 /// The error of a creation that has used up its attempts.
-pub(super) fn contended(target: &Target) -> Failure {
+pub(super) fn contended(target: &Target) -> ApiError {
     let resource = &target.served.kind.resource;
-    Failure::unavailable(format!("the CRD of {resource}, the namespace or its quotas changed concurrently; try again"))
+    ApiError::unavailable(format!("the CRD of {resource}, the namespace or its quotas changed concurrently; try again"))
 }
 
 /// Whether a webhook converts the kind, and the object is stored in another version than new ones. Tools move such
 /// objects to the new version by an update that changes nothing.
-async fn has_former_version(target: &Target, name: &str) -> Result<bool> {
+async fn has_previous_version(target: &Target, name: &str) -> Result<bool> {
     let kind = &target.served.kind;
     let Some(storage) = target.served.sibling(&kind.storage).filter(|_| kind.webhook.is_some()) else {
         return Ok(false);

@@ -4,17 +4,17 @@ use serde_json::{Value, json};
 
 use super::apply;
 use super::patch::Patch;
-use super::pipeline::{Current, Origin, Steps};
-use super::subresource::Part;
+use super::pipeline::{Current, Origin, Pipeline};
+use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::crd::{Column, ColumnValue, Scale};
 use crate::kind::selector_string::label_text;
 use crate::kind::table;
 use crate::store::objects::{Freshness, Stored};
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{as_map, copy, name, provide, text};
 use crate::wire::request::{IncludeObject, WriteParameters};
-use crate::wire::response::Answer;
+use crate::wire::response::ApiResponse;
 use crate::{Cause, FieldError};
 
 const SCALE: (&str, &str) = ("autoscaling/v1", "Scale");
@@ -30,7 +30,7 @@ pub(crate) async fn replace_scale(
     name: &str,
     options: WriteParameters,
     scale: &Value,
-) -> Result<Answer> {
+) -> Result<ApiResponse> {
     change(target, name, options, |_| Ok(scale.clone())).await
 }
 
@@ -39,7 +39,7 @@ pub(crate) async fn patch_scale(
     name: &str,
     options: WriteParameters,
     patch: &Patch,
-) -> Result<Answer> {
+) -> Result<ApiResponse> {
     match patch {
         Patch::Apply(config) => apply_scale(target, name, options, &config.value).await,
         Patch::Edit(edit) => change(target, name, options, |mut scale| edit.apply(&mut scale).map(|()| scale)).await,
@@ -69,7 +69,7 @@ async fn change(
     name: &str,
     options: WriteParameters,
     changed: impl Fn(Value) -> Result<Value>,
-) -> Result<Answer> {
+) -> Result<ApiResponse> {
     let scale = scale_of(target)?;
     for _ in 0..ATTEMPTS_MAX {
         let current = Current::read(target, name).await?;
@@ -80,20 +80,25 @@ async fn change(
         let replicas = check(target, &current.stored, &wanted)?;
         let mut new = current.object.clone();
         set(&mut new, &scale.replicas, replicas.into());
-        let steps =
-            Steps { target, part: Part::Scale, options: &options, current: Some(&current), origin: &Origin::Sent };
+        let steps = Pipeline {
+            target,
+            part: Subresource::Scale,
+            options: &options,
+            current: Some(&current),
+            origin: &Origin::Sent,
+        };
         if let Some(written) = steps.run(new).await?.written() {
-            return Ok(Answer::ok(show(scale, &written.object)));
+            return Ok(ApiResponse::ok(show(scale, &written.object)));
         }
     }
-    Err(Failure::modified(target.subject(name)))
+    Err(ApiError::modified(target.subject(name)))
 }
 
 /// Applies the number of replicas, as a configuration of the object itself.
-async fn apply_scale(target: &Target, name: &str, options: WriteParameters, wanted: &Value) -> Result<Answer> {
+async fn apply_scale(target: &Target, name: &str, options: WriteParameters, wanted: &Value) -> Result<ApiResponse> {
     let scale = scale_of(target)?;
     if wanted["apiVersion"] != "autoscaling/v1" || wanted["kind"] != "Scale" {
-        return Err(Failure::bad_request("the configuration must be a Scale of autoscaling/v1"));
+        return Err(ApiError::bad_request("the configuration must be a Scale of autoscaling/v1"));
     }
     let mut wanted = wanted.clone();
     provide(&mut wanted, &["metadata", "name"], name);
@@ -107,28 +112,28 @@ async fn apply_scale(target: &Target, name: &str, options: WriteParameters, want
         let replicas = check(target, &current.stored, &new)?;
         let mut config = json!({});
         set(&mut config, &scale.replicas, replicas.into());
-        if let Some(written) = apply::change(target, Part::Scale, &options, &current, &config).await? {
-            return Ok(Answer::ok(show(scale, &written.object)));
+        if let Some(written) = apply::change(target, Subresource::Scale, &options, &current, &config).await? {
+            return Ok(ApiResponse::ok(show(scale, &written.object)));
         }
     }
-    Err(Failure::modified(target.subject(name)))
+    Err(ApiError::modified(target.subject(name)))
 }
 
 /// Checks the scale of a client, and returns its replicas.
 fn check(target: &Target, stored: &Stored, wanted: &Value) -> Result<i64> {
     if name(wanted) != stored.name {
         let message = format!("the scale has the name {:?}, but the path has {:?}", name(wanted), stored.name);
-        return Err(Failure::bad_request(message));
+        return Err(ApiError::bad_request(message));
     }
     let version = text(wanted, "/metadata/resourceVersion");
     if !version.is_empty() && version != stored.version.to_string() {
-        return Err(Failure::modified(target.subject(&stored.name)));
+        return Err(ApiError::modified(target.subject(&stored.name)));
     }
     match wanted["spec"]["replicas"].as_i64() {
-        None if !wanted["spec"]["replicas"].is_null() => Err(Failure::bad_request("spec.replicas must be an integer")),
+        None if !wanted["spec"]["replicas"].is_null() => Err(ApiError::bad_request("spec.replicas must be an integer")),
         Some(replicas) if replicas < 0 => {
             let error = FieldError::new("spec.replicas", Cause::Invalid, "must not be negative");
-            Err(Failure::invalid(target.served.kind.content(&stored.name), vec![error]))
+            Err(ApiError::invalid(target.served.kind.content(&stored.name), vec![error]))
         }
         replicas => Ok(replicas.unwrap_or_default()),
     }
@@ -136,7 +141,7 @@ fn check(target: &Target, stored: &Stored, wanted: &Value) -> Result<i64> {
 
 fn scale_of(target: &Target) -> Result<&Scale> {
     let scale = target.served.version().scale.as_ref();
-    scale.ok_or_else(|| Failure::not_found(target.subject("scale")))
+    scale.ok_or_else(|| ApiError::not_found(target.subject("scale")))
 }
 
 fn show(scale: &Scale, object: &Value) -> Value {

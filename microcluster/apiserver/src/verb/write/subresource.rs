@@ -10,7 +10,7 @@ use crate::wire::request::WriteParameters;
 
 /// What a request changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub(crate) enum Subresource {
     Object,
     /// The status alone.
     Status,
@@ -26,17 +26,17 @@ pub(crate) enum Part {
     Resize,
 }
 
-impl Part {
+impl Subresource {
     /// The name in the path. Empty for the object itself.
     pub(super) fn subresource(self) -> &'static str {
         match self {
-            Part::Object => "",
-            Part::Status => "status",
-            Part::Scale => "scale",
-            Part::Approval => "approval",
-            Part::Binding => "binding",
-            Part::EphemeralContainers => "ephemeralcontainers",
-            Part::Resize => "resize",
+            Subresource::Object => "",
+            Subresource::Status => "status",
+            Subresource::Scale => "scale",
+            Subresource::Approval => "approval",
+            Subresource::Binding => "binding",
+            Subresource::EphemeralContainers => "ephemeralcontainers",
+            Subresource::Resize => "resize",
         }
     }
 
@@ -47,14 +47,14 @@ impl Part {
 
     /// The current object with this part of the sent one. `None` if the request can change all but the status.
     pub(super) fn graft(self, served: &Served, current: &Value, sent: &Value, is_applied: bool) -> Option<Value> {
-        if matches!(self, Part::Object | Part::Scale | Part::Binding) {
+        if matches!(self, Subresource::Object | Subresource::Scale | Subresource::Binding) {
             return None;
         }
         let mut new = current.clone();
         let mut metadata: &[&str] = &[];
         match self {
-            Part::EphemeralContainers => copy("ephemeralContainers", &sent["spec"], &mut new["spec"]),
-            Part::Resize => compute_resources::copy_sizes(&sent["spec"], &mut new["spec"]),
+            Subresource::EphemeralContainers => copy("ephemeralContainers", &sent["spec"], &mut new["spec"]),
+            Subresource::Resize => compute_resources::copy_sizes(&sent["spec"], &mut new["spec"]),
             _ if is_applied => copy("status", sent, &mut new),
             _ => {
                 copy("status", sent, &mut new);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::admission::{Admitter, Attempt};
+use super::admission::{AdmissionRequest, Admitter};
 use crate::auth::admission_rules::Candidate;
 use crate::kind::crd::Builtin;
 use crate::kind::selector::Selector;
@@ -12,10 +12,10 @@ use crate::store::kinds::signing_requests::{REQUESTS, check_signer};
 use crate::store::kinds::{self, quotas};
 use crate::store::objects::{Charge, Freshness, Key, NAMESPACES, Page, Place, Query, Store, Stored};
 use crate::verb::served_version::Served;
-use crate::wire::api_error::{Failure, Result, Subject};
+use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::wire::object::{name, text};
 use crate::wire::offload;
-use crate::wire::response::{Answer, Content, Written};
+use crate::wire::response::{ApiResponse, Content, Written};
 
 /// How often a change is tried again after the object has changed meanwhile.
 pub(super) const ATTEMPTS_MAX: usize = 10;
@@ -59,7 +59,7 @@ impl Target {
         let served = kind.cloned().and_then(Served::stored);
         Ok(Target::new(
             store,
-            served.ok_or_else(|| Failure::internal(format!("{resource} is not built in")))?,
+            served.ok_or_else(|| ApiError::internal(format!("{resource} is not built in")))?,
             namespace,
         ))
     }
@@ -73,7 +73,7 @@ impl Target {
 
     /// The same for an object that has to exist.
     pub async fn read(&self, freshness: Freshness, name: &str) -> Result<Stored> {
-        self.find(freshness, name).await?.ok_or_else(|| Failure::not_found(self.subject(name)))
+        self.find(freshness, name).await?.ok_or_else(|| ApiError::not_found(self.subject(name)))
     }
 
     /// The next objects that a selector accepts.
@@ -125,17 +125,17 @@ impl Target {
     }
 
     /// The answer to a change, with the object as the product shows it from now on, if the product answers for it.
-    pub async fn shown(&self, answer: Answer) -> Result<Answer> {
-        let (Content::Value(object) | Content::Written(Written { object, .. })) = &answer.content else {
-            return Ok(answer);
+    pub async fn shown(&self, response: ApiResponse) -> Result<ApiResponse> {
+        let (Content::Value(object) | Content::Written(Written { object, .. })) = &response.content else {
+            return Ok(response);
         };
         // A dry run has no version of its own.
         let is_done = self.store.computed(&self.served.kind.resource).is_some()
             && !text(object, "/metadata/resourceVersion").is_empty();
         let stored = if is_done { self.store.read(Freshness::Any, self.place(name(object))).await? } else { None };
         match stored {
-            Some(stored) => Ok(Answer { content: Content::Value(self.served.show(&stored)?), ..answer }),
-            None => Ok(answer),
+            Some(stored) => Ok(ApiResponse { content: Content::Value(self.served.show(&stored)?), ..response }),
+            None => Ok(response),
         }
     }
 
@@ -224,7 +224,7 @@ impl Target {
     ) -> Result<Value> {
         let mut new = sent.clone();
         if let Some((admitter, attempt)) = self.attempt(old, sent, is_dry_run).filter(|_| sent.is_object()) {
-            let attempt = Attempt { name: name.into(), is_part: true, ..attempt };
+            let attempt = AdmissionRequest { name: name.into(), is_part: true, ..attempt };
             (new["apiVersion"], new["kind"]) = (api_version.into(), kind.into());
             Box::pin(admitter.mutate(&attempt, &mut new)).await?;
             Box::pin(admitter.validate(&attempt, &new)).await?;
@@ -239,7 +239,11 @@ impl Target {
         if !is_needed || self.namespace.is_empty() || self.store.read(Freshness::Newest, place).await?.is_some() {
             return Ok(());
         }
-        Err(Failure::not_found(Subject { group: String::new(), kind: NAMESPACES.into(), name: self.namespace.clone() }))
+        Err(ApiError::not_found(Subject {
+            group: String::new(),
+            kind: NAMESPACES.into(),
+            name: self.namespace.clone(),
+        }))
     }
 
     fn attempt<'a>(
@@ -247,14 +251,14 @@ impl Target {
         old: Option<&'a Value>,
         new: &Value,
         is_dry_run: bool,
-    ) -> Option<(&'a Admitter, Attempt<'a>)> {
+    ) -> Option<(&'a Admitter, AdmissionRequest<'a>)> {
         let admitter = self.admitter.as_deref().filter(|_| self.is_reviewed())?;
         let operation = match old {
             None => "CREATE",
             Some(_) if new.is_null() => "DELETE",
             Some(_) => "UPDATE",
         };
-        let attempt = Attempt {
+        let attempt = AdmissionRequest {
             admission: &admitter.admission,
             registry: &admitter.registry,
             options: &admitter.options,

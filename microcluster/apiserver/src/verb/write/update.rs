@@ -2,17 +2,17 @@
 
 use super::create::create;
 use super::decode::{check_name, check_type, complete_type, drop_unknown, set_namespace};
-use super::pipeline::{Current, Origin, Steps};
-use super::subresource::Part;
+use super::pipeline::{Current, Origin, Pipeline};
+use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::crd::Trait;
 use crate::kind::metadata;
 use crate::store::kinds;
 use crate::store::objects::Freshness;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::text;
 use crate::wire::request::{Document, WriteParameters};
-use crate::wire::response::Answer;
+use crate::wire::response::ApiResponse;
 use crate::{Cause, FieldError};
 
 /// Replaces an object by the one in the body, which names the version that it is based on. Some core kinds need no
@@ -20,10 +20,10 @@ use crate::{Cause, FieldError};
 pub(crate) async fn replace(
     target: &Target,
     name: &str,
-    part: Part,
+    part: Subresource,
     options: WriteParameters,
     document: Document,
-) -> Result<Answer> {
+) -> Result<ApiResponse> {
     target.announce(document.bytes).await;
     let Document { value: mut new, repeated, bytes } = document;
     complete_type(&target.served, &mut new);
@@ -38,28 +38,28 @@ pub(crate) async fn replace(
     for _ in 0..ATTEMPTS_MAX {
         let stored = target.find(Freshness::Newest, name).await?;
         let Some(stored) = stored else {
-            if part != Part::Object || !kind.has(Trait::CreatedByUpdate) {
-                return Err(Failure::not_found(subject()));
+            if part != Subresource::Object || !kind.has(Trait::CreatedByUpdate) {
+                return Err(ApiError::not_found(subject()));
             }
             return create(target, options, Document { value: new, repeated, bytes }).await;
         };
         let current = Current::new(target, stored)?;
         let found_uid = text(&current.object, "/metadata/uid");
         if !uid.is_empty() && uid != found_uid {
-            return Err(Failure::other_uid(subject(), &uid, found_uid));
+            return Err(ApiError::other_uid(subject(), &uid, found_uid));
         }
         if given.is_empty() && !kinds::take_updates_of_any_version(kind) {
             let error = FieldError::new("metadata.resourceVersion", Cause::Invalid, "must be specified for an update");
-            return Err(Failure::invalid(subject(), vec![error]));
+            return Err(ApiError::invalid(subject(), vec![error]));
         }
         if !given.is_empty() && given != current.stored.version.to_string() {
-            return Err(Failure::modified(subject()));
+            return Err(ApiError::modified(subject()));
         }
-        let steps = Steps { target, part, options: &options, current: Some(&current), origin: &origin };
+        let steps = Pipeline { target, part, options: &options, current: Some(&current), origin: &origin };
         if let Some(changed) = steps.run(new.clone()).await?.written() {
             warnings.extend(current.lost_fields(target, &changed));
-            return Ok(Answer { warnings, ..Answer::written(changed) });
+            return Ok(ApiResponse { warnings, ..ApiResponse::written(changed) });
         }
     }
-    Err(Failure::modified(subject()))
+    Err(ApiError::modified(subject()))
 }

@@ -48,8 +48,8 @@ static PATH: [Field; 6] = [
     (9, "parameters", Parameters),
 ];
 static OPERATION: [Field; 3] =
-    [(7, "consumes", Texts), (8, "parameters", Parameters), (9, "responses", Named(1, &ANSWER))];
-static ANSWER: [Field; 1] = [(1, "", Message(&RESPONSE))];
+    [(7, "consumes", Texts), (8, "parameters", Parameters), (9, "responses", Named(1, &RESPONSE_VALUE))];
+static RESPONSE_VALUE: [Field; 1] = [(1, "", Message(&RESPONSE))];
 static RESPONSE: [Field; 2] = [(1, "description", Text), (2, "schema", Wrapped(&SCHEMA))];
 static BODY: [Field; 4] = [(2, "name", Text), (3, "in", Text), (4, "required", Flag), (5, "schema", Message(&SCHEMA))];
 static IN_QUERY: [Field; 4] = [(1, "required", Flag), (2, "in", Text), (4, "name", Text), (6, "type", Text)];

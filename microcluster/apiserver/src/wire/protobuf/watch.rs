@@ -15,14 +15,14 @@ pub(crate) fn translate(response: Response) -> Response {
     let (mut head, body) = response.into_parts();
     head.headers.insert(CONTENT_TYPE, HeaderValue::from_static(WATCH_TYPE));
     let mut line = Vec::new();
-    let frames = body.into_data_stream().map(move |piece| piece.map(|piece| frames(&mut line, &piece)));
+    let frames = body.into_data_stream().map(move |chunk| chunk.map(|chunk| frames(&mut line, &chunk)));
     Response::from_parts(head, Body::from_stream(frames))
 }
 
 /// The events of the lines that end in the piece. `line` keeps the begun one.
-fn frames(line: &mut Vec<u8>, piece: &[u8]) -> Bytes {
+fn frames(line: &mut Vec<u8>, chunk: &[u8]) -> Bytes {
     let mut frames = Vec::new();
-    for part in piece.split_inclusive(|byte| *byte == b'\n') {
+    for part in chunk.split_inclusive(|byte| *byte == b'\n') {
         line.extend_from_slice(part);
         if part.ends_with(b"\n") {
             frames.extend(frame(line).unwrap_or_default());

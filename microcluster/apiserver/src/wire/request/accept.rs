@@ -3,7 +3,7 @@
 use microcluster::axum::http::HeaderMap;
 use microcluster::axum::http::header::ACCEPT;
 
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::protobuf::MEDIA_TYPE;
 
 /// The encoding and the form of an answer.
@@ -51,7 +51,7 @@ impl Accept {
         }
         let mut ranges = header.split(',').filter(|range| has_protobuf || range.trim() != MEDIA_TYPE);
         let first = ranges.find_map(|range| parse_range(range).or_else(|| parse_metadata(range)));
-        let first = first.ok_or_else(|| Failure::not_acceptable(POSSIBLE))?;
+        let first = first.ok_or_else(|| ApiError::not_acceptable(POSSIBLE))?;
         let or_json = ranges.filter_map(parse_range).any(|other| other == Accept { form: first.form, ..JSON });
         Ok(match first.encoding {
             Encoding::Protobuf { .. } => Accept { encoding: Encoding::Protobuf { or_json }, ..first },
@@ -66,7 +66,7 @@ pub(crate) fn check_plain(headers: &HeaderMap) -> Result<()> {
     let mut forms = header.split(',').filter_map(parse_range).map(|accept| accept.form).peekable();
     match forms.peek().is_none() || forms.any(|form| form == Form::Object) {
         true => Ok(()),
-        false => Err(Failure::not_acceptable(POSSIBLE)),
+        false => Err(ApiError::not_acceptable(POSSIBLE)),
     }
 }
 

@@ -10,7 +10,7 @@ use microcluster::axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use tokio::time::timeout;
 
 use super::{Document, parse_json, parse_yaml};
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::limits::{Limits, without_place};
 use crate::wire::{nesting_limit, offload, protobuf};
 
@@ -32,7 +32,7 @@ pub(crate) async fn read_body(headers: &HeaderMap, body: Body, limits: &Limits) 
         Ok(body) => body,
         Err(_) => without_place(read).await,
     };
-    let late = |_| Failure::request_timeout(format!("the request body did not arrive within {time:?}"));
+    let late = |_| ApiError::request_timeout(format!("the request body did not arrive within {time:?}"));
     let body = body.map_err(late)??;
     offload::announce(body.len()).await;
     Ok(body)
@@ -41,7 +41,7 @@ pub(crate) async fn read_body(headers: &HeaderMap, body: Body, limits: &Limits) 
 async fn collect(body: Body, bytes_max: usize) -> Result<Bytes> {
     let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
     while let Some(chunk) = chunks.next().await {
-        let chunk = chunk.map_err(|_| Failure::bad_request("the request body is truncated"))?;
+        let chunk = chunk.map_err(|_| ApiError::bad_request("the request body is truncated"))?;
         if bytes.len() + chunk.len() > bytes_max {
             return Err(too_large(bytes_max));
         }
@@ -66,14 +66,14 @@ pub(crate) fn parse_object(media_type: &str, body: &[u8]) -> Result<Document> {
         "application/yaml" => parse_yaml(body),
         protobuf::MEDIA_TYPE => {
             let value = protobuf::decode(body);
-            let value = value.map_err(|e| Failure::bad_request(format!("cannot parse the body as protobuf: {e}")))?;
+            let value = value.map_err(|e| ApiError::bad_request(format!("cannot parse the body as protobuf: {e}")))?;
             nesting_limit::check(&value)?;
             Ok(Document { value, repeated: Vec::new(), bytes: body.len() })
         }
-        _ => Err(Failure::unsupported_media_type("application/json, application/yaml")),
+        _ => Err(ApiError::unsupported_media_type("application/json, application/yaml")),
     }
 }
 
-fn too_large(most: usize) -> Failure {
-    Failure::too_large(format!("the body exceeds {most} bytes"))
+fn too_large(most: usize) -> ApiError {
+    ApiError::too_large(format!("the body exceeds {most} bytes"))
 }

@@ -6,7 +6,7 @@ use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error, MapAccess, Se
 use serde_json::{Map, Number, Value};
 use serde_saphyr::{DuplicateKeyPolicy, NonFiniteFloatPolicy};
 
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::field_path::Path;
 use crate::wire::nesting_limit::{DEPTH_MAX, TOO_DEEP};
 
@@ -30,7 +30,7 @@ pub(crate) fn parse_json(bytes: &[u8]) -> Result<Document> {
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let document = parse(&mut deserializer).and_then(|document| deserializer.end().map(|()| document));
     let document = document.map(|document| Document { bytes: bytes.len(), ..document });
-    document.map_err(|e| Failure::bad_request(format!("cannot parse the body as JSON: {e}")))
+    document.map_err(|e| ApiError::bad_request(format!("cannot parse the body as JSON: {e}")))
 }
 
 /// Reads the first document of a stream.
@@ -39,16 +39,16 @@ pub(crate) fn parse_yaml(bytes: &[u8]) -> Result<Document> {
     thread::scope(|scope| {
         let reader = thread::Builder::new().name("yaml".into()).stack_size(STACK_BYTES);
         let read = reader.spawn_scoped(scope, || read_yaml(bytes));
-        let read = read.map_err(|e| Failure::unavailable(format!("cannot start a thread to parse YAML: {e}")))?;
-        read.join().unwrap_or_else(|_| Err(Failure::internal("the YAML parser panicked")))
+        let read = read.map_err(|e| ApiError::unavailable(format!("cannot start a thread to parse YAML: {e}")))?;
+        read.join().unwrap_or_else(|_| Err(ApiError::internal("the YAML parser panicked")))
     })
 }
 
 fn read_yaml(bytes: &[u8]) -> Result<Document> {
     let mut document = match first_document(bytes, DuplicateKeyPolicy::PassThrough) {
         Ok(Some(document)) => Document { bytes: bytes.len(), ..document },
-        Ok(None) => return Err(Failure::bad_request("the body is empty")),
-        Err(e) => return Err(Failure::bad_request(format!("cannot parse the body as YAML: {e}"))),
+        Ok(None) => return Err(ApiError::bad_request("the body is empty")),
+        Err(e) => return Err(ApiError::bad_request(format!("cannot parse the body as YAML: {e}"))),
     };
     // The reader names a line only when it refuses the key.
     if let [only] = &mut document.repeated[..]

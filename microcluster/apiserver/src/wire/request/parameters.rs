@@ -6,7 +6,7 @@ use microcluster::axum::http::header::USER_AGENT;
 use microcluster_rules::formats;
 use serde_json::Value;
 
-use crate::wire::api_error::{Failure, Result, Subject};
+use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::{Cause, FieldError};
 
 /// The longest name of a field manager, in bytes.
@@ -109,7 +109,7 @@ impl Parameters {
         let is_duration = formats::by_name("duration");
         match self.get("timeout") {
             Some(time) if is_duration.is_some_and(|is_duration| !is_duration(time)) => {
-                Err(Failure::bad_request(format!("invalid timeout specified in the request URL: {time:?}")))
+                Err(ApiError::bad_request(format!("invalid timeout specified in the request URL: {time:?}")))
             }
             _ => Ok(()),
         }
@@ -137,7 +137,7 @@ impl Parameters {
             let message = format!("must have at most {MANAGER_MAX} bytes");
             causes.push(FieldError { field: "fieldManager".into(), cause: Cause::TooLong, message });
         }
-        refuse(kind, causes)?;
+        reject(kind, causes)?;
         let manager = manager.or(Some(&self.program)).filter(|manager| !manager.is_empty()).unwrap_or("unknown").into();
         Ok(WriteParameters { dry_run, field_validation, manager, force: self.flag("force") })
     }
@@ -153,14 +153,14 @@ impl Parameters {
     /// The options of a patch. Only server-side apply can force, and it needs the name of a manager.
     pub fn for_patch(&self, is_apply: bool) -> Result<WriteParameters> {
         let options = self.for_write("PatchOptions")?;
-        let refuse =
-            |field: &str, cause, message: &str| refuse("PatchOptions", vec![FieldError::new(field, cause, message)]);
+        let reject =
+            |field: &str, cause, message: &str| reject("PatchOptions", vec![FieldError::new(field, cause, message)]);
         match is_apply {
             true if self.get("fieldManager").is_none() => {
-                refuse("fieldManager", Cause::Required, "is required for server-side apply")?;
+                reject("fieldManager", Cause::Required, "is required for server-side apply")?;
             }
             false if self.get("force").is_some() => {
-                refuse("force", Cause::Forbidden, "is only for server-side apply")?;
+                reject("force", Cause::Forbidden, "is only for server-side apply")?;
             }
             _ => {}
         }
@@ -190,9 +190,9 @@ impl Parameters {
         if self.get("sendInitialEvents").is_some() {
             forbid("sendInitialEvents", "is only for watches");
         }
-        refuse("ListOptions", causes)?;
+        reject("ListOptions", causes)?;
         if continuation.is_some() && version.is_some_and(|version| version > 0) {
-            return Err(Failure::bad_request("resourceVersion cannot be used with continue"));
+            return Err(ApiError::bad_request("resourceVersion cannot be used with continue"));
         }
         Ok(ListParameters {
             limit: self.number("limit")?.filter(|limit| *limit > 0).map(|limit| limit as usize),
@@ -213,7 +213,7 @@ impl Parameters {
             (None, Some(_)) => Some("requires sendInitialEvents in a watch"),
         };
         let cause = message.map(|message| FieldError::new("resourceVersionMatch", Cause::Forbidden, message));
-        refuse("ListOptions", cause.into_iter().collect())?;
+        reject("ListOptions", cause.into_iter().collect())?;
         Ok(WatchParameters {
             labels: self.get("labelSelector").unwrap_or_default().into(),
             fields: self.get("fieldSelector").unwrap_or_default().into(),
@@ -231,7 +231,7 @@ impl Parameters {
             Some("Object") => Ok(IncludeObject::Object),
             Some(other) => {
                 let message = format!("includeObject cannot be {other:?}; supported values: None, Metadata, Object");
-                Err(Failure::bad_request(message))
+                Err(ApiError::bad_request(message))
             }
         }
     }
@@ -265,7 +265,7 @@ impl Parameters {
         let Some(text) = self.get(name) else { return Ok(None) };
         // SQLite has no larger numbers.
         let number = text.parse().ok().filter(|number| i64::try_from(*number).is_ok());
-        let wrong = || Failure::bad_request(format!("the parameter {name} must be a number, not {text:?}"));
+        let wrong = || ApiError::bad_request(format!("the parameter {name} must be a number, not {text:?}"));
         number.map(Some).ok_or_else(wrong)
     }
 }
@@ -310,10 +310,10 @@ pub(crate) fn delete_options(options: &Value) -> Result<DeleteOptions> {
             None
         }
     };
-    refuse("DeleteOptions", causes)?;
+    reject("DeleteOptions", causes)?;
     let grace = &options["gracePeriodSeconds"];
     if !grace.is_null() && !grace.is_i64() {
-        return Err(Failure::bad_request("gracePeriodSeconds must be an integer"));
+        return Err(ApiError::bad_request("gracePeriodSeconds must be an integer"));
     }
     let precondition = |field: &str| options["preconditions"][field].as_str().map(Into::into);
     let is_background = policy == Some("Background");
@@ -343,10 +343,10 @@ fn unsupported(field: &str, value: &str, possible: &str) -> FieldError {
     FieldError::new(field, Cause::NotSupported, format!("cannot be {value:?}; supported values: {possible}"))
 }
 
-fn refuse(kind: &str, causes: Vec<FieldError>) -> Result<()> {
+fn reject(kind: &str, causes: Vec<FieldError>) -> Result<()> {
     if causes.is_empty() {
         return Ok(());
     }
     let subject = Subject { group: "meta.k8s.io".into(), kind: kind.into(), name: String::new() };
-    Err(Failure::invalid(subject, causes))
+    Err(ApiError::invalid(subject, causes))
 }

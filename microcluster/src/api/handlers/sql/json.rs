@@ -16,7 +16,7 @@ const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
 /// Reads one parameter of a request. It accepts blobs as [`results`] writes them, so that clients can write back what
 /// they read.
 pub(super) fn value((index, json): (usize, Json)) -> Result<Value, Error> {
-    let refuse = |what| {
+    let reject = |what| {
         let number = index + 1;
         Error::bad_request(format!(
             "parameter ?{number} is {what}; a parameter must be null, true, false, a number, a string, {{\"text\": \
@@ -32,19 +32,19 @@ pub(super) fn value((index, json): (usize, Json)) -> Result<Value, Error> {
         }
         Json::Number(number) => match (number.as_i64(), number.is_u64(), number.as_f64()) {
             (Some(integer), _, _) => Ok(Value::Integer(integer)),
-            (None, true, _) => Err(refuse("an integer outside the signed 64-bit range")),
+            (None, true, _) => Err(reject("an integer outside the signed 64-bit range")),
             (None, false, Some(real)) => Ok(Value::Real(real)),
-            (None, false, None) => Err(refuse("a number that cannot be represented")),
+            (None, false, None) => Err(reject("a number that cannot be represented")),
         },
-        Json::Array(_) => Err(refuse("a list")),
+        Json::Array(_) => Err(reject("a list")),
         Json::Object(fields) => {
             let mut fields = fields.into_iter();
             match (fields.next(), fields.next()) {
                 (Some((kind, Json::String(text))), None) if kind == "text" => Ok(Value::Text(text)),
                 (Some((kind, Json::String(digits))), None) if kind == "blob" => {
-                    bytes(&digits.to_ascii_lowercase()).map(Value::Blob).ok_or_else(|| refuse("not a valid blob"))
+                    bytes(&digits.to_ascii_lowercase()).map(Value::Blob).ok_or_else(|| reject("not a valid blob"))
                 }
-                _ => Err(refuse("an unsupported object")),
+                _ => Err(reject("an unsupported object")),
             }
         }
     }

@@ -11,7 +11,7 @@ const RUNS_MAX: usize = 8;
 
 /// When the leader has heard of each machine.
 #[derive(Debug, Default)]
-pub(crate) struct Heard(Mutex<Machines>);
+pub(crate) struct Polls(Mutex<Machines>);
 
 #[derive(Debug, Default)]
 struct Machines {
@@ -23,12 +23,12 @@ struct Machines {
 
 /// Two machines ask with the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Twins;
+pub(super) struct DuplicateKey;
 
-impl Heard {
+impl Polls {
     /// Notes a request of a machine. A process that has asked before, and another one since, are two machines: a
     /// machine that restarts does not come back as its former process.
-    pub(super) fn note(&self, machine: Fingerprint, run: u64, now: Instant) -> Result<(), Twins> {
+    pub(super) fn note(&self, machine: Fingerprint, run: u64, now: Instant) -> Result<(), DuplicateKey> {
         let mut machines = self.0.lock();
         let runs = machines.runs.entry(machine).or_default();
         let before = runs.iter().position(|(known_run, _)| *known_run == run);
@@ -40,11 +40,11 @@ impl Heard {
             runs.remove(0);
         }
         runs.push((run, now));
-        if is_twin { Err(Twins) } else { Ok(()) }
+        if is_twin { Err(DuplicateKey) } else { Ok(()) }
     }
 
     /// The machines that have not asked for `limit`. The time begins when this member begins to lead.
-    pub(super) fn silent(
+    pub(super) fn unresponsive(
         &self,
         term: u64,
         machines: impl Iterator<Item = Fingerprint>,
@@ -57,8 +57,9 @@ impl Heard {
             _ => heard.listening.insert((term, now)).1,
         };
         heard.runs.retain(|_, runs| runs.last().is_some_and(|(_, last)| now.duration_since(*last) < limit));
-        let is_silent = |machine: &Fingerprint| now.duration_since(since) >= limit && !heard.runs.contains_key(machine);
-        machines.filter(is_silent).collect()
+        let is_unresponsive =
+            |machine: &Fingerprint| now.duration_since(since) >= limit && !heard.runs.contains_key(machine);
+        machines.filter(is_unresponsive).collect()
     }
 }
 
@@ -70,24 +71,24 @@ mod tests {
 
     #[test]
     fn a_restart_is_told_from_a_second_machine() {
-        let (heard, machine, now) = (Heard::default(), Fingerprint::of_der(b"a"), Instant::now());
+        let (heard, machine, now) = (Polls::default(), Fingerprint::of_der(b"a"), Instant::now());
         let ask = |run| heard.note(machine, run, now);
         assert_eq!([ask(1), ask(1), ask(2), ask(2), ask(3)], [Ok(()); 5], "restarts");
-        assert_eq!(ask(2), Err(Twins), "the former process asks again");
-        assert_eq!(ask(3), Err(Twins));
+        assert_eq!(ask(2), Err(DuplicateKey), "the former process asks again");
+        assert_eq!(ask(3), Err(DuplicateKey));
         assert_eq!([ask(3), ask(3)], [Ok(()); 2], "the other machine has stopped");
         assert_eq!(heard.note(Fingerprint::of_der(b"b"), 2, now), Ok(()), "another key");
     }
 
     #[test]
     fn a_machine_is_silent_after_a_day_under_one_leader() {
-        let (heard, start) = (Heard::default(), Instant::now());
+        let (heard, start) = (Polls::default(), Instant::now());
         let machines = [b"a", b"b"].map(|text| Fingerprint::of_der(text));
-        let silent = |term, days| heard.silent(term, machines.into_iter(), DAY, start + DAY * days);
-        assert_eq!(silent(1, 0), []);
+        let unresponsive = |term, days| heard.unresponsive(term, machines.into_iter(), DAY, start + DAY * days);
+        assert_eq!(unresponsive(1, 0), []);
         assert_eq!(heard.note(machines[0], 1, start + DAY), Ok(()));
-        assert_eq!(silent(1, 1), [machines[1]]);
-        assert_eq!(silent(2, 1), [], "a new term begins");
-        assert_eq!(silent(2, 2), machines);
+        assert_eq!(unresponsive(1, 1), [machines[1]]);
+        assert_eq!(unresponsive(2, 1), [], "a new term begins");
+        assert_eq!(unresponsive(2, 2), machines);
     }
 }

@@ -84,7 +84,7 @@ pub(super) fn approved(tx: &Transaction<'_>, machine: Fingerprint, token: i64) -
 }
 
 /// Refuses a machine and revokes its join token; returns whether it has registered.
-pub(super) fn refuse(tx: &Transaction<'_>, machine: Fingerprint) -> Result<bool, db::Error> {
+pub(super) fn reject(tx: &Transaction<'_>, machine: Fingerprint) -> Result<bool, db::Error> {
     revoke_token(tx, machine)?;
     let sql = "UPDATE core_cluster_registrations SET refused = 1, token = NULL WHERE machine = ?1";
     Ok(tx.execute(sql, [machine.to_string()])? == 1)

@@ -63,9 +63,9 @@ async fn reopened(disk: &Disk, name: &str, change: impl FnOnce(&mut Vec<u8>)) ->
     Ok(found)
 }
 
-fn assert_damaged(result: Result<Content, LogError>, name: &str, how: &str) {
+fn assert_corrupt(result: Result<Content, LogError>, name: &str, how: &str) {
     match result {
-        Err(LogError::Damaged { file, .. }) => assert_eq!(file, Path::new(name), "{how}"),
+        Err(LogError::Corrupt { file, .. }) => assert_eq!(file, Path::new(name), "{how}"),
         Err(error) => panic!("{how}: {error}"),
         Ok(found) => panic!("{how}: opened with {:?} as its last entry", found.last),
     }
@@ -121,13 +121,13 @@ async fn damage_before_the_tail_is_refused_and_named() {
             let at = rng.random_range(0..used);
             let bit = 1 << rng.random_range(0..8);
             let result = reopened(&sample.disk, &name, |bytes| bytes[at] ^= bit).await;
-            assert_damaged(result, &name, &format!("bit {bit:#x} of byte {at} of {name}"));
+            assert_corrupt(result, &name, &format!("bit {bit:#x} of byte {at} of {name}"));
         }
         for _ in 0..100 {
             let at = rng.random_range(0..used - 30);
             let end = rng.random_range(at + 20..used);
             let result = reopened(&sample.disk, &name, |bytes| bytes[at..end].fill(0)).await;
-            assert_damaged(result, &name, &format!("bytes {at}..{end} of {name} are lost"));
+            assert_corrupt(result, &name, &format!("bytes {at}..{end} of {name} are lost"));
         }
     }
 }
@@ -141,7 +141,7 @@ async fn an_earlier_segment_that_ends_early_is_refused() {
     // At the end of a group, only the next segment shows the damage.
     for end in (0..used).step_by(7).chain(boundaries(&sample.disk.contents(name))) {
         let result = reopened(&sample.disk, name, |bytes| bytes.truncate(end)).await;
-        assert_damaged(result, name, &format!("{name} ends at byte {end}"));
+        assert_corrupt(result, name, &format!("{name} ends at byte {end}"));
     }
 }
 
@@ -164,7 +164,7 @@ async fn a_missing_segment_is_refused_and_named() {
         let disk = sample.disk.copy();
         disk.take(name);
         match open(&disk, tiny()) {
-            Err(LogError::Damaged { file, .. }) => assert_eq!(file, Path::new(name)),
+            Err(LogError::Corrupt { file, .. }) => assert_eq!(file, Path::new(name)),
             Err(error) => panic!("{error}"),
             Ok(_) => panic!("opened without {name}"),
         }
@@ -176,12 +176,12 @@ async fn exchanged_segments_are_refused() {
     let sample = sample().await;
     let names = sample.disk.names();
     let (first, second) = (sample.disk.contents(&names[0]), sample.disk.contents(&names[1]));
-    assert_damaged(
+    assert_corrupt(
         reopened(&sample.disk, &names[1], |bytes| *bytes = first).await,
         &names[1],
         "the first as the second",
     );
-    assert_damaged(
+    assert_corrupt(
         reopened(&sample.disk, &names[0], |bytes| *bytes = second).await,
         &names[0],
         "the second as the first",
@@ -201,7 +201,7 @@ async fn a_segment_of_another_log_is_refused() {
     // The same sizes and numbers, but another history.
     let foreign = other.contents(&names[1]);
     let result = reopened(&sample.disk, &names[1], |bytes| *bytes = foreign).await;
-    assert_damaged(result, &names[1], "the second of another log");
+    assert_corrupt(result, &names[1], "the second of another log");
 }
 
 #[tokio::test]
@@ -234,7 +234,7 @@ async fn a_damaged_only_segment_is_refused() {
     assert_eq!(names, [segment_name(2)]);
     for at in 0..bytes_in_newest(&log) {
         let result = reopened(&disk, &names[0], |bytes| bytes[at] ^= 1).await;
-        assert_damaged(result, &names[0], &format!("byte {at}"));
+        assert_corrupt(result, &names[0], &format!("byte {at}"));
     }
 }
 

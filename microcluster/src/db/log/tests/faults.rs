@@ -181,8 +181,8 @@ async fn a_closed_log_refuses_changes_and_can_be_read() {
     let log = open(&disk, tiny()).unwrap();
     append(&log, 1, 0..30).await;
     log.close().await;
-    let refused = log.clone().save_vote(&Vote::new(2, 1)).await.unwrap_err();
-    assert!(refused.to_string().contains(&LogError::Closed.to_string()), "{refused}");
+    let rejected = log.clone().save_vote(&Vote::new(2, 1)).await.unwrap_err();
+    assert!(rejected.to_string().contains(&LogError::Closed.to_string()), "{rejected}");
     assert!(log.clone().blocking_append([entry(1, 30, 1)]).await.is_err());
     assert_eq!(content(&log).await.entries.len(), 30);
     log.close().await;
@@ -194,12 +194,12 @@ async fn an_append_that_leaves_a_hole_or_overlaps_is_refused() {
     let log = open(&disk, tiny()).unwrap();
     append(&log, 1, 0..3).await;
     for index in [2, 4] {
-        let refused = log.clone().blocking_append([entry(1, index, 1)]).await.unwrap_err();
+        let rejected = log.clone().blocking_append([entry(1, index, 1)]).await.unwrap_err();
         let message = format!("cannot append entry {index} to a log whose next entry is 3");
-        assert!(refused.to_string().contains(&message), "{refused}");
+        assert!(rejected.to_string().contains(&message), "{rejected}");
     }
-    let refused = log.clone().blocking_append([entry(1, 3, 1), entry(1, 5, 1)]).await;
-    assert!(refused.is_err());
+    let rejected = log.clone().blocking_append([entry(1, 3, 1), entry(1, 5, 1)]).await;
+    assert!(rejected.is_err());
     append(&log, 1, 3..5).await;
     assert_eq!(content(&log).await.entries.len(), 5);
 }

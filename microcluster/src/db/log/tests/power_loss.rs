@@ -98,8 +98,8 @@ async fn live(log: &LogStore, start: Content, disk: &Disk, rng: &mut StdRng, see
             "seed {seed}: a change was acknowledged after one that failed"
         );
         if acknowledged < results.len() {
-            let refused = log.clone().save_vote(&Vote::new(u64::MAX, 1)).await;
-            assert!(refused.is_err(), "seed {seed}: a change was taken after an error");
+            let rejected = log.clone().save_vote(&Vote::new(u64::MAX, 1)).await;
+            assert!(rejected.is_err(), "seed {seed}: a change was taken after an error");
             return states.split_off(acknowledged);
         }
         check_range(log, &model, disk, rng, seed).await;

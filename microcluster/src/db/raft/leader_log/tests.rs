@@ -6,7 +6,7 @@ use futures_util::poll;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use parking_lot::Mutex;
 
-use super::{LeadingLog, Queued};
+use super::{LeaderLog, Queued};
 use crate::db::entry::{Entry, LogId, Vote};
 use crate::db::log::LogStore;
 use crate::db::log::tests::{Disk, entry, log_id, open, tiny};
@@ -17,13 +17,13 @@ type Reported = Arc<Mutex<Vec<(Vote, LogId, Vec<Entry>, u64)>>>;
 /// The node that makes the entries of these tests.
 const LEADER: u64 = 7;
 
-fn lead(log: &LogStore, node_id: u64) -> (LeadingLog, Reported) {
+fn lead(log: &LogStore, node_id: u64) -> (LeaderLog, Reported) {
     let reported = Reported::default();
     let reports = Arc::clone(&reported);
     let on_queued = move |Queued { vote, previous, entries, ticket }: Queued<'_>| {
         reports.lock().push((vote, previous, entries.to_vec(), ticket));
     };
-    (LeadingLog::new(log.clone(), node_id, on_queued), reported)
+    (LeaderLog::new(log.clone(), node_id, on_queued), reported)
 }
 
 #[tokio::test]

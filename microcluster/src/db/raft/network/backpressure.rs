@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use crate::db::entry::{Entry, NodeId, TypeConfig, payload_bytes};
 use crate::db::raft::Raft;
-use crate::db::state::{DiskRoom, Shared};
+use crate::db::state::{DiskSpace, Shared};
 
 /// How many committed entries may wait to be applied.
 pub(crate) const ENTRIES_MAX: u64 = 1_024;
@@ -76,7 +76,7 @@ impl Backlog {
             (Some(committed), Some(previous)) => committed.index.min(previous.index),
             _ => 0,
         };
-        let is_disk_full = || *shared.room.borrow() == DiskRoom::None;
+        let is_disk_full = || *shared.space.borrow() == DiskSpace::None;
         if !request.entries.is_empty() && (is_disk_full() || self.is_full(*shared.applied.borrow(), known)) {
             // Raft hears at once from the leader, learns what is committed, and checks whether the entries fit.
             let prev_log_id = request.prev_log_id;
@@ -86,8 +86,8 @@ impl Backlog {
                 return Ok(response);
             }
             let mut applied = shared.applied.subscribe();
-            let room = applied.wait_for(|applied| !is_disk_full() && !self.is_full(*applied, known));
-            if !matches!(tokio::time::timeout(self.hold, room).await, Ok(Ok(_))) {
+            let space = applied.wait_for(|applied| !is_disk_full() && !self.is_full(*applied, known));
+            if !matches!(tokio::time::timeout(self.hold, space).await, Ok(Ok(_))) {
                 let now_applied = *shared.applied.borrow();
                 return match self.is_stuck(now_applied, Instant::now()) {
                     true => Err(BacklogError::Stuck),

@@ -15,13 +15,13 @@ use tokio_util::task::AbortOnDropHandle;
 use super::connection::{self, Connection, Frames, Pending};
 use super::link::Link;
 use super::message::{Call, Reply};
-use super::peer_timeout::{PeerSilence, SilenceTimeout};
+use super::peer_timeout::{PeerTimeout, ResponseTimeout};
 use super::recovery_generation::RecoveryGeneration;
 use super::{NotTrusted, PeerConnector, PeerStream};
 use crate::db::entry::NodeId;
 
 /// How long a peer that sends other messages may take to answer a call.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const RESPONSE_MAX: Duration = Duration::from_secs(3);
 /// How often [`Peers::gone`] pings a peer.
 const PING_INTERVAL: Duration = Duration::from_millis(100);
 /// The round trips that a timeout allows for. Connecting takes this many: TCP, TLS, the upgrade and the greeting.
@@ -42,7 +42,7 @@ pub(crate) enum CallError {
     Broken { address: String, reason: Arc<str> },
     /// The peer sends nothing. It may have run the call.
     #[error("the member at {address} is not responding")]
-    Silent { address: String },
+    Unresponsive { address: String },
     /// The call was not sent, because too many calls wait for the peer.
     #[error("too many calls are waiting for the member at {address}")]
     Full { address: String },
@@ -98,7 +98,7 @@ pub(crate) struct Peers {
 
 struct Peer {
     address: String,
-    silence: Arc<PeerSilence>,
+    silence: Arc<PeerTimeout>,
     prompt: Calls,
     bulk: Calls,
 }
@@ -132,7 +132,7 @@ pub(crate) type ReplyReceiver = oneshot::Receiver<Result<Reply, CallError>>;
 /// A slot for one more call to a peer.
 pub(crate) struct CallSlot {
     permit: mpsc::OwnedPermit<Pending>,
-    silence: Arc<PeerSilence>,
+    silence: Arc<PeerTimeout>,
     address: String,
 }
 
@@ -167,14 +167,14 @@ impl Peers {
         id: NodeId,
         address: &str,
         call: Call,
-        timeout: SilenceTimeout,
+        timeout: ResponseTimeout,
     ) -> Result<Reply, CallError> {
         let begun = Instant::now();
         let mut receiver = self.start(id, address, call)?;
         let (_, silence) = self.peer(id, address, Route::Prompt);
         // Moves while the peer sends other messages.
         let deadline =
-            |now| silence.deadline(timeout, begun, now).min(begun + ANSWER_MAX) + self.extend(id, Duration::ZERO);
+            |now| silence.deadline(timeout, begun, now).min(begun + RESPONSE_MAX) + self.extend(id, Duration::ZERO);
         loop {
             match tokio::time::timeout_at(deadline(Instant::now()).into(), &mut receiver).await {
                 Ok(Ok(reply)) => return reply,
@@ -184,30 +184,30 @@ impl Peers {
             let now = Instant::now();
             if deadline(now) <= now {
                 silence.note_timeout(now);
-                return Err(CallError::Silent { address: address.to_owned() });
+                return Err(CallError::Unresponsive { address: address.to_owned() });
             }
         }
     }
 
     /// Pings the peer, and returns when it no longer answers.
-    pub async fn gone(&self, id: NodeId, address: &str, timeout: SilenceTimeout) {
+    pub async fn gone(&self, id: NodeId, address: &str, timeout: ResponseTimeout) {
         loop {
             match self.ask(id, address, Call::Ping, timeout).await {
-                Err(CallError::Silent { .. }) => return,
+                Err(CallError::Unresponsive { .. }) => return,
                 // The member is alive, and only refuses connections for Raft.
                 Err(CallError::Unreachable { found: AtAddress::OtherRecovery, .. }) => {
                     tokio::time::sleep(PING_INTERVAL).await
                 }
                 // The member may be about to start.
-                Err(_) if self.is_silent(id, address, timeout.silence) => return,
+                Err(_) if self.is_unresponsive(id, address, timeout.silence) => return,
                 _ => tokio::time::sleep(PING_INTERVAL).await,
             }
         }
     }
 
     /// Whether the peer has had an unanswered call for `limit`, extended by its distance.
-    pub fn is_silent(&self, id: NodeId, address: &str, limit: Duration) -> bool {
-        self.peer(id, address, Route::Prompt).1.is_silent(self.extend(id, limit), Instant::now())
+    pub fn is_unresponsive(&self, id: NodeId, address: &str, limit: Duration) -> bool {
+        self.peer(id, address, Route::Prompt).1.is_unresponsive(self.extend(id, limit), Instant::now())
     }
 
     /// Waits for a slot for a call by `route` to node `id` at `address`. Bound it with a timeout.
@@ -240,7 +240,7 @@ impl Peers {
         self.peers.lock().clear();
     }
 
-    fn peer(&self, id: NodeId, address: &str, route: Route) -> (mpsc::Sender<Pending>, Arc<PeerSilence>) {
+    fn peer(&self, id: NodeId, address: &str, route: Route) -> (mpsc::Sender<Pending>, Arc<PeerTimeout>) {
         let mut peers = self.peers.lock();
         let is_current = |peer: &Peer| peer.address == address && !peer.calls(route).is_closed();
         if !peers.get(&id).is_some_and(is_current) {
@@ -251,7 +251,7 @@ impl Peers {
     }
 
     fn new_peer(&self, id: NodeId, address: &str) -> Peer {
-        let silence = Arc::new(PeerSilence::default());
+        let silence = Arc::new(PeerTimeout::default());
         let calls = |prompt: Option<&Calls>| {
             let (queue, receiver) = mpsc::channel(CALLS_MAX);
             let (connector, generation, silence) =

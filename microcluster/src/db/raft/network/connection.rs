@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::client::{AtAddress, CallError, OtherNode, OtherRecovery, ROUND_TRIPS};
 use super::link::Link;
 use super::message::{self, BATCH_DELAY, Call, Frame, Hello, MessageError, Reply, VERSION, Welcome, kind};
-use super::peer_timeout::PeerSilence;
+use super::peer_timeout::PeerTimeout;
 use super::recovery_generation::RecoveryGeneration;
 use super::{PeerConnector, PeerStream};
 use crate::aligned_timers;
@@ -30,7 +30,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 const CONNECT_TIMEOUT_LONG: Duration = Duration::from_secs(4);
 const ATTEMPTS_PER_LONG: u32 = 5;
 /// How long a peer with an open call may be silent before its connection is closed.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often this is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The silence after which a check pings the peer.
@@ -65,7 +65,7 @@ struct Sent {
 
 /// How many requests of this member's clients were answered since the last batch was sent, and when the last answer
 /// came.
-type Answers = Arc<Mutex<Option<(usize, Instant)>>>;
+type Responses = Arc<Mutex<Option<(usize, Instant)>>>;
 
 /// One of the connections to a peer.
 pub(super) struct Connection {
@@ -73,7 +73,7 @@ pub(super) struct Connection {
     pub generation: Arc<RecoveryGeneration>,
     pub id: NodeId,
     pub address: String,
-    pub silence: Arc<PeerSilence>,
+    pub silence: Arc<PeerTimeout>,
     pub link: Arc<Link>,
     /// The queue of the connection for small calls, which may be this one.
     pub prompt: mpsc::WeakSender<Pending>,
@@ -135,7 +135,7 @@ impl Connection {
         let in_flight: InFlight = Arc::new(Mutex::new(Some(HashMap::new())));
         // A task reads the replies meanwhile: if both sides only wrote, they would wait for each other.
         let mut stalled = std::pin::pin!(self.detect_stall(&in_flight, progress));
-        let answers = Answers::default();
+        let answers = Responses::default();
         let (silence, link) = (Arc::clone(&self.silence), Arc::clone(&self.link));
         let reading = read_replies(frames, Arc::clone(&in_flight), Arc::clone(&answers), silence, link);
         let mut reading = AbortOnDropHandle::new(tokio::spawn(reading));
@@ -229,9 +229,9 @@ impl Connection {
             let is_over = if self.is_bulk {
                 // The end of a large call can take long, and the peer cannot answer before. The pings take the other
                 // connection.
-                quiet > STALL_MAX || quiet > SILENCE_MAX && self.silence.is_silent(SILENCE_MAX, Instant::now())
+                quiet > STALL_MAX || quiet > IDLE_TIMEOUT && self.silence.is_unresponsive(IDLE_TIMEOUT, Instant::now())
             } else {
-                quiet > SILENCE_MAX
+                quiet > IDLE_TIMEOUT
             };
             if is_over {
                 return format!("no progress for {quiet:?}").into();
@@ -293,8 +293,8 @@ fn is_waiting(in_flight: &InFlight) -> bool {
 async fn read_replies(
     mut frames: Frames,
     in_flight: InFlight,
-    answers: Answers,
-    silence: Arc<PeerSilence>,
+    answers: Responses,
+    silence: Arc<PeerTimeout>,
     link: Arc<Link>,
 ) -> Arc<str> {
     loop {

@@ -319,9 +319,9 @@ impl Lane {
 
     /// Whether another member waits for an answer, or may still read what it wrote.
     fn has_open_calls(&self) -> bool {
-        let has_recent_answer =
+        let has_recent_response =
             || self.open_calls.answered.lock().is_some_and(|answered| answered.elapsed() < READ_AFTER_WRITE_MAX);
-        self.open_calls.count.load(Ordering::Relaxed) > 0 || has_recent_answer()
+        self.open_calls.count.load(Ordering::Relaxed) > 0 || has_recent_response()
     }
 
     /// Keeps a call that openraft has given up, for when openraft sends the same entries again.

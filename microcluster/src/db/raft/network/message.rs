@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio_util::codec::LengthDelimitedCodec;
 
 use crate::db::entry::{
-    Answer, CodecError, LockCall, LockReply, LogId, NodeId, Peer, RecoveryMark, Submission, SubmitError, Terms,
-    TypeConfig, Vote, codec,
+    CodecError, LockCall, LockReply, LogId, NodeId, Peer, RecoveryId, Submission, SubmitError, Terms, TypeConfig, Vote,
+    WriteResponse, codec,
 };
 use crate::db::state::Digest;
 use crate::db::state::activity::Running;
@@ -34,7 +34,7 @@ pub(crate) struct Hello {
     /// The node that the connection is meant for, because an address may have a new owner.
     pub to: NodeId,
     /// The recovery that the sender's database stems from; `None` if it is still empty.
-    pub recovery: Option<RecoveryMark>,
+    pub recovery: Option<RecoveryId>,
 }
 
 /// The answer to [`Hello`].
@@ -43,7 +43,7 @@ pub(crate) enum Welcome {
     Accepted { version: u16 },
     WrongVersion { version: u16 },
     WrongNode { node_id: NodeId },
-    WrongRecovery { recovery: Option<RecoveryMark> },
+    WrongRecovery { recovery: Option<RecoveryId> },
 }
 
 /// What a member asks of another member.
@@ -75,7 +75,7 @@ pub(crate) enum Call {
     Clock,
     /// Say whether your disk has room for writes. Members make this call only from
     /// [`Level::BOUNDED`](crate::db::Level::BOUNDED) on.
-    Room,
+    Space,
     /// Like `Submit`, with the deadlines of the write. This call and the following ones are made only from
     /// [`Level::WRITE_LOCK`](crate::db::Level::WRITE_LOCK) on.
     Write(Submission, Terms),
@@ -107,7 +107,7 @@ impl Call {
             | Call::Digest(_)
             | Call::Campaign
             | Call::Clock
-            | Call::Room
+            | Call::Space
             | Call::Activity
             | Call::Cancel(_)
             | Call::Probe => 0,
@@ -181,7 +181,7 @@ pub(crate) enum Reply {
     Append(AppendEntriesResponse<NodeId>),
     Vote(VoteResponse<NodeId>),
     Confirmed(bool),
-    Submit(Result<Answer, SubmitError>),
+    Submit(Result<WriteResponse, SubmitError>),
     ReadIndex(Result<u64, SubmitError>),
     Pong(Pong),
     Campaigning,
@@ -300,7 +300,7 @@ impl Frame {
             kind::PING => Call::Ping,
             kind::CAMPAIGN => Call::Campaign,
             kind::CLOCK => Call::Clock,
-            kind::ROOM => Call::Room,
+            kind::ROOM => Call::Space,
             kind::WRITE => self.decode().map(|(submission, terms)| Call::Write(submission, terms))?,
             kind::LOCK => Call::Lock(self.decode()?),
             kind::ACTIVITY => Call::Activity,
@@ -347,7 +347,7 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Ping => put_frame(buffer, kind::PING, number, &()),
         Call::Campaign => put_frame(buffer, kind::CAMPAIGN, number, &()),
         Call::Clock => put_frame(buffer, kind::CLOCK, number, &()),
-        Call::Room => put_frame(buffer, kind::ROOM, number, &()),
+        Call::Space => put_frame(buffer, kind::ROOM, number, &()),
         Call::Write(submission, terms) => put_frame(buffer, kind::WRITE, number, &(submission, terms)),
         Call::Lock(call) => put_frame(buffer, kind::LOCK, number, call),
         Call::Activity => put_frame(buffer, kind::ACTIVITY, number, &()),

@@ -11,7 +11,7 @@ const SKIP_WAIT: Duration = Duration::from_secs(1);
 
 /// How long to wait for a member that does not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SilenceTimeout {
+pub(crate) struct ResponseTimeout {
     /// Counted from the first call since the member's last message, whichever task made that call.
     pub silence: Duration,
     /// The minimum wait from now on. A member that is back needs time for a handshake.
@@ -20,7 +20,7 @@ pub(crate) struct SilenceTimeout {
 
 /// Since when a member has been silent.
 #[derive(Debug, Default)]
-pub(super) struct PeerSilence(Mutex<State>);
+pub(super) struct PeerTimeout(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -30,7 +30,7 @@ struct State {
     timed_out: Option<Instant>,
 }
 
-impl PeerSilence {
+impl PeerTimeout {
     /// Notes a call to the member.
     pub fn note_call(&self, now: Instant) {
         self.0.lock().called_at.get_or_insert(now);
@@ -48,12 +48,12 @@ impl PeerSilence {
     }
 
     /// Whether the member has had an unanswered call for `limit`.
-    pub fn is_silent(&self, limit: Duration, now: Instant) -> bool {
+    pub fn is_unresponsive(&self, limit: Duration, now: Instant) -> bool {
         self.0.lock().called_at.is_some_and(|sent_at| now.saturating_duration_since(sent_at) >= limit)
     }
 
     /// When a wait since `begun` times out, if the member sends nothing until then.
-    pub fn deadline(&self, timeout: SilenceTimeout, begun: Instant, now: Instant) -> Instant {
+    pub fn deadline(&self, timeout: ResponseTimeout, begun: Instant, now: Instant) -> Instant {
         let state = self.0.lock();
         let is_recent = |timed_out: Instant| begun.saturating_duration_since(timed_out) < SKIP_WAIT;
         let least = if state.timed_out.is_some_and(is_recent) { Duration::ZERO } else { timeout.least };
@@ -65,12 +65,12 @@ impl PeerSilence {
 mod tests {
     use super::*;
 
-    const TIMEOUT: SilenceTimeout =
-        SilenceTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(200) };
+    const TIMEOUT: ResponseTimeout =
+        ResponseTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(200) };
 
     #[test]
     fn waits_for_a_member_that_has_just_sent_a_message() {
-        let (silence, now) = (PeerSilence::default(), Instant::now());
+        let (silence, now) = (PeerTimeout::default(), Instant::now());
         assert_eq!(silence.deadline(TIMEOUT, now, now), now + TIMEOUT.silence, "never asked");
         silence.note_call(now);
         let later = now + Duration::from_millis(400);
@@ -86,17 +86,17 @@ mod tests {
 
     #[test]
     fn waits_once_for_a_silent_member() {
-        let (silence, begun) = (PeerSilence::default(), Instant::now());
+        let (silence, begun) = (PeerTimeout::default(), Instant::now());
         silence.note_call(begun);
         let now = begun + Duration::from_secs(10);
-        assert!(silence.is_silent(TIMEOUT.silence, now) && !silence.is_silent(TIMEOUT.silence, begun));
+        assert!(silence.is_unresponsive(TIMEOUT.silence, now) && !silence.is_unresponsive(TIMEOUT.silence, begun));
         assert_eq!(silence.deadline(TIMEOUT, now, now), now + TIMEOUT.least, "the member may be back");
         silence.note_timeout(now);
         assert!(silence.deadline(TIMEOUT, now, now) <= now);
         let later = now + SKIP_WAIT;
         assert_eq!(silence.deadline(TIMEOUT, later, later), later + TIMEOUT.least);
         silence.note_message();
-        assert!(!silence.is_silent(TIMEOUT.silence, now));
+        assert!(!silence.is_unresponsive(TIMEOUT.silence, now));
         silence.note_timeout(now);
         assert_eq!(
             silence.deadline(TIMEOUT, now, now),

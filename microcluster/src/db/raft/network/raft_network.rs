@@ -208,7 +208,7 @@ impl RaftNetwork<TypeConfig> for Network {
             let address = &self.peer.address;
             let sent =
                 snapshot::send(&self.peers, &self.transfers, self.target, address, &self.dir, vote, snapshot).await;
-            if let Err(error @ (SendError::Broken(_) | SendError::Refused(_))) = &sent {
+            if let Err(error @ (SendError::Broken(_) | SendError::Rejected(_))) = &sent {
                 let pause = backoff.next_delay();
                 tracing::warn!(peer = self.target, %address, %error, ?pause, "sending a snapshot failed");
                 // Each attempt copies the whole state.
@@ -224,7 +224,7 @@ impl RaftNetwork<TypeConfig> for Network {
         self.snapshot_backoff = if sent.is_ok() { SNAPSHOT_BACKOFF } else { backoff };
         match sent {
             Ok(vote) => Ok(SnapshotResponse::new(vote)),
-            Err(SendError::Refused(reason)) => {
+            Err(SendError::Rejected(reason)) => {
                 let error = StorageError::from(StorageIOError::write_snapshot(None, AnyError::error(reason)));
                 let error = RemoteError::new_with_node(self.target, self.peer.clone(), Fatal::from(error));
                 Err(StreamingError::RemoteError(error))
@@ -306,8 +306,8 @@ mod tests {
             tokio::task::yield_now().await;
         }
         network.lane.keep(LEADER, Some(id(4)), joined);
-        let answer = network.append_entries(request, RPCOption::new(Duration::MAX)).await.unwrap();
-        assert!(matches!(answer, AppendEntriesResponse::Success), "{answer:?}");
+        let response = network.append_entries(request, RPCOption::new(Duration::MAX)).await.unwrap();
+        assert!(matches!(response, AppendEntriesResponse::Success), "{response:?}");
         let committed = tokio::time::timeout(Duration::from_secs(10), heard.recv()).await;
         assert_eq!(committed.unwrap().unwrap(), Some(id(4)));
     }

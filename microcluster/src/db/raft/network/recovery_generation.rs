@@ -11,7 +11,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::db::entry::RecoveryMark;
+use crate::db::entry::RecoveryId;
 use crate::db::state::Shared;
 
 /// The recovery that a member's database stems from.
@@ -35,7 +35,7 @@ enum Source {
         has_begun: bool,
     },
     /// A note beside a lost database.
-    Noted(RecoveryMark),
+    Noted(RecoveryId),
 }
 
 impl RecoveryGeneration {
@@ -45,13 +45,13 @@ impl RecoveryGeneration {
     }
 
     /// For a lost database.
-    pub fn noted(recovery: RecoveryMark) -> RecoveryGeneration {
+    pub fn noted(recovery: RecoveryId) -> RecoveryGeneration {
         RecoveryGeneration { source: Source::Noted(recovery), is_told: AtomicBool::default() }
     }
 
     /// What other members are told: the last recovery, or all zeros if there was none. `None` for a node that is still
     /// empty, because the member that admits it sends it a state.
-    pub fn own(&self) -> Option<RecoveryMark> {
+    pub fn own(&self) -> Option<RecoveryId> {
         match &self.source {
             Source::Unknown => None,
             Source::State { state, has_begun } => {
@@ -63,7 +63,7 @@ impl RecoveryGeneration {
 
     /// Whether this member may talk to a member of the recovery `other`; if not, why. The first time that this member
     /// needs attention, the reason is logged too.
-    pub fn check(&self, other: Option<RecoveryMark>) -> Result<(), String> {
+    pub fn check(&self, other: Option<RecoveryId>) -> Result<(), String> {
         compare(self.own(), other).map_err(|difference| {
             if difference.is_own && !self.is_told.swap(true, Ordering::Relaxed) {
                 tracing::error!("{}", difference.reason);
@@ -73,7 +73,7 @@ impl RecoveryGeneration {
     }
 
     /// Whether this member may talk to a member of the recovery `other`.
-    pub fn is_same(&self, other: Option<RecoveryMark>) -> bool {
+    pub fn is_same(&self, other: Option<RecoveryId>) -> bool {
         compare(self.own(), other).is_ok()
     }
 }
@@ -92,7 +92,7 @@ struct Difference {
     is_own: bool,
 }
 
-fn compare(local: Option<RecoveryMark>, other: Option<RecoveryMark>) -> Result<(), Difference> {
+fn compare(local: Option<RecoveryId>, other: Option<RecoveryId>) -> Result<(), Difference> {
     let (Some(local), Some(other)) = (local, other) else { return Ok(()) };
     if local == other {
         return Ok(());
@@ -120,8 +120,8 @@ mod tests {
 
     #[test]
     fn only_members_of_the_same_recovery_talk_to_each_other() {
-        let mark = |term, nonce| Some(RecoveryMark { term, node: 1, index: 7, nonce });
-        let (new, before, after) = (None, Some(RecoveryMark::default()), mark(5, 1));
+        let mark = |term, nonce| Some(RecoveryId { term, node: 1, index: 7, nonce });
+        let (new, before, after) = (None, Some(RecoveryId::default()), mark(5, 1));
         for generation in [before, after] {
             assert_eq!(compare(generation, generation), Ok(()));
             assert_eq!(compare(generation, new), Ok(()), "a joiner");

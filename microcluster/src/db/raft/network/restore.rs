@@ -64,12 +64,12 @@ async fn fetch_from(
     message::put_frame(&mut tried, kind::STATE, 1, &least).map_err(io::Error::other)?;
     writer.write_all(&tried).await?;
     writer.flush().await?;
-    let answer = bounded(COPY_TIMEOUT, next_frame(&mut frames)).await?;
-    if answer.kind != kind::STATE {
-        let reply: Reply = answer.decode().map_err(io::Error::other)?;
+    let response = bounded(COPY_TIMEOUT, next_frame(&mut frames)).await?;
+    if response.kind != kind::STATE {
+        let reply: Reply = response.decode().map_err(io::Error::other)?;
         return Err(io::Error::other(SendError::unexpected(reply)));
     }
-    let start: StateStart = answer.decode().map_err(io::Error::other)?;
+    let start: StateStart = response.decode().map_err(io::Error::other)?;
     let (incoming, mut checksum) = (IncomingSnapshot::create(dir)?, 0);
     let note = |chunk: &[u8]| checksum = crc32c::crc32c_append(checksum, chunk);
     let received = receive_file(&mut frames, incoming.path(), start.size, note).await?;

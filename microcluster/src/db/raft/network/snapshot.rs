@@ -40,7 +40,7 @@ pub(crate) enum SendError {
     #[error("the transfer failed: {0}")]
     Broken(io::Error),
     #[error("the member rejected it: {0}")]
-    Refused(String),
+    Rejected(String),
 }
 
 impl SnapshotTransfers {
@@ -112,7 +112,7 @@ pub(crate) async fn send(
 impl SendError {
     pub(super) fn unexpected(reply: Reply) -> SendError {
         match reply {
-            Reply::Failed(reason) => SendError::Refused(reason),
+            Reply::Failed(reason) => SendError::Rejected(reason),
             reply => SendError::Broken(io::Error::other(format!("unexpected reply: {reply:?}"))),
         }
     }

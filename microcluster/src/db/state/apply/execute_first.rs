@@ -19,7 +19,9 @@ use openraft::{CommittedLeaderId, EntryPayload};
 use super::isolated::catch_panic;
 use super::position::write_position;
 use super::{Applier, ApplyError, Place, Position, RESET};
-use crate::db::entry::{Answered, Batch, Body, Command, Entry, Execution, Failure, LogId, NodeId, Outcome, Request};
+use crate::db::entry::{
+    Batch, Body, Command, CompletedWrite, Entry, Execution, Failure, LogId, NodeId, Outcome, Request,
+};
 use crate::db::state::activity::{Activity, Kind};
 use crate::db::state::determinism::Hazard;
 use crate::db::state::executor::cut;
@@ -41,7 +43,7 @@ pub(super) struct Pending {
     command: Command,
     /// The position after the entry.
     position: Position,
-    answers: Vec<Answered>,
+    answers: Vec<CompletedWrite>,
 }
 
 /// How the run of a request ended.
@@ -119,7 +121,7 @@ impl Applier {
 
     /// Commits the open transaction if `entry` is the proposed one, directly after the state that it ran on. Otherwise
     /// rolls it back.
-    pub(super) fn commit_pending(&mut self, entry: Option<&Entry>) -> Result<Option<Vec<Answered>>, ApplyError> {
+    pub(super) fn commit_pending(&mut self, entry: Option<&Entry>) -> Result<Option<Vec<CompletedWrite>>, ApplyError> {
         let is_proposed = |pending: &mut Pending| {
             entry.is_some_and(|entry| {
                 Some(entry.log_id) == pending.position.last_applied
@@ -144,7 +146,7 @@ impl Applier {
     }
 
     /// Restores a usable connection after an error of [`Applier::execute_first`].
-    pub fn recover(&mut self) -> Result<(), ApplyError> {
+    pub fn reset_connection(&mut self) -> Result<(), ApplyError> {
         self.group_ended_by = None;
         self.reopen()
     }

@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use rusqlite::Connection;
 
 use super::{Applier, ApplyError, Place, RESET, rolled_back};
-use crate::db::entry::{Answered, Entry, Failure, Outcome, Request, is_corruption};
+use crate::db::entry::{CompletedWrite, Entry, Failure, Outcome, Request, is_corruption};
 use crate::db::state::executor::{cut, is_of_machine, lacks_memory_or_disk};
 use crate::db::state::operation;
 use crate::db::state::schema_copy::SchemaCopy;
@@ -49,7 +49,7 @@ impl Applier {
     }
 
     /// Applies the only request of an entry as one that has failed.
-    pub fn refuse(&mut self, entry: &Entry, request: &Request, failure: Failure) -> Result<Answered, ApplyError> {
+    pub fn reject(&mut self, entry: &Entry, request: &Request, failure: Failure) -> Result<CompletedWrite, ApplyError> {
         let outcome = self.record_failure(request, entry.log_id.index, failure)?;
         self.advance(entry)?;
         Ok((request.id, entry.log_id.index, outcome))
@@ -119,7 +119,7 @@ impl Applier {
         }
         // SQLite accepts an index whose condition changes its value later, for example with a new column. Such an index
         // is wrong on every member. REINDEX also repairs an index that a disk has damaged.
-        if is_index_damaged(error) {
+        if is_index_corrupt(error) {
             tracing::warn!(%error, "an index does not match its table; rebuilding all indexes");
             match self.executor.engine_execute("REINDEX", []) {
                 Err(error) if !is_constraint(&error) => return Err(error.into()),
@@ -134,7 +134,7 @@ impl Applier {
     fn failure_for(&mut self, request: &Request, error: ApplyError) -> Result<Failure, ApplyError> {
         let message = match &error {
             ApplyError::Panicked { .. } => error.to_string(),
-            ApplyError::Sqlite(error) if is_index_damaged(error) => {
+            ApplyError::Sqlite(error) if is_index_corrupt(error) => {
                 "an index does not fit its table: its condition has another value by now".to_owned()
             }
             ApplyError::Sqlite(source) if is_corruption(source) => {
@@ -194,7 +194,7 @@ fn message_of(panic: &(dyn Any + Send)) -> &str {
 }
 
 /// Whether an index lacks a row of its table.
-fn is_index_damaged(error: &rusqlite::Error) -> bool {
+fn is_index_corrupt(error: &rusqlite::Error) -> bool {
     error.sqlite_extended_error_code() == Some(rusqlite::ffi::SQLITE_CORRUPT_INDEX)
 }
 

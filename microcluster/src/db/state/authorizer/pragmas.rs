@@ -105,7 +105,7 @@ pub(super) fn reads_setting(name: &str, value: Option<&str>) -> bool {
 }
 
 /// Why a pragma is not allowed, if it is not.
-pub(super) fn refusal(name: &str, value: Option<&str>, mode: Mode, rules: Rules) -> Option<String> {
+pub(super) fn rejection(name: &str, value: Option<&str>, mode: Mode, rules: Rules) -> Option<String> {
     let is_listed = match mode {
         Mode::Write(_) => is_in(SAME_PRAGMAS, name) || rules >= Rules::Frameworks && is_in(SAME_SETTINGS, name),
         _ => is_in(PUBLIC_PRAGMAS, name) || is_in(ADMIN_PRAGMAS, name) || reads_setting(name, value),

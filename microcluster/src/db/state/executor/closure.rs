@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use super::{Collected, Executor, Stop};
-use crate::db::entry::{Body, Description, Error, Permissions, QueryResult, Scope, Statement, Touched};
+use crate::db::entry::{AccessedTables, Body, Description, Error, Permissions, QueryResult, Scope, Statement};
 use crate::db::sql::{Directive, Script, expect_one, prepare_one};
 use crate::db::state::apply::RESET;
 use crate::db::state::authorizer::{Mode, Rules};
@@ -36,7 +36,7 @@ pub(crate) struct ConnectionState {
 /// What a statement would do.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Analysis {
-    pub touched: Touched,
+    pub touched: AccessedTables,
     pub description: Description,
     /// The statement, or one of its triggers, uses `last_insert_rowid()` or `changes()`.
     pub asks_for_connection_state: bool,
@@ -242,8 +242,8 @@ impl Executor {
     /// Finds what `sql` would do.
     pub fn analyze(&self, sql: &str) -> Result<Analysis, Error> {
         match self.analyze_in(Mode::Write(self.scope.get()), sql) {
-            Err(refusal @ Error::Refused { .. }) if self.rules.get() >= Rules::Frameworks => {
-                self.analyze_in(Mode::Read, sql).ok().filter(|analysis| analysis.is_reading).ok_or(refusal)
+            Err(rejection @ Error::Refused { .. }) if self.rules.get() >= Rules::Frameworks => {
+                self.analyze_in(Mode::Read, sql).ok().filter(|analysis| analysis.is_reading).ok_or(rejection)
             }
             analysis => analysis,
         }

@@ -42,7 +42,7 @@ impl Executor {
         if let Some(failure) = self.take_denial() {
             return Ok(failure);
         }
-        if let Some(message) = self.guard.take_refusal() {
+        if let Some(message) = self.guard.take_rejection() {
             return Ok(Failure::Refused { message: cut(message) });
         }
         // For example, a full-text index that does not match its table. It is the same on every member, so the file is

@@ -10,7 +10,7 @@ use super::savepoints::Savepoint;
 use super::sequences::Sequences;
 use super::virtual_tables::VirtualTable;
 use super::{Executor, Stop};
-use crate::db::entry::{Body, Failure, Scope, Touched};
+use crate::db::entry::{AccessedTables, Body, Failure, Scope};
 use crate::db::sql::Directive;
 use crate::db::state::authorizer::Rules;
 
@@ -159,7 +159,7 @@ impl Executor {
     }
 
     /// Notes the tables that a statement of a text has written.
-    pub(super) fn note_written(&self, touched: &Touched) {
+    pub(super) fn note_written(&self, touched: &AccessedTables) {
         let mut state = self.request_state.borrow_mut();
         if state.is_unordered {
             state.written.extend(touched.writes.iter().cloned());
@@ -180,7 +180,7 @@ impl Executor {
         }
         self.drop_temporary()?;
         self.put_virtual_tables()?;
-        self.restore_sequences(scope)?;
+        self.reset_sequences(scope)?;
         let state = self.request_state.borrow();
         if state.is_unordered {
             if self.guard.take_changes_rows() {

@@ -26,12 +26,12 @@ impl Executor {
                 "{first} or {BOOKKEEPING_PREFIX} belong to the cluster, and {PRAGMA_PREFIX} to SQLite"
             )));
         }
-        refused_key(engine, rules)?.map_or(Ok(()), |message| Err(Stop::refused(message)))
+        rejected_key(engine, rules)?.map_or(Ok(()), |message| Err(Stop::refused(message)))
     }
 }
 
 /// Why a foreign key of the schema is refused: it refers to a table of the cluster.
-pub(crate) fn refused_key(connection: &Connection, rules: Rules) -> rusqlite::Result<Option<String>> {
+pub(crate) fn rejected_key(connection: &Connection, rules: Rules) -> rusqlite::Result<Option<String>> {
     let sql = format!(
         "SELECT s.name, f.\"table\" FROM sqlite_schema s JOIN pragma_foreign_key_list(s.name) f
          WHERE s.type = 'table' AND NOT {} AND {}",

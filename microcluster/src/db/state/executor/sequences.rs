@@ -35,7 +35,7 @@ impl Executor {
     }
 
     /// Restores the rows that the request must not change. Called after its last statement.
-    pub(super) fn restore_sequences(&self, scope: Scope) -> Result<(), Stop> {
+    pub(super) fn reset_sequences(&self, scope: Scope) -> Result<(), Stop> {
         let Some(Sequences { rows: before, was_emptied }) = self.request_state.borrow_mut().sequences.take() else {
             return Ok(());
         };

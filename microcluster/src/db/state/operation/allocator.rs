@@ -67,13 +67,13 @@ impl Limits {
 
 /// Runs `work` with these limits on this thread.
 pub(super) fn with_limits<T>(limits: Limits, work: impl FnOnce() -> T) -> T {
-    struct Restore(Limits);
-    impl Drop for Restore {
+    struct ResetOnDrop(Limits);
+    impl Drop for ResetOnDrop {
         fn drop(&mut self) {
             LIMITS.set(self.0);
         }
     }
-    let _restore = Restore(LIMITS.replace(limits));
+    let _restore = ResetOnDrop(LIMITS.replace(limits));
     work()
 }
 

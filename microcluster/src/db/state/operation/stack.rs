@@ -46,8 +46,8 @@ pub(crate) fn without_depth_limit<T>(work: impl FnOnce() -> T) -> T {
 }
 
 fn on_stack<T>(slot: &'static LocalKey<Slot>, bytes: usize, work: impl FnOnce() -> T) -> T {
-    struct Restore(usize);
-    impl Drop for Restore {
+    struct ResetOnDrop(usize);
+    impl Drop for ResetOnDrop {
         fn drop(&mut self) {
             ON_STACK.set(self.0);
         }
@@ -62,7 +62,7 @@ fn on_stack<T>(slot: &'static LocalKey<Slot>, bytes: usize, work: impl FnOnce() 
             stack.as_mut()
         });
         let Some(stack) = stack else { return work() };
-        let _restore = Restore(ON_STACK.replace(stack.base().get() - stack.limit().get()));
+        let _restore = ResetOnDrop(ON_STACK.replace(stack.base().get() - stack.limit().get()));
         corosensei::on_stack(stack, work)
     })
 }

@@ -12,12 +12,12 @@ use crate::db::entry::Error;
 
 /// A view begins after this many reads without a write.
 const READS_MIN: u32 = 8;
-/// The value of `KeptView::writes` after [`KeptView::close`].
+/// The value of `CachedView::writes` after [`CachedView::close`].
 const CLOSED: u64 = u64::MAX;
 
 /// At most one view, and no view during a write, so it never delays a checkpoint.
 #[derive(Default)]
-pub(super) struct KeptView {
+pub(super) struct CachedView {
     /// Reads since the last write.
     reads: AtomicU32,
     /// Grows when a write begins and when it ends. Odd during a write.
@@ -28,7 +28,7 @@ pub(super) struct KeptView {
     reader: Mutex<Option<Reader>>,
 }
 
-impl KeptView {
+impl CachedView {
     /// Called after each read. `take` returns a connection for a new view.
     pub fn note_read(&self, take: impl FnOnce() -> Result<Reader, Error>) {
         if self.reads.fetch_add(1, Ordering::Relaxed) == READS_MIN

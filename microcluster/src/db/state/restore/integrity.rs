@@ -4,7 +4,7 @@
 use rusqlite::Connection;
 
 use super::connection::{Kind, Table, outcome};
-use super::prepare::ProductFileError;
+use super::prepare::ApplicationFileError;
 
 /// Fails if the file is corrupt, and returns warnings otherwise. With `may_reindex`, indexes that do not match their
 /// tables are rebuilt.
@@ -12,13 +12,13 @@ pub(super) fn check(
     connection: &Connection,
     tables: &[Table],
     may_reindex: bool,
-) -> Result<Vec<String>, ProductFileError> {
+) -> Result<Vec<String>, ApplicationFileError> {
     connection.pragma_update(None, "ignore_check_constraints", true)?;
     let Findings { corruption, mut warnings } = check_structure(connection, tables)?;
     if let Some(reason) = corruption {
         let is_reindexed = may_reindex && outcome(connection.execute_batch("REINDEX"))?.is_ok();
         if !is_reindexed || check_structure(connection, tables)?.corruption.is_some() {
-            return Err(ProductFileError::Corrupt { reason });
+            return Err(ApplicationFileError::Corrupt { reason });
         }
         warnings.push(format!("an index did not match its table ({reason}), so all indexes were rebuilt"));
     }

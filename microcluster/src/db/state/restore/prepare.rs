@@ -14,7 +14,7 @@ use crate::db::sql::identifier;
 use crate::db::state::authorizer::{Rules, SAME_MODULES};
 use crate::db::state::determinism::mend_checks;
 use crate::db::state::dump::{columns, rowid_name};
-use crate::db::state::executor::refused_key;
+use crate::db::state::executor::rejected_key;
 use crate::db::state::feature_level::{Level, level};
 
 /// The size limit of the rows that a restore takes from the cluster's own tables, because they go through the log.
@@ -22,7 +22,7 @@ const KEPT_BYTES_MAX: usize = 8 << 20;
 
 /// Why the tables of a file cannot replace the application's.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ProductFileError {
+pub(crate) enum ApplicationFileError {
     #[error("its database is corrupt: {reason}")]
     Corrupt { reason: String },
     #[error("its database is encoded in {encoding}: convert it with `sqlite3 FILE .dump`, and restore the result")]
@@ -60,31 +60,31 @@ pub(crate) struct PreparedFile {
 /// Validates the SQLite file, and drops all tables but the application's. The rows of the cluster tables in `kept` are
 /// returned as statements. `cluster_schema` creates the cluster tables that the restore will add. Blocks while it
 /// reads the whole file.
-pub(crate) fn keep_product_tables(
+pub(crate) fn keep_application_tables(
     path: &Path,
     kept: &[&str],
     cluster_schema: &[&str],
-) -> Result<PreparedFile, ProductFileError> {
+) -> Result<PreparedFile, ApplicationFileError> {
     prepare(path, kept, cluster_schema).map_err(|error| match error {
-        ProductFileError::Sqlite(error) if is_corruption(&error) => {
-            ProductFileError::Corrupt { reason: error.to_string() }
+        ApplicationFileError::Sqlite(error) if is_corruption(&error) => {
+            ApplicationFileError::Corrupt { reason: error.to_string() }
         }
         error => error,
     })
 }
 
-fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<PreparedFile, ProductFileError> {
+fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<PreparedFile, ApplicationFileError> {
     let connection = connection::open(path)?;
     // The dropped tables contain the private keys of the cluster that wrote the file.
     connection.execute_batch("PRAGMA journal_mode = DELETE; PRAGMA secure_delete = ON")?;
     let encoding: String = connection.query_row("PRAGMA encoding", [], |row| row.get(0))?;
     if encoding != "UTF-8" {
-        return Err(ProductFileError::Encoding { encoding });
+        return Err(ApplicationFileError::Encoding { encoding });
     }
     go_daemon::drop_tables(&connection)?;
     let tables = connection::tables(&connection)?;
     if tables.is_empty() {
-        return Err(ProductFileError::Empty);
+        return Err(ApplicationFileError::Empty);
     }
     tables.iter().filter(|table| table.kind == Kind::Virtual).try_for_each(check_module)?;
     let has_table = |name: &str| tables.iter().any(|table| table.name == name);
@@ -95,7 +95,7 @@ fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<Prepar
     for table in tables.iter().filter(|table| table.stores_rows()) {
         if outcome(has_largest_rowid(&connection, &table.name))? == Ok(true) {
             if !is_from_cluster {
-                return Err(ProductFileError::LargestRowid { table: table.name.clone() });
+                return Err(ApplicationFileError::LargestRowid { table: table.name.clone() });
             }
             prepared.warnings.push(largest_rowid(&table.name));
         }
@@ -107,7 +107,7 @@ fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<Prepar
         prepared.rows.extend(rows(&connection, table)?);
     }
     if prepared.rows.iter().map(Statement::size).sum::<usize>() > KEPT_BYTES_MAX {
-        return Err(ProductFileError::TooManyRows);
+        return Err(ApplicationFileError::TooManyRows);
     }
     connection.execute_batch("BEGIN IMMEDIATE")?;
     drop_reserved(&connection)?;
@@ -127,7 +127,7 @@ fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<Prepar
 
 /// Rejects a virtual table that members cannot replicate. SQLite tells the authorizer the module when it compiles the
 /// definition.
-fn check_module(table: &Table) -> Result<(), ProductFileError> {
+fn check_module(table: &Table) -> Result<(), ApplicationFileError> {
     let mut scratch = Connection::open_in_memory()?;
     let module = Arc::new(Mutex::new(String::new()));
     let reported = Arc::clone(&module);
@@ -142,7 +142,7 @@ fn check_module(table: &Table) -> Result<(), ProductFileError> {
     if SAME_MODULES.contains(&module.as_str()) {
         return Ok(());
     }
-    Err(ProductFileError::Virtual { table: table.name.clone(), module })
+    Err(ApplicationFileError::Virtual { table: table.name.clone(), module })
 }
 
 /// Whether the table has the largest rowid, which the cluster does not let any statement write.
@@ -190,22 +190,22 @@ fn normalise_definitions(connection: &Connection) -> rusqlite::Result<()> {
 }
 
 /// Rejects objects that would collide with the cluster's own tables, which the restore adds to the file.
-fn check_names(connection: &Connection) -> Result<(), ProductFileError> {
+fn check_names(connection: &Connection) -> Result<(), ApplicationFileError> {
     let mut objects = connection.prepare("SELECT type, name FROM sqlite_schema")?;
     for object in objects.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))? {
         let (kind, name): (String, String) = object?;
         if is_reserved(&name) {
-            return Err(ProductFileError::ReservedName { kind, name });
+            return Err(ApplicationFileError::ReservedName { kind, name });
         }
     }
-    match refused_key(connection, Rules::Bounded)? {
-        Some(reason) => Err(ProductFileError::ForeignKey { reason }),
+    match rejected_key(connection, Rules::Bounded)? {
+        Some(reason) => Err(ApplicationFileError::ForeignKey { reason }),
         None => Ok(()),
     }
 }
 
 /// Statements that write the rows of a table. They name the columns, because a later version may have more.
-fn rows(connection: &Connection, table: &str) -> Result<Vec<Statement>, ProductFileError> {
+fn rows(connection: &Connection, table: &str) -> Result<Vec<Statement>, ApplicationFileError> {
     let table = identifier(table);
     let mut select = connection.prepare(&format!("SELECT * FROM {table}"))?;
     let columns: Vec<String> = select.column_names().map(identifier).collect();

@@ -11,7 +11,7 @@ use rusqlite::limits::Limit;
 use super::connection;
 use crate::db::sql::begins_with;
 use crate::db::state::determinism::with_clock_in_checks;
-use crate::db::state::{SnapshotError, check_room};
+use crate::db::state::{SnapshotError, check_space};
 
 /// The longest statement: two digits for each byte of the largest value.
 const STATEMENT_BYTES_MAX: usize = 80 << 20;
@@ -25,7 +25,7 @@ pub(crate) enum SqlFileError {
     #[error("the script stops inside a transaction, so it is truncated")]
     Incomplete,
     #[error(transparent)]
-    Room(#[from] SnapshotError),
+    Space(#[from] SnapshotError),
     #[error("cannot read the script")]
     Read(#[from] io::Error),
     #[error("cannot write the database")]
@@ -49,7 +49,7 @@ pub(crate) fn load_sql(text: impl Read, file: &Path) -> Result<(), SqlFileError>
     let mut chunk = vec![0; CHUNK_BYTES];
     let dir = file.parent().unwrap_or(Path::new("."));
     loop {
-        check_room(dir, 0)?;
+        check_space(dir, 0)?;
         let read = text.read(&mut chunk)?;
         if read == 0 {
             break;

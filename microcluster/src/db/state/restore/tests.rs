@@ -29,13 +29,13 @@ fn before(dir: &Path, jump: &str) -> (Applier, PathBuf, PathBuf, Entry) {
     applier.apply(&[entry(1, Scope::Core, Body::Script(schema.to_owned()))]).unwrap();
     let old = "CREATE TABLE t(n INTEGER PRIMARY KEY); INSERT INTO t VALUES (1)";
     Connection::open(&file).unwrap().execute_batch(old).unwrap();
-    let restoration = Restoration {
+    let restore_parameters = RestoreParameters {
         file: 9,
         schema: vec![("external".to_owned(), 2)],
         counters: vec![Counter::new("SELECT max(n) FROM t", [jump])],
         then: vec![Statement::new("INSERT INTO t VALUES (abs(random()) + 100)")],
     };
-    (applier, present, file, entry(2, Scope::Core, Body::Restore(restoration)))
+    (applier, present, file, entry(2, Scope::Core, Body::Restore(restore_parameters)))
 }
 
 fn content(path: &Path) -> String {
@@ -76,8 +76,8 @@ fn a_failed_restore_has_the_same_outcome_when_it_is_applied_again() {
     let mut again = Applier::open(&lost).unwrap();
     for (applier, path) in [(&mut applier, &present), (&mut again, &lost)] {
         let (answered, replaces) = apply(applier, path, &file, &entry).unwrap();
-        let is_refused = matches!(&answered[..], [(_, 2, Outcome::Failed(Failure::Constraint { .. }))]);
-        assert!(is_refused && !replaces, "{answered:?}");
+        let is_rejected = matches!(&answered[..], [(_, 2, Outcome::Failed(Failure::Constraint { .. }))]);
+        assert!(is_rejected && !replaces, "{answered:?}");
         assert_eq!((content(path), applier.position().last_applied), (old.clone(), Some(entry.log_id)));
     }
 }
@@ -148,18 +148,18 @@ fn tables_of_a_go_daemon_stay_out() {
         let load = |name: &str, text: &str| {
             let path = dir.path().join(format!("{prefix}-{name}"));
             load_sql(text.as_bytes(), &path).unwrap();
-            keep_product_tables(&path, &[], &[]).map(|_| content(&path)).map_err(|error| error.to_string())
+            keep_application_tables(&path, &[], &[]).map(|_| content(&path)).map_err(|error| error.to_string())
         };
         let kept = load("plain", &of_go_daemon(prefix, "")).unwrap();
         assert!(kept.contains("/dev/sdb") && kept.contains("VALUES('disks',7)"), "{kept}");
         assert!(!kept.contains("schemas") && !kept.contains("members") && !kept.contains("secret"), "{kept}");
 
-        let refused = load("key", &of_go_daemon(prefix, &format!("REFERENCES {prefix}_cluster_members (id)")));
-        assert!(refused.unwrap_err().contains("disks cannot have a foreign key to core_cluster_members"));
+        let rejected = load("key", &of_go_daemon(prefix, &format!("REFERENCES {prefix}_cluster_members (id)")));
+        assert!(rejected.unwrap_err().contains("disks cannot have a foreign key to core_cluster_members"));
     }
     let path = dir.path().join("other");
     load_sql("CREATE TABLE schemas(updated_at); CREATE TABLE internal_token_records(a)".as_bytes(), &path).unwrap();
-    keep_product_tables(&path, &[], &[]).unwrap();
+    keep_application_tables(&path, &[], &[]).unwrap();
     assert!(content(&path).contains("schemas"), "a product here may have these names");
 }
 
@@ -181,7 +181,7 @@ proptest! {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         std::fs::write(&path, bytes).unwrap();
-        let _ = keep_product_tables(&path, &["core_cluster_users"], &[]);
+        let _ = keep_application_tables(&path, &["core_cluster_users"], &[]);
     }
 }
 
@@ -193,7 +193,7 @@ fn texts_in_double_quotes_get_single_ones() {
     let old = "CREATE TABLE job(state TEXT CHECK (state IN (\"open\", \"closed\")), at CHECK (at <= date('now')));
         CREATE VIEW broken AS SELECT * FROM nowhere; CREATE INDEX i ON job(state) WHERE state <> \"open\"";
     Connection::open(&path).unwrap().execute_batch(old).unwrap();
-    keep_product_tables(&path, &[], &[]).unwrap();
+    keep_application_tables(&path, &[], &[]).unwrap();
     let applier = Applier::open(&path).unwrap();
     let definitions = "SELECT group_concat(sql) FROM sqlite_schema WHERE tbl_name = 'job'";
     let definitions: String = applier.connection().query_row(definitions, (), |row| row.get(0)).unwrap();

@@ -37,7 +37,7 @@ pub(super) fn find(
             guard.set_mode(mode);
             if let Err(error) = outcome(connection.prepare(&sql))? {
                 let kind = if table.kind == Kind::View { "view" } else { "table" };
-                let reason = guard.take_refusal().unwrap_or(error);
+                let reason = guard.take_rejection().unwrap_or(error);
                 warnings.push(format!("{verb} on {kind} {} will fail: {reason}", table.name));
                 break;
             }

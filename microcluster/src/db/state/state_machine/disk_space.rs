@@ -23,7 +23,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How much room a member has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum DiskRoom {
+pub(crate) enum DiskSpace {
     /// No room for log entries.
     None,
     /// Room for removals of members, and for statements that delete rows.
@@ -31,43 +31,43 @@ pub(crate) enum DiskRoom {
     Enough,
 }
 
-impl DiskRoom {
-    fn of(free: u64, before: DiskRoom) -> DiskRoom {
+impl DiskSpace {
+    fn of(free: u64, before: DiskSpace) -> DiskSpace {
         match free {
-            ..LAST_BYTES => DiskRoom::None,
-            LAST_BYTES..RESERVE_BYTES => DiskRoom::Reserve,
-            RESERVE_BYTES..ENOUGH_BYTES if before < DiskRoom::Enough => DiskRoom::Reserve,
-            _ => DiskRoom::Enough,
+            ..LAST_BYTES => DiskSpace::None,
+            LAST_BYTES..RESERVE_BYTES => DiskSpace::Reserve,
+            RESERVE_BYTES..ENOUGH_BYTES if before < DiskSpace::Enough => DiskSpace::Reserve,
+            _ => DiskSpace::Enough,
         }
     }
 }
 
 /// Fails if the disk of `dir` has no room for `needed` bytes and the logs beside them. A member that cannot write its
 /// log would stop.
-pub(crate) fn check_room(dir: &Path, needed: u64) -> Result<(), SnapshotError> {
+pub(crate) fn check_space(dir: &Path, needed: u64) -> Result<(), SnapshotError> {
     let free = free_bytes(dir)?;
     if free < needed.saturating_add(RESERVE_BYTES) {
-        return Err(SnapshotError::NoRoom { needed, free });
+        return Err(SnapshotError::DiskFull { needed, free });
     }
     Ok(())
 }
 
-/// Keeps `room` up to date, and says when it changes. `applied` tells of new entries.
-pub(crate) async fn watch_room(dir: &Path, room: &watch::Sender<DiskRoom>, mut applied: watch::Receiver<u64>) {
+/// Keeps `space` up to date, and says when it changes. `applied` tells of new entries.
+pub(crate) async fn watch_space(dir: &Path, space: &watch::Sender<DiskSpace>, mut applied: watch::Receiver<u64>) {
     loop {
-        let before = *room.borrow();
+        let before = *space.borrow();
         match free_bytes(dir) {
             Ok(free) => {
-                let now = DiskRoom::of(free, before);
+                let now = DiskSpace::of(free, before);
                 if now != before {
                     say(dir, now, free);
-                    room.send_replace(now);
+                    space.send_replace(now);
                 }
             }
             Err(error) => tracing::warn!(%error, "cannot determine the free space on the database disk"),
         }
         tokio::time::sleep(INTERVAL).await;
-        if *room.borrow() == DiskRoom::Enough {
+        if *space.borrow() == DiskSpace::Enough {
             tokio::select! {
                 changed = applied.changed() => if changed.is_err() { return },
                 () = due(IDLE_INTERVAL) => {}
@@ -76,16 +76,16 @@ pub(crate) async fn watch_room(dir: &Path, room: &watch::Sender<DiskRoom>, mut a
     }
 }
 
-fn say(dir: &Path, now: DiskRoom, free: u64) {
+fn say(dir: &Path, now: DiskSpace, free: u64) {
     let disk = dir.display();
     match now {
-        DiskRoom::Enough => tracing::info!(%disk, free, "the disk has free space again; this member accepts writes"),
-        DiskRoom::Reserve => tracing::error!(
+        DiskSpace::Enough => tracing::info!(%disk, free, "the disk has free space again; this member accepts writes"),
+        DiskSpace::Reserve => tracing::error!(
             %disk, free,
             "the disk is full except for its reserve: this member rejects client writes other than DELETE and DROP; \
              free up disk space"
         ),
-        DiskRoom::None => {
+        DiskSpace::None => {
             tracing::error!(%disk, free, "the disk is full: this member accepts no log entries until space is freed");
         }
     }
@@ -113,8 +113,8 @@ mod tests {
 
     #[test]
     fn a_member_takes_writes_again_only_with_some_more_room() {
-        use DiskRoom::{Enough, None, Reserve};
-        let of = |mib: u64, before| DiskRoom::of(mib << 20, before);
+        use DiskSpace::{Enough, None, Reserve};
+        let of = |mib: u64, before| DiskSpace::of(mib << 20, before);
         assert_eq!([of(15, Enough), of(16, None), of(63, Enough)], [None, Reserve, Reserve]);
         assert_eq!([of(64, Enough), of(79, Reserve), of(80, Reserve)], [Enough, Reserve, Enough]);
     }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
 
-use super::disk_space::check_room;
+use super::disk_space::check_space;
 use crate::db::entry::{IncomingSnapshot, LogId, SnapshotMeta, SnapshotSource};
 use crate::db::state::apply::{ApplyError, Position, read_position};
 use crate::db::state::readers::{Readers, open_read_only};
@@ -32,7 +32,7 @@ pub(crate) enum SnapshotError {
         "not enough disk space for a copy of the state: it needs {needed} bytes plus a reserve of 64 MiB, and the \
          disk has {free} free"
     )]
-    NoRoom { needed: u64, free: u64 },
+    DiskFull { needed: u64, free: u64 },
 }
 
 /// The state of this member as a source of snapshots. Pins a view only during the copy, because a view stops SQLite's
@@ -59,7 +59,7 @@ impl OwnState {
         let pinned = PinnedSnapshot::take(&self.0.readers)?;
         let size = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size";
         let size: i64 = pinned.read(|connection| connection.query_row(size, [], |row| row.get(0)))?;
-        check_room(dir, size.cast_unsigned())?;
+        check_space(dir, size.cast_unsigned())?;
         let read_value = pinned.read(read)?;
         Ok((pinned.meta(), pinned.copy_to(dir)?, read_value))
     }

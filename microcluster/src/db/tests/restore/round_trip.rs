@@ -18,7 +18,7 @@ use crate::db::state::dump::dump;
 use crate::db::state::{Applier, open_read_only, restore};
 use crate::db::tests::random_sql::generator;
 use crate::db::tests::seeds::seeds;
-use crate::db::{Contents, Level, Restoration, keep_product_tables, load_sql, tokens};
+use crate::db::{Contents, Level, RestoreParameters, keep_application_tables, load_sql, tokens};
 
 const SCHEMAS: usize = 40;
 const STATEMENTS: usize = 30;
@@ -59,14 +59,14 @@ fn round_trip(seed: u64) -> usize {
 
     let backup = restore::file_path(dir.path(), 1);
     state.backup("main", &backup, None::<fn(_)>).unwrap();
-    let script = dump(&state, Contents { product_only: true, ..Contents::default() }).unwrap();
+    let script = dump(&state, Contents { application_only: true, ..Contents::default() }).unwrap();
     let loaded = restore::file_path(dir.path(), 2);
     load_sql(script.as_bytes(), &loaded).unwrap_or_else(|error| panic!("dump: {error:?}; {context}"));
     for (file, source) in [(1, "backup"), (2, "dump")] {
         let path = restore::file_path(dir.path(), file);
-        keep_product_tables(&path, &[], &[]).unwrap_or_else(|error| panic!("{source}: {error:?}; {context}"));
-        let restoration = Restoration { file, schema: Vec::new(), counters: Vec::new(), then: Vec::new() };
-        let entry = member.next_entry(Scope::Core, Body::Restore(restoration));
+        keep_application_tables(&path, &[], &[]).unwrap_or_else(|error| panic!("{source}: {error:?}; {context}"));
+        let restore_parameters = RestoreParameters { file, schema: Vec::new(), counters: Vec::new(), then: Vec::new() };
+        let entry = member.next_entry(Scope::Core, Body::Restore(restore_parameters));
         let (outcome, is_restored) =
             restore::apply(&mut member.applier, &dir.path().join(Member::STATE), &path, &entry).unwrap();
         assert!(is_restored, "{source}: {outcome:?}; {context}");

@@ -8,9 +8,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Forwarder;
-use crate::db::entry::{Answer, Error, LockCall, LockReply, NodeId, Peer, Submission, SubmitError, Terms};
+use crate::db::entry::{Error, LockCall, LockReply, NodeId, Peer, Submission, SubmitError, Terms, WriteResponse};
 use crate::db::raft::{
-    AtAddress, Attempt, Call, CallError, CallSlot, LeaderCall, NoAnswer, Reply, Route, Status, call_leader,
+    AtAddress, Attempt, Call, CallError, CallSlot, LeaderCall, NoResponse, Reply, Route, Status, call_leader,
 };
 
 /// The queue of the leader, or of the connection to it, is full or too slow.
@@ -37,16 +37,16 @@ impl Leader {
 
 impl Forwarder {
     /// Makes a call to one leader after the other. Gives up at `deadline`, unless a leader with a quorum has the call.
-    pub(super) async fn ask_leader<A: Ask>(&self, ask: A, deadline: Instant) -> Result<A::Answer, Error> {
+    pub(super) async fn ask_leader<A: LeaderRequest>(&self, ask: A, deadline: Instant) -> Result<A::Response, Error> {
         let (started, changes) = (Instant::now(), ask.changes());
-        let asking = Asking { forwarder: self, ask, deadline, is_extended: false, lost_leaders: BTreeSet::new() };
+        let asking = Retrying { forwarder: self, ask, deadline, is_extended: false, lost_leaders: BTreeSet::new() };
         match call_leader(asking, self.status.clone(), deadline).await {
-            Ok(answer) => answer,
-            Err(NoAnswer::Late { maybe_done: true, .. } | NoAnswer::ShutDown { maybe_done: true }) if changes => {
+            Ok(response) => response,
+            Err(NoResponse::Late { maybe_done: true, .. } | NoResponse::ShutDown { maybe_done: true }) if changes => {
                 Err(Error::OutcomeUnknown { waited: started.elapsed() })
             }
-            Err(NoAnswer::Late { error, .. }) => Err(error.unwrap_or_else(|| no_quorum("no leader is known"))),
-            Err(NoAnswer::ShutDown { .. }) => Err(Error::ShuttingDown),
+            Err(NoResponse::Late { error, .. }) => Err(error.unwrap_or_else(|| no_quorum("no leader is known"))),
+            Err(NoResponse::ShutDown { .. }) => Err(Error::ShuttingDown),
         }
     }
 
@@ -60,7 +60,12 @@ impl Forwarder {
     }
 
     /// Sets `is_sent` as soon as the leader may act on the call.
-    async fn ask_once<A: Ask>(&self, ask: &A, leader: &Leader, is_sent: &AtomicBool) -> Result<A::Answer, Failed> {
+    async fn ask_once<A: LeaderRequest>(
+        &self,
+        ask: &A,
+        leader: &Leader,
+        is_sent: &AtomicBool,
+    ) -> Result<A::Response, Failed> {
         let reply = match leader {
             Leader::Here(_) => {
                 is_sent.store(true, Ordering::Relaxed);
@@ -94,7 +99,7 @@ impl Forwarder {
 }
 
 /// A call to one leader after the other, with the same request ids.
-struct Asking<'a, A> {
+struct Retrying<'a, A> {
     forwarder: &'a Forwarder,
     ask: A,
     deadline: Instant,
@@ -103,9 +108,9 @@ struct Asking<'a, A> {
     lost_leaders: BTreeSet<NodeId>,
 }
 
-impl<A: Ask> LeaderCall for Asking<'_, A> {
+impl<A: LeaderRequest> LeaderCall for Retrying<'_, A> {
     type Leader = Leader;
-    type Answer = Result<A::Answer, Error>;
+    type Response = Result<A::Response, Error>;
     type Error = Error;
 
     const PAUSE: Duration = Duration::from_millis(20);
@@ -123,7 +128,7 @@ impl<A: Ask> LeaderCall for Asking<'_, A> {
         leader: Leader,
         status: &mut watch::Receiver<Status>,
         maybe_done: bool,
-    ) -> Attempt<Self::Answer, Error> {
+    ) -> Attempt<Self::Response, Error> {
         if maybe_done {
             self.ask.again();
         }
@@ -134,8 +139,8 @@ impl<A: Ask> LeaderCall for Asking<'_, A> {
         };
         let (failed, is_failover) = tokio::select! {
             biased;
-            answer = self.forwarder.ask_once(&self.ask, &leader, &is_sent) => match answer {
-                Ok(answer) => return Attempt::Answered(Ok(answer)),
+            response = self.forwarder.ask_once(&self.ask, &leader, &is_sent) => match response {
+                Ok(response) => return Attempt::Answered(Ok(response)),
                 Err(failed) => {
                     let is_failover = matches!(failed, Failed::Disconnected(_) | Failed::NotLeader(_));
                     (failed, is_failover)
@@ -159,7 +164,7 @@ impl<A: Ask> LeaderCall for Asking<'_, A> {
         let deadline = self.deadline;
         match failed {
             // "Nothing was changed" is true for this attempt, but not for an earlier one that may have worked.
-            Failed::Refused(error) if !maybe_done || !self.ask.changes() => Attempt::Answered(Err(error)),
+            Failed::Rejected(error) if !maybe_done || !self.ask.changes() => Attempt::Answered(Err(error)),
             Failed::Disconnected(error) => {
                 self.lost_leaders.insert(leader.id());
                 let is_suspect = self.lost_leaders.len() >= LOST_LEADERS_MAX && self.ask.is_unexecuted();
@@ -168,12 +173,12 @@ impl<A: Ask> LeaderCall for Asking<'_, A> {
             Failed::MaybeDone(error) => Attempt::MaybeDone { error, deadline },
             // Only this variant carries a new deadline.
             Failed::NotLeader(error) if extends => Attempt::MaybeDone { error, deadline },
-            Failed::Refused(error) | Failed::NotDone(error) | Failed::NotLeader(error) => Attempt::NotDone(error),
+            Failed::Rejected(error) | Failed::NotDone(error) | Failed::NotLeader(error) => Attempt::NotDone(error),
         }
     }
 }
 
-impl<A: Ask> Asking<'_, A> {
+impl<A: LeaderRequest> Retrying<'_, A> {
     /// Returns at the deadline. If a leader with a quorum has the call, that leader enforces the call's own timeouts,
     /// so this waits for as long as those allow.
     async fn overdue(&self, is_sent: &AtomicBool) {
@@ -192,7 +197,7 @@ enum Failed {
     /// The same, because another member leads.
     NotLeader(Error),
     /// The same, and no other attempt can help.
-    Refused(Error),
+    Rejected(Error),
     /// The leader may have acted on the call.
     MaybeDone(Error),
     /// The same, and its connection has closed.
@@ -204,9 +209,9 @@ impl From<SubmitError> for Failed {
         match error {
             SubmitError::NotLeader { .. } => Failed::NotLeader(no_quorum(error)),
             SubmitError::NoQuorum => Failed::NotDone(no_quorum(error)),
-            SubmitError::Conflict => Failed::Refused(Error::Conflict { attempts: 1 }),
-            SubmitError::Busy => Failed::Refused(BUSY),
-            SubmitError::NoRoom => Failed::Refused(Error::NoRoom { message: error.to_string() }),
+            SubmitError::Conflict => Failed::Rejected(Error::Conflict { attempts: 1 }),
+            SubmitError::Busy => Failed::Rejected(BUSY),
+            SubmitError::NoRoom => Failed::Rejected(Error::NoRoom { message: error.to_string() }),
             SubmitError::Lost => Failed::MaybeDone(no_quorum(error)),
         }
     }
@@ -228,8 +233,8 @@ async fn leader_changed(status: &mut watch::Receiver<Status>, leader_id: NodeId)
 }
 
 /// A call to the leader.
-pub(super) trait Ask {
-    type Answer;
+pub(super) trait LeaderRequest {
+    type Response;
     /// Whether the call can change the database, so that a lost response leaves its outcome unknown.
     fn changes(&self) -> bool;
     /// Whether it contains SQL that no member has run yet.
@@ -251,7 +256,7 @@ pub(super) trait Ask {
         peer: &Peer,
         is_sent: &AtomicBool,
     ) -> Result<Reply, CallError>;
-    fn answer(leader: &Leader, reply: Reply) -> Option<Result<Self::Answer, SubmitError>>;
+    fn answer(leader: &Leader, reply: Reply) -> Option<Result<Self::Response, SubmitError>>;
 }
 
 /// A plain write. It has no `terms` while some members do not know the write lock.
@@ -260,8 +265,8 @@ pub(super) struct Submitting {
     pub terms: Option<Terms>,
 }
 
-impl Ask for Submitting {
-    type Answer = Answer;
+impl LeaderRequest for Submitting {
+    type Response = WriteResponse;
 
     fn changes(&self) -> bool {
         true
@@ -298,7 +303,7 @@ impl Ask for Submitting {
         forwarder.call(leader, peer, is_sent, call).await
     }
 
-    fn answer(_: &Leader, reply: Reply) -> Option<Result<Answer, SubmitError>> {
+    fn answer(_: &Leader, reply: Reply) -> Option<Result<WriteResponse, SubmitError>> {
         if let Reply::Submit(result) = reply { Some(result) } else { None }
     }
 }
@@ -309,8 +314,8 @@ pub(super) struct Locking {
     pub patience: Duration,
 }
 
-impl Ask for Locking {
-    type Answer = (Leader, LockReply);
+impl LeaderRequest for Locking {
+    type Response = (Leader, LockReply);
 
     fn changes(&self) -> bool {
         matches!(&self.call, LockCall::Commit(group) if !group.requests.is_empty())
@@ -340,16 +345,16 @@ impl Ask for Locking {
         forwarder.call(leader, peer, is_sent, Call::Lock(self.call.clone())).await
     }
 
-    fn answer(leader: &Leader, reply: Reply) -> Option<Result<Self::Answer, SubmitError>> {
+    fn answer(leader: &Leader, reply: Reply) -> Option<Result<Self::Response, SubmitError>> {
         if let Reply::Lock(result) = reply { Some(result.map(|reply| (leader.clone(), reply))) } else { None }
     }
 }
 
 /// The read index.
-pub(super) struct AskingIndex;
+pub(super) struct ReadingIndex;
 
-impl Ask for AskingIndex {
-    type Answer = u64;
+impl LeaderRequest for ReadingIndex {
+    type Response = u64;
 
     fn changes(&self) -> bool {
         false

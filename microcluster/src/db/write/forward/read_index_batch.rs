@@ -12,16 +12,16 @@ use crate::db::raft::{Call, CallError, Follower, Peers, Reply};
 const WAITING_MAX: usize = 4_096;
 
 /// What the leader answered, or why it did not.
-type Answer = Result<Result<u64, SubmitError>, CallError>;
+type Response = Result<Result<u64, SubmitError>, CallError>;
 
 /// A handle on the task that makes the calls.
-pub(super) struct ReadIndexBatch(mpsc::Sender<Question>);
+pub(super) struct ReadIndexBatch(mpsc::Sender<WaitingRead>);
 
 /// A waiting read.
-struct Question {
+struct WaitingRead {
     leader: NodeId,
     address: String,
-    answer: oneshot::Sender<Answer>,
+    answer: oneshot::Sender<Response>,
 }
 
 impl ReadIndexBatch {
@@ -42,15 +42,15 @@ impl ReadIndexBatch {
     }
 
     /// Asks the leader for the log index that a linearizable read must have applied. The call begins after this one.
-    pub async fn ask(&self, leader: NodeId, peer: &Peer) -> Answer {
+    pub async fn ask(&self, leader: NodeId, peer: &Peer) -> Response {
         let (answer, receiver) = oneshot::channel();
-        let question = Question { leader, address: peer.address.clone(), answer };
+        let question = WaitingRead { leader, address: peer.address.clone(), answer };
         self.0.try_send(question).map_err(|_| CallError::Full { address: peer.address.clone() })?;
         receiver.await.unwrap_or_else(|_| Err(broken(&peer.address, "another leader is asked")))
     }
 }
 
-async fn run(peers: &Peers, follower: impl Fn() -> Option<Follower>, mut waiting: mpsc::Receiver<Question>) {
+async fn run(peers: &Peers, follower: impl Fn() -> Option<Follower>, mut waiting: mpsc::Receiver<WaitingRead>) {
     let mut next = Vec::new();
     loop {
         if next.is_empty() && waiting.recv_many(&mut next, WAITING_MAX).await == 0 {
@@ -63,7 +63,7 @@ async fn run(peers: &Peers, follower: impl Fn() -> Option<Follower>, mut waiting
         let questions: Vec<_> = next.drain(..).filter(|question| question.leader == leader).collect();
         // Read `follower` after all of these reads have begun.
         let mut call = std::pin::pin!(peers.call(leader, &address, Call::ReadIndex(follower())));
-        let answer = loop {
+        let response = loop {
             tokio::select! {
                 reply = &mut call => break match reply {
                     Ok(Reply::ReadIndex(index)) => Ok(index),
@@ -82,7 +82,7 @@ async fn run(peers: &Peers, follower: impl Fn() -> Option<Follower>, mut waiting
             }
         };
         for question in questions {
-            let _ = question.answer.send(answer.clone());
+            let _ = question.answer.send(response.clone());
         }
     }
 }
@@ -137,7 +137,7 @@ mod tests {
         tokio::spawn(task);
         let peer = at(2);
         let answers = join_all((0..200).map(|_| read_index_batch.ask(2, &peer))).await;
-        assert!(answers.iter().all(|answer| matches!(answer, Ok(Ok(_)))), "{answers:?}");
+        assert!(answers.iter().all(|response| matches!(response, Ok(Ok(_)))), "{answers:?}");
         assert!(asked.load(Ordering::SeqCst) <= 2, "200 reads asked {asked:?} times");
         // An earlier answer does not count for a later read.
         let next = read_index_batch.ask(2, &peer).await.unwrap().unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rusqlite::Connection;
 
-use crate::db::entry::{Body, Request, Touched};
+use crate::db::entry::{AccessedTables, Body, Request};
 use crate::db::sql::{Script, expect_one};
 use crate::db::state::{Reader, Readers, SEQUENCES};
 
@@ -18,7 +18,7 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 const LIMIT: Duration = Duration::from_secs(1);
 
 /// Whether `request` may write to a table that a transaction has touched.
-pub(super) fn writes_touched(readers: &Readers, request: &Request, touched: &Touched) -> bool {
+pub(super) fn writes_touched(readers: &Readers, request: &Request, touched: &AccessedTables) -> bool {
     if touched.schema {
         return true;
     }
@@ -35,7 +35,7 @@ pub(super) fn writes_touched(readers: &Readers, request: &Request, touched: &Tou
 }
 
 /// Whether a transaction has touched `written`, or, if that is a virtual table, a table with its data.
-fn touches(readers: &Readers, touched: &Touched, written: &str) -> bool {
+fn touches(readers: &Readers, touched: &AccessedTables, written: &str) -> bool {
     let is_named_so = |table: &String| {
         let suffix = table.strip_prefix(written).and_then(|rest| rest.strip_prefix('_'));
         suffix.is_some_and(|suffix| SHADOWS.contains(&suffix))
@@ -57,7 +57,7 @@ fn written_tables(readers: &Readers, request: &Request) -> Option<BTreeSet<Strin
     (!touched.schema).then_some(touched.writes)
 }
 
-fn prepare_all(reader: &Reader, request: &Request) -> Option<Touched> {
+fn prepare_all(reader: &Reader, request: &Request) -> Option<AccessedTables> {
     let length = match &request.body {
         Body::Script(text) => text.len(),
         Body::Parts { parts, .. } => parts.iter().map(|part| part.sql.len()).sum(),
@@ -101,7 +101,7 @@ mod tests {
             scope: Scope::User,
             body: Body::Statements(vec![Statement { sql: sql.to_owned(), parameters: Vec::new() }]),
         };
-        let touched = Touched { reads: [read.to_owned()].into(), ..Touched::default() };
+        let touched = AccessedTables { reads: [read.to_owned()].into(), ..AccessedTables::default() };
         writes_touched(readers, &request, &touched)
     }
 

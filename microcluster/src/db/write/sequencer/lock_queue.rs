@@ -8,8 +8,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::NOT_LEADER;
-use crate::db::entry::{Answer, Grant, Request, RequestId, Submission, SubmitError, Terms};
-use crate::db::state::AnswerSender;
+use crate::db::entry::{Grant, Request, RequestId, Submission, SubmitError, Terms, WriteResponse};
+use crate::db::state::ResponseSender;
 use crate::db::state::activity::has_tag;
 
 /// How many plain writes may wait, and how many members.
@@ -47,7 +47,7 @@ pub(super) struct Write {
     pub submission: Submission,
     pub terms: Terms,
     /// `None` once the writer thread has it.
-    answer: Option<AnswerSender>,
+    answer: Option<ResponseSender>,
     queued_at: Instant,
     /// Its share of the bytes that may wait.
     _permit: OwnedSemaphorePermit,
@@ -74,7 +74,7 @@ pub(super) struct Lease {
 /// The transactions of the lease holder, and their callers.
 pub(super) struct Group {
     pub requests: Vec<Request>,
-    pub answers: Vec<AnswerSender>,
+    pub answers: Vec<ResponseSender>,
     pub is_isolated: bool,
 }
 
@@ -84,10 +84,10 @@ impl Queue {
         submission: Submission,
         terms: Terms,
         permit: OwnedSemaphorePermit,
-    ) -> Result<oneshot::Receiver<Result<Answer, SubmitError>>, SubmitError> {
+    ) -> Result<oneshot::Receiver<Result<WriteResponse, SubmitError>>, SubmitError> {
         let (answer, receiver) = oneshot::channel();
         let mut state = self.state.lock();
-        state.check_room(state.writes.len())?;
+        state.check_space(state.writes.len())?;
         state.writes.push_back(Write {
             submission,
             terms,
@@ -109,7 +109,7 @@ impl Queue {
     ) -> Result<oneshot::Receiver<Result<Grant, SubmitError>>, SubmitError> {
         let (grant, receiver) = oneshot::channel();
         let mut state = self.state.lock();
-        state.check_room(state.turns.len())?;
+        state.check_space(state.turns.len())?;
         state.turns.push_back(Turn::Member(Member { grant, closed, queued_at: Instant::now(), timeout }));
         self.pushed.notify_one();
         Ok(receiver)
@@ -137,9 +137,9 @@ impl Queue {
         let is_alone = |write: &Write| write.submission.request.body.is_alone();
         let mut bytes = 0;
         let fits = |write: &&Write| {
-            let has_room = bytes < BATCH_BYTES_MAX;
+            let has_space = bytes < BATCH_BYTES_MAX;
             bytes += write.submission.request.size();
-            has_room && !is_alone(write)
+            has_space && !is_alone(write)
         };
         let count =
             state.writes.iter().take(BATCH_REQUESTS_MAX).take_while(fits).count().max(1).min(state.writes.len());
@@ -227,18 +227,18 @@ impl Queue {
 
 impl Write {
     /// The caller, for the writer thread to answer.
-    pub fn take_caller(&mut self) -> Option<(RequestId, AnswerSender)> {
+    pub fn take_caller(&mut self) -> Option<(RequestId, ResponseSender)> {
         Some((self.submission.request.id, self.answer.take()?))
     }
 
     /// Tells the caller that the write was not logged.
     pub fn fail(self, error: SubmitError) {
-        drop(self.answer.map(|answer| answer.send(Err(error))));
+        drop(self.answer.map(|response| response.send(Err(error))));
     }
 }
 
 impl State {
-    fn check_room(&self, waiting: usize) -> Result<(), SubmitError> {
+    fn check_space(&self, waiting: usize) -> Result<(), SubmitError> {
         if self.is_closed {
             return Err(NOT_LEADER);
         }

@@ -12,14 +12,14 @@ use super::lock_queue::{BATCH_REQUESTS_MAX, Group, Lease, Member, Turn, Write};
 use super::{NOT_LEADER, Sequencer};
 use crate::db::entry::{Batch, Body, Command, Execution, Failure, Grant, Request, RequestId, SubmitError};
 use crate::db::raft::{GroupCommit, Status};
-use crate::db::state::{AnswerSender, Candidate, Level, Writer};
+use crate::db::state::{Candidate, Level, ResponseSender, Writer};
 use crate::db::write::optimistic::History;
 use crate::error::chain;
 
 /// How often the deadlines of the queue and the lease are checked during a turn.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) struct Turns {
+pub(super) struct SequencerTask {
     sequencer: Sequencer,
     writer: Arc<Writer>,
     status: watch::Receiver<Status>,
@@ -39,13 +39,13 @@ enum Awaiting {
     Raft,
 }
 
-impl Turns {
-    pub fn new(sequencer: Sequencer, writer: Arc<Writer>) -> Turns {
+impl SequencerTask {
+    pub fn new(sequencer: Sequencer, writer: Arc<Writer>) -> SequencerTask {
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let status = sequencer.consensus.status_watch.clone();
         let (group_commit, history) = (GroupCommit::new(), History::default());
-        Turns { sequencer, writer, status, checks, group_commit, settled_term: None, history }
+        SequencerTask { sequencer, writer, status, checks, group_commit, settled_term: None, history }
     }
 
     pub async fn run(mut self) {
@@ -175,12 +175,12 @@ impl Turns {
     async fn log_unexecuted(&mut self, term: u64, mut writes: VecDeque<Write>) -> Option<()> {
         let (mut requests, mut callers) = (Vec::new(), Vec::new());
         for write in &mut writes {
-            let Some((id, answer)) = write.take_caller() else { continue };
+            let Some((id, response)) = write.take_caller() else { continue };
             let mut request = write.submission.request.clone();
             if let Some(seen) = &write.submission.seen {
                 let is_valid = self.history.admits(&self.sequencer.shared.readers, seen, &requests);
                 if !is_valid && !write.submission.resent {
-                    drop(answer.send(Err(SubmitError::Conflict)));
+                    drop(response.send(Err(SubmitError::Conflict)));
                     continue;
                 }
                 // A retry may conflict with its own first copy. No leader has term 0, so it gets the first outcome if
@@ -188,7 +188,7 @@ impl Turns {
                 request.only_in_term = Some(if is_valid { term } else { 0 });
             }
             requests.push(request);
-            callers.push((id, answer));
+            callers.push((id, response));
         }
         if !requests.is_empty() {
             let batch = Batch { requests };
@@ -202,7 +202,7 @@ impl Turns {
     async fn replicate(
         &mut self,
         command: Command,
-        callers: impl IntoIterator<Item = (RequestId, AnswerSender)>,
+        callers: impl IntoIterator<Item = (RequestId, ResponseSender)>,
     ) -> Option<u64> {
         self.sequencer.shared.waiters.register(callers);
         let applied = self.sequencer.consensus.propose(command).await?;
@@ -211,7 +211,7 @@ impl Turns {
 
     /// Waits for `work`, and meanwhile enforces the deadlines of the lease and the queue.
     async fn wait<T>(&mut self, awaiting: Awaiting, work: impl Future<Output = T>) -> Option<T> {
-        let Turns { sequencer: Sequencer { queue, consensus, shared, .. }, status, checks, .. } = self;
+        let SequencerTask { sequencer: Sequencer { queue, consensus, shared, .. }, status, checks, .. } = self;
         let (mut work, mut progress_at) = (pin!(work), Instant::now());
         loop {
             tokio::select! {

@@ -47,7 +47,7 @@ impl Session {
             connection.executor.limit_steps(!shared.has_version(Level::WRITE_LOCK));
             slot.insert(connection).begin(begin)
         });
-        opened.map_err(|error| note_damage(shared, error.into()))
+        opened.map_err(|error| note_corruption(shared, error.into()))
     }
 
     /// Rolls the transaction back, and keeps the connection if it can be used again.
@@ -134,7 +134,7 @@ impl Connection {
 }
 
 /// If a transaction finds the state file corrupt, the file is checked and the member rebuilt, as after such a read.
-pub(super) fn note_damage(shared: &Shared, error: Error) -> Error {
+pub(super) fn note_corruption(shared: &Shared, error: Error) -> Error {
     if let Error::Damaged { .. } = error {
         shared.readers.suspect();
     }

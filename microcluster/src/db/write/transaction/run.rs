@@ -3,10 +3,10 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-use super::connection::{Connection, Session, note_damage};
+use super::connection::{Connection, Session, note_corruption};
 use super::rows::Rows;
 use super::savepoint::Mark;
-use crate::db::entry::{Body, Error, Permissions, QueryResult, Scope, Statement, Touched, Value};
+use crate::db::entry::{AccessedTables, Body, Error, Permissions, QueryResult, Scope, Statement, Value};
 use crate::db::sql::{Script, TransactionControl, Verb, tokens};
 use crate::db::state::determinism::Hazard;
 use crate::db::state::operation::{Operation, Stopped};
@@ -40,7 +40,7 @@ pub(super) struct Run<'a> {
     pub savepoints: RefCell<Vec<Mark>>,
     /// Counts the savepoints, so that each has its own id.
     pub savepoints_made: Cell<u64>,
-    pub touched: RefCell<Touched>,
+    pub touched: RefCell<AccessedTables>,
     pub last_insert_rowid: Cell<i64>,
     /// Whether one of the writes calls `last_insert_rowid()` or `changes()`.
     asks_for_connection_state: Cell<bool>,
@@ -203,7 +203,7 @@ impl<'a> Run<'a> {
         let result = self.operation.run(|| work(connection));
         connection.is_spent |= self.operation.stopped().is_some();
         self.check()?;
-        result.map_err(|error| note_damage(self.shared, error))
+        result.map_err(|error| note_corruption(self.shared, error))
     }
 
     fn check(&self) -> Result<(), Error> {

@@ -11,7 +11,7 @@ use super::queue::Job;
 use super::run::Access;
 use crate::db::entry::{Error, Failure, Outcome, Scope};
 use crate::db::state::operation::Stopped;
-use crate::db::state::{DiskRoom, Level};
+use crate::db::state::{DiskSpace, Level};
 use crate::db::write::disk_reserve::may_use_reserve;
 use crate::db::write::forward::{BUSY, Lock};
 
@@ -104,11 +104,11 @@ impl Transactions {
 
     async fn commit(&self, lock: &Lock, mut finished: Vec<Finished>, ran_for: Duration) {
         let is_isolated = finished.iter().any(|finished| finished.ran.is_isolated);
-        let needs_room = |finished: &Finished| {
+        let needs_space = |finished: &Finished| {
             let writes = finished.ran.writes.as_ref();
-            writes.map(|writes| (writes.scope, may_use_reserve(writes.scope, &writes.body, DiskRoom::Reserve)))
+            writes.map(|writes| (writes.scope, may_use_reserve(writes.scope, &writes.body, DiskSpace::Reserve)))
         };
-        let kinds: Vec<Option<(Scope, bool)>> = finished.iter().map(needs_room).collect();
+        let kinds: Vec<Option<(Scope, bool)>> = finished.iter().map(needs_space).collect();
         let writes = finished.iter_mut().filter_map(|finished| finished.ran.writes.take()).collect();
         let mut in_flight = InFlight { jobs: finished, since: Instant::now() };
         let committed = self.forwarder.commit(lock, writes, is_isolated, ran_for * 2).await;

@@ -4,19 +4,19 @@
 use super::*;
 
 /// All pieces of a text that comes in parts of `part` bytes.
-fn pieces(text: &[u8], part: usize, from_line: usize) -> anyhow::Result<Vec<Piece>> {
-    let mut pieces = Pieces::new(from_line, true);
+fn pieces(text: &[u8], part: usize, from_line: usize) -> anyhow::Result<Vec<Chunk>> {
+    let mut pieces = Chunker::new(from_line, true);
     let mut found = Vec::new();
     for bytes in text.chunks(part) {
         pieces.push(bytes);
-        while let Some(piece) = pieces.next()? {
-            found.push(piece);
+        while let Some(chunk) = pieces.next()? {
+            found.push(chunk);
         }
         assert!(pieces.text.len() <= REQUEST_BYTES_MAX + 2 * part, "memory is bounded: {}", pieces.text.len());
     }
     pieces.end();
-    while let Some(piece) = pieces.next()? {
-        found.push(piece);
+    while let Some(chunk) = pieces.next()? {
+        found.push(chunk);
     }
     assert_eq!(pieces.next()?, None, "the last piece comes once");
     Ok(found)
@@ -40,13 +40,13 @@ fn pieces_of_a_dump_end_with_a_line_and_keep_its_settings() {
     assert_eq!(found.len(), 3);
     let mut rows = 0;
     let mut line = 3;
-    for piece in &found {
-        assert!(piece.text.starts_with("PRAGMA foreign_keys=OFF;"), "{}", &piece.text[..99]);
-        assert!(!piece.text.contains("BEGIN") && !piece.text.contains("COMMIT"));
-        assert!(piece.text.len() < PIECE_BYTES + 2_000);
-        assert_eq!(piece.first_line(), line, "a piece begins after the previous one");
-        line = piece.last_line() + 1;
-        rows += piece.text.matches("INSERT").count();
+    for chunk in &found {
+        assert!(chunk.text.starts_with("PRAGMA foreign_keys=OFF;"), "{}", &chunk.text[..99]);
+        assert!(!chunk.text.contains("BEGIN") && !chunk.text.contains("COMMIT"));
+        assert!(chunk.text.len() < CHUNK_BYTES + 2_000);
+        assert_eq!(chunk.first_line(), line, "a piece begins after the previous one");
+        line = chunk.last_line() + 1;
+        rows += chunk.text.matches("INSERT").count();
     }
     assert_eq!((rows, line), (5_000, 2_506));
     // The third statement of the first piece is on its fourth line, as the one before has two.
@@ -75,7 +75,7 @@ fn remembers_that_foreign_keys_were_off() {
     for (text, were_off) in
         [("PRAGMA foreign_keys=OFF; PRAGMA foreign_keys=ON;", true), ("PRAGMA foreign_keys=ON;", false)]
     {
-        let mut pieces = Pieces::new(1, true);
+        let mut pieces = Chunker::new(1, true);
         pieces.push(text.as_bytes());
         pieces.end();
         assert_eq!(pieces.next().unwrap(), None);
@@ -97,10 +97,10 @@ fn refusals_name_the_line() {
 #[test]
 fn without_settings_a_piece_has_plain_statements_that_only_add() {
     let run = |text: &str| {
-        let mut pieces = Pieces::new(1, false);
+        let mut pieces = Chunker::new(1, false);
         pieces.push(text.as_bytes());
         pieces.end();
-        pieces.next().map(|piece| (piece.unwrap_or_default().text, pieces.foreign_keys_were_off()))
+        pieces.next().map(|chunk| (chunk.unwrap_or_default().text, pieces.foreign_keys_were_off()))
     };
     let dump = "PRAGMA foreign_keys=OFF;\nBEGIN;\nCREATE TABLE t (a);\nPRAGMA foreign_keys=OFF;\nINSERT INTO t VALUES (1);\nCOMMIT;\n";
     assert_eq!(run(dump).unwrap(), ("CREATE TABLE t (a);\nINSERT INTO t VALUES (1);".to_owned(), false));

@@ -31,7 +31,7 @@ pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
         let others_write =
             survey.probes.iter().any(|(name, probe)| *name != report.status.name && probe.write.error.is_none());
         let is_cut_off = others_write && !running.is_empty();
-        problems.push(if is_cut_off { Problem::CutOff } else { Problem::NoQuorum { silent: list(down) } });
+        problems.push(if is_cut_off { Problem::CutOff } else { Problem::NoQuorum { unresponsive: list(down) } });
     }
     problems
 }
@@ -54,10 +54,10 @@ pub(super) fn of_member(survey: &Survey, report: &MemberReport, is_upgrading: bo
         _ if !is_unreachable || is_reached(survey, name) => Some(Problem::Link { from: list(failing), to: member }),
         _ if report.reaches_others => Some(Problem::OneWay { member }),
         // The member may be restarting, and `cluster upgrade --without` needs no removal.
-        _ if is_upgrading => Some(Problem::SilentInUpgrade { member }),
+        _ if is_upgrading => Some(Problem::UnresponsiveInUpgrade { member }),
         _ if !has_quorum(survey) => None,
-        _ if is_leader_failing => Some(Problem::Silent { member }),
-        _ => Some(Problem::SilentHere { member }),
+        _ if is_leader_failing => Some(Problem::Unresponsive { member }),
+        _ => Some(Problem::UnresponsiveHere { member }),
     }
 }
 
@@ -106,12 +106,12 @@ mod tests {
     fn removal_is_advised_only_if_the_leader_does_not_reach_the_member() {
         let mut survey = Survey::example("c2", &["ONLINE", "ONLINE", "UNREACHABLE"]);
         let found = |survey: &Survey| problems::of(survey, Timestamp::now());
-        assert_eq!(found(&survey), [Problem::Silent { member: "c3".into() }]);
+        assert_eq!(found(&survey), [Problem::Unresponsive { member: "c3".into() }]);
         set_link(&mut survey, "c2", "c3", true);
         assert_eq!(found(&survey), [link("c1", "c3")]);
         // A leader before 0.1.4 reports no links.
         survey.probe_mut("c2").links.clear();
-        assert_eq!(found(&survey), [Problem::SilentHere { member: "c3".into() }]);
+        assert_eq!(found(&survey), [Problem::UnresponsiveHere { member: "c3".into() }]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use microcluster_client::{Member, MemberReport, MemberStatus, Role, RunningStatement, StatementKind, Timestamp};
 
-use super::disks::{disk, has_room};
+use super::disks::{disk, has_space};
 use super::{Problem, backups, connectivity, expiry, probes};
 use crate::cli::status::details::upgrade;
 use crate::cli::status::evidence::Survey;
@@ -20,9 +20,9 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let (status, has_quorum) = (&report.status, connectivity::has_quorum(survey));
     let mut problems = connectivity::of_quorum(survey);
     problems.extend(report.slow_writes.iter().map(slow_write));
-    if has_quorum && !has_room(members, samples) {
+    if has_quorum && !has_space(members, samples) {
         let full = samples.iter().filter(|(_, sample)| sample.disk_full > 0.0).map(|(name, _)| name.as_str());
-        problems.push(Problem::NoRoom { full: full.collect::<Vec<_>>().join(", ") });
+        problems.push(Problem::TooManyFullDisks { full: full.collect::<Vec<_>>().join(", ") });
     }
     if has_quorum && report.upgrade.is_some() {
         problems.push(if survey.none_serves { Problem::NoneServes } else { Problem::Waits });
@@ -44,7 +44,7 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
         }
         problems.extend(connectivity::of_member(survey, member, waits.is_some()));
     }
-    let is_told = problems.iter().any(|problem| matches!(problem, Problem::NoRoom { .. }));
+    let is_told = problems.iter().any(|problem| matches!(problem, Problem::TooManyFullDisks { .. }));
     let disks = samples.iter().filter(|(_, sample)| !is_told || sample.disk_full == 0.0);
     problems.extend(disks.filter_map(|(name, sample)| disk(name, sample)));
     problems.extend(waits.map(|waits| Problem::Upgrade { waits }));

@@ -13,16 +13,16 @@ const DISK_FREE_MIN: f64 = 1e9;
 const DISK_FREE_ENOUGH: f64 = 5e9;
 
 /// Whether there is room for writes: on the disk of the leader, and for the log on those of a majority of the voters.
-pub(super) fn has_room(members: &[MemberReport], samples: &BTreeMap<Name, Sample>) -> bool {
+pub(super) fn has_space(members: &[MemberReport], samples: &BTreeMap<Name, Sample>) -> bool {
     if samples.values().any(|sample| sample.is_leader && sample.disk_full > 0.0) {
         return false;
     }
     let voters: Vec<_> = members.iter().map(|report| &report.member).filter(|m| m.role == Role::Voter).collect();
     // A member that answers without metrics is of an earlier version.
     let is_full = |member: &&&Member| samples.get(&member.name).is_some_and(|sample| sample.disk_full > 1.0);
-    let is_silent = |member: &&&Member| member.status == MemberStatus::Unreachable;
-    let (full, silent) = (voters.iter().filter(is_full).count(), voters.iter().filter(is_silent).count());
-    full == 0 || 2 * (full + silent) < voters.len()
+    let is_unresponsive = |member: &&&Member| member.status == MemberStatus::Unreachable;
+    let (full, unresponsive) = (voters.iter().filter(is_full).count(), voters.iter().filter(is_unresponsive).count());
+    full == 0 || 2 * (full + unresponsive) < voters.len()
 }
 
 /// Whether the disk of a member has too little room. A member of an earlier version does not tell its size.
@@ -66,16 +66,16 @@ mod tests {
 
     #[test]
     fn writes_need_room_on_the_leader_and_on_a_majority() {
-        let room = |full: [u8; 3], third: &str| {
+        let space = |full: [u8; 3], third: &str| {
             let members = Survey::example("c1", &["ONLINE", "ONLINE", third]).members;
             let samples = members.iter().zip(full).map(|(report, full)| {
                 let mut sample = sample(1e9, 1e9, full);
                 sample.is_leader = report.member.name.as_str() == "c1";
                 (report.member.name.clone(), sample)
             });
-            has_room(&members, &samples.collect())
+            has_space(&members, &samples.collect())
         };
-        assert!(room([0, 0, 0], "UNREACHABLE") && room([0, 2, 0], "ONLINE") && room([0, 1, 1], "ONLINE"));
-        assert!(!room([1, 0, 0], "ONLINE") && !room([0, 2, 2], "ONLINE") && !room([0, 2, 0], "UNREACHABLE"));
+        assert!(space([0, 0, 0], "UNREACHABLE") && space([0, 2, 0], "ONLINE") && space([0, 1, 1], "ONLINE"));
+        assert!(!space([1, 0, 0], "ONLINE") && !space([0, 2, 2], "ONLINE") && !space([0, 2, 0], "UNREACHABLE"));
     }
 }

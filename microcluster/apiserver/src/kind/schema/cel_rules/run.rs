@@ -4,7 +4,7 @@ use microcluster_rules::{Budget, EvaluationError};
 use serde_json::Value;
 
 use crate::kind::schema::node::{FieldRule, Kind, Node};
-use crate::kind::schema::old_values::{FormerItems, is_unchanged};
+use crate::kind::schema::old_values::{OldItems, is_unchanged};
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::field_path::Path;
 use crate::wire::validation::reject;
@@ -71,9 +71,9 @@ impl Run<'_> {
             }
             Value::Array(items) => {
                 let Some(item_node) = node.items.as_deref().filter(|node| node.has_rules) else { return Ok(()) };
-                let former = FormerItems::new(&node.list, old);
+                let previous = OldItems::new(&node.list, old);
                 for (index, item) in items.iter().enumerate() {
-                    self.value(item_node, item, former.find(item), pair, &Path::Index(path, index))?;
+                    self.value(item_node, item, previous.find(item), pair, &Path::Index(path, index))?;
                 }
             }
             _ => {}
@@ -90,14 +90,14 @@ impl Run<'_> {
         path: &Path<'_>,
     ) -> Result<(), Exhausted> {
         let definition = &rule.definition;
-        if rule.uses_former && definition.optional_former != Some(true) && old.is_none() {
+        if rule.uses_previous && definition.optional_previous != Some(true) && old.is_none() {
             return Ok(());
         }
         if self.errors.len() >= ERRORS_MAX {
             return Err(Exhausted);
         }
         // A rule that compares with the former value always counts. Others are for what has changed.
-        let is_exempt = || !rule.uses_former && pair.is_some_and(|(node, new, old)| is_unchanged(node, new, old));
+        let is_exempt = || !rule.uses_previous && pair.is_some_and(|(node, new, old)| is_unchanged(node, new, old));
         let values = [("self", new), ("oldSelf", old.unwrap_or(new))];
         let values = &values[..1 + usize::from(old.is_some())];
         match self.evaluate(&rule.rule, values) {

@@ -6,7 +6,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use microcluster::changes::Kept;
 
-use crate::store::objects::{Change, Stored};
+use crate::store::objects::{ObjectEvent, Stored};
 
 /// The namespace and the name of an object.
 pub(super) type FullName = (String, String);
@@ -31,7 +31,7 @@ pub(super) struct Known {
 
 #[derive(Debug)]
 struct Entry {
-    change: Arc<Change>,
+    change: Arc<ObjectEvent>,
     replaced: Option<Arc<Stored>>,
     at: Instant,
 }
@@ -70,7 +70,7 @@ impl Known {
     }
 
     /// The first change after a version. The error says that this member has lost the version, or never gave it.
-    pub fn change_after(&self, version: u64) -> Result<Option<Arc<Change>>, ()> {
+    pub fn change_after(&self, version: u64) -> Result<Option<Arc<ObjectEvent>>, ()> {
         let index = self.index_after(version).ok_or(())?;
         Ok(self.changes.get(index).map(|entry| entry.change.clone()))
     }
@@ -113,7 +113,7 @@ impl Known {
 
     fn note(&mut self, resource: &str, key: &FullName, body: Option<&String>, replaced: Option<&Arc<Stored>>) {
         let previous = replaced.map(|replaced| replaced.body.clone());
-        let change = Arc::new(Change::computed(self.version, resource, key, body.cloned(), previous));
+        let change = Arc::new(ObjectEvent::computed(self.version, resource, key, body.cloned(), previous));
         self.bytes += change.bytes();
         self.changes.push_back(Entry { change, replaced: replaced.cloned(), at: Instant::now() });
     }

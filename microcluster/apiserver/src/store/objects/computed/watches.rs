@@ -9,8 +9,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::Computed;
-use crate::store::objects::Change;
-use crate::wire::api_error::{Failure, Result};
+use crate::store::objects::ObjectEvent;
+use crate::wire::api_error::{ApiError, Result};
 
 /// The shortest time between two lists. Changes in between come together.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -50,13 +50,13 @@ pub(crate) struct ComputedChanges {
 impl ComputedChanges {
     /// Fails if this member has lost the version, or never gave it.
     pub fn after(objects: Arc<Computed>, state: State, version: u64) -> Result<ComputedChanges> {
-        objects.known.lock().change_after(version).map_err(|()| Failure::expired(None))?;
+        objects.known.lock().change_after(version).map_err(|()| ApiError::expired(None))?;
         let (newest, following) = (objects.newest.subscribe(), objects.follow(&state));
         Ok(ComputedChanges { objects, state, following, newest, version })
     }
 
     /// The next change; `None` when the daemon stops. Dropping the future loses nothing.
-    pub async fn next(&mut self) -> Option<Result<Arc<Change>>> {
+    pub async fn next(&mut self) -> Option<Result<Arc<ObjectEvent>>> {
         loop {
             self.newest.mark_unchanged();
             let next = self.objects.known.lock().change_after(self.version);
@@ -66,7 +66,7 @@ impl ComputedChanges {
                     self.version = change.version;
                     return Some(Ok(change));
                 }
-                Err(()) => return Some(Err(Failure::expired(None))),
+                Err(()) => return Some(Err(ApiError::expired(None))),
             }
             tokio::select! {
                 // The objects have the sender, so it is always there.
@@ -115,7 +115,7 @@ async fn keep_listing(objects: &Computed, state: &State) {
     loop {
         // The wait for the next change begins before the list, so that no change is missed between the two.
         let listed =
-            try_join(async { objects.source.changed(state).await.map_err(Failure::from) }, objects.refresh(state));
+            try_join(async { objects.source.changed(state).await.map_err(ApiError::from) }, objects.refresh(state));
         let pause = match listed.await {
             Ok(_) => {
                 is_failing = false;

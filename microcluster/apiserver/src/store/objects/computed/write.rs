@@ -7,7 +7,7 @@ use super::Computed;
 use crate::auth::admission_rules::{Admission, Change};
 use crate::kind::crd::Write;
 use crate::store::objects::{Place, Stored};
-use crate::wire::api_error::{Failure, Result, Subject};
+use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::wire::object::metadata;
 
 /// The objects that a request changes.
@@ -40,7 +40,7 @@ impl Writer<'_> {
         let resource = self.objects.resource();
         let allowed = self.admission.filter(|_| self.objects.writes().contains(&write));
         let Some(admission) = allowed else {
-            return Err(Failure::method_not_allowed(format!(
+            return Err(ApiError::method_not_allowed(format!(
                 "the application does not support this write to {resource}"
             )));
         };
@@ -61,7 +61,7 @@ impl Writer<'_> {
         };
         let (kind, group) = resource.split_once('.').unwrap_or((resource, ""));
         let subject = Subject { group: group.into(), kind: kind.into(), name: place.name.into() };
-        self.objects.source.write(change).await.map_err(|refused| refused.into_failure(subject))?;
+        self.objects.source.write(change).await.map_err(|rejected| rejected.into_failure(subject))?;
         match self.objects.read(self.state, place).await? {
             Some(object) => Ok(object.version),
             None => Ok(self.objects.known.lock().version()),

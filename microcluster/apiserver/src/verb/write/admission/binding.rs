@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::errors::Errors;
 use super::matcher::{Matcher, parse_selector};
 use super::policy::Policy;
-use super::request::Attempt;
+use super::request::AdmissionRequest;
 use crate::Cause;
 use crate::kind::selector::Selector;
 use crate::store::objects::{Freshness, Query, Stored};
@@ -59,13 +59,13 @@ impl Binding {
     }
 
     /// The version in which the policy sees the write. `None` if the write does not concern this binding.
-    async fn matches(&self, attempt: &Attempt<'_>, new: &Value) -> Result<Option<Served>> {
+    async fn matches(&self, attempt: &AdmissionRequest<'_>, new: &Value) -> Result<Option<Served>> {
         let Some(served) = self.policy.matcher.matches(attempt, new).await? else { return Ok(None) };
         Ok(self.matcher.narrows(attempt, new).await?.then_some(served))
     }
 
     /// The parameters to run the policy with, or what is wrong with the configuration.
-    async fn params(&self, attempt: &Attempt<'_>) -> Result<Result<Vec<Value>, String>> {
+    async fn params(&self, attempt: &AdmissionRequest<'_>) -> Result<Result<Vec<Value>, String>> {
         if self.policy.param_kind.is_null() || self.param_ref.is_null() {
             return Ok(Ok(vec![Value::Null]));
         }
@@ -89,7 +89,7 @@ impl Binding {
         objects.iter().map(|stored| served.show(stored)).collect::<Result<_>>().map(Ok)
     }
 
-    async fn param_kind(&self, attempt: &Attempt<'_>) -> Result<Option<Served>> {
+    async fn param_kind(&self, attempt: &AdmissionRequest<'_>) -> Result<Option<Served>> {
         let (wanted, name) = (text(&self.policy.param_kind, "/apiVersion"), text(&self.policy.param_kind, "/kind"));
         let (group, version) = wanted.split_once('/').unwrap_or(("", wanted));
         let kinds = attempt.registry.all(attempt.store).await?;
@@ -97,7 +97,12 @@ impl Binding {
         Ok(kind.and_then(|kind| Served::new(kind.clone(), version)))
     }
 
-    async fn read_params(&self, attempt: &Attempt<'_>, served: &Served, namespace: &str) -> Result<Vec<Stored>> {
+    async fn read_params(
+        &self,
+        attempt: &AdmissionRequest<'_>,
+        served: &Served,
+        namespace: &str,
+    ) -> Result<Vec<Stored>> {
         let (mut objects, mut version) = (Vec::<Stored>::new(), None);
         loop {
             let mut query = Query::new(&served.kind.resource, Some(namespace.into()), &self.param_selector);

@@ -7,7 +7,7 @@ use microcluster_rules::{Budget, Environment, EvaluationError, Rule, Type};
 use serde_json::{Value, json};
 
 use super::errors::Errors;
-use super::request::{Attempt, View};
+use super::request::{AdmissionRequest, View};
 use crate::Cause;
 use crate::auth::rbac::Action;
 use crate::auth::requester::Requester;
@@ -31,7 +31,7 @@ pub(super) struct Expression {
 
 /// The values for the expressions of one policy or webhook, and what these may still cost.
 pub(super) struct Scope<'a> {
-    attempt: &'a Attempt<'a>,
+    attempt: &'a AdmissionRequest<'a>,
     pub view: View,
     params: Value,
     authorizer: Value,
@@ -118,7 +118,7 @@ impl Expression {
 }
 
 impl<'a> Scope<'a> {
-    pub fn new(attempt: &'a Attempt<'a>, view: View, params: Value) -> Scope<'a> {
+    pub fn new(attempt: &'a AdmissionRequest<'a>, view: View, params: Value) -> Scope<'a> {
         let kind = &view.served.kind;
         let resource = json!({
             "group": kind.group, "resource": kind.names.plural, "subresource": attempt.subresource(),
@@ -161,8 +161,8 @@ impl<'a> Scope<'a> {
             let (result, spent, questions) = self.run(rule, namespace, limit);
             if !questions.is_empty() {
                 for question in questions {
-                    let answer = self.ask(&question).await?;
-                    self.answers.insert(question.to_string(), answer);
+                    let response = self.ask(&question).await?;
+                    self.answers.insert(question.to_string(), response);
                 }
             } else if result == Err(EvaluationError::BudgetExceeded) && limit < self.cost_left {
                 offload::announce(usize::MAX).await;
@@ -187,9 +187,9 @@ impl<'a> Scope<'a> {
         ];
         let (mut budget, questions) = (Budget::new(limit), RefCell::new(Vec::new()));
         let authorize = |question: &Value| {
-            let answer = self.answers.get(&question.to_string()).copied();
-            questions.borrow_mut().extend(answer.is_none().then(|| question.clone()));
-            answer.unwrap_or_default()
+            let response = self.answers.get(&question.to_string()).copied();
+            questions.borrow_mut().extend(response.is_none().then(|| question.clone()));
+            response.unwrap_or_default()
         };
         let result = rule.evaluate_authorized(&values, &mut budget, &authorize);
         (result, budget.spent(), questions.into_inner())
@@ -209,6 +209,6 @@ impl<'a> Scope<'a> {
             Some(path) => Action::on_path(verb, path),
             None => Action::on_resource(verb, group, resource.trim_end_matches('/'), field("namespace"), field("name")),
         };
-        admission.rights.allows(&admission.state, &user, &action).await
+        admission.rbac.allows(&admission.state, &user, &action).await
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::errors::Errors;
-use super::request::Attempt;
+use super::request::AdmissionRequest;
 use crate::Cause;
 use crate::kind::selector::Selector;
 use crate::kind::selector_string::label_text;
@@ -39,22 +39,22 @@ impl Matcher {
     }
 
     /// The version of the kind for which a rule matches, if the selectors accept the write too.
-    pub async fn matches(&self, attempt: &Attempt<'_>, new: &Value) -> Result<Option<Served>> {
+    pub async fn matches(&self, attempt: &AdmissionRequest<'_>, new: &Value) -> Result<Option<Served>> {
         let Some(served) = self.version(attempt) else { return Ok(None) };
         Ok(self.accepts(attempt, new).await?.then_some(served))
     }
 
     /// The same for a binding, which needs no rules.
-    pub async fn narrows(&self, attempt: &Attempt<'_>, new: &Value) -> Result<bool> {
+    pub async fn narrows(&self, attempt: &AdmissionRequest<'_>, new: &Value) -> Result<bool> {
         Ok((self.rules.is_empty() || self.version(attempt).is_some()) && self.accepts(attempt, new).await?)
     }
 
     /// The version of the kind for which a rule matches.
-    pub fn version(&self, attempt: &Attempt<'_>) -> Option<Served> {
+    pub fn version(&self, attempt: &AdmissionRequest<'_>) -> Option<Served> {
         attempt.served.sibling(self.first_version(&self.rules, attempt)?)
     }
 
-    async fn accepts(&self, attempt: &Attempt<'_>, new: &Value) -> Result<bool> {
+    async fn accepts(&self, attempt: &AdmissionRequest<'_>, new: &Value) -> Result<bool> {
         let has_labels = |selector: &Selector, object: &Value| {
             !object.is_null() && selector.accepts_labels(&object["metadata"]["labels"])
         };
@@ -72,7 +72,7 @@ impl Matcher {
     }
 
     /// The version of the request comes first.
-    fn first_version<'a>(&self, rules: &[Value], attempt: &Attempt<'a>) -> Option<&'a str> {
+    fn first_version<'a>(&self, rules: &[Value], attempt: &AdmissionRequest<'a>) -> Option<&'a str> {
         let served = attempt.served;
         let others = served.kind.versions.iter().filter(|version| version.is_served && !self.is_exact);
         let mut versions = [served.version()].into_iter().chain(others).map(|version| version.name.as_str());
@@ -80,7 +80,7 @@ impl Matcher {
     }
 }
 
-fn is_match(rule: &Value, attempt: &Attempt<'_>, version: &str) -> bool {
+fn is_match(rule: &Value, attempt: &AdmissionRequest<'_>, version: &str) -> bool {
     let kind = &attempt.served.kind;
     let has = |field: &str, wanted: &str| items(&rule[field]).iter().any(|given| given == "*" || given == wanted);
     let is_resource = |given: &str| {

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::errors::Errors;
 use super::expression::Expression;
-use super::request::{Attempt, View};
+use super::request::{AdmissionRequest, View};
 use crate::Cause;
 use crate::verb::server_side_apply::{first_atomic, merge_fields};
 use crate::wire::field_path::Path;
@@ -33,7 +33,7 @@ impl Mutation {
     }
 
     /// Changes the object of the view by the result of the expression. After an error the object is as before.
-    pub fn apply(&self, result: Value, view: &mut View, attempt: &Attempt<'_>) -> Result<(), String> {
+    pub fn apply(&self, result: Value, view: &mut View, attempt: &AdmissionRequest<'_>) -> Result<(), String> {
         match result {
             Value::Array(operations) if self.is_patch => {
                 let mut patched = view.object.clone();

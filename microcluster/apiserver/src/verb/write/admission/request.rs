@@ -12,11 +12,11 @@ use crate::verb::registry::Registry;
 use crate::verb::served_version::Served;
 use crate::verb::server_side_apply::is_valid_record;
 use crate::verb::write::decode::{apply_defaults, check_depth, prune, set_namespace};
-use crate::wire::api_error::{Failure, Result, Subject};
+use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::wire::object::{copy, map, text};
 
 /// One attempt to write an object. The new object is not a field, because mutators change it.
-pub(crate) struct Attempt<'a> {
+pub(crate) struct AdmissionRequest<'a> {
     pub admission: &'a Admission,
     /// For the kinds of the parameters of policies.
     pub registry: &'a Registry,
@@ -49,7 +49,7 @@ pub(super) struct View {
     pub request: Value,
 }
 
-impl Attempt<'_> {
+impl AdmissionRequest<'_> {
     pub fn subresource(&self) -> &str {
         self.admission.subresource.as_deref().unwrap_or_default()
     }
@@ -130,7 +130,7 @@ impl Attempt<'_> {
             return Ok(mutated);
         }
         if !mutated.is_object() || before.is_null() {
-            return Err(Failure::internal("a mutation removed the object or modified a delete request"));
+            return Err(ApiError::internal("a mutation removed the object or modified a delete request"));
         }
         check_depth(&mutated, Some(before))?;
         if !self.is_part {

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use super::errors::Errors;
 use super::expression::{Expression, Scope};
 use super::matcher::Matcher;
-use super::request::{Attempt, View};
+use super::request::{AdmissionRequest, View};
 use crate::Cause;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{items, name, text, uid};
 use crate::wire::patch::{self, OPERATIONS_MAX};
 use crate::wire::validation::is_dns_name;
@@ -89,12 +89,12 @@ impl Webhook {
     }
 
     /// Whether a rule of the webhook matches.
-    pub fn may_concern(&self, attempt: &Attempt<'_>) -> bool {
+    pub fn may_concern(&self, attempt: &AdmissionRequest<'_>) -> bool {
         self.matcher.version(attempt).is_some()
     }
 
     /// The object with the patch of the webhook. `None` if the write does not concern the webhook.
-    pub async fn mutate(&self, attempt: &Attempt<'_>, new: &Value) -> Result<Option<Value>> {
+    pub async fn mutate(&self, attempt: &AdmissionRequest<'_>, new: &Value) -> Result<Option<Value>> {
         let Some((mut view, operations)) = self.review(attempt, new).await? else { return Ok(None) };
         if operations.is_empty() {
             return Ok(Some(new.clone()));
@@ -105,26 +105,28 @@ impl Webhook {
         }
     }
 
-    pub async fn validate(&self, attempt: &Attempt<'_>, new: &Value) -> Result<()> {
+    pub async fn validate(&self, attempt: &AdmissionRequest<'_>, new: &Value) -> Result<()> {
         self.review(attempt, new).await.map(drop)
     }
 
     /// What the webhook has seen, and its patch. `None` if it was not called, or its failure is ignored.
-    async fn review(&self, attempt: &Attempt<'_>, new: &Value) -> Result<Option<(View, Vec<Value>)>> {
+    async fn review(&self, attempt: &AdmissionRequest<'_>, new: &Value) -> Result<Option<(View, Vec<Value>)>> {
         let Some(served) = self.matcher.matches(attempt, new).await? else { return Ok(None) };
         let mut scope = Scope::new(attempt, attempt.view(served, new).await?, Value::Null);
         match scope.meets(&self.conditions).await? {
             Ok(true) => {}
             Err(error) if !self.ignores_errors => {
                 let reason = format!("a match condition of the webhook {:?} failed: {error}", self.name);
-                return Err(Failure::forbidden_for(attempt.subject(), &reason));
+                return Err(ApiError::forbidden_for(attempt.subject(), &reason));
             }
             Ok(false) | Err(_) => return Ok(None),
         }
         let Verdict { response, operations } = match self.call(&scope.view).await {
             Ok(verdict) => verdict,
             // A client must not get past the webhook by overloading it.
-            Err(error @ CallError::Busy) => return Err(Failure::too_many(format!("webhook {:?}: {error}", self.name))),
+            Err(error @ CallError::Busy) => {
+                return Err(ApiError::too_many(format!("webhook {:?}: {error}", self.name)));
+            }
             Err(CallError::Failed(error)) if self.ignores_errors => {
                 tracing::warn!(webhook = self.name, error, "a webhook failed, but its failurePolicy admits the write");
                 return Ok(None);
@@ -143,7 +145,7 @@ impl Webhook {
             ("", "") => format!("{denied} without explanation"),
             ("", explanation) | (explanation, _) => format!("{denied}: {explanation}"),
         };
-        Err(Failure::of_webhook(&response["status"], message))
+        Err(ApiError::of_webhook(&response["status"], message))
     }
 
     async fn call(&self, view: &View) -> Result<Verdict, CallError> {
@@ -184,9 +186,9 @@ impl Webhook {
         }
     }
 
-    fn failure(&self, reason: &str) -> Failure {
+    fn failure(&self, reason: &str) -> ApiError {
         let Webhook { name, configuration, .. } = self;
-        Failure::internal(format!(
+        ApiError::internal(format!(
             "Internal error occurred: failed calling webhook {name:?}: {reason}; fix the webhook, or change it with \
              `kubectl edit {configuration}`"
         ))

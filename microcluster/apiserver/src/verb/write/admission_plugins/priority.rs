@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::store::kinds::priority_classes::{CLASSES, DEFAULT_POLICY, system_class};
 use crate::store::objects::{Freshness, Place, Store};
 use crate::verb::write::target::Target;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{name, provide, text};
 
 /// Sets the priority and the preemption policy of a new pod. An update that omits them keeps them.
@@ -16,7 +16,7 @@ pub(super) async fn resolve(target: &Target, old: Option<&Value>, pod: &mut Valu
         }
         return Ok(());
     }
-    let forbidden = |reason: String| Failure::forbidden_for(target.subject(name(pod)), &reason);
+    let forbidden = |reason: String| ApiError::forbidden_for(target.subject(name(pod)), &reason);
     let class = match text(pod, "/spec/priorityClassName") {
         "" => default_class(&target.store).await?.unwrap_or_else(|| json!({})),
         name => {
@@ -56,7 +56,7 @@ pub(super) async fn check_default(target: &Target, old: Option<&Value>, class: &
         return Ok(());
     };
     let reason = format!("PriorityClass {} is already marked as default. Only one default can exist", name(&other));
-    Err(Failure::forbidden_for(target.subject(name(class)), &reason))
+    Err(ApiError::forbidden_for(target.subject(name(class)), &reason))
 }
 
 /// If concurrent requests have made several classes the default, the lowest one counts.

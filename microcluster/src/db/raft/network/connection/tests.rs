@@ -93,8 +93,8 @@ async fn waits_for_a_slow_answer_while_the_peer_answers_pings() {
     let mut far = far.recv().await.unwrap();
     assert_eq!(read_write(&mut far).await, [kind::SUBMIT]);
     let (mut pings, begun) = (1, Instant::now());
-    while begun.elapsed() < SILENCE_MAX + CHECK_INTERVAL {
-        let asked = tokio::time::timeout(SILENCE_MAX, read_write(&mut far)).await;
+    while begun.elapsed() < IDLE_TIMEOUT + CHECK_INTERVAL {
+        let asked = tokio::time::timeout(IDLE_TIMEOUT, read_write(&mut far)).await;
         assert_eq!(asked.unwrap(), [kind::PING]);
         pings += 1;
         far.write_all(&answer(pings, Reply::Pong(Pong { node_id: 2, applied_index: 0 }))).await.unwrap();

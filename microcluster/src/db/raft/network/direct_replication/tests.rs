@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::db::entry::Entry;
 use crate::db::log::{Disk, LogOptions, open_on_disk};
-use crate::db::raft::leader_log::LeadingLog;
+use crate::db::raft::leader_log::LeaderLog;
 use crate::db::raft::network::message::{Frame, Reply};
 use crate::db::raft::network::testing;
 use crate::db::raft::{PeerConnector, PeerStream};
@@ -105,7 +105,7 @@ async fn followers_get_heartbeats_during_a_sync_of_the_leader() {
     let (replication, disk) = (Arc::new(replication), Disk::default());
     let log = open_on_disk(&disk, LogOptions::default()).unwrap();
     let sends = Arc::clone(&replication);
-    let mut store = LeadingLog::new(log.clone(), 1, move |queued| sends.send(queued));
+    let mut store = LeaderLog::new(log.clone(), 1, move |queued| sends.send(queued));
     store.save_vote(&vote()).await.unwrap();
     store.blocking_append(entries(0..=4)).await.unwrap();
     let mut heard = async |change: Pin<Box<dyn Future<Output = ()> + Send>>| {

@@ -10,7 +10,7 @@ use tokio_util::codec::Decoder;
 
 use super::*;
 use crate::db::entry::{
-    Body, Command, Entry, Outcome, QueryResult, Request, RequestId, Scope, Seen, Statement, Touched, Value,
+    AccessedTables, Body, Command, Entry, Outcome, QueryResult, Request, RequestId, Scope, Seen, Statement, Value,
 };
 use crate::fuzz::{almost, cases};
 
@@ -76,7 +76,7 @@ fn call() -> impl Strategy<Value = Call> {
     );
     let tables = || proptest::collection::btree_set("[a-z]{0,6}", 0..3);
     let touched = (tables(), tables(), any::<bool>());
-    let touched = touched.prop_map(|(reads, writes, schema)| Touched { reads, writes, schema });
+    let touched = touched.prop_map(|(reads, writes, schema)| AccessedTables { reads, writes, schema });
     let seen = (any::<u64>(), touched).prop_map(|(index, touched)| Seen { index, touched });
     let submit = (request(), option(seen), any::<bool>())
         .prop_map(|(request, seen, resent)| Call::Submit(Submission { request, seen, resent }));
@@ -88,7 +88,7 @@ fn call() -> impl Strategy<Value = Call> {
         Just(()).prop_map(|()| Call::Ping),
         Just(()).prop_map(|()| Call::Campaign),
         Just(()).prop_map(|()| Call::Clock),
-        Just(()).prop_map(|()| Call::Room),
+        Just(()).prop_map(|()| Call::Space),
         Just(()).prop_map(|()| Call::Activity),
         any::<u32>().prop_map(Call::Cancel),
         any::<u64>().prop_map(|lease| Call::Lock(LockCall::Renew { lease })),
@@ -106,7 +106,7 @@ fn reply() -> impl Strategy<Value = Reply> {
         vote().prop_map(Reply::Snapshot),
         any::<u64>().prop_map(|index| Reply::ReadIndex(Ok(index))),
         any::<(u64, u64)>().prop_map(|(node_id, applied_index)| Reply::Pong(Pong { node_id, applied_index })),
-        (any::<u64>(), outcome).prop_map(|(index, outcome)| Reply::Submit(Ok(Answer { index, outcome }))),
+        (any::<u64>(), outcome).prop_map(|(index, outcome)| Reply::Submit(Ok(WriteResponse { index, outcome }))),
         Just(()).prop_map(|()| Reply::Submit(Err(SubmitError::NoQuorum))),
         any::<String>().prop_map(Reply::Failed),
         any::<bool>().prop_map(Reply::WouldVote),

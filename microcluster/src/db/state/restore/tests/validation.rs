@@ -18,7 +18,7 @@ fn prepare(script: &str) -> Result<Vec<String>, String> {
     application.execute_batch("PRAGMA foreign_keys = OFF; PRAGMA synchronous = OFF").unwrap();
     application.execute_batch(script).unwrap();
     drop(application);
-    let prepared = keep_product_tables(&path, &[], &["CREATE TABLE core_cluster_members(name)"]);
+    let prepared = keep_application_tables(&path, &[], &["CREATE TABLE core_cluster_members(name)"]);
     let prepared = prepared.map_err(|error| error.to_string())?;
     assert!(!content(&path).contains("CREATE TABLE core_"));
     Ok(prepared.warnings)
@@ -139,6 +139,6 @@ fn the_keys_of_the_source_cluster_are_erased_from_the_file() {
     Connection::open(&path).unwrap().execute_batch(script).unwrap();
     let has_key = || std::fs::read(&path).unwrap().windows(6).any(|bytes| bytes == b"s3cret");
     assert!(has_key());
-    keep_product_tables(&path, &[], &[]).unwrap();
+    keep_application_tables(&path, &[], &[]).unwrap();
     assert!(!has_key());
 }

@@ -4,12 +4,12 @@ use serde_json::Value;
 
 use super::Binding;
 use crate::verb::write::admission::expression::Scope;
-use crate::verb::write::admission::request::Attempt;
-use crate::wire::api_error::{Failure, Result};
+use crate::verb::write::admission::request::AdmissionRequest;
+use crate::wire::api_error::{ApiError, Result};
 
 impl Binding {
     /// The object after the mutations of the policy. `None` if the write does not concern the policy.
-    pub async fn mutate(&self, attempt: &Attempt<'_>, new: &Value) -> Result<Option<Value>> {
+    pub async fn mutate(&self, attempt: &AdmissionRequest<'_>, new: &Value) -> Result<Option<Value>> {
         let served = if new.is_null() { None } else { self.matches(attempt, new).await? };
         let Some(served) = served else { return Ok(None) };
         let Some(all) = self.unless_ignored(attempt, self.params(attempt).await?)? else { return Ok(None) };
@@ -31,12 +31,12 @@ impl Binding {
     }
 
     /// Turns an error of the policy into a refusal, or into `None` if the policy ignores errors.
-    fn unless_ignored<T>(&self, attempt: &Attempt<'_>, result: Result<T, String>) -> Result<Option<T>> {
+    fn unless_ignored<T>(&self, attempt: &AdmissionRequest<'_>, result: Result<T, String>) -> Result<Option<T>> {
         match result {
             Err(error) if !self.policy.ignores_errors => {
                 let message =
                     format!("policy '{}' with binding '{}' denied request: {error}", self.policy.name, self.name);
-                Err(Failure::of_policy(attempt.subject(), "Forbidden", &message))
+                Err(ApiError::of_policy(attempt.subject(), "Forbidden", &message))
             }
             result => Ok(result.ok()),
         }

@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use super::Binding;
 use crate::verb::write::admission::expression::Scope;
-use crate::verb::write::admission::request::Attempt;
+use crate::verb::write::admission::request::AdmissionRequest;
 use crate::verb::write::admission::validation::Annotation;
-use crate::wire::api_error::{Failure, Result};
+use crate::wire::api_error::{ApiError, Result};
 
 const ANNOTATION_CHARACTERS_MAX: usize = 10 << 10;
 /// The key in the audit log for the failures of bindings with the action `Audit`.
@@ -21,7 +21,7 @@ struct Violation<'a> {
 
 impl Binding {
     /// Runs the policy with each of its parameters, and does what the binding asks for if a validation fails.
-    pub async fn validate(&self, attempt: &Attempt<'_>, new: &Value) -> Result<()> {
+    pub async fn validate(&self, attempt: &AdmissionRequest<'_>, new: &Value) -> Result<()> {
         let Some(served) = self.matches(attempt, new).await? else { return Ok(()) };
         let mut violations = Vec::new();
         match self.params(attempt).await? {
@@ -36,7 +36,7 @@ impl Binding {
         self.act(attempt, &violations)
     }
 
-    async fn violations(&self, attempt: &Attempt<'_>, scope: &mut Scope<'_>) -> Result<Vec<Violation<'_>>> {
+    async fn violations(&self, attempt: &AdmissionRequest<'_>, scope: &mut Scope<'_>) -> Result<Vec<Violation<'_>>> {
         match scope.meets(&self.policy.conditions).await? {
             Ok(true) => {}
             Ok(false) => return Ok(Vec::new()),
@@ -70,7 +70,7 @@ impl Binding {
     }
 
     /// The texts are those of Kubernetes.
-    fn act(&self, attempt: &Attempt<'_>, violations: &[Violation<'_>]) -> Result<()> {
+    fn act(&self, attempt: &AdmissionRequest<'_>, violations: &[Violation<'_>]) -> Result<()> {
         let Some(first) = violations.first() else { return Ok(()) };
         let has = |action: &str| self.actions.iter().any(|given| given == action);
         let source = format!("ValidatingAdmissionPolicy '{}' with binding '{}'", self.policy.name, self.name);
@@ -87,15 +87,15 @@ impl Binding {
                 })
             });
             let annotations = &mut attempt.admission.remarks.lock().annotations;
-            let former = annotations.get(AUDIT_KEY).and_then(|former| serde_json::from_str(former).ok());
-            let mut all: Vec<Value> = former.unwrap_or_default();
+            let previous = annotations.get(AUDIT_KEY).and_then(|previous| serde_json::from_str(previous).ok());
+            let mut all: Vec<Value> = previous.unwrap_or_default();
             let added: Vec<Value> = entries.filter(|entry| !all.contains(entry)).collect();
             all.extend(added);
             annotations.insert(AUDIT_KEY.into(), Value::Array(all).to_string());
         }
         if has("Deny") {
             let message = format!("{source} denied request: {}", first.message);
-            return Err(Failure::of_policy(attempt.subject(), first.reason, &message));
+            return Err(ApiError::of_policy(attempt.subject(), first.reason, &message));
         }
         Ok(())
     }
