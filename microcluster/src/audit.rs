@@ -17,7 +17,7 @@ use self::file::RotatedFile;
 
 /// Most lines that wait for the disk.
 const LINES_MAX: usize = 10_000;
-/// Most refused requests of unknown clients in a second that are written, so that they cannot push out other lines.
+/// Most rejected requests of unknown clients in a second that are written, so that they cannot push out other lines.
 const UNAUTHENTICATED_CLIENTS_MAX: u32 = 10;
 
 /// The audit log of a daemon. Cheap to clone.
@@ -39,7 +39,7 @@ enum Message {
     Close,
 }
 
-/// The refused requests of unknown clients in the present second.
+/// The rejected requests of unknown clients in the present second.
 #[derive(Debug)]
 struct UnauthenticatedRequests {
     since: Instant,
@@ -75,7 +75,7 @@ impl AuditLog {
         self.0.lost.load(Ordering::Relaxed)
     }
 
-    /// Whether a refused request of an unknown client is written. If so, returns how many were left out before it.
+    /// Whether a rejected request of an unknown client is written. If so, returns how many were left out before it.
     pub fn admit_unauthenticated(&self) -> Option<u64> {
         let mut unauthenticated_clients = self.0.unauthenticated_clients.lock();
         if unauthenticated_clients.since.elapsed() >= Duration::from_secs(1) {

@@ -127,11 +127,11 @@ impl Unattended {
     }
 }
 
-/// What the product and the operator set, fixed while the daemon runs.
+/// What the application and the operator set, fixed while the daemon runs.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub state_dir: PathBuf,
-    /// Version of the product.
+    /// Version of the application.
     pub version: String,
     pub heartbeat_interval: Duration,
     pub verify_interval: Duration,
@@ -145,7 +145,7 @@ pub(crate) struct Settings {
     /// Group that may use the control socket, by name or number.
     pub socket_group: Option<String>,
     pub pre_init_listen: Option<Address>,
-    /// How many schema updates the product has.
+    /// How many schema updates the application has.
     pub schema_external_version: u64,
     pub api_extensions: Vec<String>,
     pub serves_since: ServesSince,
@@ -154,13 +154,13 @@ pub(crate) struct Settings {
     pub servers: BTreeMap<Name, Option<Address>>,
     /// Servers without TLS may listen beyond loopback.
     pub allow_plain_http: bool,
-    /// Requests to the product and of SQL that are handled at the same time.
+    /// Requests to the application and of SQL that are handled at the same time.
     pub requests_max: usize,
-    /// How long a request to the product may take until its answer begins, unless its action has a timeout.
+    /// How long a request to the application may take until its answer begins, unless its action has a timeout.
     pub request_timeout: Option<Duration>,
     /// How long a stopping daemon lets requests go on.
     pub drain_timeout: Duration,
-    /// How long a hook of the product may take.
+    /// How long a hook of the application may take.
     pub hook_timeout: Duration,
     /// How long `on_start` may take, if that differs.
     pub on_start_timeout: Option<Duration>,
@@ -170,7 +170,7 @@ pub(crate) struct Settings {
     pub pending_timeout: Duration,
     /// The version number of the SQLite that applies statements.
     pub sqlite: u64,
-    /// How many schema updates each module has; `None` for a module that the product has given up.
+    /// How many schema updates each module has; `None` for a module that the application has given up.
     pub modules: BTreeMap<String, Option<u64>>,
     /// The backups that this member makes by itself.
     pub backups: Option<BackupSchedule>,
@@ -215,7 +215,7 @@ impl Settings {
         self.listen.unwrap_or(cluster)
     }
 
-    /// All API extensions: the daemon's own and the product's.
+    /// All API extensions: the daemon's own and the application's.
     pub fn extensions(&self) -> Vec<String> {
         let internal = EXTENSIONS_INTERNAL.iter().map(ToString::to_string);
         internal.chain(self.api_extensions.iter().cloned()).collect()

@@ -115,7 +115,7 @@ pub(crate) fn run(application: Application) -> BoxFuture<'static, Result<(), Run
 
 /// Starts a daemon, and returns when it is up.
 pub(crate) fn start(application: Application) -> BoxFuture<'static, Result<Handle, StartError>> {
-    // Boxed, like `run`: otherwise the crate of every product would compile the whole daemon again.
+    // Boxed, like `run`: otherwise the crate of every application would compile the whole daemon again.
     Box::pin(start::start(application))
 }
 
@@ -150,7 +150,7 @@ async fn run_until_ended(application: Application) -> Result<(), RunError> {
 enum Internal {
     Stop,
     Reload,
-    /// The member's files are damaged; the text says why.
+    /// The member's files are corrupt; the text says why.
     Rebuild(String),
     /// The cluster removed this member while it was away.
     Removed,
@@ -324,7 +324,7 @@ async fn transfer_leadership(node: &Node) {
 }
 
 impl CoreShared {
-    /// Runs the product's hook `on_start`. The daemon is ready after that.
+    /// Runs the application's hook `on_start`. The daemon is ready after that.
     fn begin_on_start(self: &Arc<Self>) {
         let shared = self.clone();
         self.changes.spawn("on_start", async move {

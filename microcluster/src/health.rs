@@ -22,7 +22,7 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 /// The checks of the daemon itself.
 const OWN: [&str; 4] = ["running", "started", "member", "quorum"];
 
-/// A check of the product.
+/// A check of the application.
 #[derive(Clone)]
 pub(crate) struct Check {
     name: String,
@@ -69,7 +69,7 @@ impl Check {
 }
 
 impl Health {
-    /// Refuses checks that could not be told apart.
+    /// Rejects checks that could not be told apart.
     pub fn new(checks: Vec<Check>) -> Result<Health, String> {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         for (place, Check { name, .. }) in checks.iter().enumerate() {
@@ -83,7 +83,7 @@ impl Health {
         Ok(Health { checks, last: Mutex::default() })
     }
 
-    /// The checks of the product and its modules that fail, with their reasons.
+    /// The checks of the application and its modules that fail, with their reasons.
     pub async fn failed_checks(&self, state: &State) -> BTreeMap<String, String> {
         let outcomes = self.outcomes(state).await.into_iter().filter(|outcome| !OWN.contains(&outcome.name.as_str()));
         outcomes.filter_map(|outcome| Some((outcome.name, outcome.failure?))).collect()

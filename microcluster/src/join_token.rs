@@ -67,7 +67,7 @@ impl JoinToken {
     }
 }
 
-/// Errors name only the place of a mistake. The parser's messages quote the text, and in a damaged token the secret can
+/// Errors name only the place of a mistake. The parser's messages quote the text, and in a corrupt token the secret can
 /// be anywhere.
 fn parse(json: &[u8]) -> Result<JoinToken, String> {
     let mut deserializer = serde_json::Deserializer::from_slice(json);

@@ -58,7 +58,7 @@ impl Listener {
         Listener::tls_within(limits, tcp, config, kind, api)
     }
 
-    /// A server of the product without TLS.
+    /// A server of the application without TLS.
     pub fn plain(tcp: TcpListener, api: Api) -> Listener {
         Listener::start("plain connections", Limits::within(files_max()), api, async |server| {
             accept::plain_loop(TcpListener::from_std(tcp.into_std()?)?, server).await;

@@ -75,7 +75,7 @@ impl Issuers {
         self.0.iter().map(|issuer| issuer.settings.public()).collect()
     }
 
-    /// The user of a token. `None` for a token that names none of these issuers: it may be one of the product.
+    /// The user of a token. `None` for a token that names none of these issuers: it may be one of the application.
     pub(crate) async fn verify(&self, token: &str, now: Timestamp) -> Result<Option<Verified>, TokenError> {
         let Some(token) = Token::parse(token) else { return Ok(None) };
         let Some(issuer) = self.0.iter().find(|issuer| token.issuer() == Some(&issuer.settings.url)) else {

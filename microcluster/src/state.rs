@@ -84,7 +84,7 @@ struct Shared {
     server_certificate: CertificateCell,
     metrics: Metrics,
     audit: Option<AuditLog>,
-    /// A place for each request to the product and of SQL.
+    /// A place for each request to the application and of SQL.
     request_slots: FairShare,
     /// Cancelled when the hook `on_start` is done.
     started: CancellationToken,
@@ -430,7 +430,7 @@ impl State {
         State(self.0.clone(), Some(Arc::new(HookCall { node, cancelled, new_identity, fence: None })))
     }
 
-    /// The state for a job, whose writes are refused once the fence is closed.
+    /// The state for a job, whose writes are rejected once the fence is closed.
     pub(crate) fn for_job(&self, node: Arc<Node>, cancelled: CancellationToken, fence: Fence) -> State {
         State(
             self.0.clone(),

@@ -160,7 +160,7 @@ impl TrustSet {
         sync_directory(truststore)
     }
 
-    /// Reads the cache on disk, without damaged files: any member is enough to fetch the member table, which is the
+    /// Reads the cache on disk, without corrupt files: any member is enough to fetch the member table, which is the
     /// truth.
     pub fn load(truststore: &Path) -> Result<TrustSet, FileError> {
         let error = |source| FileError { action: "read", path: truststore.into(), source };
@@ -346,7 +346,7 @@ mod tests {
     proptest! {
         #![proptest_config(cases(256))]
 
-        /// A damaged file must not hide the others.
+        /// A corrupt file must not hide the others.
         #[test]
         fn any_file_is_a_member_or_is_ignored(
             corrupt in prop_oneof![

@@ -89,7 +89,7 @@ impl Client {
         if head.headers.get(CONTENT_TYPE).is_some_and(|kind| kind == "application/sql") {
             return Ok(SqlDumpStream { client: self.clone(), source: Source::Stream(body) });
         }
-        // A refusal, or the whole dump from a daemon of an earlier version.
+        // A rejection, or the whole dump from a daemon of an earlier version.
         let client = self.response_limit(DUMP_BYTES_MAX);
         let body = client.within_timeout(client.read(body)).await?;
         if !head.status.is_success() {

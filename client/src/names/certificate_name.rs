@@ -65,7 +65,7 @@ impl FromStr for CertificateName {
         }
         let name = text.strip_suffix('.').unwrap_or(text);
         let domain = match name.strip_prefix("*.") {
-            // Clients refuse a wildcard directly below a top-level domain.
+            // Clients reject a wildcard directly below a top-level domain.
             Some(domain) => Some(domain).filter(|domain| domain.contains('.')),
             None => Some(name),
         };

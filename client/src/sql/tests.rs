@@ -90,7 +90,7 @@ fn statements_have_lines_and_offsets() {
 fn a_nul_byte_between_statements_is_a_blank() {
     assert_eq!(texts("SELECT 1;\n\0\n\0SELECT 2;"), ["SELECT 1;", "SELECT 2;"]);
     assert_eq!(texts("SELECT 1 \0\n\0"), ["SELECT 1 "]);
-    // Within a statement the NUL byte stays, so that the caller can refuse the statement.
+    // Within a statement the NUL byte stays, so that the caller can reject the statement.
     assert_eq!(texts("SELECT 1 \0 + 1; SELECT '\0'"), ["SELECT 1 \0 + 1;", "SELECT '\0'"]);
 }
 

@@ -96,7 +96,7 @@ serde_as_text!(Timestamp);
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Fails only outside the years 0 to 9999, which every constructor refuses.
+        // Fails only outside the years 0 to 9999, which every constructor rejects.
         f.write_str(&self.0.format(&Rfc3339).map_err(|_| fmt::Error)?)
     }
 }

@@ -21,9 +21,9 @@ use crate::state::{Lifecycle, LifecycleError, State};
 use crate::tasks::panic_message;
 use crate::trust_store::TrustedAs;
 
-/// How long a request waits for a daemon that starts, so that a restart refuses no request.
+/// How long a request waits for a daemon that starts, so that a restart rejects no request.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a product's check may take when it is repeated for an open request.
+/// How long an application's check may take when it is repeated for an open request.
 const RECHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The caller, for routes that need it and for forwarded requests. A member may name the caller for whom it forwards
@@ -93,7 +93,7 @@ pub(super) async fn check(route: &Route, context: &RequestContext, head: Head<'_
     Ok(())
 }
 
-/// Runs the product's check again from time to time, and revokes the request once the check rejects its caller.
+/// Runs the application's check again from time to time, and revokes the request once the check rejects its caller.
 pub(super) fn repeat_check(check: &AccessCheck, context: &RequestContext, head: Head<'_>, revocation: &Revocation) {
     let Some(check) = check.is_repeated.then(|| check.clone()) else { return };
     let (state, caller) = (context.state.clone(), context.caller.clone().unwrap_or(Caller::Anonymous));
@@ -123,7 +123,7 @@ async fn run_check(check: &AccessCheck, state: &State, caller: Caller, head: Hea
 
 async fn wait_for_start(state: &State) {
     let started = state.until(|lifecycle| !matches!(lifecycle, Lifecycle::Starting));
-    // After the timeout, the check of the phase refuses the request.
+    // After the timeout, the check of the phase rejects the request.
     tokio::time::timeout(START_TIMEOUT, started).await.ok();
 }
 
@@ -165,7 +165,7 @@ async fn check_access(route: &Route, context: &RequestContext, headers: &HeaderM
     }
 }
 
-/// Refuses a member whose database stems from another recovery than this member's, because the two may belong to
+/// Rejects a member whose database stems from another recovery than this member's, because the two may belong to
 /// different clusters by now. Clients and members of earlier versions send no such header.
 fn check_recovery(context: &RequestContext, header: Option<&HeaderValue>) -> Result<(), Error> {
     let (Some(header), Ok(node)) = (header, context.state.joined_node()) else { return Ok(()) };

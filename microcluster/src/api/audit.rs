@@ -60,7 +60,7 @@ struct Line {
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<u16>,
     took_ms: u64,
-    /// Refused requests of unknown clients before this one that have no line.
+    /// Rejected requests of unknown clients before this one that have no line.
     #[serde(skip_serializing_if = "is_zero")]
     left_out: u64,
 }

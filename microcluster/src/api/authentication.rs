@@ -104,7 +104,7 @@ pub(super) fn user_of_cluster(context: &RequestContext, request: &Request) -> Au
 }
 
 /// The unknown credentials that are worth a question to the cluster. A certificate is only on a route for users: on the
-/// other routes of a product it may belong to a client that only the product knows.
+/// other routes of an application it may belong to a client that only the application knows.
 pub(super) fn to_look_up(route: &Route, shown: Shown) -> Option<Shown> {
     if route.is_for_users() {
         return Some(shown);
@@ -114,7 +114,7 @@ pub(super) fn to_look_up(route: &Route, shown: Shown) -> Option<Shown> {
     (!route.is_core() && secrets != [None; 2]).then_some(secrets)
 }
 
-/// Finds the user of a request in the newest state of the cluster. A client takes the refusal of its credential for
+/// Finds the user of a request in the newest state of the cluster. A client takes the rejection of its credential for
 /// final, so an old state must not decide.
 pub(super) async fn look_up(context: &RequestContext, shown: Shown) -> Result<Option<Arc<Credential>>, Error> {
     let node = match context.state.joined_node() {
@@ -133,7 +133,7 @@ pub(super) async fn look_up(context: &RequestContext, shown: Shown) -> Result<Op
 }
 
 /// Finds the user of an issuer's token. `None` for a token that names no issuer of this daemon, and that may be one of
-/// the product.
+/// the application.
 pub(super) async fn verify(context: &RequestContext, token: Secret) -> Result<Option<Arc<Credential>>, Error> {
     let credential = context.state.issued_credential(token.expose()).await?;
     Ok(credential.inspect(|credential| context.connection.user.note(credential)))
@@ -187,7 +187,7 @@ pub(super) fn add_warning(headers: &mut HeaderMap, warning: &str) {
     }
 }
 
-/// The refusal for an unknown client. It does not tell whether a token or a session ever existed.
+/// The rejection for an unknown client. It does not tell whether a token or a session ever existed.
 pub(super) fn unknown(users: &Users, headers: &HeaderMap, certificate: Option<Fingerprint>) -> Error {
     let is_for_users = *users != Users::None;
     if is_for_users && bearer_token(headers).is_some() {

@@ -80,7 +80,7 @@ pub(super) fn too_large(max: usize) -> Error {
     Error::too_large(format!("the request body is larger than {max} bytes"))
 }
 
-/// Throws away the body of a request that is refused before its handler runs.
+/// Throws away the body of a request that is rejected before its handler runs.
 pub(super) async fn drain_rejected(request: &mut Request, is_known: bool) {
     if (is_known || is_short(request.body())) && !is_withheld(request) {
         Box::pin(drain(request.body_mut(), DRAIN_BYTES_MAX)).await;

@@ -110,7 +110,7 @@ impl Caller {
             Caller::Anonymous => "anonymous".to_owned(),
             Caller::Member(name) => format!("member {name}"),
             Caller::Certificate(fingerprint) => format!("certificate {fingerprint}"),
-            // Earlier versions take this form for an unknown client, and refuse it.
+            // Earlier versions take this form for an unknown client, and reject it.
             Caller::User(User { name, groups, issued: Some(issued) }) => {
                 format!("issued {}", STANDARD.encode(serde_json::to_vec(&(name, groups, issued)).unwrap_or_default()))
             }

@@ -85,8 +85,8 @@ struct PathRoutes {
 }
 
 impl Api {
-    /// The Core API and the product's routes beside it, as far as this listener serves them. `tasks` own the requests
-    /// that continue without their client.
+    /// The Core API and the application's routes beside it, as far as this listener serves them. `tasks` own the
+    /// requests that continue without their client.
     pub fn core(listener: ListenerKind, application: &[Route], state: &State, tasks: &Tasks) -> Api {
         let routes = table().into_iter().chain(application.iter().cloned());
         Api::of(routes.filter(|route| route.listeners.contains(&listener)), state, tasks)
@@ -293,7 +293,7 @@ impl PathRoutes {
         response
     }
 
-    /// `unsure` is why this member cannot tell which user has sent the request, or why it refuses an issuer's token.
+    /// `unsure` is why this member cannot tell which user has sent the request, or why it rejects an issuer's token.
     /// `user_check` repeats the application's own authentication.
     async fn check_and_respond(
         &self,
@@ -320,7 +320,7 @@ impl PathRoutes {
             Err(LifecycleError::ShuttingDown.into())
         } else {
             let checked = check(route, context, Head::of(request)).await;
-            // The product's check may have let the client through to a handler that refuses it.
+            // The application's check may have let the client through to a handler that rejects it.
             unsure.filter(|_| checked.is_err() || route.check.is_some()).map_or(checked, Err)
         };
         if let Err(e) = checked {

@@ -45,7 +45,7 @@ impl From<db::Error> for Error {
             db::Error::Conflict { .. } | db::Error::Constraint { unique: true, .. } | db::Error::Fenced { .. } => {
                 Error::conflict(message)
             }
-            // The text of SQLite names tables, and only the author of the product can mend the statement.
+            // The text of SQLite names tables, and only the author of the application can mend the statement.
             db::Error::Sql { .. } | db::Error::Refused { .. } => {
                 Error::internal("the daemon ran invalid SQL; see its log for details").caused_by(error)
             }
@@ -422,7 +422,7 @@ fn relayed(code: u16, message: String, retry_after: Option<Duration>) -> Error {
     }
 }
 
-/// A product's configuration comes from the caller of `init`, so an error in it is a bad request.
+/// An application's configuration comes from the caller of `init`, so an error in it is a bad request.
 impl From<client::InitConfigError> for Error {
     fn from(error: client::InitConfigError) -> Error {
         Error::bad_request(error.to_string())
@@ -445,7 +445,7 @@ impl From<HeartbeatError> for Error {
     }
 }
 
-/// The product chooses the status for a failure of its hook. A panic or a timeout of the hook is an internal error.
+/// The application chooses the status for a failure of its hook. A panic or a timeout of the hook is an internal error.
 fn hook_status(error: &HookError) -> StatusCode {
     match error {
         HookError::Failed { error, .. } => error.status(),

@@ -32,7 +32,7 @@ pub(super) struct PathName(pub Name);
 /// The query of the address.
 pub(super) struct Flags(Uri);
 
-/// For any type of router state, because the routers that a product mounts have their own.
+/// For any type of router state, because the routers that an application mounts have their own.
 impl<S: Sync> FromRequestParts<S> for State {
     type Rejection = Error;
 
@@ -180,7 +180,7 @@ fn parse_object<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     parse_with_path(check_object(bytes)?)
 }
 
-/// Refuses lists, because serde would read a list as the fields of an object in their order.
+/// Rejects lists, because serde would read a list as the fields of an object in their order.
 fn check_object(bytes: &[u8]) -> Result<&[u8], Error> {
     match bytes.iter().find(|byte| !byte.is_ascii_whitespace()) {
         Some(b'{') => Ok(bytes),

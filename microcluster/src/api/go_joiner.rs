@@ -13,7 +13,7 @@ use crate::state::State;
 /// The user agent of programs in Go begins with this.
 const GO_AGENT: &[u8] = b"Go-http-client/";
 
-/// Refuses a joiner in Go with a valid token. Without one, the later check of the token refuses it, and so tells it
+/// Rejects a joiner in Go with a valid token. Without one, the later check of the token rejects it, and so tells it
 /// nothing about the cluster.
 pub(super) async fn reject(state: &State, headers: &HeaderMap, secret: &Secret) -> Result<(), Error> {
     if !headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(GO_AGENT)) {

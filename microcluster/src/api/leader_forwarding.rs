@@ -33,7 +33,7 @@ const CORE_TIMEOUT: Duration = Duration::from_secs(60);
 const WAY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most hooks that one request runs one after the other: a removal runs one before it and one after it.
 const HOOKS_MAX: u32 = 2;
-/// How long another member may take for a product's action that has no timeout.
+/// How long another member may take for an application's action that has no timeout.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(600);
 /// The longest timeout of an action that counts, so that sums of timeouts do not overflow.
 const ACTION_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);

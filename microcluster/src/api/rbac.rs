@@ -15,7 +15,7 @@ pub(crate) enum Users {
 const ADMINS: &str = "admins";
 /// May read what holds no secret: no SQL, because the database has the key of the cluster, and no tokens.
 pub(super) const VIEWERS: &str = "viewers";
-/// May list, approve, refuse and label machines.
+/// May list, approve, reject and label machines.
 pub(super) const APPROVERS: &str = "approvers";
 
 impl Users {

@@ -31,7 +31,7 @@ pub(crate) enum ListenerKind {
     Tls,
     /// The address that is open until bootstrap or join.
     PreInit,
-    /// An additional server of the product.
+    /// An additional server of the application.
     Additional,
 }
 
@@ -115,7 +115,7 @@ pub(crate) enum Phase {
     Member,
     /// As [`Phase::Current`], and also while an upgrade fails, because the request can mend the reason.
     Repair,
-    /// Member whose database has the schema that the product needs.
+    /// Member whose database has the schema that the application needs.
     Current,
 }
 
@@ -143,7 +143,7 @@ pub(crate) type ErrorForm = Arc<dyn Fn(&Method, &Error) -> Response + Send + Syn
 type CheckFunction =
     dyn Fn(State, Caller, Head<'_>) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send>> + Send + Sync;
 
-/// A product's own access check.
+/// An application's own access check.
 #[derive(Clone)]
 pub(crate) struct AccessCheck {
     pub run: Arc<CheckFunction>,

@@ -45,7 +45,7 @@ impl HttpBody for Ended {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        // Checked first, because the next piece may always be ready.
+        // Checked first, because the next chunk may always be ready.
         if self.over.poll_unpin(context).is_ready() {
             (self.body, self.over) = (Body::empty(), std::future::pending().boxed());
         }

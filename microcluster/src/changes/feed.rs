@@ -127,7 +127,7 @@ impl FeedChange {
     }
 
     fn read(row: &Row<'_>) -> rusqlite::Result<FeedChange> {
-        // A product can store a text that is not UTF-8.
+        // An application can store a text that is not UTF-8.
         let text = |column: &str| {
             Ok::<_, rusqlite::Error>(match row.get_ref(column)? {
                 ValueRef::Text(text) => Some(String::from_utf8_lossy(text).into_owned()),
@@ -147,7 +147,7 @@ impl FeedChange {
     }
 }
 
-/// Why the feeds of a product cannot be.
+/// Why the feeds of an application cannot be.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FeedDescriptionError {
     #[error("{name:?} is not a valid feed name: use 1 to {NAME_BYTES_MAX} lowercase letters, digits and underscores")]
@@ -171,7 +171,7 @@ struct OwnFeed {
 }
 
 impl Feeds {
-    /// Checks the feeds of a product before anything is opened. Their tables are checked too, if the schema is SQL
+    /// Checks the feeds of an application before anything is opened. Their tables are checked too, if the schema is SQL
     /// alone.
     pub fn check(feeds: &[(String, Feed)], schema: &[SchemaUpdate]) -> Result<(), FeedDescriptionError> {
         let mut names = BTreeSet::new();
@@ -306,7 +306,7 @@ impl Feeds {
 
 type Plans = Result<Vec<String>, FeedError>;
 
-/// An empty database with the schema of the product; `None` if only a cluster can have it.
+/// An empty database with the schema of the application; `None` if only a cluster can have it.
 pub(crate) fn schema_alone(schema: &[SchemaUpdate]) -> Option<Connection> {
     let connection = Connection::open_in_memory().ok()?;
     connection.set_limit(rusqlite::limits::Limit::SQLITE_LIMIT_ATTACHED, 0).ok()?;

@@ -79,7 +79,7 @@ impl Events {
         self.system_db.execute(&sql, (kind.as_str(), self.local.name.as_str(), detail)).await.map(drop)
     }
 
-    /// Refuses calls about events until all members know them.
+    /// Rejects calls about events until all members know them.
     fn check_enabled(&self) -> Result<(), Error> {
         let upgrading = "cluster events are available once all members run this version; see `microctl cluster list`";
         if self.is_enabled() { Ok(()) } else { Err(Error::unavailable(upgrading).retry_after(10)) }

@@ -38,7 +38,7 @@ pub struct RoleStatus {
 /// The roles of all members by name.
 pub(crate) type RoleChanges = BTreeMap<Name, RoleStatus>;
 
-/// Runs the product's hooks on this member, for its node.
+/// Runs the application's hooks on this member, for its node.
 pub(crate) trait NodeHooks: Send + Sync {
     /// Runs a hook that other members can request.
     fn run(&self, hook: Hook) -> BoxFuture<'_, Result<(), HookError>>;
@@ -46,7 +46,7 @@ pub(crate) trait NodeHooks: Send + Sync {
     fn heartbeat(&self, roles: RoleChanges) -> BoxFuture<'_, Result<(), HookError>>;
     /// Whether the daemon is stopping, so that no further hook starts.
     fn is_stopping(&self) -> bool;
-    /// The timeout of a hook, which is the same on all members because they run the same product.
+    /// The timeout of a hook, which is the same on all members because they run the same application.
     fn timeout(&self) -> Duration;
 }
 

@@ -53,7 +53,7 @@ pub(crate) struct JoinRecord {
     /// The DNS name that `address` was resolved from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<microcluster_client::HostAddress>,
-    /// For the product's hooks.
+    /// For the application's hooks.
     pub config: InitConfig,
     /// The secret of the token, which authenticates the joiner to the leader.
     pub secret: Secret,
@@ -61,7 +61,7 @@ pub(crate) struct JoinRecord {
     pub cluster_key: Secret,
     /// The members to ask for the confirmation. The first one is the member that answered last.
     pub members: Vec<MemberLocal>,
-    /// This is a member with damaged files that joins again. Its product's hooks do not run.
+    /// This is a member with corrupt files that joins again. Its application's hooks do not run.
     #[serde(default)]
     pub is_rebuild: bool,
     /// The hook `post_join` does not run again: it has succeeded, or the join cannot be undone any more.
@@ -117,7 +117,7 @@ pub(crate) enum Outcome {
     Done,
     /// The leader says that this daemon is not joining.
     Gone,
-    /// A hook of the product has failed.
+    /// A hook of the application has failed.
     Rejected,
     /// The step has failed, or its outcome is still unknown after the timeout.
     Failed,

@@ -146,7 +146,7 @@ impl CurrentConfig {
         self.address.borrow().clone()?.err().map(|not_told| not_told.reason)
     }
 
-    /// Waits for up to `limit` until the cluster has this member's address or refuses it. The error is the reason.
+    /// Waits for up to `limit` until the cluster has this member's address or rejects it. The error is the reason.
     pub async fn has_told_address(&self, limit: Duration) -> Result<(), String> {
         let mut address = self.address.subscribe();
         let is_decided = |outcome: &Option<Result<(), AnnounceError>>| match outcome {

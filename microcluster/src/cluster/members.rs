@@ -18,7 +18,7 @@ use crate::trust_store::{TrustSet, TrustedMember};
 pub(crate) enum RowRole {
     /// A joiner that the leader has admitted and not confirmed.
     Pending,
-    /// A member with damaged files that joins again under a new id.
+    /// A member with corrupt files that joins again under a new id.
     Rebuilding,
     Voter,
     StandBy,

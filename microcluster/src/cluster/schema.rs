@@ -193,8 +193,8 @@ WHEN NEW.version <> (SELECT version FROM core_schema WHERE kind = NEW.kind) BEGI
     SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'schema', NEW.kind || ' ' || NEW.version;
 END;
 ";
-/// The restores of the product's tables. `at` is in milliseconds since 1970. `source` says where the tables are from,
-/// and `made_at` since when.
+/// The restores of the application's tables. `at` is in milliseconds since 1970. `source` says where the tables are
+/// from, and `made_at` since when.
 const RESTORES: &str = "
 CREATE TABLE core_cluster_restores (
     number INTEGER PRIMARY KEY,
@@ -247,7 +247,7 @@ CREATE TABLE core_cluster_removed (
 
 /// Version 11, [`Level::BOUNDED`](crate::db::Level::BOUNDED), also changes the way in which SQL is applied.
 ///
-/// `core_cluster_counters` has the counters of the product as JSON, for a recovery. `core_cluster_hanging` has the
+/// `core_cluster_counters` has the counters of the application as JSON, for a recovery. `core_cluster_hanging` has the
 /// members that answer the leader, but store nothing. The versions that a bootstrap records are no upgrade.
 const BOUNDED: &str = "
 CREATE TABLE core_cluster_counters (counter TEXT PRIMARY KEY) WITHOUT ROWID;

@@ -58,7 +58,7 @@ impl TrustRefresher {
     pub async fn refresh(&self) -> Result<bool, db::Error> {
         let rows = self.system_db.read(Consistency::Local, members::all).await?;
         // A replica without this member's own row is older than the list in the answer to the joiner. With that old
-        // table this member would refuse the members that send it the log.
+        // table this member would reject the members that send it the log.
         if !rows.iter().any(|row| row.id == self.local.id) {
             return Ok(false);
         }

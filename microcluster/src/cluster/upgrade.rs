@@ -38,7 +38,7 @@ pub(crate) use versions::Versions;
 
 /// Pause before a starting member asks its leader again how far the cluster is.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(50);
-/// How long the member that completes an upgrade waits for the updates before its product starts without them.
+/// How long the member that completes an upgrade waits for the updates before its application starts without them.
 const UPDATES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// This member's standing in a rolling upgrade, and the migrations that it applies as the leader.
@@ -62,9 +62,9 @@ pub(crate) struct Upgrades {
     applied_at_start: u64,
     /// The lowest level of a cluster in which this member serves.
     serves_since: Level,
-    /// The product's schema updates.
+    /// The application's schema updates.
     pub external_schema: Vec<SchemaUpdate>,
-    /// The schema updates of the product's modules.
+    /// The schema updates of the application's modules.
     pub module_schemas: ModuleSchemas,
 }
 
@@ -211,7 +211,7 @@ impl Upgrades {
         Ok(standing)
     }
 
-    /// Whether the product can use the database.
+    /// Whether the application can use the database.
     pub fn check_serving(&self) -> Result<(), WaitsForUpgrade> {
         match &*self.standing.borrow() {
             Standing::Current | Standing::Ahead(_) => Ok(()),
@@ -220,8 +220,8 @@ impl Upgrades {
         }
     }
 
-    /// Waits until the product can use the database after all committed entries. The member that completes an upgrade
-    /// also waits a while for the updates, so that a script finds them when that member is ready.
+    /// Waits until the application can use the database after all committed entries. The member that completes an
+    /// upgrade also waits a while for the updates, so that a script finds them when that member is ready.
     pub async fn wait_until_usable(&self) {
         let mut since = None;
         loop {
@@ -240,7 +240,7 @@ impl Upgrades {
         }
     }
 
-    /// Waits until the product can use the database by this member's replica, and there is a quorum.
+    /// Waits until the application can use the database by this member's replica, and there is a quorum.
     pub async fn wait_until_serving(&self) {
         self.wait_for(Standing::serves).await;
     }

@@ -29,7 +29,8 @@ pub use credentials::User;
 pub(crate) use sql_grants::{GrantError, ModuleTables};
 use table::{CredentialRow, Grant};
 
-/// What every bearer token begins with, so that a product can have tokens of its own, and a leaked token can be found.
+/// What every bearer token begins with, so that an application can have tokens of its own, and a leaked token can be
+/// found.
 pub(crate) const TOKEN_PREFIX: &str = "mcu_";
 /// How long an invitation can be accepted.
 const INVITATION_TIME: Duration = Duration::from_secs(24 * 3600);

@@ -16,7 +16,7 @@ use crate::jobs::Job;
 use crate::module::Module;
 use crate::state::{DaemonSlot, Measurement, SharedValues};
 
-/// What a product has set with the builder.
+/// What an application has set with the builder.
 #[derive(Clone, Debug)]
 pub(crate) struct Application {
     pub settings: Settings,
@@ -54,11 +54,11 @@ pub(crate) struct Application {
     pub counters: Vec<Counter>,
     /// The credentials of the modules.
     pub credentials: Credentials,
-    /// The histories of tables that the product and its modules write themselves.
+    /// The histories of tables that the application and its modules write themselves.
     pub histories: Histories,
     /// The modules, until the start adds them to the fields above.
     pub modules: Vec<Module>,
-    /// The names of modules that the product has given up.
+    /// The names of modules that the application has given up.
     pub given_up: Vec<String>,
     /// The schema updates of the modules.
     pub module_schemas: ModuleSchemas,
@@ -107,8 +107,8 @@ impl Application {
         self.lists.push(name);
     }
 
-    /// Refuses two lists of one kind. The position of an entry is its version, so a second list would renumber entries
-    /// that were released. Also refuses a version that the schema does not have.
+    /// Rejects two lists of one kind. The position of an entry is its version, so a second list would renumber entries
+    /// that were released. Also rejects a version that the schema does not have.
     pub(super) fn check_lists(&self) -> Result<(), StartError> {
         let updates = self.settings.schema_external_version;
         if let Some(since) = self.settings.serves_since.schema.filter(|since| *since > updates) {

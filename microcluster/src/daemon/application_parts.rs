@@ -7,7 +7,7 @@ use crate::db::{ModuleSchemas, SchemaUpdate};
 use crate::hooks::Runner;
 use crate::jobs::Job;
 
-/// The parts of the product and of its modules.
+/// The parts of the application and of its modules.
 pub(super) struct ApplicationParts {
     /// The routes beside the Core API.
     pub routes: Vec<Route>,
@@ -19,9 +19,9 @@ pub(super) struct ApplicationParts {
     pub jobs: Vec<Job>,
     pub schema: Vec<SchemaUpdate>,
     pub feeds: Vec<(String, Feed)>,
-    /// The histories of tables that the product and its modules write themselves.
+    /// The histories of tables that the application and its modules write themselves.
     pub histories: Histories,
-    /// The schema updates of the product's modules.
+    /// The schema updates of the application's modules.
     pub module_schemas: ModuleSchemas,
     /// The file that a bootstrap imports.
     pub import: Option<Import>,

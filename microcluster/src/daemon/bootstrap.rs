@@ -95,16 +95,16 @@ impl CoreShared {
         {
             return Err(InitError::PreviousCluster { name: request.name.clone(), caller });
         }
-        // Before anything is changed, so that there is nothing to undo if a hook refuses.
+        // Before anything is changed, so that there is nothing to undo if a hook rejects.
         self.run_pre_hooks(request).await?;
-        // Without a member the servers refuse requests. This only shows that they can be opened.
+        // Without a member the servers reject requests. This only shows that they can be opened.
         self.servers.open_all(&BTreeMap::new()).await?;
         let server = ensure_server_carries(&self.state, &request.name).await?;
         Ok((tcp, server))
     }
 
-    /// Refuses a listen address that overlaps with a server of the product. The pre-init address may overlap, because
-    /// it is closed first.
+    /// Rejects a listen address that overlaps with a server of the application. The pre-init address may overlap,
+    /// because it is closed first.
     fn check_address(&self, address: Address) -> Result<(), InitError> {
         let mut servers = self.state.settings().servers.iter().filter_map(|(name, at)| Some((name, (*at)?)));
         match servers.find(|(_, at)| at.overlaps(address)) {
@@ -116,7 +116,7 @@ impl CoreShared {
         }
     }
 
-    /// Runs the hooks that can refuse a bootstrap or a join before it begins.
+    /// Runs the hooks that can reject a bootstrap or a join before it begins.
     async fn run_pre_hooks(&self, request: &InitRequest) -> Result<(), InitError> {
         let (bootstrap, config) = (request.token.is_none(), request.config.clone());
         let member = NewIdentity { name: request.name.clone(), address: request.address };
@@ -167,7 +167,7 @@ impl CoreShared {
             imported.map_err(|e| InitError::Import { path, reason: Chain(&e).to_string() })?;
             self.reached("imported");
         }
-        // The cluster is complete, but the caller was not told yet, so the hook can still refuse it.
+        // The cluster is complete, but the caller was not told yet, so the hook can still reject it.
         self.run_hook(Some(&node), Event::PostBootstrap { config: request.config.clone() }).await?;
         node.config.store().await?;
         self.reached("stored");

@@ -282,7 +282,7 @@ impl Joining<'_> {
         let node = self.node()?;
         node.upgrades.refresh().await?;
         if !self.record.is_agreed && !self.record.is_rebuild {
-            // The hook needs a database with the product's schema.
+            // The hook needs a database with the application's schema.
             tokio::select! {
                 () = self.core.changes.stopping() => return Err(InitError::NotNow(LifecycleError::ShuttingDown)),
                 // The database of a node that was removed meanwhile never becomes usable.

@@ -250,7 +250,7 @@ async fn report_if_too_old(node: Arc<Node>, control: mpsc::Sender<Internal>, tas
     }
 }
 
-/// Has the member rebuilt if its database is damaged, and stops the daemon if the database fails.
+/// Has the member rebuilt if its database is corrupt, and stops the daemon if the database fails.
 async fn watch_database(db: Database, control: mpsc::Sender<Internal>, tasks: Tasks) {
     let (mut status, mut corruption) = (db.status_watch(), db.corruption());
     let corrupt = async {

@@ -31,7 +31,7 @@ const REACH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay between two rounds of requests.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
-/// This member with its damaged files, and how it reaches the others.
+/// This member with its corrupt files, and how it reaches the others.
 pub(super) struct CorruptMember {
     pub id: NodeId,
     pub name: Name,
@@ -76,7 +76,7 @@ impl CoreShared {
         if corrupt.node.is_none()
             && let Some(recovery) = self.last_recovery().await
         {
-            // So that members of another recovery refuse this one.
+            // So that members of another recovery reject this one.
             corrupt.peers.stem_from(Arc::new(RecoveryGeneration::noted(recovery)));
         }
         let rebuilt = match corrupt.ask(self).await {
@@ -113,7 +113,7 @@ impl CoreShared {
         serde_json::from_str(&text).ok()
     }
 
-    /// Moves the damaged files aside, and joins under the new id.
+    /// Moves the corrupt files aside, and joins under the new id.
     async fn join_again(&self, corrupt: CorruptMember, readmission: Readmission) -> Result<(), InitError> {
         self.state.set_lifecycle(Lifecycle::Initialising(None));
         self.stop_member(Duration::ZERO).await;

@@ -131,13 +131,13 @@ impl Servers {
         failed
     }
 
-    /// Opens the servers that are open before bootstrap and join, at the product's addresses.
+    /// Opens the servers that are open before bootstrap and join, at the application's addresses.
     pub async fn open_pre_init(&self) -> Result<(), NotOpened> {
         let pre_init = self.described.iter().filter(|server| server.pre_init);
         self.open_at(pre_init.map(|server| (server, server.address)).collect()).await
     }
 
-    /// Opens all servers, at the addresses in `moved` or else at the product's. Closes those that have neither.
+    /// Opens all servers, at the addresses in `moved` or else at the application's. Closes those that have neither.
     pub async fn open_all(&self, moved: &BTreeMap<Name, Address>) -> Result<(), NotOpened> {
         let address = |server: &Additional| moved.get(&server.name).copied().or(server.address);
         self.open_at(self.described.iter().map(|server| (server, address(server))).collect()).await
@@ -256,7 +256,7 @@ impl Servers {
     }
 }
 
-/// Refuses an address beyond loopback for a server without TLS, unless the operator allows it.
+/// Rejects an address beyond loopback for a server without TLS, unless the operator allows it.
 pub(super) fn check_plain_http(
     server: &Additional,
     address: Address,

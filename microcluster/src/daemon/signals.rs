@@ -22,7 +22,7 @@ pub(super) enum Signal {
 
 pub(super) struct Signals {
     ends: Vec<(SignalKind, unix::Signal)>,
-    /// `None` if HUP ends the daemon, or if the product handles signals itself.
+    /// `None` if HUP ends the daemon, or if the application handles signals itself.
     hup: Option<unix::Signal>,
 }
 
@@ -30,13 +30,13 @@ pub(super) struct Signals {
 /// loses nothing, so a stop that hangs need not either.
 pub(super) struct SecondSignal(Vec<SigId>);
 
-/// The signals that end the daemon unless the product chooses others.
+/// The signals that end the daemon unless the application chooses others.
 pub(super) fn usual_ends() -> Vec<SignalKind> {
     vec![SignalKind::terminate(), SignalKind::interrupt(), SignalKind::quit(), POWER]
 }
 
 impl SecondSignal {
-    /// `ends` have passed [`Signals::new`], which refuses signals that cannot be handled.
+    /// `ends` have passed [`Signals::new`], which rejects signals that cannot be handled.
     pub fn new(ends: &[SignalKind]) -> io::Result<SecondSignal> {
         let is_second = Arc::new(AtomicBool::new(false));
         let mut handlers = SecondSignal(Vec::new());

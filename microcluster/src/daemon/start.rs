@@ -258,7 +258,7 @@ impl CoreShared {
         let trust = Trust::new(trusted);
         let peers = Peers::new(&certificate, trust.clone()).map_err(|e| StartError::Tls { reason: e.to_string() })?;
         let cluster_fingerprint = cluster.fingerprint();
-        // For the case that the member cannot listen, or its database is damaged.
+        // For the case that the member cannot listen, or its database is corrupt.
         let corrupt =
             CorruptMember { id, name: name.clone(), address, peers, cluster: cluster_fingerprint, others, node: None };
         let socket = self.state.settings().listens_on(address).socket_addr();

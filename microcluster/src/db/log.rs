@@ -167,7 +167,7 @@ impl LogStore {
     ///
     /// # Errors
     ///
-    /// [`LogError::Corrupt`] if acknowledged changes are missing or damaged, [`LogError::UnknownVersion`] if another
+    /// [`LogError::Corrupt`] if acknowledged changes are missing or corrupt, [`LogError::UnknownVersion`] if another
     /// build wrote the log, [`LogError::Io`] if the directory cannot be read or written.
     pub(crate) fn open(dir: &Path, options: LogOptions) -> Result<Self, LogError> {
         let storage = Directory::open(dir).map_err(LogError::io("create", dir))?;

@@ -45,7 +45,7 @@ pub(crate) enum OfflineError {
 }
 
 impl OfflineError {
-    /// Whether files are missing or damaged. A failing disk or another version's format does not count.
+    /// Whether files are missing or corrupt. A failing disk or another version's format does not count.
     pub fn means_corruption(&self) -> bool {
         let is_missing = |kind| matches!(kind, io::ErrorKind::NotFound | io::ErrorKind::InvalidData);
         match self {

@@ -30,7 +30,7 @@ use super::write::{IN_FLIGHT_MAX, Sequencer};
 const CALLS_MAX: usize = 3 * IN_FLIGHT_MAX;
 /// How many bytes these calls may have. Further ones wait unread.
 const CALL_BYTES_MAX: usize = 64 << 20;
-/// How many writes of one connection the sequencer gets at once. The others wait here, because it refuses what exceeds
+/// How many writes of one connection the sequencer gets at once. The others wait here, because it rejects what exceeds
 /// its queue.
 const SUBMITS_MAX: usize = 1_024;
 /// About how many bytes go into one write to the socket.

@@ -1,4 +1,4 @@
-//! The database as a product uses it: SQL and closures. Tests of several members are in `members`.
+//! The database as an application uses it: SQL and closures. Tests of several members are in `members`.
 
 mod closures;
 mod crash_safety;
@@ -449,7 +449,7 @@ async fn sql_that_would_differ_or_break_is_refused_and_stops_no_member() {
     ] {
         run(sql).await.map(|_| ()).expect_err(sql);
     }
-    // The database has compiled statements of its own already. Their texts must be refused too.
+    // The database has compiled statements of its own already. Their texts must be rejected too.
     for sql in ["COMMIT", "RELEASE request", "UPDATE microcluster_raft SET applied_index = ?1, last_applied = ?2"] {
         let error = db.execute(sql, vec![Value::Integer(1); if sql.len() > 20 { 2 } else { 0 }]).await.unwrap_err();
         assert!(

@@ -15,7 +15,7 @@ const RESERVED: [&str; 4] = ["cluster", "core", "server", "unix"];
 /// The first segment of the daemon's own paths.
 const CORE: &str = "core";
 
-/// The checked servers of a product.
+/// The checked servers of an application.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Described {
     /// Routes on the listeners of the Core API.
@@ -43,7 +43,7 @@ pub(crate) struct Additional {
     pub routes: Vec<Route>,
 }
 
-/// A mistake in a product's description of its servers.
+/// A mistake in an application's description of its servers.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DescriptionError {
     #[error("{name:?} is not a valid server name: {source}")]
@@ -102,7 +102,7 @@ pub(crate) enum DescriptionError {
     PassedOn { name: Name, path: String },
 }
 
-/// Checks all servers of a product, and the address that is open until bootstrap or join.
+/// Checks all servers of an application, and the address that is open until bootstrap or join.
 pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Result<Described, DescriptionError> {
     let mut described = Described { pre_init: pre_init.map(parse_pre_init).transpose()?, ..Described::default() };
     let mut names = BTreeSet::new();

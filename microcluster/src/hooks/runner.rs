@@ -87,7 +87,7 @@ impl Shared {
             _ => state.stopping().child_token(),
         };
         let state = state.for_hook(node, event.new_identity(), cancelled.clone());
-        // Unwind safe: the future is dropped after a panic. The product has to keep its shared values consistent.
+        // Unwind safe: the future is dropped after a panic. The application has to keep its shared values consistent.
         let call = AssertUnwindSafe(self.hooks.call(&state, &event)).catch_unwind();
         let mut call = std::pin::pin!(call);
         let ended = tokio::select! {
@@ -142,7 +142,7 @@ impl NodeHooks for ForNode {
         Box::pin(async move {
             let node = self.node.upgrade();
             if let Some(Err(waits)) = node.as_ref().map(|node| node.upgrades.check_serving()) {
-                // The product has not started yet. The hook is skipped, as on a member that is down.
+                // The application has not started yet. The hook is skipped, as on a member that is down.
                 tracing::warn!(hook = hook.name(), reason = %waits, "skipping a hook");
                 return Ok(());
             }

@@ -88,7 +88,7 @@ impl TryFrom<Hook> for Event {
     }
 }
 
-/// A product's hooks in the order in which they were added. Cheap to clone.
+/// An application's hooks in the order in which they were added. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct ApplicationHooks(Vec<Arc<dyn ErasedHooks>>);
 

@@ -11,7 +11,7 @@ use super::runner_election::ABSENCE_PREFIX;
 use crate::error::Result;
 use crate::state::State;
 
-/// The most jobs of a product.
+/// The most jobs of an application.
 const JOBS_MAX: usize = 256;
 /// The longest name of a job, in bytes.
 const NAME_BYTES_MAX: usize = 64;
@@ -68,7 +68,7 @@ impl fmt::Debug for Job {
     }
 }
 
-/// Checks the jobs of a product before its daemon starts. The error says what is wrong with which job.
+/// Checks the jobs of an application before its daemon starts. The error says what is wrong with which job.
 pub(crate) fn check(jobs: &[Job]) -> Result<(), String> {
     if jobs.len() > JOBS_MAX {
         return Err(format!(

@@ -133,7 +133,7 @@ impl Runs {
         let cancelled = self.cancelled.child_token();
         let fence = fence_of_job(self.generation, &self.job.name, cut_off);
         let state = self.state.for_job(self.node.clone(), cancelled.clone(), fence);
-        // Unwind safe: the future is dropped after a panic. The product has to keep its shared values consistent.
+        // Unwind safe: the future is dropped after a panic. The application has to keep its shared values consistent.
         let client = Arc::new(format!("job {}", self.job.name));
         let run = AssertUnwindSafe(with_client(client, async { (self.job.work)(state).await })).catch_unwind();
         let mut run = std::pin::pin!(run);

@@ -151,7 +151,7 @@ async fn a_head_that_is_too_large_is_refused() {
     let long = format!("x: {}\r\n", "y".repeat(100 << 10));
     for headers in [many, long] {
         let mut stream = UnixStream::connect(&path).await.unwrap();
-        // The server may refuse the request before the client has sent all of it.
+        // The server may reject the request before the client has sent all of it.
         let _ = stream.write_all(format!("GET / HTTP/1.1\r\nhost: x\r\n{headers}\r\n").as_bytes()).await;
         let response = rest(&mut stream).await;
         assert!(response.starts_with("HTTP/1.1 431") || response.is_empty(), "{response}");

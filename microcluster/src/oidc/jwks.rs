@@ -56,7 +56,7 @@ impl Key {
     fn parse(key: &Value) -> Option<Key> {
         let text = |name: &str| key[name].as_str().map(str::to_owned);
         let bytes = |name: &str| URL_SAFE_NO_PAD.decode(key[name].as_str()?.trim_end_matches('=')).ok();
-        // Some issuers write a zero in front of a number, which `ring` refuses.
+        // Some issuers write a zero in front of a number, which `ring` rejects.
         let number = |name: &str| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect());
         let public = match key["kty"].as_str()? {
             "RSA" => Public::Rsa(RsaPublicKeyComponents { n: number("n")?, e: number("e")? }),

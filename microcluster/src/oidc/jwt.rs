@@ -45,7 +45,7 @@ pub(crate) struct Verified {
     pub warning: Option<&'static str>,
 }
 
-/// Why a token is refused. The texts have settings of the daemon, and nothing of the token.
+/// Why a token is rejected. The texts have settings of the daemon, and nothing of the token.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TokenError {
     #[error(

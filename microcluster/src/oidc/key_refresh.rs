@@ -18,7 +18,7 @@ use crate::http_client::Web;
 use crate::state_dir::{MODE_PUBLIC, write_file};
 use crate::tasks::blocking;
 
-/// A key that the issuer has withdrawn is refused after this time at the latest.
+/// A key that the issuer has withdrawn is rejected after this time at the latest.
 const READ_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The shortest time between two attempts, because any client can cause one with a token that no key fits.

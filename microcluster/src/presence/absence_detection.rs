@@ -28,7 +28,7 @@ const HANDLERS_MAX: usize = 16;
 /// The interval at which all deadlines are checked together.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// The product's handler for one absent name.
+/// The application's handler for one absent name.
 pub(crate) type Handler = dyn Fn(State, String) -> BoxFuture<'static, Result<()>> + Send + Sync;
 
 struct Watcher<'a> {

@@ -45,7 +45,7 @@ impl Memory {
         Memory { groups, since: Instant::now() }
     }
 
-    /// Whether the product has declared the group.
+    /// Whether the application has declared the group.
     pub fn has_group(&self, group: &str) -> bool {
         self.groups.contains_key(group)
     }

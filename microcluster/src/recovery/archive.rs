@@ -18,7 +18,7 @@ use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_SECRET, StateDir, failed, remove_file, sync_directory};
 use crate::tar_gz::{self, ArchiveError, Files};
 
-/// The version of the archive's format. Others are refused.
+/// The version of the archive's format. Others are rejected.
 pub(super) const FORMAT: u32 = 2;
 const META: &str = "recovery.json";
 const STATE: &str = "state.db";
@@ -239,7 +239,7 @@ mod tests {
 
     fn put(tar: &mut tar::Builder<GzEncoder<BufWriter<File>>>, name: &str, content: &[u8]) {
         let mut header = header(content.len() as u64);
-        // Written directly, because the builder refuses such names.
+        // Written directly, because the builder rejects such names.
         header.as_gnu_mut().unwrap().name[..name.len()].copy_from_slice(name.as_bytes());
         header.set_cksum();
         tar.append(&header, content).unwrap();

@@ -164,7 +164,7 @@ fn unreadable(dir: &StateDir, error: ReadError) -> ImportError {
 }
 
 /// The end of the log in this member's database, and the recoveries that it has gone through. `None` if the database is
-/// lost: damaged, missing, empty, or that of a rebuild under another id.
+/// lost: corrupt, missing, empty, or that of a rebuild under another id.
 fn own_database(dir: &StateDir, config: &MemberConfig) -> Result<Option<(Outline, Vec<RecoveryId>)>, ImportError> {
     if let Some(text) = read_file(&dir.join_record())?
         && serde_json::from_str::<JoinRecord>(&text).map_or(true, |record| record.id != config.id)
@@ -205,7 +205,7 @@ fn size(path: &Path) -> Result<u64, FileError> {
     Ok(std::fs::metadata(path).map_err(failed("inspect", path))?.len())
 }
 
-/// This member's row in the archive. Refuses a row with another certificate.
+/// This member's row in the archive. Rejects a row with another certificate.
 fn own_row<'a>(rows: &'a [MemberRow], name: &Name, fingerprint: &Fingerprint) -> Result<&'a MemberRow, ImportError> {
     let row = rows.iter().find(|row| row.identity.name == *name);
     let row = row.ok_or_else(|| ImportError::NotAMember { name: name.clone(), known: "others".to_owned() })?;

@@ -1,4 +1,4 @@
-//! Restores a member's missing `daemon.yaml` and cluster certificate from its database.
+//! Regenerates a member's missing `daemon.yaml` and cluster certificate from its database.
 
 use super::own_fingerprint;
 use crate::cluster::certificates::{self, CLUSTER};
@@ -9,7 +9,7 @@ use crate::error::Chain;
 use crate::state_dir::{FileError, StateDir, read_file};
 use crate::tls::{KeyPair, SharedPair, install};
 
-/// Why a lost file was not restored. Nothing was changed.
+/// Why a lost file was not regenerated. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RegenerateError {
     #[error(transparent)]
@@ -22,7 +22,7 @@ pub(crate) enum RegenerateError {
     Database { reason: String },
 }
 
-/// Restores the missing files if the database belongs to a member. That of an interrupted bootstrap does not.
+/// Regenerates the missing files if the database belongs to a member. That of an interrupted bootstrap does not.
 pub(crate) fn regenerate_missing_files(dir: &StateDir) -> Result<(), RegenerateError> {
     if !dir.database().exists() || dir.join_record().exists() {
         return Ok(());
@@ -67,7 +67,8 @@ fn lost_config(dir: &StateDir) -> Result<Option<MemberConfig>, RegenerateError> 
     }))
 }
 
-/// Restores the cluster's certificate from its table. If the table cannot be read, the start reports the missing file.
+/// Regenerates the cluster's certificate from its table. If the table cannot be read, the start reports the missing
+/// file.
 fn regenerate_cluster_certificate(dir: &StateDir) -> Result<(), FileError> {
     let rows = match look(&dir.database(), certificates::all) {
         Ok((_, rows)) => rows,

@@ -77,7 +77,7 @@ pub(crate) struct InitRequest {
     pub certificate_names: Vec<CertificateName>,
     /// The first admin of the new cluster.
     pub owner: Option<Owner>,
-    /// The failure domain of the new member, if it is not the one that the product gives.
+    /// The failure domain of the new member, if it is not the one that the application gives.
     pub failure_domain: Option<u64>,
     /// The request comes from a bootstrap file, so no operator has decided that a new cluster is needed now.
     pub is_unattended: bool,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// Changes the levels if some are given, and returns those in force.
 type Change = dyn Fn(Option<&str>) -> Result<String, String> + Send + Sync;
 
-/// How the product changes the levels of its log.
+/// How the application changes the levels of its log.
 #[derive(Clone)]
 pub(crate) struct LogLevels(pub Arc<Change>);
 

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) struct Measurement(Arc<dyn Fn(State, Metrics) -> BoxFuture<'static, Result<()>> + Send + Sync>);
 
-/// The measurements of a product and its modules.
+/// The measurements of an application and its modules.
 #[derive(Debug, Default)]
 pub(crate) struct Measurements(pub Vec<Measurement>);
 

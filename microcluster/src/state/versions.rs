@@ -38,7 +38,7 @@ impl State {
         extensions
     }
 
-    /// Refuses a request until the upgrade has brought `what`. Before it refuses, it waits for all committed entries,
+    /// Rejects a request until the upgrade has brought `what`. Before it rejects, it waits for all committed entries,
     /// because the client may have seen the upgrade on another member.
     pub(crate) async fn check_upgraded(&self, what: &str, is_in: impl Fn(&State) -> bool) -> Result<(), Error> {
         if is_in(self) {

@@ -17,7 +17,7 @@ const KEEP_DATABASE: &str = "keep the database";
 
 /// Where a reset leaves the database that it keeps.
 const REMOVED: &str = "database.removed";
-/// Where a rebuild leaves the damaged database.
+/// Where a rebuild leaves the corrupt database.
 const CORRUPT: &str = "database.damaged";
 
 impl StateDir {
@@ -75,7 +75,7 @@ impl StateDir {
         sync_directory(&self.path)
     }
 
-    /// Moves the database out of the reach of every reset. A damaged one is moved, too, because it may have data that
+    /// Moves the database out of the reach of every reset. A corrupt one is moved, too, because it may have data that
     /// only this member had.
     fn keep_databases(&self) -> Result<(), FileError> {
         for database in [self.database(), self.corrupt_database()].iter().filter(|database| database.exists()) {
@@ -109,12 +109,12 @@ impl StateDir {
         kept_database(&self.path)
     }
 
-    /// Where a rebuild leaves the damaged database.
+    /// Where a rebuild leaves the corrupt database.
     pub fn corrupt_database(&self) -> PathBuf {
         self.path.join(CORRUPT)
     }
 
-    /// Moves a damaged database, if there is one, to `database.damaged`, where an operator can examine it. Replaces an
+    /// Moves a corrupt database, if there is one, to `database.damaged`, where an operator can examine it. Replaces an
     /// earlier one.
     pub fn set_aside_corrupt_database(&self) -> Result<(), FileError> {
         let (database, aside) = (self.database(), self.corrupt_database());

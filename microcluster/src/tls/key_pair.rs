@@ -205,7 +205,7 @@ impl Certificate {
         Ok(Certificate { pem: pem.to_owned(), fingerprint, valid_from, expires_at, names, addresses, is_generated })
     }
 
-    /// Refuses a certificate that has expired, or is not valid yet.
+    /// Rejects a certificate that has expired, or is not valid yet.
     pub fn check_dates(&self, now: Timestamp) -> Result<(), DateError> {
         if self.expires_at <= now {
             return Err(DateError::Expired { at: self.expires_at, now });
@@ -243,7 +243,7 @@ impl Certificate {
     }
 }
 
-/// Refuses a PEM text with sections other than certificates, above all with a private key. It searches the whole text,
+/// Rejects a PEM text with sections other than certificates, above all with a private key. It searches the whole text,
 /// because a parser skips broken sections, and these may hold a key, too.
 pub(super) fn only_certificates(pem: &str) -> Result<(), CertificateError> {
     const BEGIN: &str = "-----BEGIN ";

@@ -207,7 +207,7 @@ async fn one_client(
         };
         done.errors += 1;
         done.first_error.get_or_insert(error);
-        // Avoids a tight loop when the daemon refuses every request.
+        // Avoids a tight loop when the daemon rejects every request.
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     Ok(done)

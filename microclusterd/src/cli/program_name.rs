@@ -45,7 +45,7 @@ pub(super) fn named_in_help(command: Command) -> Command {
 impl Application {
     fn new(name: String, command_line: &Command) -> Application {
         let microctl = Microctl::command();
-        // A product may have a command `users` that does something else.
+        // An application may have a command `users` that does something else.
         let is_shared = |command: &&Command| {
             microctl
                 .find_subcommand(command.get_name())

@@ -81,7 +81,7 @@ where
 
 type Work = dyn Fn(Change<Value>) -> BoxFuture<'static, Result<Change<Value>, Refused>> + Send + Sync;
 
-/// A rule of the product.
+/// A rule of the application.
 #[derive(Clone)]
 pub(crate) struct Rule {
     /// The kind that the rule is for; `None` for all kinds.
@@ -193,7 +193,7 @@ impl Admission {
         rbac::KINDS.contains(&resource) || self.rules_for(resource).next().is_some()
     }
 
-    /// Runs the rules for the object. They can change the new object, or refuse the request.
+    /// Runs the rules for the object. They can change the new object, or reject the request.
     pub async fn admit(&self, candidate: Candidate<'_>, subject: Subject) -> Result<()> {
         let Candidate { resource, namespace, old, mut new, has_status, is_dry_run } = candidate;
         for rule in self.rules_for(resource) {

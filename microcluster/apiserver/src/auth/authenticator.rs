@@ -57,7 +57,7 @@ pub enum Verdict {
     AskRoles,
 }
 
-/// The product's own check for one of the two.
+/// The application's own check for one of the two.
 pub(crate) struct Check<Q, A>(Arc<dyn Fn(Q) -> BoxFuture<'static, Result<A>> + Send + Sync>);
 
 pub(crate) type Authenticate = Check<SignIn, Option<Requester>>;

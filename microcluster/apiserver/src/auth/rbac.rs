@@ -47,7 +47,7 @@ const VERSION: &str = "SELECT max(version, \
 pub(crate) struct Rbac {
     known: Mutex<Option<Known>>,
     loader: Arc<Loader>,
-    /// The product's own check, which comes first.
+    /// The application's own check, which comes first.
     own: Option<Authorize>,
     /// In aggregated mode, decides for its own users.
     pub host: Option<Arc<Host>>,
@@ -118,7 +118,7 @@ impl Rbac {
             || node_authorizer::is_needed_by_node(&database, user, action).await?)
     }
 
-    /// The answer of the product, unless it leaves that to the roles. Members need no permission.
+    /// The answer of the application, unless it leaves that to the roles. Members need no permission.
     async fn ask_application(&self, state: &State, user: &Requester, action: &Action) -> Result<Option<bool>> {
         let Some(own) = self.own.as_ref().filter(|_| !user.is_member()) else { return Ok(None) };
         Ok(match own.ask(action.question(user, state)).await? {

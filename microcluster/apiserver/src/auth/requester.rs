@@ -59,8 +59,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Requester {
 
 impl Describe for Requester {}
 
-/// Lets every connection through to [`Requester::of`], whose refusal clients can read as a `Status`. With a check, the
-/// SDK also finds members that have just joined.
+/// Lets every connection through to [`Requester::of`], whose rejection clients can read as a `Status`. With a check,
+/// the SDK also finds members that have just joined.
 pub(crate) fn access() -> Access {
     Access::check(|_state, _caller| async { Ok(()) }).once()
 }

@@ -56,7 +56,7 @@ pub(crate) struct Kind {
     pub builtin: Option<Builtin>,
     /// What the tables of kinds and of types say, if it is a kind of Kubernetes.
     pub row: Option<(&'static Row, &'static Type)>,
-    /// What clients can change of objects that the product answers for; `None` for stored objects.
+    /// What clients can change of objects that the application answers for; `None` for stored objects.
     pub computed: Option<&'static [Write]>,
     /// Whether objects can have names that are no host names, such as `testNode1`.
     pub has_free_names: bool,
@@ -64,11 +64,11 @@ pub(crate) struct Kind {
     pub renamed: &'static [(&'static str, &'static str)],
     /// The resourceVersion of the definition; 0 for kinds without one.
     pub defined_at: u64,
-    /// How the product converts the objects between versions. Without functions, all versions have the same fields.
+    /// How the application converts the objects between versions. Without functions, all versions have the same fields.
     pub conversions: Conversions,
-    /// The webhook that converts the objects, if the product has no functions for that.
+    /// The webhook that converts the objects, if the application has no functions for that.
     pub webhook: Option<ConversionWebhook>,
-    /// The names of the product's actions on the objects, which are paths below them.
+    /// The names of the application's actions on the objects, which are paths below them.
     pub actions: Vec<String>,
 }
 

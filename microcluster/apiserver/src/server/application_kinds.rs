@@ -51,7 +51,7 @@ struct Own {
 }
 
 impl ApplicationKinds {
-    /// `kept` is for the histories of objects that the product answers for.
+    /// `kept` is for the histories of objects that the application answers for.
     pub fn of(state: &State, kept: Kept) -> ApplicationKinds {
         let kinds = state.parts::<Kinds>();
         let definitions = kinds.iter().flat_map(|kinds| kinds.definitions()).map(|definition| {
@@ -81,7 +81,7 @@ impl ApplicationKinds {
         ApplicationKinds { definitions, rules, actions, additions }
     }
 
-    /// What the product adds to the definitions, by their names.
+    /// What the application adds to the definitions, by their names.
     pub fn additions(&self) -> &HashMap<String, Additions> {
         &self.additions
     }
@@ -143,7 +143,7 @@ impl ApplicationKinds {
     }
 }
 
-/// Keeps clients from changing the definitions of the product, which rely on its code.
+/// Keeps clients from changing the definitions of the application, which rely on its code.
 fn protection(definitions: Arc<BTreeMap<String, Own>>) -> Rule {
     Rule::for_all(move |change| {
         let spec = |object: &Option<Value>| object.as_ref().map(|object| object["spec"].clone());

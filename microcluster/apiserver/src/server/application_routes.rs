@@ -53,7 +53,7 @@ pub(crate) fn beside_objects(resources: Resources) -> Resources {
     resources.access(requester::access()).layer(from_fn(check))
 }
 
-/// Checks that the paths of a product do not hide those of the API.
+/// Checks that the paths of an application do not hide those of the API.
 pub(crate) fn check_paths(paths: &[String]) -> Result<(), String> {
     let is_taken = |path: &&String| {
         let first = path.split('/').find(|segment| !segment.is_empty()).unwrap_or_default();

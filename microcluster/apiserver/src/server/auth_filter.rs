@@ -100,7 +100,7 @@ impl AuthFilter {
     async fn pass(&self, state: State, caller: &Caller, mut parts: Parts, mut body: Body) -> Response {
         let own = parts.extensions.get::<NonResourceAction>();
         let path = if own.is_some() { Path::Unknown } else { Path::parse(parts.uri.path()) };
-        // The registry needs the conversions of the product before it reads a definition.
+        // The registry needs the conversions of the application before it reads a definition.
         self.kinds(&state);
         if path == Path::Health {
             let parameters = Parameters::parse(parts.uri.query(), &parts.headers);
@@ -296,7 +296,7 @@ async fn owner_of_token(state: &State, review: &Value) -> Result<Option<(Request
     Ok(owner.map(|owner| (owner.user, owner.audiences)))
 }
 
-/// The answer to a request that is refused, in the form that the clients of its server know.
+/// The answer to a request that is rejected, in the form that the clients of its server know.
 fn reject(failure: ApiError, parts: &Parts) -> Response {
     match parts.extensions.get::<NonResourceAction>() {
         Some(NonResourceAction { is_elsewhere: true, .. }) => microcluster::Error::from(failure).into_response(),

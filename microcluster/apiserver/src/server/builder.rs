@@ -45,7 +45,7 @@ use crate::verb::write::Features;
 use crate::wire::admission_error::Refused;
 use crate::wire::limits::Limits;
 
-/// Bodies that are so many times as large as the limit are refused before they are read. Smaller ones that are still
+/// Bodies that are so many times as large as the limit are rejected before they are read. Smaller ones that are still
 /// too large get an answer that clients of Kubernetes understand.
 const REJECTED_FACTOR: usize = 64;
 /// How often the members are asked again whether they have the definitions of a new release.

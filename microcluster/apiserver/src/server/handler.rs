@@ -60,7 +60,7 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    /// `paths` are those of the product's own resources.
+    /// `paths` are those of the application's own resources.
     pub fn new(limits: Limits, builtin: Builtin, paths: Vec<String>, is_bare: bool, settings: Settings) -> Service {
         let (registry, places) = (Arc::new(Registry::new(builtin)), Slots::new(&limits));
         let (configurations, requests) = (Configurations::default(), Requests::default());
@@ -181,7 +181,7 @@ async fn answer(
     service.limit(&parts.method, user, request.answer(path, body)).await?
 }
 
-/// Runs an action of the product on a path that is no object. The caller may use it.
+/// Runs an action of the application on a path that is no object. The caller may use it.
 pub(crate) async fn run(
     service: &Service,
     state: &State,
@@ -293,7 +293,7 @@ impl Request<'_> {
         Ok(Some(Arc::new(Admitter { configuration, registry, admission, options, is_bare: *is_bare })))
     }
 
-    /// Runs an action of the product on an object.
+    /// Runs an action of the application on an object.
     async fn act(&self, target: &Target, name: &str, action: &str, body: Body) -> Result<ApiResponse> {
         if self.parts.method != Method::POST {
             return Err(self.wrong_method());
@@ -309,7 +309,7 @@ impl Request<'_> {
         let body = read_body(&self.parts.headers, body, &self.service.limits).await?;
         let body =
             if body.is_empty() { Value::Null } else { parse_object(media_type(&self.parts.headers), &body)?.value };
-        // The product has one type for the objects.
+        // The application has one type for the objects.
         let served = Served::stored(kind.clone()).unwrap_or_else(|| target.served.clone());
         let storage = Target { served, ..target.clone() };
         let object = storage.served.show(&storage.read(Freshness::Newest, name).await?)?;

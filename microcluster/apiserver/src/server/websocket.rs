@@ -30,7 +30,7 @@ impl Socket {
     /// `None` if the request wants something else. Its events are JSON then.
     pub async fn of(parts: &mut Parts) -> Option<Socket> {
         let is_asked = parts.headers.get(UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"));
-        // The product has websockets of its own.
+        // The application has websockets of its own.
         if !is_asked || parts.extensions.get::<NonResourceAction>().is_some() {
             return None;
         }
@@ -48,7 +48,7 @@ impl Socket {
         Some(Socket { upgrade, protocol: parts.headers.get(SEC_WEBSOCKET_PROTOCOL).cloned() })
     }
 
-    /// Sends the events of the watch. A refusal stays an ordinary answer.
+    /// Sends the events of the watch. A rejection stays an ordinary answer.
     pub fn send(self, watch: Response) -> Response {
         if watch.status() != StatusCode::OK {
             return watch;

@@ -25,7 +25,7 @@ const VALID_BEFORE: Duration = Duration::from_secs(24 * 3600);
 /// Asks the members.
 #[derive(Debug, Default)]
 struct Members {
-    /// The versions of the product that they have told last.
+    /// The versions of the application that they have told last.
     versions: Mutex<BTreeMap<Name, String>>,
 }
 
@@ -54,7 +54,7 @@ impl Source<Value> for Members {
     }
 }
 
-/// The version of the product that a member runs.
+/// The version of the application that a member runs.
 async fn version(state: &State, name: &Name) -> Option<(Name, String)> {
     if state.name().as_ref() == Some(name) {
         return Some((name.clone(), state.version().to_owned()));

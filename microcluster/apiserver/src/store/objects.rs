@@ -81,7 +81,7 @@ pub(crate) struct Store {
     pub(super) database: Database,
     /// The rules for changes; `None` for changes that the server makes itself.
     pub admission: Option<Arc<Admission>>,
-    /// The objects of the requested kind, if the product answers for them.
+    /// The objects of the requested kind, if the application answers for them.
     computed: Option<(Arc<Computed>, State)>,
 }
 
@@ -183,12 +183,12 @@ impl Store {
         Store { admission, ..self }
     }
 
-    /// Uses the objects that the product answers for, in place of the stored ones of the kind.
+    /// Uses the objects that the application answers for, in place of the stored ones of the kind.
     pub fn with_computed(self, objects: Arc<Computed>, state: &State) -> Store {
         Store { computed: Some((objects, state.clone())), ..self }
     }
 
-    /// The objects of a kind, if the product answers for them.
+    /// The objects of a kind, if the application answers for them.
     pub fn computed(&self, resource: &str) -> Option<Writer<'_>> {
         let (objects, state) = self.computed.as_ref().filter(|(objects, _)| objects.resource() == resource)?;
         Some(Writer { objects, state, admission: self.admission.as_deref() })
@@ -262,7 +262,7 @@ impl Store {
         charge: Option<Charge>,
     ) -> Result<Option<u64>> {
         if let Some(computed) = self.computed(place.resource) {
-            // The product has no place for objects that wait for something.
+            // The application has no place for objects that wait for something.
             return computed.replace(place, from, Some(&body).filter(|_| !deleting)).await;
         }
         let sql = format!(

@@ -212,8 +212,8 @@ pub(crate) fn all_groups(kinds: &Catalog) -> Vec<&str> {
     names.extend(kinds.reviews.iter().map(|review| review.group));
     names.sort_unstable();
     names.dedup();
-    // Of two kinds with one name, kubectl takes the first. So a client's definition hides no kind of the server, but a
-    // product can have members of its own.
+    // Of two kinds with one name, kubectl takes the first. So a client's definition hides no kind of the server, but an
+    // application can have members of its own.
     let is_own = |name: &str| {
         kinds.reviews.iter().any(|review| review.group == name)
             || kinds.of_group(name).iter().any(|kind| kind.is_builtin())

@@ -14,7 +14,7 @@ use crate::wire::object::as_map;
 pub(crate) use v2::{Format, version_2};
 
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
-/// Refusals that tell a client what is wrong with its request. `default` stands for all others.
+/// Rejections that tell a client what is wrong with its request. `default` stands for all others.
 const REJECTIONS: [(&str, &str); 5] = [
     ("400", "The request is malformed"),
     ("404", "The object does not exist"),

@@ -19,7 +19,7 @@ pub(crate) struct Registry {
     kinds: Mutex<HashMap<String, Known>>,
     /// All kinds, and a version of the store up to which they have all changes.
     catalog: Mutex<Option<(u64, Arc<Catalog>)>>,
-    /// What the product adds to the definitions.
+    /// What the application adds to the definitions.
     additions: OnceLock<HashMap<String, Additions>>,
 }
 
@@ -33,13 +33,13 @@ struct Known {
     at: Option<ReadPoint>,
 }
 
-/// What a definition cannot say about a kind of the product.
+/// What a definition cannot say about a kind of the application.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Additions {
     pub conversions: Conversions,
     /// The names of the actions.
     pub actions: Vec<String>,
-    /// The objects, if the product answers for them itself.
+    /// The objects, if the application answers for them itself.
     pub objects: Option<Arc<Computed>>,
 }
 
@@ -48,13 +48,13 @@ impl Registry {
         Registry { builtin, ..Registry::default() }
     }
 
-    /// Says what the product adds to the definitions, by their names, before the first request.
+    /// Says what the application adds to the definitions, by their names, before the first request.
     pub fn describe(&self, additions: HashMap<String, Additions>) {
         // The first description stays.
         self.additions.set(additions).unwrap_or_default();
     }
 
-    /// The objects of a kind, if the product answers for them itself.
+    /// The objects of a kind, if the application answers for them itself.
     pub fn computed(&self, resource: &str) -> Option<Arc<Computed>> {
         self.additions.get()?.get(resource)?.objects.clone()
     }

@@ -121,7 +121,7 @@ impl Served {
         if written == object { Vec::new() } else { unknown }
     }
 
-    /// Shows an object of a kind that the product converts. It can have an older version than that of new objects.
+    /// Shows an object of a kind that the application converts. It can have an older version than that of new objects.
     fn show_converted(&self, stored: Value, version: u64) -> Result<Value> {
         let from = text(&stored, "/apiVersion").rsplit('/').next().unwrap_or_default().to_owned();
         let mut object = self.in_version(&stored, &from, &self.version().name)?;
@@ -136,7 +136,7 @@ impl Served {
         self.version().schema.apply_defaults(object);
     }
 
-    /// The object in another version, as far as the product converts it.
+    /// The object in another version, as far as the application converts it.
     pub fn in_version(&self, object: &Value, from: &str, to: &str) -> Result<Value> {
         let mut converted = self.kind.conversions.convert(object, from, to).unwrap_or_else(|| Ok(object.clone()))?;
         converted["apiVersion"] = api_version(&self.kind.group, to).into();

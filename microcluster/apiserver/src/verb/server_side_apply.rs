@@ -255,7 +255,7 @@ impl<'a> VersionedChange<'a> {
         VersionedChange { served, old, new, ignores_status, differences: HashMap::new() }
     }
 
-    /// The object in a version of the kind, if the product converts between them.
+    /// The object in a version of the kind, if the application converts between them.
     fn convert(&self, object: &'a Value, version: &str) -> Option<Cow<'a, Value>> {
         let (served_version, other) = (&self.served.version().name, version.rsplit('/').next().unwrap_or_default());
         if self.served.kind.conversions.is_empty() || served_version == other {

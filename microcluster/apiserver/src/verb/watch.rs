@@ -27,7 +27,7 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// Changes that are there already are sent together, up to about so many bytes.
 const CHUNK_BYTES: usize = 32 << 10;
 
-/// The state of a watch between two pieces of its answer.
+/// The state of a watch between two chunks of its answer.
 struct Watching {
     store: Store,
     history: History<ObjectEvent>,

@@ -216,7 +216,7 @@ impl ApiError {
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", message)
     }
 
-    /// The refusal of a webhook, with the code, the reason and the details of its `Status`.
+    /// The rejection of a webhook, with the code, the reason and the details of its `Status`.
     pub fn of_webhook(status: &Value, message: String) -> ApiError {
         let code = status["code"].as_u64().and_then(|code| u16::try_from(code).ok()).filter(|code| *code >= 400);
         let code = code.and_then(|code| StatusCode::from_u16(code).ok()).unwrap_or(StatusCode::BAD_REQUEST);
@@ -224,7 +224,7 @@ impl ApiError {
         ApiError { details: status.get("details").cloned().map(Box::new), ..ApiError::new(code, reason, message) }
     }
 
-    /// The refusal of an admission policy, with the reason that the policy names.
+    /// The rejection of an admission policy, with the reason that the policy names.
     pub fn of_policy(subject: Subject, reason: &str, message: &str) -> ApiError {
         let (code, reason) = match reason {
             "Forbidden" => (StatusCode::FORBIDDEN, "Forbidden"),

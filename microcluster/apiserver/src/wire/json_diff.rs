@@ -27,7 +27,7 @@ pub(crate) fn transfer(before: &Value, after: &Value, target: &mut Value) {
     }
 }
 
-/// Types write missing values as `null`, which schemas refuse.
+/// Types write missing values as `null`, which schemas reject.
 pub(crate) fn without_nulls(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {

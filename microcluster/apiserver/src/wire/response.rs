@@ -206,7 +206,7 @@ fn yaml(value: &Value) -> Vec<u8> {
     microcluster::yaml::to_string(value).unwrap_or_default().into_bytes()
 }
 
-/// Compresses the pieces of a stream, or leaves them as they are.
+/// Compresses the chunks of a stream, or leaves them as they are.
 pub(crate) struct ChunkEncoder(Option<GzEncoder<Vec<u8>>>);
 
 impl ChunkEncoder {
@@ -214,7 +214,7 @@ impl ChunkEncoder {
         ChunkEncoder(is_compressed.then(|| GzEncoder::new(Vec::new(), Compression::fast())))
     }
 
-    /// What to send for the next piece.
+    /// What to send for the next chunk.
     pub fn next(&mut self, chunk: Vec<u8>, is_last: bool) -> io::Result<Bytes> {
         let Some(mut encoder) = self.0.take() else { return Ok(chunk.into()) };
         encoder.write_all(&chunk)?;

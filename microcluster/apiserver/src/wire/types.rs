@@ -90,7 +90,7 @@ pub(crate) enum ValueType {
     SchemaOrFlag,
     /// A schema, or a list of them.
     SchemaOrList,
-    /// The server refuses such a field, whatever it has.
+    /// The server rejects such a field, whatever it has.
     Unread,
     /// By its place in the table.
     Object(usize),

@@ -21,7 +21,7 @@ use crate::backup::{self, Shipping};
 use crate::error::{Chain, Error};
 use crate::state::State;
 
-/// How many pieces of an upload may wait for the restore.
+/// How many chunks of an upload may wait for the restore.
 const CHUNKS_MAX: usize = 4;
 
 /// GET `/core/1.0/backup`: the answer is the file. With `local=1` it has what this member has, also without a quorum.
@@ -92,7 +92,7 @@ pub(in crate::api) async fn backup_restore(
     let send = async move {
         while let Some(piece) = body.next().await {
             if sender.send(piece.map_err(io::Error::other)).await.is_err() {
-                // The file was refused before its end.
+                // The file was rejected before its end.
                 return;
             }
         }

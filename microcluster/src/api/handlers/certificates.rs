@@ -73,7 +73,7 @@ pub(in crate::api) async fn certificates_nudge(state: State) -> Result<ApiRespon
     Ok(EMPTY)
 }
 
-/// Refuses names of servers that do not exist, because no server would use the certificate.
+/// Rejects names of servers that do not exist, because no server would use the certificate.
 fn check_name(state: &State, name: &Name) -> Result<(), Error> {
     let text = name.as_str();
     let servers = &state.settings().servers;

@@ -42,7 +42,7 @@ pub(in crate::api) async fn heartbeat_run(state: State, request: Request) -> Res
     Ok(EMPTY.into_response())
 }
 
-/// POST `/core/internal/hooks/{hook}`: runs a hook of the product, with the arguments in the body.
+/// POST `/core/internal/hooks/{hook}`: runs a hook of the application, with the arguments in the body.
 pub(in crate::api) async fn hook_run(
     state: State,
     Path(hook): Path<String>,

@@ -42,7 +42,7 @@ pub(in crate::api) async fn daemon_reset(
     Ok(EMPTY)
 }
 
-/// Refuses the reset of a member that has a quorum, because that is probably a mistake.
+/// Rejects the reset of a member that has a quorum, because that is probably a mistake.
 async fn check_not_needed(node: &Node) -> Result<(), Error> {
     if !node.has_quorum().await {
         return Ok(());

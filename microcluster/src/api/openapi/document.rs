@@ -25,7 +25,7 @@ const ABOUT: &str = "\
 /// The description for clients. It is made when the first client asks for it.
 #[derive(Debug)]
 pub(crate) struct Description {
-    /// The routes of the product that have an operation.
+    /// The routes of the application that have an operation.
     routes: Vec<Route>,
     document: OnceLock<Bytes>,
 }
@@ -43,7 +43,7 @@ impl Description {
     }
 }
 
-/// The document of the Core API with these routes of the product.
+/// The document of the Core API with these routes of the application.
 pub(super) fn document(application: &[Route]) -> Value {
     let (mut paths, mut ids, mut all_schemas) =
         (json!({}), BTreeSet::new(), json!({ "ErrorEnvelope": error_envelope() }));

@@ -137,7 +137,7 @@ fn a_schema_is_the_same_in_requests_and_in_answers() {
 #[test]
 fn errors_include_those_before_the_handler() {
     let document = document(&[]);
-    // Their handlers refuse a token or an invitation.
+    // Their handlers reject a token or an invitation.
     let rejecting = ["post /core/control", "post /core/1.0/users/accept"];
     for (place, operation) in operations(&document) {
         let has = |code: &str| operation["responses"].get(code).is_some();

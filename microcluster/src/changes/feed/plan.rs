@@ -30,7 +30,7 @@ pub(super) fn changes_table(feed: &str) -> String {
 }
 
 /// The statements that a database lacks, as one text; `None` if it lacks nothing. `schema` is how many schema updates
-/// of the product and its modules the cluster has applied.
+/// of the application and its modules the cluster has applied.
 ///
 /// Members of two releases can run at the same time. So a member leaves triggers alone that a newer release made, and
 /// removes the triggers of tables that left the feed only after a schema update.
@@ -100,7 +100,7 @@ pub(super) fn end_others(connection: &Connection, feeds: &[&str], schema: u64) -
         let (name, text) = trigger?;
         let feed = name.strip_prefix("feed_").and_then(|rest| rest.split(':').next());
         let is_over = feed.is_some_and(|feed| !feeds.contains(&feed));
-        // A trigger of the product has no stamp.
+        // A trigger of the application has no stamp.
         if is_over && text.contains("/* schema ") && Stamp::of(&text).schema < schema {
             steps.push(format!("DROP TRIGGER IF EXISTS {}", identifier(&name)));
         }

@@ -43,7 +43,7 @@ pub(super) struct Table {
     /// Conditions that match the rows conflicting with `NEW`, which a `REPLACE` of `NEW` deletes. Rows with the same
     /// key are excluded, because the change to `NEW` already covers them.
     pub conflicts: Vec<String>,
-    /// The table has triggers of the product, which may write to it in the middle of a statement.
+    /// The table has triggers of the application, which may write to it in the middle of a statement.
     pub has_triggers: bool,
 }
 

@@ -20,7 +20,7 @@ const TABLES: [&str; 10] = [
     "CREATE TABLE t (a INTEGER PRIMARY KEY, b, c, d AS (lower(b)) UNIQUE, e TEXT DEFAULT 'it''s' )",
     "CREATE TABLE t (a INTEGER PRIMARY KEY, b, c); CREATE UNIQUE INDEX i ON t (b, c COLLATE NOCASE) WHERE (c > 1 OR b = 'WHERE')",
     "CREATE TABLE t (a INTEGER PRIMARY KEY, b UNIQUE, c REFERENCES t (a) ON DELETE CASCADE ON UPDATE SET NULL)",
-    // The product's own triggers write to the table while a statement does.
+    // The application's own triggers write to the table while a statement does.
     "CREATE TABLE t (a TEXT PRIMARY KEY NOT NULL, b UNIQUE, c);
      CREATE TRIGGER before BEFORE INSERT ON t WHEN NEW.c = 1 BEGIN REPLACE INTO t (a, b) VALUES (NEW.b, 'x'); END;
      CREATE TRIGGER after AFTER INSERT ON t WHEN NEW.c = 2 BEGIN REPLACE INTO t (a, b) VALUES (NEW.b, 'y'); END",

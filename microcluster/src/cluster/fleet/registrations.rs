@@ -30,7 +30,7 @@ use polls::DuplicateKey;
 pub(crate) use polls::Polls;
 pub(in crate::cluster) use table::{all, forget_ticket, mark_member, remember_removed, spent, waiting};
 
-/// Most machines that wait or are refused.
+/// Most machines that wait or are rejected.
 const REGISTRATIONS_MAX: usize = 2048;
 /// After this time without a request, a machine is forgotten.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(24 * 3600);
@@ -76,7 +76,7 @@ pub(crate) struct Approved {
     pub token: Secret,
 }
 
-/// Why a machine was not registered, approved or refused.
+/// Why a machine was not registered, approved or rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RegisterError {
     #[error("connect with the certificate of the machine that registers")]
@@ -158,7 +158,7 @@ impl Situation {
         Situation { machine: existing.map(|row| row.record), secret, registered, ticket, closed, member, now }
     }
 
-    /// Refuses a machine, or returns the record that the table is to have.
+    /// Rejects a machine, or returns the record that the table is to have.
     fn decide(
         &self,
         cluster_fingerprint: Fingerprint,
@@ -213,7 +213,8 @@ impl Fleet {
             let (tickets, machines, members) = (tickets::all(db)?, all(db, now)?, members::all(db)?);
             Ok(Situation::new(machine, &sent_request, tickets, machines, &members, now))
         };
-        // The leader's own replica is enough for a machine that waits: it asks again. A refusal needs the newest state.
+        // The leader's own replica is enough for a machine that waits: it asks again. A rejection needs the newest
+        // state.
         let mut situation = self.system_db.read(Consistency::Local, read.clone()).await?;
         if situation.decide(machine, &request).is_err() {
             situation = self.system_db.read(Consistency::Linearizable, read).await?;

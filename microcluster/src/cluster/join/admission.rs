@@ -37,7 +37,7 @@ pub(crate) enum AdmitError {
          daemon"
     )]
     Unreachable { leader: Name, name: Name, address: Address, reason: ReachabilityError },
-    /// The joiner was refused because of a date, and one of the two clocks is wrong.
+    /// The joiner was rejected because of a date, and one of the two clocks is wrong.
     #[error(
         "{refused}. The clock of this daemon is {difference} that of the leader {leader}: correct the wrong clock \
          and try again"
@@ -147,8 +147,8 @@ impl Joins {
         let sqlite = state.sqlite.unwrap_or(Level::FIRST_SQLITE);
         let joiner = Joiner::new(request, certificate.fingerprint, sqlite, state.further);
         let MemberLocal { name, address, .. } = joiner.identity.clone();
-        // Without the lock, so that refused joiners do not delay others. And before the leader connects to the address,
-        // which it does only for the owner of a good token.
+        // Without the lock, so that rejected joiners do not delay others. And before the leader connects to the
+        // address, which it does only for the owner of a good token.
         self.check_admission(&joiner).await?;
         if state.answering {
             let tried = check_reachability(address, joiner.fingerprint).await;

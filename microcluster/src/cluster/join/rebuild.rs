@@ -25,10 +25,10 @@ use crate::tasks::Tasks;
 /// The longest time from a start to the first comparison, so that a daemon that restarts every day compares too.
 const VERIFY_FIRST: Duration = Duration::from_secs(600);
 
-/// What a member with damaged files sends.
+/// What a member with corrupt files sends.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct RebuildRequest {
-    /// The id that the damaged files belong to.
+    /// The id that the corrupt files belong to.
     pub member_id: NodeId,
 }
 
@@ -92,7 +92,7 @@ pub async fn verify(local: &LocalMember, upgrades: &Upgrades) -> Result<Verifica
 }
 
 impl Joins {
-    /// Gives a member with damaged files a new id. Idempotent: retries get the same id until the member uses it.
+    /// Gives a member with corrupt files a new id. Idempotent: retries get the same id until the member uses it.
     pub async fn readmit(&self, name: Name, request: RebuildRequest) -> Result<Readmission, ReadmitError> {
         let database = |source| ReadmitError::Database { name: name.clone(), source };
         let _membership = self.membership.turn.lock().await;

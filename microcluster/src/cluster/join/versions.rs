@@ -4,7 +4,7 @@ use super::{Joiner, Rejection, Situation};
 use crate::cluster::upgrade::highest;
 use crate::db::{Level, ModuleVersions};
 
-/// Refuses a joiner that is older than the cluster, newer than all members, or cannot serve before the upgrade ends:
+/// Rejects a joiner that is older than the cluster, newer than all members, or cannot serve before the upgrade ends:
 /// its hook `post_join` needs the database.
 pub(super) fn check(situation: &Situation<'_>, joiner: &Joiner) -> Result<(), Rejection> {
     let Situation { members, leader, cluster, .. } = situation;

@@ -270,7 +270,7 @@ fn invalid(e: &dyn std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, e.to_string())
 }
 
-/// Replaces the debug output of rustls by the reason for a refused certificate.
+/// Replaces the debug output of rustls by the reason for a rejected certificate.
 fn readable(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(rustls::CertificateError::Other(reason))) => {

@@ -74,7 +74,7 @@ pub(crate) async fn keep_upgraded(upgrades: Arc<Upgrades>, tasks: Tasks) -> Resu
                 RETRY_PAUSE
             }
         };
-        // A member may serve like this for days, so the writes of its product do not wake the task.
+        // A member may serve like this for days, so the writes of its application do not wake the task.
         let is_calm = keeper.is_recorded && upgrades.check_serving().is_ok();
         tokio::select! {
             () = tasks.stopping() => return Ok(()),

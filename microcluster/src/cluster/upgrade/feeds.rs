@@ -57,7 +57,7 @@ impl Upgrades {
         Ok(Some(waits))
     }
 
-    /// Makes the triggers that are missing, if this member can serve with the product's tables as they are. Returns
+    /// Makes the triggers that are missing, if this member can serve with the application's tables as they are. Returns
     /// whether it can.
     pub(super) async fn create_feeds(&self) -> Result<bool, db::Error> {
         let cluster = self.system_db.read(Consistency::Local, level).await?;
@@ -67,8 +67,8 @@ impl Upgrades {
         self.feeds.make(&self.app_db, cluster.updates()).await.map(|()| true)
     }
 
-    /// Applies an upgrade while the product may write. Its log entry also removes the triggers of feeds that are in the
-    /// way, and makes the new ones.
+    /// Applies an upgrade while the application may write. Its log entry also removes the triggers of feeds that are in
+    /// the way, and makes the new ones.
     pub(super) async fn upgrade_with_feeds(&self, upgrade: Upgrade<'_>) -> Result<bool, db::Error> {
         let reached = upgrade.from.highest(&upgrade.to);
         let mut plans_triggers = self.has_application_schema(&reached) && !self.has_application_schema(&upgrade.from);

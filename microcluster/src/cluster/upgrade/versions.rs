@@ -7,7 +7,7 @@ use crate::db::{Level, ModuleVersions};
 pub(crate) struct Versions {
     /// How many schema updates of the daemon it has.
     pub schema_internal: u64,
-    /// How many schema updates of the product it has.
+    /// How many schema updates of the application it has.
     pub schema_external: u64,
     /// Its API extensions.
     pub extensions: Vec<String>,

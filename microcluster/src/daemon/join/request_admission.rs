@@ -129,8 +129,8 @@ struct Failures {
 }
 
 impl Failures {
-    /// Notes a failure. Ends the search with an error if the cluster has refused, because the other members would
-    /// refuse, too.
+    /// Notes a failure. Ends the search with an error if the cluster has rejected, because the other members would
+    /// reject, too.
     fn add(&mut self, address: Address, error: Error) -> Result<(), InitError> {
         match error {
             Error::Status { code, message, retry_after } => {
@@ -161,7 +161,7 @@ impl Failures {
     }
 }
 
-/// Refuses an answer that cannot be used. The certificate in it may differ from the one in the token, because the
+/// Rejects an answer that cannot be used. The certificate in it may differ from the one in the token, because the
 /// cluster can replace its certificate.
 fn checked(response: JoinResponse) -> Result<JoinResponse, InitError> {
     if response.member_id == 0 {

@@ -21,7 +21,7 @@ const WARN_AFTER: Duration = Duration::from_secs(30);
 /// The delay between two rounds.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
-/// Asks until a member confirms or refuses the joiner. This has no timeout, because the cluster may need the joiner for
+/// Asks until a member confirms or rejects the joiner. This has no timeout, because the cluster may need the joiner for
 /// a quorum from now on. `timeout` is for one request to one member.
 pub(super) async fn request_confirmation(
     record: &JoinRecord,

@@ -22,7 +22,7 @@ pub(super) struct BootstrapFile {
     cert_names: Vec<CertificateName>,
     #[serde(default)]
     failure_domain: Option<u64>,
-    /// For the product's hooks.
+    /// For the application's hooks.
     #[serde(default, deserialize_with = "yaml::or_empty")]
     config: InitConfig,
     #[serde(skip)]

@@ -93,7 +93,7 @@ impl fmt::Debug for SchemaUpdate {
     }
 }
 
-/// The schema updates of the product's modules, by the name of the module.
+/// The schema updates of the application's modules, by the name of the module.
 pub(crate) type ModuleSchemas = BTreeMap<String, Vec<SchemaUpdate>>;
 
 /// Updates to apply once.
@@ -148,7 +148,7 @@ impl Database {
 
     /// Applies updates in one log entry if the cluster is still at their first level. Returns whether it was.
     ///
-    /// From [`Level::STATEMENTS`] on, statements behave as in SQLite. The product's updates may rely on that, so an
+    /// From [`Level::STATEMENTS`] on, statements behave as in SQLite. The application's updates may rely on that, so an
     /// upgrade to this level applies them in a second entry.
     pub(crate) async fn upgrade(&self, upgrade: Upgrade<'_>) -> Result<bool, Error> {
         let Upgrade { from, to, .. } = &upgrade;
@@ -234,7 +234,7 @@ impl Upgrade<'_> {
     }
 }
 
-/// The updates as one script. It runs with the cluster's rights, because a product's update is as trusted as the
+/// The updates as one script. It runs with the cluster's rights, because an application's update is as trusted as the
 /// daemon.
 fn script(upgrade: &Upgrade<'_>, updates: &[&str]) -> String {
     let Upgrade { from, to, unless, .. } = upgrade;

@@ -22,8 +22,8 @@ use crate::tasks::{TaskLost, blocking};
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(120);
 const OUTCOME_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A file in the folder of the state that is to replace the product's tables. Dropping it removes the file, unless the
-/// log may name it.
+/// A file in the folder of the state that is to replace the application's tables. Dropping it removes the file, unless
+/// the log may name it.
 #[derive(Debug)]
 pub(crate) struct RestoreFile {
     dir: PathBuf,
@@ -77,8 +77,8 @@ impl Database {
         RestoreFile { dir: self.state_dir(), id: random(), is_named: false }
     }
 
-    /// Replaces the product's tables on all members by those of the file. First each member gets the file, then one log
-    /// entry names it. `restoration.file` is set here.
+    /// Replaces the application's tables on all members by those of the file. First each member gets the file, then one
+    /// log entry names it. `restoration.file` is set here.
     pub(crate) async fn restore(
         &self,
         mut file: RestoreFile,

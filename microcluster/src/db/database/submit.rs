@@ -126,7 +126,7 @@ fn check(texts: &[Statement], form: WriteForm) -> Result<(), Error> {
         return check_effect(texts);
     }
     texts.clone().try_for_each(|sql| without_end(sql).map(drop))?;
-    // The sender of a piece repeats its settings in the next one.
+    // The sender of a chunk repeats its settings in the next one.
     if form == WriteForm::Chunk {
         return Ok(());
     }

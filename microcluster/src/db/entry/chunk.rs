@@ -15,7 +15,7 @@ pub(crate) fn encode(entries: &[Entry]) -> Vec<u8> {
         let start = bytes.len() + LENGTH_BYTES;
         bytes.resize(start, 0);
         encode_entry(entry, &mut bytes);
-        // The log refuses entries that are nearly as long.
+        // The log rejects entries that are nearly as long.
         let length = u32::try_from(bytes.len() - start).unwrap_or(u32::MAX);
         bytes[start - LENGTH_BYTES..start].copy_from_slice(&length.to_le_bytes());
     }

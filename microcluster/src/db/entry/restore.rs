@@ -50,7 +50,7 @@ impl Counter {
         let newest = match tables.query_row(&self.newest, [], |row| row.get::<_, Option<i64>>(0)) {
             Ok(newest) => newest,
             Err(rusqlite::Error::QueryReturnedNoRows | rusqlite::Error::SqlInputError { .. }) => None,
-            // The schema of the product may be older.
+            // The schema of the application may be older.
             Err(error) if error.sqlite_error_code() == Some(rusqlite::ErrorCode::Unknown) => None,
             Err(error) => return Err(error),
         };
@@ -65,7 +65,7 @@ impl Counter {
     }
 }
 
-/// The product's tables of a file take the place of those in the state.
+/// The application's tables of a file take the place of those in the state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RestoreParameters {
     /// Names the file on each member.

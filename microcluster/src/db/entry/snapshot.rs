@@ -33,7 +33,7 @@ impl IncomingSnapshot {
         &self.0
     }
 
-    /// Removes the file in pieces. A file system that frees a large file at once delays the syncs of the log (ext4 with
+    /// Removes the file in chunks. A file system that frees a large file at once delays the syncs of the log (ext4 with
     /// `discard`: 0.45 s for 1.2 GiB).
     pub fn remove(self) -> io::Result<()> {
         let file = std::fs::OpenOptions::new().write(true).open(&self.0)?;

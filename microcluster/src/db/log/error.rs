@@ -11,7 +11,7 @@ use super::format::FORMAT_VERSION;
 /// Why the log could not be opened, read or written.
 #[derive(Debug, Error)]
 pub(crate) enum LogError {
-    /// The operating system refused an operation on the log's files.
+    /// The operating system rejected an operation on the log's files.
     #[error("cannot {action} {}", file.display())]
     Io {
         /// Completes "cannot … FILE".

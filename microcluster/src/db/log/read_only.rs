@@ -13,7 +13,7 @@ use super::startup_scan;
 use super::state::Shared;
 use crate::db::entry::{Entry, LogId, Vote};
 
-/// How often a log is read that looks damaged, because a write at the same time can look so.
+/// How often a log is read that looks corrupt, because a write at the same time can look so.
 const TRIES: u32 = 4;
 
 /// The content of a log at the moment of [`LogView::open`].

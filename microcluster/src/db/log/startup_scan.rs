@@ -1,4 +1,4 @@
-//! Crash recovery of the Raft log: replays the segments, truncates a torn tail and rejects corruption.
+//! The startup scan of the Raft log: replays the segments, truncates a torn tail and rejects corruption.
 
 use std::io;
 use std::sync::Arc;
@@ -220,7 +220,7 @@ impl Scan<'_> {
         })
     }
 
-    /// Accepts zeros or a torn write after the last intact group, and refuses damage.
+    /// Accepts zeros or a torn write after the last intact group, and rejects damage.
     fn check_end(&self, contents: &Contents<'_>, end: usize) -> Result<(), LogError> {
         if contents.bytes[end..].iter().all(|&byte| byte == 0) {
             return Ok(());
@@ -239,7 +239,7 @@ impl Scan<'_> {
     }
 
     /// Decides about a segment whose first group is not intact: its creation was interrupted, or the segment is
-    /// damaged.
+    /// corrupt.
     fn torn_start(&self, contents: &Contents<'_>, what: String) -> Result<Option<(usize, usize)>, LogError> {
         // The log deletes a segment only after the sync of a later one. So if the creation of this segment was
         // interrupted, the previous one still exists.

@@ -116,7 +116,7 @@ struct Writer {
     waiting: Vec<Done>,
     /// The ticket of the last change in the group.
     ticket: u64,
-    /// Why the thread refuses all changes after a failed write. [`State`](super::state::State) has the same reason, but
+    /// Why the thread rejects all changes after a failed write. [`State`](super::state::State) has the same reason, but
     /// a caller that queues a change often holds its lock.
     stopped: Option<Arc<str>>,
 }
@@ -281,7 +281,7 @@ impl Writer {
         self.stopped.as_ref().map_or(Ok(()), |reason| Err(LogError::Stopped(Arc::clone(reason))))
     }
 
-    /// From now on, refuses all changes.
+    /// From now on, rejects all changes.
     fn stop(&mut self, error: &LogError) -> Arc<str> {
         if let Some(reason) = &self.stopped {
             return Arc::clone(reason);

@@ -166,7 +166,7 @@ impl Elections {
         !leads && self.vote.lock().is_free() && self.lease_ends() <= now && last >= self.log.ends().1
     }
 
-    /// Raft's answer to a candidate. This member refuses its vote while it is a candidate with a greater one.
+    /// Raft's answer to a candidate. This member rejects its vote while it is a candidate with a greater one.
     ///
     /// # Errors
     /// Raft's, when it has stopped.
@@ -199,7 +199,7 @@ impl Elections {
 
     /// Starts an election if a majority would vote for this member.
     async fn try_election(&self) {
-        // A member with a damaged state must not decide the outcome of writes if other voters can.
+        // A member with a corrupt state must not decide the outcome of writes if other voters can.
         if self.shared.corruption.borrow().is_some() && !self.is_only_voter() {
             return;
         }
@@ -248,7 +248,7 @@ impl Elections {
         let last = self.log.ends().1;
         let is_elected = last.is_some_and(|last| last.leader_id == candidacy.leader_id);
         // If it is elected, openraft may not have said so yet, because it waits for the disk. If the leader's first
-        // entry is not in the log yet either, openraft refuses the vote below, because it knows a later entry than
+        // entry is not in the log yet either, openraft rejects the vote below, because it knows a later entry than
         // `last`.
         if is_elected || !self.vote.lock().is_free() {
             return;

@@ -59,7 +59,7 @@ pub trait PeerConnector: Send + Sync + 'static {
     /// Connects to the cluster address `address` (`ip:port`) and upgrades the connection to [`PROTOCOL`].
     ///
     /// # Errors
-    /// If the member cannot be reached, is not the expected one, or refuses the upgrade. In the last two cases the
+    /// If the member cannot be reached, is not the expected one, or rejects the upgrade. In the last two cases the
     /// error contains [`NotTrusted`].
     fn connect(&self, address: String) -> Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send>>;
 

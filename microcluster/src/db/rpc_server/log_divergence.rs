@@ -65,7 +65,7 @@ impl Service {
         if *self.consensus.leadership.agreed.borrow() == Some(vote) {
             return Ok(());
         }
-        // Raft itself refuses the messages of an earlier leader, and all messages once it has stopped.
+        // Raft itself rejects the messages of an earlier leader, and all messages once it has stopped.
         let position = self.consensus.vote_and_committed().await;
         let Some((_, committed)) = position.filter(|(stored, _)| vote >= *stored) else { return Ok(()) };
         let compared = match committed {

@@ -121,7 +121,7 @@ pub(crate) fn lacks_statement(connection: &Connection, sql: &str, error: &Error)
         && matches!(Script::new(sql.trim()).next(connection), Ok(None))
 }
 
-/// Refuses a text of several statements with rusqlite's error. rusqlite's own check recurses for each statement, so
+/// Rejects a text of several statements with rusqlite's error. rusqlite's own check recurses for each statement, so
 /// thousands of statements would overflow the stack.
 pub(crate) fn expect_one(connection: &Connection, sql: &str) -> rusqlite::Result<()> {
     // Without an early end, because the compiler then counts many bytes at a time.

@@ -50,7 +50,7 @@ const LOCAL_FUNCTIONS: &[&str] = &[
     "sqlite_compileoption_used",
 ];
 
-/// The refusal of functions that ask for a write of an earlier request.
+/// The rejection of functions that ask for a write of an earlier request.
 pub(crate) const NO_LAST_WRITE: &str = "last_insert_rowid() and changes() know only the writes before them in the same \
      request: send them in one text with the write, or add RETURNING id to the INSERT";
 
@@ -86,7 +86,7 @@ pub(crate) enum Rules {
 }
 
 impl Rules {
-    /// The refusal of statements that begin or end a transaction.
+    /// The rejection of statements that begin or end a transaction.
     pub fn transactions(self) -> &'static str {
         if self < Rules::Frameworks {
             return "BEGIN, COMMIT, ROLLBACK and SAVEPOINT are not allowed: the statements of one request are one \
@@ -98,7 +98,7 @@ impl Rules {
 }
 
 /// The authorizer of one connection. Its user sets the mode, compiles a statement, and then asks for its tables or the
-/// reason for a refusal.
+/// reason for a rejection.
 #[derive(Debug, Clone)]
 pub(crate) struct Guard(Arc<Mutex<Inner>>);
 
@@ -168,7 +168,7 @@ impl Guard {
         (inner.rejection, inner.directive, inner.asks_for_last_write) = (None, None, false);
     }
 
-    /// Switches to `mode` and returns the previous mode. Keeps the last refusal and directive.
+    /// Switches to `mode` and returns the previous mode. Keeps the last rejection and directive.
     pub fn swap_mode(&self, mode: Mode) -> Mode {
         std::mem::replace(&mut self.0.lock().mode, mode)
     }
@@ -213,12 +213,12 @@ impl Guard {
         self.0.lock().suspects.take()
     }
 
-    /// Why the last statement was refused, if it was.
+    /// Why the last statement was rejected, if it was.
     pub fn take_rejection(&self) -> Option<String> {
         self.0.lock().rejection.take()
     }
 
-    /// Whether a statement was refused since the mode was set.
+    /// Whether a statement was rejected since the mode was set.
     pub fn was_rejected(&self) -> bool {
         self.0.lock().rejection.is_some()
     }

@@ -73,7 +73,7 @@ pub(crate) fn condemned(dir: &Path, node_id: NodeId) -> io::Result<Option<String
     }
 }
 
-/// Whether an error, or one of its causes, means that a file is damaged.
+/// Whether an error, or one of its causes, means that a file is corrupt.
 pub(crate) fn means_corruption(error: &(dyn std::error::Error + 'static)) -> bool {
     let mut next = Some(error);
     while let Some(error) = next {

@@ -101,7 +101,7 @@ fn split_mix(state: &mut u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// Makes SQLite refuse values of more than [`VALUE_BYTES_MAX`], and patterns of more than [`PATTERN_BYTES_MAX`].
+/// Makes SQLite reject values of more than [`VALUE_BYTES_MAX`], and patterns of more than [`PATTERN_BYTES_MAX`].
 pub(crate) fn bound_values(connection: &Connection) -> Result<()> {
     connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_BYTES_MAX)?;
     connection.set_limit(Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, PATTERN_BYTES_MAX).map(drop)
@@ -161,7 +161,7 @@ fn random_blob(environment: &Environment, context: &Context<'_>) -> Result<Vec<u
     Ok(bytes)
 }
 
-/// Whether a statement defines a table or a trigger that converts time zones. Every row that uses it would be refused.
+/// Whether a statement defines a table or a trigger that converts time zones. Every row that uses it would be rejected.
 pub(crate) fn names_time_zone(sql: &str) -> bool {
     let may = begins_with(sql, &["CREATE", "TABLE"])
         || begins_with(sql, &["CREATE", "TRIGGER"])

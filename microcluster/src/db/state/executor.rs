@@ -201,7 +201,7 @@ impl Executor {
         connection.execute_batch(match rules {
             Rules::First => "PRAGMA recursive_triggers = ON; PRAGMA trusted_schema = OFF",
             Rules::Sqlite => "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = OFF",
-            // With a trusted schema, views can use full-text search. The authorizer refuses what differs between
+            // With a trusted schema, views can use full-text search. The authorizer rejects what differs between
             // members, also in views and triggers.
             Rules::Bounded | Rules::Frameworks => "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = ON",
         })?;

@@ -16,13 +16,13 @@ pub(crate) const SELECT: &str = "SELECT kind, version FROM core_schema";
 pub(crate) struct Level {
     /// Updates of the daemon's own tables.
     pub internal: u64,
-    /// The product's schema updates.
+    /// The application's schema updates.
     pub external: u64,
     /// API extensions.
     pub extensions: u64,
     /// The version of SQLite by which statements are applied, as SQLite numbers it.
     pub sqlite: u64,
-    /// The schema updates of the product's modules.
+    /// The schema updates of the application's modules.
     pub modules: ModuleVersions,
 }
 
@@ -97,7 +97,7 @@ impl Level {
         Level { modules: self.modules.highest(&other.modules), ..self.each(other, u64::max) }
     }
 
-    /// How many schema updates the product and its modules have. With each release that adds one, the number grows.
+    /// How many schema updates the application and its modules have. With each release that adds one, the number grows.
     pub fn updates(&self) -> u64 {
         self.external + self.modules.versions().map(|(_, version)| version).sum::<u64>()
     }

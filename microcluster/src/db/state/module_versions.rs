@@ -10,8 +10,8 @@ const KIND: &str = "module ";
 
 /// The number of schema updates by the name of the module. A module without updates needs no entry.
 ///
-/// `None` is a module that the product has given up: such a member neither applies updates of the module nor waits for
-/// them. It has the cluster's version, whatever that is.
+/// `None` is a module that the application has given up: such a member neither applies updates of the module nor waits
+/// for them. It has the cluster's version, whatever that is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct ModuleVersions(BTreeMap<String, Option<u64>>);

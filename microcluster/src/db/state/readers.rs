@@ -46,7 +46,7 @@ pub(crate) struct Readers {
     pool: Mutex<Pool>,
     kept_view: CachedView,
     pinned: Pinned,
-    /// Gets the reason when a read finds that the file is damaged.
+    /// Gets the reason when a read finds that the file is corrupt.
     corruption: watch::Sender<Option<String>>,
     /// A place for each read with memory for sorting.
     sorting: Semaphore,
@@ -68,7 +68,7 @@ pub(crate) struct Reader {
 }
 
 impl Readers {
-    /// A pool of connections to `path`, which reports a damaged file through `corruption`.
+    /// A pool of connections to `path`, which reports a corrupt file through `corruption`.
     pub fn new(path: PathBuf, corruption: watch::Sender<Option<String>>) -> Readers {
         let pool = Mutex::new(Pool { path, generation: 0, idle: Vec::new() });
         let (sorting, checking) = (Semaphore::new(SORTING_MAX), Mutex::default());
@@ -204,8 +204,8 @@ impl Readers {
         }
     }
 
-    /// Checks the state file on a separate thread, after SQLite has reported a damaged file. That may have been another
-    /// file: one of the product, or one that a snapshot has replaced.
+    /// Checks the state file on a separate thread, after SQLite has reported a corrupt file. That may have been another
+    /// file: one of the application, or one that a snapshot has replaced.
     pub fn suspect(&self) {
         let mut checking = self.checking.lock();
         if checking.as_ref().is_some_and(|(thread, _)| !thread.is_finished()) {

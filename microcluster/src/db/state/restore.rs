@@ -163,7 +163,7 @@ fn position_in(file: &Path) -> Result<Option<LogId>, ApplyError> {
 /// Copies the tables of the cluster and of the replication from `present` into `file`, in one transaction.
 fn take_over(file: &Path, present: &Path) -> Result<(), ApplyError> {
     let new = Connection::open(file)?;
-    // Indexes of the product may use these functions.
+    // Indexes of the application may use these functions.
     math::install(&new)?;
     new.execute_batch("PRAGMA journal_mode = DELETE; PRAGMA synchronous = FULL; PRAGMA foreign_keys = OFF")?;
     new.execute("ATTACH ?1 AS present", [present.to_string_lossy()])?;

@@ -53,7 +53,7 @@ struct Progress {
 }
 
 impl Checkpointer {
-    /// Starts the thread, which reports a damaged file through `corruption`.
+    /// Starts the thread, which reports a corrupt file through `corruption`.
     pub fn start(corruption: watch::Sender<Option<String>>) -> std::io::Result<Checkpointer> {
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
         let progress = Arc::new(Progress::default());

@@ -362,7 +362,7 @@ impl State {
         Ok(())
     }
 
-    /// Puts the product's tables of a file in place of those in the state.
+    /// Puts the application's tables of a file in place of those in the state.
     fn restore(&mut self, entry: &Entry) -> Result<(), WriterError> {
         self.applier.discard_pending()?;
         let index = entry.log_id.index;

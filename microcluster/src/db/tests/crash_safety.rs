@@ -24,7 +24,7 @@ async fn run(db: &Database, sql: &str) -> Result<Vec<QueryResult>, Error> {
     db.sql(sql, vec![], Consistency::Linearizable).await
 }
 
-/// Each text once ended all members for good: by an error at COMMIT, as a damaged schema, or by a panic.
+/// Each text once ended all members for good: by an error at COMMIT, as a corrupt schema, or by a panic.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_fails_on_every_member_changes_nothing() {
     const INDEX: &str = "CREATE VIRTUAL TABLE docs USING fts5(body); INSERT INTO docs VALUES ('hello')";
@@ -175,7 +175,7 @@ fn rows(results: Vec<QueryResult>) -> Vec<Vec<Vec<String>>> {
     rows.collect()
 }
 
-/// Whether members take by design what SQLite refuses: rows that refer to rows that the text adds later and tables that
+/// Whether members take by design what SQLite rejects: rows that refer to rows that the text adds later and tables that
 /// SQLite has made by itself, both as in dumps, and checks that compare with the present time.
 fn is_allowed_here(error: &rusqlite::Error) -> bool {
     let message = error.to_string();

@@ -53,7 +53,7 @@ async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
     };
     assert_eq!(rejected, SubmitError::Busy);
     drop(entered);
-    // The waiting writes are done, and the refused ones are not.
+    // The waiting writes are done, and the rejected ones are not.
     let (one, two) = (ours.len(), theirs.len());
     while let Some(result) = ours.next().await {
         result.unwrap();
@@ -129,7 +129,7 @@ async fn a_member_with_thousands_of_writes_in_flight_still_gets_answers() {
     let asked = peers.call(id, &address, Call::Ping);
     let response = tokio::time::timeout(Duration::from_secs(10), asked).await;
     assert!(matches!(response, Ok(Ok(Reply::Pong(_)))), "{response:?}");
-    // The writes that the leader's sequencer does not get at once wait, and are not refused.
+    // The writes that the leader's sequencer does not get at once wait, and are not rejected.
     drop(entered);
     for write in writes {
         let response = write.await.unwrap();

@@ -411,7 +411,7 @@ async fn statements_with_parameters_of_their_own_are_one_transaction() {
     assert!(error.to_string().starts_with("statement 4: UNIQUE"), "{error}");
     assert_eq!(db.write(parts[..2].to_vec(), WriteForm::Parts.into()).await.unwrap().len(), 3);
     assert_eq!(count(&cluster, 1, "t").await, 4);
-    // Pieces of a longer text: a transaction begins in one and ends in another.
+    // Chunks of a longer text: a transaction begins in one and ends in another.
     done(&db, "CREATE TABLE p(id INTEGER PRIMARY KEY); CREATE TABLE c(p REFERENCES p(id))").await;
     for chunk in ["PRAGMA foreign_keys=OFF; BEGIN; INSERT INTO c VALUES (1)", "INSERT INTO p VALUES (1); COMMIT"] {
         db.write(vec![Statement::new(chunk)], WriteForm::Chunk.into()).await.unwrap();

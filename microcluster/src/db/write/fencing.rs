@@ -14,12 +14,12 @@ const CLOSED: &str = "microcluster: closed fence";
 #[derive(Clone, Debug)]
 pub(crate) struct Fence {
     guard: Arc<Statement>,
-    /// The error of a refused write.
+    /// The error of a rejected write.
     rejection: Arc<str>,
 }
 
 impl Fence {
-    /// `condition` is an SQL expression about replicated tables. A refused write fails with `rejection`.
+    /// `condition` is an SQL expression about replicated tables. A rejected write fails with `rejection`.
     pub fn new(condition: &str, parameters: Vec<Value>, rejection: &str) -> Fence {
         // Outside of triggers SQL has no RAISE. A wrong JSON path fails too, in a query that writes nothing, and every
         // released member can apply it.

@@ -133,7 +133,7 @@ fn is_from_page(method: &Method, headers: &HeaderMap) -> bool {
     origin && text("sec-fetch-site").is_none_or(|site| matches!(site, "same-origin" | "none"))
 }
 
-/// Refuses requests for other names than those of loopback, and gives each answer the headers that guard the page.
+/// Rejects requests for other names than those of loopback, and gives each answer the headers that guard the page.
 pub(super) async fn check_host(request: Request, next: Next) -> Response {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
     let mut response = match host {

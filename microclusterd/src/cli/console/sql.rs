@@ -98,7 +98,7 @@ pub(super) async fn rows(client: &Client, request: SqlRequest) -> anyhow::Result
     }
 }
 
-/// Whether a statement is more than a read, as far as its words tell. SQLite refuses one with an unknown verb.
+/// Whether a statement is more than a read, as far as its words tell. SQLite rejects one with an unknown verb.
 fn may_write(statement: &str) -> bool {
     match Verb::of(statement) {
         // `PRAGMA name(value)` sets a value, as `PRAGMA name = value` does.

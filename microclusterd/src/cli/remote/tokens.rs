@@ -153,7 +153,7 @@ impl Tokens {
         Ok(Tokens { id_token, refresh_token, token_endpoint: endpoint.to_owned(), flow, renew_at, expires_at })
     }
 
-    /// `None` for a file that is missing or damaged: both need a new sign-in.
+    /// `None` for a file that is missing or corrupt: both need a new sign-in.
     pub fn read(dir: &Path) -> Option<Tokens> {
         serde_json::from_slice(&fs::read(dir.join(FILE)).ok()?).ok()
     }

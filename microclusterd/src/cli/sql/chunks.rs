@@ -5,12 +5,12 @@ use microcluster_client::sql::{Span, Splitter};
 
 use super::classify::{Kind, Setting, kind, only_adds, reject_invalid};
 
-/// A piece with this many bytes ends at the end of its last line. Other clients can write between two pieces.
+/// A chunk with this many bytes ends at the end of its last line. Other clients can write between two chunks.
 const CHUNK_BYTES: usize = 1 << 20;
-/// The limit for a statement and for a piece. A request has at most 16 MiB, including the JSON around its text.
+/// The limit for a statement and for a chunk. A request has at most 16 MiB, including the JSON around its text.
 pub(super) const REQUEST_BYTES_MAX: usize = (16 << 20) - 4096;
 
-/// Takes a text in parts and returns its pieces. Its memory does not grow with the text.
+/// Takes a text in parts and returns its chunks. Its memory does not grow with the text.
 #[derive(Debug)]
 pub(super) struct Chunker {
     splitter: Splitter,
@@ -21,11 +21,11 @@ pub(super) struct Chunker {
     piece: Chunk,
     /// An earlier load has run the lines before this one.
     from_line: usize,
-    /// Whether a piece can have settings. Otherwise foreign keys stay on.
+    /// Whether a chunk can have settings. Otherwise foreign keys stay on.
     has_settings: bool,
     /// The present settings that differ from the defaults.
     settings: Vec<Setting>,
-    /// Statements that write the schema directly. They come last, because SQLite refuses writes to the tables behind a
+    /// Statements that write the schema directly. They come last, because SQLite rejects writes to the tables behind a
     /// virtual table as soon as the virtual table exists.
     schema: Chunk,
     foreign_keys_were_off: bool,
@@ -35,9 +35,9 @@ pub(super) struct Chunker {
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct Chunk {
     pub text: String,
-    /// The lines on which the statements begin: in the piece, and in the whole text.
+    /// The lines on which the statements begin: in the chunk, and in the whole text.
     lines: Vec<(usize, usize)>,
-    /// How many lines the piece has.
+    /// How many lines the chunk has.
     length: usize,
     /// The line on which the last statement ends, in the whole text.
     last: usize,
@@ -46,7 +46,7 @@ pub(super) struct Chunk {
 impl Chunker {
     const LATER: &str = "only when all members of the cluster run this version";
 
-    /// At the beginning of a text. The pieces leave out the statements before `from_line`.
+    /// At the beginning of a text. The chunks leave out the statements before `from_line`.
     pub fn new(from_line: usize, has_settings: bool) -> Self {
         Chunker {
             splitter: Splitter::new(),
@@ -80,7 +80,7 @@ impl Chunker {
         self.foreign_keys_were_off
     }
 
-    /// The next piece; `None` if that needs more text, and after the last piece.
+    /// The next chunk; `None` if that needs more text, and after the last chunk.
     pub fn next(&mut self) -> anyhow::Result<Option<Chunk>> {
         loop {
             let boundary = self.splitter.read(&self.text[self.splitter.position() - self.offset..]);
@@ -108,15 +108,15 @@ impl Chunker {
         Ok(next)
     }
 
-    /// Adds a statement to the present piece. If that piece is already long enough, returns it and begins the next
-    /// piece with the statement.
+    /// Adds a statement to the present chunk. If that chunk is already long enough, returns it and begins the next
+    /// chunk with the statement.
     fn take(&mut self, span: Span) -> anyhow::Result<Option<Chunk>> {
         let Span { start, end, line } = span;
         let bytes = &self.text[start - self.offset..end - self.offset];
         let text = std::str::from_utf8(bytes)?;
         reject_invalid(text, line)?;
         match kind(text) {
-            // Left out, because each piece is a transaction of its own.
+            // Left out, because each chunk is a transaction of its own.
             Kind::Transaction => return Ok(None),
             Kind::Rollback => bail!(
                 "line {line}: the script ends with ROLLBACK, because the tool that wrote it hit an error; rows may be \
@@ -141,7 +141,7 @@ impl Chunker {
                     self.foreign_keys_were_off |= self.has_settings && setting.name == "foreign_keys";
                     self.settings.push(setting);
                 }
-                // The next pieces begin with the present settings. This piece needs the change itself.
+                // The next chunks begin with the present settings. This chunk needs the change itself.
                 if self.has_settings && !self.piece.text.is_empty() {
                     self.piece.add(text, line);
                 }
@@ -180,7 +180,7 @@ impl Chunk {
         self.last
     }
 
-    /// The line in the whole text for a line of the piece.
+    /// The line in the whole text for a line of the chunk.
     pub fn line(&self, line: usize) -> usize {
         let index = self.lines.partition_point(|(begin, _)| *begin <= line);
         self.lines[..index].last().map_or(line, |(begin, original)| original + line - begin)

@@ -73,7 +73,7 @@ pub(super) fn only_adds(statement: &str) -> bool {
     [&["CREATE"][..], &["SELECT"], &["INSERT", "INTO"]].iter().any(|words| begins_with(statement, words))
 }
 
-/// Refuses commands of `sqlite3`, and statements with a NUL byte, where SQLite stops reading. The error names the line.
+/// Rejects commands of `sqlite3`, and statements with a NUL byte, where SQLite stops reading. The error names the line.
 pub(super) fn reject_invalid(statement: &str, line: usize) -> anyhow::Result<()> {
     if statement.starts_with('.') {
         let command = statement.split_whitespace().next().unwrap_or_default();

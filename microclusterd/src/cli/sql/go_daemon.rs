@@ -24,7 +24,7 @@ pub(super) async fn is_go_daemon(client: &Client) -> Result<bool, Error> {
     Ok(!response.headers().contains_key("x-request-id"))
 }
 
-/// All tables of the product and of the daemon.
+/// All tables of the application and of the daemon.
 pub(super) async fn dump(client: &Client) -> Result<String, Error> {
     match dump_from(client, SQL_PATHS[0]).await {
         Err(Error::Status { code: 404, .. }) => dump_from(client, SQL_PATHS[1]).await,

@@ -48,7 +48,7 @@ pub(super) fn reject_binary(file: impl Read) -> anyhow::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Adds the likely cause to the daemon's refusal of a text.
+/// Adds the likely cause to the daemon's rejection of a text.
 pub(super) fn explain(error: Error, text: &str) -> anyhow::Error {
     match cause(text).filter(|_| error.code() == Some(400)) {
         Some(cause) => anyhow!("{error}; {cause}"),

@@ -16,7 +16,7 @@ use super::{Form, hints, print_results, run};
 use crate::cli::output::{note, tell};
 use crate::cli::progress::Progress;
 
-/// How long a piece is retried while the cluster answers 503, and the pause between two tries unless the daemon names
+/// How long a chunk is retried while the cluster answers 503, and the pause between two tries unless the daemon names
 /// one.
 const RETRIES_DURATION: Duration = Duration::from_secs(120);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,12 +54,12 @@ pub(super) async fn load(client: &Client, form: Form, in_chunks: bool, from_line
     run(client, &text.replace('\0', " "), form).await
 }
 
-/// The load of a text in pieces.
+/// The load of a text in chunks.
 pub(super) struct Load {
     client: Client,
     form: Form,
     pieces: Chunker,
-    /// Whether the daemon supports pieces. Otherwise each piece is an ordinary request.
+    /// Whether the daemon supports chunks. Otherwise each chunk is an ordinary request.
     has_chunks: bool,
     from_line: usize,
     /// The first line that is not loaded.
@@ -73,7 +73,7 @@ pub(super) struct Load {
 
 impl Load {
     pub async fn begin(client: Client, form: Form, from_line: usize, file: Option<File>) -> anyhow::Result<Load> {
-        // A daemon of an earlier version refuses pieces, and so does a cluster during an upgrade.
+        // A daemon of an earlier version rejects chunks, and so does a cluster during an upgrade.
         let has_chunks = match client.sql_piece("SELECT 1").await {
             Ok(_) => true,
             Err(error) if error.code() == Some(400) => false,
@@ -129,7 +129,7 @@ impl Load {
         if self.pieces.foreign_keys_were_off() { check_foreign_keys(&self.client).await } else { Ok(()) }
     }
 
-    /// Runs all pieces that are complete.
+    /// Runs all chunks that are complete.
     async fn run_chunks(&mut self) -> anyhow::Result<()> {
         while let Some(chunk) = self.pieces.next().map_err(|error| anyhow!("{error}; {}", self.next_step()))? {
             let sent = send(&self.client, &chunk.text, self.has_chunks).await;
@@ -186,7 +186,7 @@ impl Load {
     }
 }
 
-/// Sends statements. Retries while the cluster answers 503, because refused statements have changed nothing.
+/// Sends statements. Retries while the cluster answers 503, because rejected statements have changed nothing.
 async fn send(client: &Client, text: &str, is_chunk: bool) -> Result<SqlResults, Error> {
     let begun = Instant::now();
     loop {

@@ -55,7 +55,7 @@ pub struct AuditPolicy {
     rules: Vec<Rule>,
     omitted: Vec<Stage>,
     omits_managed_fields: bool,
-    /// Refused requests have a line whatever the rules say.
+    /// Rejected requests have a line whatever the rules say.
     has_rejections: bool,
 }
 
@@ -134,7 +134,7 @@ pub(super) struct Decision {
     pub level: Level,
     pub omitted: Vec<Stage>,
     pub omits_managed_fields: bool,
-    /// The level if the request is refused.
+    /// The level if the request is rejected.
     pub rejected: Level,
 }
 

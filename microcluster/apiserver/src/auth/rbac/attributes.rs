@@ -111,7 +111,7 @@ impl Action {
         actions
     }
 
-    /// The refusal of the action.
+    /// The rejection of the action.
     pub fn reject(&self, user: &Requester) -> ApiError {
         let (user, verb) = (&user.name, &self.verb);
         match &self.on {
@@ -130,7 +130,7 @@ impl Action {
         }
     }
 
-    /// The same for a check of the product.
+    /// The same for a check of the application.
     pub fn question(&self, user: &Requester, state: &State) -> Question {
         let (user, verb, state) = (user.clone(), self.verb.clone(), state.clone());
         match self.on.clone() {

@@ -129,7 +129,7 @@ fn kind(row: &'static Row) -> Option<Kind> {
     })
 }
 
-/// Kubernetes does not have this kind, so it is described like those of a product.
+/// Kubernetes does not have this kind, so it is described like those of an application.
 fn members() -> Option<Kind> {
     let definition: Value = serde_json::from_str(include_str!("builtin/members.json")).ok()?;
     Some(Kind { is_established: true, computed: Some(&[]), ..Kind::parse(&definition).ok()? })

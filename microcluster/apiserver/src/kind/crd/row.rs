@@ -47,6 +47,6 @@ pub(crate) enum Trait {
     CreatedWithStatus,
     /// A client's deletion without a propagation policy leaves the dependents.
     Orphans,
-    /// Kubernetes refuses or changes requests by such objects. This server only stores them, and warns of that.
+    /// Kubernetes rejects or changes requests by such objects. This server only stores them, and warns of that.
     NotEnforced,
 }

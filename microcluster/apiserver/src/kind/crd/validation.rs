@@ -106,7 +106,7 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
     if let Some(webhook) = ConversionWebhook::of(definition) {
         errors.extend(webhook.errors());
     }
-    // An earlier release may have taken schemas that this one refuses. Their definition can still lose a finalizer.
+    // An earlier release may have taken schemas that this one rejects. Their definition can still lose a finalizer.
     let is_unchanged = old.is_some_and(|old| old["spec"]["versions"] == spec["versions"]);
     if let Err(found) = if is_unchanged { Kind::parse_stored(definition) } else { Kind::parse(definition) } {
         errors.extend(found);

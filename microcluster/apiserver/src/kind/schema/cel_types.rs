@@ -205,7 +205,7 @@ impl Declarer {
         Some(rule)
     }
 
-    /// Refuses a cost above its limit, in the words of Kubernetes.
+    /// Rejects a cost above its limit, in the words of Kubernetes.
     fn check_cost(&mut self, path: &Path<'_>, what: &str, cost: u64, limit: u64) {
         if cost <= limit || self.costs == Costs::Accepted {
             return;

@@ -11,7 +11,7 @@ use crate::{Cause, FieldError};
 
 /// The most values that an error lists.
 const CHOICES_SHOWN_MAX: usize = 20;
-/// The most characters of a refused value that an error repeats.
+/// The most characters of a rejected value that an error repeats.
 const SENT_SHOWN_MAX: usize = 100;
 
 /// Adds what is wrong with a value. What is still the same as the former value `old` is not wrong.

@@ -88,7 +88,7 @@ impl Kinds {
         match serde_json::to_value(definition) {
             Ok(definition) => {
                 let definition = complete(definition);
-                // The product describes a kind that it serves in another way than its type.
+                // The application describes a kind that it serves in another way than its type.
                 let is_served = self.sources.iter().any(|source| source.resource == name(&definition));
                 self.definitions.retain(|other| !is_served || name(other) != name(&definition));
                 self.definitions.push(definition);

@@ -7,7 +7,7 @@ use crate::store::objects::{Key, Store};
 use crate::verb::served_version::Served;
 use crate::wire::api_error::Result;
 
-/// Rewrites the objects of a kind that the product converts. One that cannot be converted stays as it is.
+/// Rewrites the objects of a kind that the application converts. One that cannot be converted stays as it is.
 pub(super) async fn rewrite(service: &Service, state: &State, resource: &str) -> Result<()> {
     let store = Store::new(state.database()?);
     let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));

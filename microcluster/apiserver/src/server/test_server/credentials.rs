@@ -23,7 +23,7 @@ impl Credentials {
         let named = |name: &str, hosts: &[String]| {
             let mut params = CertificateParams::new(hosts)?;
             params.distinguished_name.push(DnType::CommonName, name);
-            // Python refuses a certificate without it.
+            // Python rejects a certificate without it.
             params.use_authority_key_identifier_extension = true;
             Ok::<_, rcgen::Error>(params)
         };

@@ -51,7 +51,7 @@ pub(super) fn check_string_data(secret: &Value) -> Result<()> {
 
 /// Moves texts to the data.
 pub(super) fn complete_secret(object: &mut Value) {
-    // The schema refuses wrong types.
+    // The schema rejects wrong types.
     let has_data = object["data"].is_object() || object["data"].is_null();
     if has_data && let Some(Value::Object(texts)) = as_map(object).remove("stringData") {
         let data = map(object, "data");

@@ -47,7 +47,7 @@ pub(crate) fn plain(name: &str) -> Value {
 pub(super) fn complete(object: &mut Value, old: Option<&Value>) {
     let namespace = name(object).to_owned();
     map(&mut object["metadata"], "labels").insert(NAME_LABEL.into(), namespace.into());
-    // Only the deletion and the path `finalize` change them. The schema refuses a wrong spec.
+    // Only the deletion and the path `finalize` change them. The schema rejects a wrong spec.
     if let (Some(old), None | Some(Value::Object(_))) = (old, object.get("spec")) {
         map(object, "spec").insert("finalizers".into(), old["spec"]["finalizers"].clone());
     }
@@ -63,7 +63,7 @@ fn wrong_name(field: &str) -> FieldError {
     FieldError { field: field.into(), cause: Cause::Invalid, message }
 }
 
-/// Refuses to delete what clients rely on.
+/// Rejects to delete what clients rely on.
 pub(crate) fn check_deletion(kind: &Kind, name: &str) -> Result<()> {
     match kind.resource == NAMESPACES && KEPT.contains(&name) {
         true => Err(ApiError::forbidden(format!("the namespace {name} cannot be deleted, because clients rely on it"))),

@@ -56,7 +56,7 @@ pub(crate) async fn status(store: &Store, namespace: &str, quota: Value) -> Resu
     store.measure(namespace, read).await
 }
 
-/// The charge of a write, or the reason why a quota refuses it, in the words of Kubernetes.
+/// The charge of a write, or the reason why a quota rejects it, in the words of Kubernetes.
 fn judge(
     snapshot: &Snapshot<'_>,
     resource: &str,

@@ -98,7 +98,7 @@ impl ObjectEvent {
         })
     }
 
-    /// A change of an object that the product answers for.
+    /// A change of an object that the application answers for.
     pub fn computed(
         version: u64,
         resource: &str,

@@ -13,7 +13,7 @@ use crate::wire::offload;
 pub(super) const OBJECTS_MAX: usize = 500;
 pub(super) const BYTES_MAX: usize = 1 << 20;
 
-/// The most objects that one read looks at. A selector can refuse millions, which takes longer than a read may.
+/// The most objects that one read looks at. A selector can reject millions, which takes longer than a read may.
 const SEEN_MAX: usize = 10_000;
 
 /// Objects after this namespace and name come next.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// `{"alg":"HS256","typ":"JWT"}`
 const HEADER: &str = "eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9";
-/// Longer tokens are refused unread.
+/// Longer tokens are rejected unread.
 const BYTES_MAX: usize = 8 << 10;
 
 /// Who a token belongs to, and for how long. The short names are those of JSON web tokens.

@@ -117,7 +117,7 @@ fn translate(schema: &mut Value) {
     if let Some(Value::String(reference)) = schema.get_mut("$ref") {
         *reference = reference.replace("#/components/schemas/", "#/definitions/");
     }
-    // Readers of version 2 refuse fields of a value that may be missing or may have others.
+    // Readers of version 2 reject fields of a value that may be missing or may have others.
     if is_nullable || keeps_unknown {
         ["items", "properties", "type"].iter().for_each(|keyword| drop(schema.remove(*keyword)));
     }

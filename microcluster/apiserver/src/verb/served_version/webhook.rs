@@ -38,7 +38,7 @@ impl Served {
         Ok(())
     }
 
-    /// An object of any version of the kind in this one, by the webhook or by the functions of the product.
+    /// An object of any version of the kind in this one, by the webhook or by the functions of the application.
     pub async fn convert(&self, object: &Value) -> Result<Value> {
         let given = text(object, "/apiVersion");
         if object.is_null() || given == self.api_version() {

@@ -65,7 +65,7 @@ pub(super) async fn apply_config(
     Err(ApiError::modified(target.subject(wanted)))
 }
 
-/// Refuses unknown fields, which could have no owner, and returns the warnings for repeated ones.
+/// Rejects unknown fields, which could have no owner, and returns the warnings for repeated ones.
 fn check_fields(
     target: &Target,
     config: &mut Value,

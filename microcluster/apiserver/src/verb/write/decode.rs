@@ -27,13 +27,13 @@ pub(super) fn complete_type(served: &Served, object: &mut Value) {
     }
 }
 
-/// Refuses an object with more levels than objects may have, unless an earlier release has stored it so.
+/// Rejects an object with more levels than objects may have, unless an earlier release has stored it so.
 pub(super) fn check_depth(new: &Value, old: Option<&Value>) -> Result<()> {
     let is_deep = !nesting_limit::fits(new, DEPTH_MAX) && old.is_none_or(|old| nesting_limit::fits(old, DEPTH_MAX));
     if is_deep { Err(ApiError::bad_request(TOO_DEEP)) } else { Ok(()) }
 }
 
-/// Refuses a patch that adds to a very large object. The limit for bodies does not hold for what several patches add.
+/// Rejects a patch that adds to a very large object. The limit for bodies does not hold for what several patches add.
 pub(super) fn check_growth(stored: &Stored, current: &Value, new: &Value) -> Result<()> {
     let bytes = |object: &Value| object.to_string().len();
     if stored.body.len() <= PATCHED_BYTES_MAX || bytes(new) <= bytes(current) {
@@ -125,7 +125,7 @@ impl From<Unknown> for ApiError {
     }
 }
 
-/// Sets the namespace of the path, and refuses another one.
+/// Sets the namespace of the path, and rejects another one.
 pub(super) fn set_namespace(namespace: &str, object: &mut Value) -> Result<()> {
     let given = text(object, "/metadata/namespace");
     let metadata = |object| crate::wire::object::metadata(object);

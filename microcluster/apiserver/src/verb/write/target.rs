@@ -124,7 +124,8 @@ impl Target {
         Place { resource: &self.served.kind.resource, namespace: &self.namespace, name }
     }
 
-    /// The answer to a change, with the object as the product shows it from now on, if the product answers for it.
+    /// The answer to a change, with the object as the application shows it from now on, if the application answers for
+    /// it.
     pub async fn shown(&self, response: ApiResponse) -> Result<ApiResponse> {
         let (Content::Value(object) | Content::Written(Written { object, .. })) = &response.content else {
             return Ok(response);
@@ -232,7 +233,7 @@ impl Target {
         Ok(new)
     }
 
-    /// Refuses an object in a missing namespace, if the server does not create namespaces.
+    /// Rejects an object in a missing namespace, if the server does not create namespaces.
     pub(super) async fn require_namespace(&self) -> Result<()> {
         let is_needed = self.admitter.as_ref().is_some_and(|admitter| admitter.is_bare);
         let place = Place { resource: NAMESPACES, namespace: "", name: &self.namespace };

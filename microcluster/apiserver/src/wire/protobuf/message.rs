@@ -210,7 +210,7 @@ pub(super) fn write(message: Option<&Type>, object: &Value) -> Vec<u8> {
                     write_bytes(field.number, &entry, &mut bytes);
                 }
             }
-            // The schema of the kind refuses other types.
+            // The schema of the kind rejects other types.
             _ => {}
         }
     }

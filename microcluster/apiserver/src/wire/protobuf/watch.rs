@@ -19,7 +19,7 @@ pub(crate) fn translate(response: Response) -> Response {
     Response::from_parts(head, Body::from_stream(frames))
 }
 
-/// The events of the lines that end in the piece. `line` keeps the begun one.
+/// The events of the lines that end in the chunk. `line` keeps the begun one.
 fn frames(line: &mut Vec<u8>, chunk: &[u8]) -> Bytes {
     let mut frames = Vec::new();
     for part in chunk.split_inclusive(|byte| *byte == b'\n') {

@@ -60,7 +60,7 @@ impl Accept {
     }
 }
 
-/// Refuses a client that takes nothing but tables or metadata, for objects that have no such form.
+/// Rejects a client that takes nothing but tables or metadata, for objects that have no such form.
 pub(crate) fn check_plain(headers: &HeaderMap) -> Result<()> {
     let header = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let mut forms = header.split(',').filter_map(parse_range).map(|accept| accept.form).peekable();

@@ -50,7 +50,7 @@ fn read_yaml(bytes: &[u8]) -> Result<Document> {
         Ok(None) => return Err(ApiError::bad_request("the body is empty")),
         Err(e) => return Err(ApiError::bad_request(format!("cannot parse the body as YAML: {e}"))),
     };
-    // The reader names a line only when it refuses the key.
+    // The reader names a line only when it rejects the key.
     if let [only] = &mut document.repeated[..]
         && let Some(place) = first_document(bytes, DuplicateKeyPolicy::Error).err().and_then(|error| error.location())
     {

@@ -8,7 +8,7 @@ use super::{Field, Shape, Type, ValueType};
 use crate::wire::object::{parse_time, precise_timestamp, timestamp};
 
 /// Drops the fields that stand for missing ones, and writes amounts and times as Kubernetes does. Values of a wrong
-/// type stay, so that the schema refuses them. The metadata of the object itself has its own rules.
+/// type stay, so that the schema rejects them. The metadata of the object itself has its own rules.
 pub(crate) fn canonicalize(of: &Type, object: &mut Value) {
     let Value::Object(fields) = object else { return };
     fields.retain(|name, value| name == "metadata" || rewrite_field(of, name, value));

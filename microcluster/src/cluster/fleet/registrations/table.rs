@@ -83,7 +83,7 @@ pub(super) fn approved(tx: &Transaction<'_>, machine: Fingerprint, token: i64) -
     tx.execute("DELETE FROM core_cluster_removed WHERE machine = ?1", [machine.to_string()]).map(drop)
 }
 
-/// Refuses a machine and revokes its join token; returns whether it has registered.
+/// Rejects a machine and revokes its join token; returns whether it has registered.
 pub(super) fn reject(tx: &Transaction<'_>, machine: Fingerprint) -> Result<bool, db::Error> {
     revoke_token(tx, machine)?;
     let sql = "UPDATE core_cluster_registrations SET refused = 1, token = NULL WHERE machine = ?1";
@@ -102,7 +102,7 @@ fn revoke_token(tx: &Transaction<'_>, machine: Fingerprint) -> Result<(), db::Er
     tx.execute(sql, [machine.to_string()]).map(drop)
 }
 
-/// Forgets the machines that wait with a ticket or were refused. Approved machines join.
+/// Forgets the machines that wait with a ticket or were rejected. Approved machines join.
 pub(in crate::cluster) fn forget_ticket(tx: &Transaction<'_>, ticket: &Name) -> Result<(), db::Error> {
     let sql = "DELETE FROM core_cluster_registrations \
                WHERE ticket = ?1 AND (token IS NULL OR token NOT IN (SELECT id FROM core_token_records))";

@@ -56,7 +56,7 @@ fn segment(number: u64, first: u64, groups: &[Vec<Part>]) -> Vec<u8> {
     file
 }
 
-/// Reads all records before the first damaged group, and decodes each entry a second time from its own record.
+/// Reads all records before the first corrupt group, and decodes each entry a second time from its own record.
 fn read(number: u64, file: &[u8]) -> Vec<Vec<Part>> {
     let _ = check_prologue(number, file);
     let (mut groups, mut offset) = (Vec::new(), PROLOGUE_BYTES);

@@ -1,4 +1,4 @@
-//! Tests log recovery with torn writes and corrupt files.
+//! Tests the startup scan with torn writes and corrupt files.
 
 use std::path::Path;
 

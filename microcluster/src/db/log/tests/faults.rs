@@ -60,7 +60,7 @@ async fn a_vote_is_answered_after_its_sync_and_not_readable_before() {
     assert_eq!(log.clone().read_vote().await.unwrap(), Some(vote));
 }
 
-/// Lets one operation fail. The log must then refuse this change and all later ones without a retry, and open again
+/// Lets one operation fail. The log must then reject this change and all later ones without a retry, and open again
 /// with all acknowledged changes.
 async fn stops_after(operation: Operation, kind: ErrorKind, name: &str) {
     let disk = Disk::default();

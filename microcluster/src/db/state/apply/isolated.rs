@@ -118,7 +118,7 @@ impl Applier {
             self.executor.hold_back(true)?;
         }
         // SQLite accepts an index whose condition changes its value later, for example with a new column. Such an index
-        // is wrong on every member. REINDEX also repairs an index that a disk has damaged.
+        // is wrong on every member. REINDEX also repairs an index that a disk has corrupt.
         if is_index_corrupt(error) {
             tracing::warn!(%error, "an index does not match its table; rebuilding all indexes");
             match self.executor.engine_execute("REINDEX", []) {
@@ -150,8 +150,8 @@ impl Applier {
         Ok(Failure::Sql { message: cut(message) })
     }
 
-    /// Whether SQLite reports a damaged file for this request also in memory, with the same schema and without rows.
-    /// Then no file is damaged, and the long check is not needed.
+    /// Whether SQLite reports a corrupt file for this request also in memory, with the same schema and without rows.
+    /// Then no file is corrupt, and the long check is not needed.
     fn fails_without_file(&mut self, request: &Request) -> Result<bool, ApplyError> {
         self.reopen()?;
         let copy = SchemaCopy::of(self.executor.engine())?;

@@ -17,7 +17,7 @@ pub(super) const TABLE: &str = "CREATE TABLE IF NOT EXISTS microcluster_raft(
     membership BLOB NOT NULL
 ) STRICT";
 
-/// The version of the table with the position. Members refuse other versions.
+/// The version of the table with the position. Members reject other versions.
 pub(super) const FORMAT: i64 = 2;
 
 const PUT_POSITION: &str = "INSERT OR REPLACE INTO microcluster_raft(id, format, applied_index, \

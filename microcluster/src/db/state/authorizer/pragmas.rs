@@ -43,7 +43,7 @@ const ADMIN_PRAGMAS: &[&str] = &[
     "quick_check",
     "writable_schema",
 ];
-/// Pragmas that set the product's own numbers in the file. These writes are replicated.
+/// Pragmas that set the application's own numbers in the file. These writes are replicated.
 pub(super) const WRITTEN_PRAGMAS: &[&str] = &["application_id", "user_version"];
 /// Reading pragmas whose value is an argument, not a setting.
 const PRAGMAS_WITH_ARGUMENT: &[&str] = &[
@@ -60,7 +60,7 @@ const PRAGMAS_WITH_ARGUMENT: &[&str] = &[
 ];
 /// Reading pragmas with the same result on every member, so they are allowed beside writes.
 const SAME_PRAGMAS: &[&str] = &[
-    // FTS5 uses it internally. `Executor::run_one` refuses it in requests.
+    // FTS5 uses it internally. `Executor::run_one` rejects it in requests.
     "data_version",
     "application_id",
     "encoding",

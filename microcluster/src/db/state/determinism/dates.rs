@@ -65,7 +65,7 @@ pub(crate) fn can_read_schema(path: &Path) -> Result<bool> {
     install(&other, &Arc::default())?;
     match other.prepare("SELECT 1 FROM sqlite_schema") {
         Ok(_) => Ok(true),
-        // SQLite reports an expression that it does not allow as a damaged schema.
+        // SQLite reports an expression that it does not allow as a corrupt schema.
         Err(error) if error.sqlite_error_code() == Some(ErrorCode::DatabaseCorrupt) => Ok(false),
         Err(error) => Err(error),
     }

@@ -46,7 +46,7 @@ impl Executor {
             return Ok(Failure::Refused { message: cut(message) });
         }
         // For example, a full-text index that does not match its table. It is the same on every member, so the file is
-        // not damaged.
+        // not corrupt.
         let extended = error.sqlite_extended_error_code();
         if extended == Some(rusqlite::ffi::SQLITE_CORRUPT_VTAB) {
             let message = match self.rules.get() {

@@ -128,7 +128,7 @@ impl Executor {
             Directive::ForeignKeys(_) | Directive::UncheckedKeys if state.is_unordered => {}
             Directive::ForeignKeys(true) => self.set_keys(true)?,
             Directive::ForeignKeys(false) | Directive::UncheckedKeys => {
-                // Only an admin may leave violations, permanently or for a later piece.
+                // Only an admin may leave violations, permanently or for a later chunk.
                 let is_checked = self.is_restricted() || directive != Directive::UncheckedKeys && !state.is_piece;
                 if is_checked && state.orphans.is_none() {
                     // A pending violation is the request's own, and a rollback to a savepoint could hide it.

@@ -30,7 +30,7 @@ impl Executor {
     }
 }
 
-/// Why a foreign key of the schema is refused: it refers to a table of the cluster.
+/// Why a foreign key of the schema is rejected: it refers to a table of the cluster.
 pub(crate) fn rejected_key(connection: &Connection, rules: Rules) -> rusqlite::Result<Option<String>> {
     let sql = format!(
         "SELECT s.name, f.\"table\" FROM sqlite_schema s JOIN pragma_foreign_key_list(s.name) f

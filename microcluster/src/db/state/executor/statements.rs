@@ -83,7 +83,7 @@ impl Executor {
         let next = match self.before_run(&statement.sql) {
             Ok(next) => next,
             Err(stop) => {
-                // A cached statement would not be refused again.
+                // A cached statement would not be rejected again.
                 prepared.discard();
                 return Err(stop);
             }

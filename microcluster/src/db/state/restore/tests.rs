@@ -129,7 +129,7 @@ fn a_text_is_loaded_or_its_line_named() {
     assert!(!other.exists(), "a text reaches no other file");
 }
 
-/// The tables of the Go daemon, of its early and its later versions, and a table of a product.
+/// The tables of the Go daemon, of its early and its later versions, and a table of an application.
 fn of_go_daemon(prefix: &str, key: &str) -> String {
     format!(
         "CREATE TABLE schemas(id INTEGER PRIMARY KEY AUTOINCREMENT, version INTEGER, type INTEGER, updated_at DATETIME);

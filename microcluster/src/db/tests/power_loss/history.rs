@@ -137,7 +137,7 @@ impl History {
     fn number(&mut self, body: Body) -> Request {
         let sequence = self.requests.len() as u64 + 1;
         let id = RequestId { origin: 1 + sequence % 2, sequence };
-        // Older requests are refused as stale, which has no effect either.
+        // Older requests are rejected as stale, which has no effect either.
         let answered_below = sequence.saturating_sub(30);
         let (time_ms, seed) = (1_000, sequence);
         let request = Request { id, answered_below, time_ms, seed, only_in_term: None, scope: Scope::User, body };

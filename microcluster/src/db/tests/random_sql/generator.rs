@@ -41,7 +41,7 @@ pub const DEFERRED_KEYS: &str = "
     CREATE TABLE d(id INTEGER PRIMARY KEY, d REFERENCES d(id) DEFERRABLE INITIALLY DEFERRED);
     CREATE TRIGGER d_insert BEFORE INSERT ON d WHEN new.id = 7 BEGIN SELECT RAISE(ROLLBACK, 'all of it'); END";
 
-/// A statement. Some fail and some are refused, which must also be the same on all members.
+/// A statement. Some fail and some are rejected, which must also be the same on all members.
 pub fn statement(rng: &mut StdRng) -> String {
     let (i, j, n): (usize, usize, i32) = (rng.random_range(1..20), rng.random_range(1..20), rng.random_range(-50..50));
     let word = ["ant", "bee", "Cat", "dög", "eel", "fly"][rng.random_range(0..6)];

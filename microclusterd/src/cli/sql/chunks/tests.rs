@@ -3,7 +3,7 @@
 
 use super::*;
 
-/// All pieces of a text that comes in parts of `part` bytes.
+/// All chunks of a text that comes in parts of `part` bytes.
 fn pieces(text: &[u8], part: usize, from_line: usize) -> anyhow::Result<Vec<Chunk>> {
     let mut pieces = Chunker::new(from_line, true);
     let mut found = Vec::new();
@@ -49,7 +49,7 @@ fn pieces_of_a_dump_end_with_a_line_and_keep_its_settings() {
         rows += chunk.text.matches("INSERT").count();
     }
     assert_eq!((rows, line), (5_000, 2_506));
-    // The third statement of the first piece is on its fourth line, as the one before has two.
+    // The third statement of the first chunk is on its fourth line, as the one before has two.
     assert_eq!([1, 2, 3, 4, 5].map(|line| found[0].line(line)), [3, 4, 5, 5, 6]);
     // `from_line` skips statements, but not settings.
     let rest = pieces(text.as_bytes(), 1 << 16, found[2].first_line()).unwrap();

@@ -14,7 +14,7 @@ use crate::wire::api_error::{ApiError, Result};
 
 /// The shortest time between two lists. Changes in between come together.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The pause after an error of the product.
+/// The pause after an error of the application.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The task that lists the objects for watches. It ends with the last of them.
@@ -75,7 +75,7 @@ impl ComputedChanges {
                     if self.state.cancellation().is_cancelled() {
                         return None;
                     }
-                    // The task had the state of a job that is over, or the product panicked.
+                    // The task had the state of a job that is over, or the application panicked.
                     tokio::time::sleep(PAUSE).await;
                     self.following = self.objects.follow(&self.state);
                 }

@@ -19,7 +19,7 @@ pub(crate) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Has the product add an object, and returns its version. `None` if the name is taken.
+    /// Has the application add an object, and returns its version. `None` if the name is taken.
     pub async fn create(&self, place: Place<'_>, body: &str) -> Result<Option<u64>> {
         match self.objects.read(self.state, place).await? {
             Some(_) => Ok(None),
@@ -27,8 +27,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Has the product change an object that still has the version `from`, or delete it if there is no new one. Returns
-    /// the new version, or `None` if the object has changed meanwhile.
+    /// Has the application change an object that still has the version `from`, or delete it if there is no new one.
+    /// Returns the new version, or `None` if the object has changed meanwhile.
     pub async fn replace(&self, place: Place<'_>, from: u64, new: Option<&String>) -> Result<Option<u64>> {
         let old = self.objects.read(self.state, place).await?.filter(|old| old.version == from);
         let Some(old) = old else { return Ok(None) };

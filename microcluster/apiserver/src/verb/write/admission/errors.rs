@@ -30,7 +30,7 @@ impl Errors {
             .collect()
     }
 
-    /// Refuses the list in a field if it is empty, or has other texts than the known ones.
+    /// Rejects the list in a field if it is empty, or has other texts than the known ones.
     pub fn require_some_of(&mut self, parent: &Value, field: &str, known: &[&str]) {
         let given = items(&parent[field]);
         if given.is_empty() || !given.iter().all(|value| known.iter().any(|known| value == known)) {

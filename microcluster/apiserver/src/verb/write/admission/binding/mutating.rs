@@ -30,7 +30,7 @@ impl Binding {
         Ok(Some(object))
     }
 
-    /// Turns an error of the policy into a refusal, or into `None` if the policy ignores errors.
+    /// Turns an error of the policy into a rejection, or into `None` if the policy ignores errors.
     fn unless_ignored<T>(&self, attempt: &AdmissionRequest<'_>, result: Result<T, String>) -> Result<Option<T>> {
         match result {
             Err(error) if !self.policy.ignores_errors => {
