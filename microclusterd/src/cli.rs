@@ -158,6 +158,10 @@ pub enum OperatorCommand {
     Console(console::Arguments),
 }
 
+/// A running command. A public `async fn` awaits one of these, because each application would otherwise compile the
+/// command again.
+type Running<'a> = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send + 'a>>;
+
 /// Reports an unresponsive daemon, and updates a remote's list of members, while the command runs.
 async fn supervised(context: &Context, command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     remote::following(context.state_dir.as_deref(), Box::pin(unresponsive::noted(context, command))).await
@@ -172,7 +176,7 @@ impl OperatorCommand {
         self.boxed(context).await
     }
 
-    /// Boxed, because each application would otherwise compile the commands again.
+    /// Like [`Running`], but these commands are not `Send`.
     fn boxed(self, context: &Context) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + '_>> {
         Box::pin(supervised(context, async move {
             match self {
@@ -199,8 +203,7 @@ impl Command {
         self.boxed(context).await
     }
 
-    /// Boxed, because each application would otherwise compile the commands again.
-    fn boxed(self, context: &Context) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send + '_>> {
+    fn boxed(self, context: &Context) -> Running<'_> {
         Box::pin(supervised(context, async move {
             let client = context.client()?;
             match self {
