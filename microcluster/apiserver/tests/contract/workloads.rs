@@ -236,13 +236,6 @@ async fn no_two_services_have_the_same_address_or_port() {
     let (_, inner) = patch(&api, &path, MERGE, json!({"spec": {"type": "ClusterIP"}})).await;
     assert_eq!((&inner["spec"]["clusterIP"], &inner["spec"]["ports"][0]["nodePort"]), (address, &Value::Null));
 
-    // Two protocols share a node port, but two ports of one protocol do not.
-    let ports = |port, protocol| json!([{"name": "a", "port": 53}, {"name": "b", "port": port, "protocol": protocol}]);
-    api.create(SERVICES, named("dns", json!({"type": "NodePort", "ports": ports(53, "UDP")}))).await;
-    let (status, split) =
-        patch(&api, &format!("{SERVICES}/dns"), MERGE, json!({"spec": {"ports": ports(54, "TCP")}})).await;
-    assert_eq!(status, 200, "{split}");
-
     for (prefix, wanted) in [
         ("address", json!({"clusterIP": "10.96.0.10", "ports": [{"port": 53}]})),
         ("port", json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30_080}]})),
@@ -252,6 +245,12 @@ async fn no_two_services_have_the_same_address_or_port() {
         statuses.sort_unstable();
         assert_eq!(statuses, [201, 422, 422, 422, 422, 422, 422, 422], "{prefix}");
     }
+    // Two protocols share a node port, but two ports of one protocol do not.
+    let ports = |port, protocol| json!([{"name": "a", "port": 53}, {"name": "b", "port": port, "protocol": protocol}]);
+    api.create(SERVICES, named("dns", json!({"type": "NodePort", "ports": ports(53, "UDP")}))).await;
+    let (status, split) =
+        patch(&api, &format!("{SERVICES}/dns"), MERGE, json!({"spec": {"ports": ports(54, "TCP")}})).await;
+    assert_eq!(status, 200, "{split}");
     eventually("the server has the first address", async || {
         let (_, service) = api.call("GET", "/api/v1/namespaces/default/services/kubernetes", Value::Null).await;
         if service["spec"]["clusterIP"] == "10.96.0.1" { Ok(()) } else { Err(service.to_string()) }
