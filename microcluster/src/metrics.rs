@@ -3,6 +3,7 @@
 mod family;
 pub(crate) mod process;
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -15,7 +16,7 @@ use prometheus_client::encoding::prometheus_text;
 use prometheus_client::metrics::{counter, gauge, histogram};
 use prometheus_client::registry::Registry;
 
-use self::family::{Family, Series};
+use self::family::{AnyFamily, Family, Series};
 
 type RawGauge = gauge::Gauge<f64, AtomicU64>;
 type RawCounter = counter::Counter<f64, AtomicU64>;
@@ -57,7 +58,7 @@ const SECONDS: [f64; 15] =
 ///   still be updated, but is not exported.
 #[doc(alias = "prometheus")]
 #[derive(Clone, Debug, Default)]
-pub struct Metrics(Arc<Mutex<BTreeMap<String, Entry>>>);
+pub struct Metrics(Arc<Mutex<BTreeMap<String, Arc<dyn AnyFamily>>>>);
 
 // What the lock guards is valid at every moment.
 impl UnwindSafe for Metrics {}
@@ -74,20 +75,6 @@ pub struct Counter(Series<RawCounter>);
 /// Counts observations in buckets, for quantiles such as the median latency.
 #[derive(Clone, Debug)]
 pub struct Histogram(Series<RawHistogram>);
-
-/// All series of one name.
-#[derive(Clone, Debug)]
-enum Entry {
-    Gauge(Arc<Family<RawGauge>>),
-    Counter(Arc<Family<RawCounter>>),
-    Histogram(Arc<Family<RawHistogram>>),
-}
-
-/// A kind of metric: how its families are made and kept.
-trait Kind: Sized {
-    fn entry(family: Arc<Family<Self>>) -> Entry;
-    fn of(entry: &Entry) -> Option<&Arc<Family<Self>>>;
-}
 
 impl Metrics {
     /// Returns the gauge with this name.
@@ -131,12 +118,8 @@ impl Metrics {
             }
         }
         let mut registry = Registry::default();
-        for (name, entry) in entries {
-            match entry {
-                Entry::Gauge(family) => family::show(&mut registry, name, family),
-                Entry::Counter(family) => family::show(&mut registry, name, family),
-                Entry::Histogram(family) => family::show(&mut registry, name, family),
-            }
+        for (name, family) in entries {
+            family.show(&mut registry, name);
         }
         let mut text = String::new();
         prometheus_text::encode(&mut text, &registry)?;
@@ -144,10 +127,11 @@ impl Metrics {
     }
 
     /// The family of this name. A family that cannot be shown is made for the caller alone.
-    fn family<M: Kind>(&self, name: &str, make: impl FnOnce() -> Family<M>) -> Arc<Family<M>> {
+    fn family<F: AnyFamily>(&self, name: &str, make: impl FnOnce() -> F) -> Arc<F> {
         let mut families = self.0.lock();
         if let Some(entry) = families.get(name) {
-            return M::of(entry).cloned().unwrap_or_else(|| {
+            let existing: Arc<dyn Any + Send + Sync> = entry.clone();
+            return existing.downcast::<F>().unwrap_or_else(|_| {
                 tracing::error!(name, "metric is not exported: a metric of another type has the same name");
                 Arc::new(make())
             });
@@ -162,7 +146,7 @@ impl Metrics {
                  separate names"
             );
         } else {
-            families.insert(name.to_owned(), M::entry(family.clone()));
+            families.insert(name.to_owned(), family.clone());
         }
         family
     }
@@ -238,36 +222,6 @@ pub(crate) fn seconds(time: Duration) -> f64 {
 #[allow(clippy::cast_precision_loss)]
 pub(crate) fn number(number: u64) -> f64 {
     number as f64
-}
-
-impl Kind for RawGauge {
-    fn entry(family: Arc<Family<Self>>) -> Entry {
-        Entry::Gauge(family)
-    }
-
-    fn of(entry: &Entry) -> Option<&Arc<Family<Self>>> {
-        if let Entry::Gauge(family) = entry { Some(family) } else { None }
-    }
-}
-
-impl Kind for RawCounter {
-    fn entry(family: Arc<Family<Self>>) -> Entry {
-        Entry::Counter(family)
-    }
-
-    fn of(entry: &Entry) -> Option<&Arc<Family<Self>>> {
-        if let Entry::Counter(family) = entry { Some(family) } else { None }
-    }
-}
-
-impl Kind for RawHistogram {
-    fn entry(family: Arc<Family<Self>>) -> Entry {
-        Entry::Histogram(family)
-    }
-
-    fn of(entry: &Entry) -> Option<&Arc<Family<Self>>> {
-        if let Entry::Histogram(family) = entry { Some(family) } else { None }
-    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! All series of one metric, one for each combination of labels.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -36,13 +37,17 @@ pub(super) struct Series<M> {
 #[derive(Debug)]
 struct Shown<M>(Arc<Family<M>>);
 
-/// Adds a family to what is encoded.
-pub(super) fn show<M>(registry: &mut Registry, name: String, family: Arc<Family<M>>)
-where
-    M: EncodeMetric + TypedMetric + fmt::Debug + Send + 'static,
-{
-    let help = family.help.clone();
-    registry.register(name, help, Shown(family));
+/// A family of any type of metric.
+pub(super) trait AnyFamily: Any + fmt::Debug + Send + Sync {
+    /// Adds the family to what is encoded.
+    fn show(self: Arc<Self>, registry: &mut Registry, name: String);
+}
+
+impl<M: EncodeMetric + TypedMetric + fmt::Debug + Send + 'static> AnyFamily for Family<M> {
+    fn show(self: Arc<Self>, registry: &mut Registry, name: String) {
+        let help = self.help.clone();
+        registry.register(name, help, Shown(self));
+    }
 }
 
 impl<M> Family<M> {
