@@ -6,19 +6,16 @@ use microcluster_client::{Empty, RunningStatement, StatementKind};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::db::Database;
 use crate::db::activity::{Kind, Running, SLOW};
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::state::State;
 
 /// GET `/core/1.0/database/activity`
-pub(in crate::api) async fn activity_list(state: State) -> Result<ApiResponse<Vec<RunningStatement>>, Error> {
+pub async fn activity_list(state: State) -> Result<ApiResponse<Vec<RunningStatement>>> {
     Ok(ApiResponse(state.node()?.system_db.activity().await.into_iter().map(public).collect()))
 }
 
 /// DELETE `/core/1.0/database/activity/{id}`
-pub(in crate::api) async fn statement_cancel(
-    state: State,
-    Path(id): Path<String>,
-) -> Result<ApiResponse<Empty>, Error> {
+pub async fn statement_cancel(state: State, Path(id): Path<String>) -> Result<ApiResponse<Empty>> {
     let node = state.node()?;
     let number = u32::from_str_radix(&id, 16).map_err(|_| {
         Error::bad_request(format!("{id:?} is not the id of a statement; see `microctl sql --running`"))

@@ -9,8 +9,8 @@ use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::StreamExt;
+use http::HeaderValue;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
-use http::{HeaderValue, StatusCode};
 use microcluster_client::{BucketStatus, EventKind, RestoreReport};
 use tokio::sync::mpsc;
 
@@ -18,18 +18,18 @@ use crate::api::context::RequestContext;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
 use crate::backup::{self, Shipping};
-use crate::error::{Chain, Error};
+use crate::error::{Chain, Error, Result};
 use crate::state::State;
 
 /// How many chunks of an upload may wait for the restore.
 const CHUNKS_MAX: usize = 4;
 
 /// GET `/core/1.0/backup`: the answer is the file. With `local=1` it has what this member has, also without a quorum.
-pub(in crate::api) async fn backup_take(
+pub async fn backup_take(
     state: State,
     flags: Flags,
     Extension(context): Extension<RequestContext>,
-) -> Result<Response, Error> {
+) -> Result<Response> {
     let node = state.node()?;
     let taken = backup::take(&state, &node, flags.has("local")).await?;
     let time = taken.description.made_at.to_string().replace(':', "");
@@ -55,31 +55,26 @@ pub(in crate::api) async fn backup_take(
 }
 
 /// POST `/core/1.0/backup/flush`
-pub(in crate::api) async fn backup_flush(state: State) -> Result<ApiResponse<BucketStatus>, Error> {
+pub async fn backup_flush(state: State) -> Result<ApiResponse<BucketStatus>> {
     let node = state.node()?;
     shipping(&state)?.flush(&node).await.map(ApiResponse)
 }
 
 /// POST `/core/1.0/backup/take-over`
-pub(in crate::api) async fn backup_take_over(state: State) -> Result<ApiResponse<BucketStatus>, Error> {
+pub async fn backup_take_over(state: State) -> Result<ApiResponse<BucketStatus>> {
     let node = state.node()?;
     shipping(&state)?.take_over(&node).await.map(ApiResponse)
 }
 
-fn shipping(state: &State) -> Result<Arc<Shipping>, Error> {
-    let missing =
-        || Error::new(StatusCode::CONFLICT, "the leader has no S3 bucket; start all members with --backup-to");
+fn shipping(state: &State) -> Result<Arc<Shipping>> {
+    let missing = || Error::conflict("the leader has no S3 bucket; start all members with --backup-to");
     state.shared::<Shipping>().ok_or_else(missing)
 }
 
 /// POST `/core/1.0/restore`: the body is a backup, an SQLite file, or SQL text. With `users=1` a backup also brings its
 /// users, and the certificate by which they know the cluster. With `replaced=1` and no body, the tables come back that
 /// the last restore on this member has replaced.
-pub(in crate::api) async fn backup_restore(
-    state: State,
-    flags: Flags,
-    request: Request,
-) -> Result<ApiResponse<RestoreReport>, Error> {
+pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Result<ApiResponse<RestoreReport>> {
     let node = state.node()?;
     if flags.has("replaced") {
         let restored = backup::restore_replaced(&state, &node).await?;

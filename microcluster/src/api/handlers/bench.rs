@@ -6,11 +6,11 @@ use microcluster_client::Empty;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::errors::of_given_sql;
 use crate::api::extract::Flags;
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::state::State;
 
 /// POST `/core/control/bench?row=ID`
-pub(in crate::api) async fn bench_increment(state: State, flags: Flags) -> Result<ApiResponse<Empty>, Error> {
+pub async fn bench_increment(state: State, flags: Flags) -> Result<ApiResponse<Empty>> {
     let row =
         flags.number("row")?.ok_or_else(|| Error::bad_request("the query parameter row is missing"))?.cast_signed();
     let node = state.node()?;

@@ -5,7 +5,7 @@ use microcluster_client::{CertificateRenewal, Empty, KeyPair, Name, RenewedCerti
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::cluster::certificates::{CLUSTER, SERVER};
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::state::State;
 use crate::tls::check;
 
@@ -13,10 +13,7 @@ use crate::tls::check;
 const NAME_LENGTH_MAX: usize = 200;
 
 /// GET `/core/1.0/cluster/certificates/{name}`
-pub(in crate::api) async fn certificate_show(
-    state: State,
-    PathName(name): PathName,
-) -> Result<ApiResponse<String>, Error> {
+pub async fn certificate_show(state: State, PathName(name): PathName) -> Result<ApiResponse<String>> {
     let node = state.node()?;
     match name.as_str() {
         CLUSTER => Ok(ApiResponse(node.cluster_certificate.current().certificate.pem)),
@@ -26,11 +23,11 @@ pub(in crate::api) async fn certificate_show(
 }
 
 /// PUT `/core/1.0/cluster/certificates/{name}`
-pub(in crate::api) async fn certificate_set(
+pub async fn certificate_set(
     state: State,
     PathName(name): PathName,
     Body(given): Body<KeyPair>,
-) -> Result<ApiResponse<Empty>, Error> {
+) -> Result<ApiResponse<Empty>> {
     check_name(&state, &name)?;
     let shared = check(&given.cert, &given.key, &given.ca, Timestamp::now())?;
     match (name.as_str(), state.node()) {
@@ -42,11 +39,11 @@ pub(in crate::api) async fn certificate_set(
 }
 
 /// POST `/core/1.0/cluster/certificates/{name}`: the cluster, or this member, makes itself a new certificate.
-pub(in crate::api) async fn certificate_renew(
+pub async fn certificate_renew(
     state: State,
     PathName(name): PathName,
     Body(renewal): Body<CertificateRenewal>,
-) -> Result<ApiResponse<RenewedCertificate>, Error> {
+) -> Result<ApiResponse<RenewedCertificate>> {
     let (replaced, renewed) = match (name.as_str(), renewal.names) {
         (CLUSTER, names) => state.node()?.certificates.renew_cluster(names).await?,
         (SERVER, None) => state.node()?.certificates.renew_own().await?,
@@ -66,7 +63,7 @@ pub(in crate::api) async fn certificate_renew(
 }
 
 /// POST `/core/internal/certificates`: a certificate was replaced. This member installs it from the database.
-pub(in crate::api) async fn certificates_nudge(state: State) -> Result<ApiResponse<Empty>, Error> {
+pub async fn certificates_nudge(state: State) -> Result<ApiResponse<Empty>> {
     let node = state.node()?;
     node.system_db.linearize().await?;
     node.certificates.install_all().await?;
@@ -74,7 +71,7 @@ pub(in crate::api) async fn certificates_nudge(state: State) -> Result<ApiRespon
 }
 
 /// Rejects names of servers that do not exist, because no server would use the certificate.
-fn check_name(state: &State, name: &Name) -> Result<(), Error> {
+fn check_name(state: &State, name: &Name) -> Result<()> {
     let text = name.as_str();
     let servers = &state.settings().servers;
     if text != CLUSTER && text != SERVER && !servers.contains_key(name) {

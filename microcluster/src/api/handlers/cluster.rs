@@ -17,12 +17,12 @@ use crate::cluster::fleet::filter::members_where;
 use crate::cluster::join::rebuild::{Readmission, RebuildRequest};
 use crate::cluster::join::{Claim, JoinerVersions};
 use crate::cluster::{ConfirmError, Confirmation, HookRejection, JoinerState, Membership, Peers, Removal, RemoveError};
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::state::State;
 use crate::tasks::blocking;
 
 /// GET `/core/1.0/cluster`, with `?filter=EXPRESSION` only some of the members.
-pub(in crate::api) async fn members_list(state: State, flags: Flags) -> Result<ApiResponse<Vec<MemberReport>>, Error> {
+pub async fn members_list(state: State, flags: Flags) -> Result<ApiResponse<Vec<MemberReport>>> {
     let node = state.node()?;
     Ok(ApiResponse(match flags.text("filter")? {
         Some(filter) => members_where(&node, &node.liveness, filter).await?,
@@ -31,10 +31,7 @@ pub(in crate::api) async fn members_list(state: State, flags: Flags) -> Result<A
 }
 
 /// GET `/core/1.0/cluster/{name}`
-pub(in crate::api) async fn member_show(
-    state: State,
-    PathName(name): PathName,
-) -> Result<ApiResponse<MemberReport>, Error> {
+pub async fn member_show(state: State, PathName(name): PathName) -> Result<ApiResponse<MemberReport>> {
     let node = state.node()?;
     let mut member = node.liveness.member(&name).await?;
     if member.is_none() {
@@ -46,33 +43,28 @@ pub(in crate::api) async fn member_show(
 }
 
 /// PATCH `/core/1.0/cluster/{name}`: labels that are left out stay as they are.
-pub(in crate::api) async fn member_change(
+pub async fn member_change(
     state: State,
     PathName(name): PathName,
     Body(update): Body<MemberUpdate>,
-) -> Result<ApiResponse<MemberReport>, Error> {
+) -> Result<ApiResponse<MemberReport>> {
     state.node()?.fleet.update_labels(name.clone(), update).await?;
     member_show(state, PathName(name)).await
 }
 
 /// PUT `/core/1.0/cluster/{name}/role`: whether the member may vote.
-pub(in crate::api) async fn member_role_set(
+pub async fn member_role_set(
     state: State,
     PathName(name): PathName,
     Body(wish): Body<RoleWish>,
-) -> Result<ApiResponse<Empty>, Error> {
+) -> Result<ApiResponse<Empty>> {
     state.node()?.fleet.set_voter_eligibility(name, wish).await?;
     Ok(EMPTY)
 }
 
 /// DELETE `/core/1.0/cluster/{name}`. A leader that is to be removed hands over first, and the new leader removes it.
 /// By force, one of two members removes the other one although it has no quorum without it.
-pub(in crate::api) async fn member_remove(
-    state: State,
-    PathName(name): PathName,
-    flags: Flags,
-    request: Request,
-) -> Result<Response, Error> {
+pub async fn member_remove(state: State, PathName(name): PathName, flags: Flags, request: Request) -> Result<Response> {
     let node = state.node()?;
     let (id, address) = (flags.number("id")?, flags.address("address")?);
     let (force, delete_data) = (flags.has("force"), flags.has("delete-data"));
@@ -97,13 +89,13 @@ pub(in crate::api) async fn member_remove(
 }
 
 /// PUT `/core/1.0/leader/{name}`
-pub(in crate::api) async fn leader_set(state: State, PathName(name): PathName) -> Result<ApiResponse<Empty>, Error> {
+pub async fn leader_set(state: State, PathName(name): PathName) -> Result<ApiResponse<Empty>> {
     crate::cluster::make_leader(&state.node()?.local, name).await?;
     Ok(EMPTY)
 }
 
 /// GET `/core/1.0/settings`
-pub(in crate::api) async fn settings_show(state: State) -> Result<ApiResponse<ClusterSettings>, Error> {
+pub async fn settings_show(state: State) -> Result<ApiResponse<ClusterSettings>> {
     let node = state.node()?;
     let mut settings = node.settings.get().await?;
     settings.name = node.settings.cluster_name().await?;
@@ -111,10 +103,10 @@ pub(in crate::api) async fn settings_show(state: State) -> Result<ApiResponse<Cl
 }
 
 /// PATCH `/core/1.0/settings`: missing fields stay as they are.
-pub(in crate::api) async fn settings_change(
+pub async fn settings_change(
     state: State,
     Body(update): Body<ClusterSettingsUpdate>,
-) -> Result<ApiResponse<ClusterSettings>, Error> {
+) -> Result<ApiResponse<ClusterSettings>> {
     let node = state.node()?;
     let mut settings = node.settings.update(update).await?;
     if let Some(name) = update.name {
@@ -125,27 +117,24 @@ pub(in crate::api) async fn settings_change(
 }
 
 /// GET `/core/1.0/upgrade`
-pub(in crate::api) async fn upgrade_show(state: State) -> Result<ApiResponse<UpgradeReport>, Error> {
+pub async fn upgrade_show(state: State) -> Result<ApiResponse<UpgradeReport>> {
     Ok(ApiResponse(state.node()?.upgrades.report().await?))
 }
 
 /// POST `/core/1.0/upgrade`: continues the upgrade without unresponsive members.
-pub(in crate::api) async fn upgrade_continue(
-    state: State,
-    Body(request): Body<UpgradeRequest>,
-) -> Result<ApiResponse<UpgradeReport>, Error> {
+pub async fn upgrade_continue(state: State, Body(request): Body<UpgradeRequest>) -> Result<ApiResponse<UpgradeReport>> {
     state.node()?.upgrades.skip_members(&request.without).await?;
     upgrade_show(state).await
 }
 
 /// POST `/core/internal/cluster`: a joiner asks for admission with its token. In the query: `answering` if it answers
 /// at its address already, `clock` for its time, `sqlite` for its version of SQLite.
-pub(in crate::api) async fn joiner_admit(
+pub async fn joiner_admit(
     state: State,
     headers: HeaderMap,
     flags: Flags,
     BothBodies(request, further): BothBodies<JoinRequest, JoinerVersions>,
-) -> Result<ApiResponse<JoinResponse>, Error> {
+) -> Result<ApiResponse<JoinResponse>> {
     go_joiner::reject(&state, &headers, &request.secret).await?;
     let joiner = JoinerState {
         answering: flags.has("answering"),
@@ -157,11 +146,11 @@ pub(in crate::api) async fn joiner_admit(
 }
 
 /// POST `/core/internal/cluster/{name}/confirm`: an admitted joiner has its database open.
-pub(in crate::api) async fn joiner_confirm(
+pub async fn joiner_confirm(
     state: State,
     PathName(name): PathName,
     Body(claim): Body<Claim>,
-) -> Result<ApiResponse<Confirmation>, Error> {
+) -> Result<ApiResponse<Confirmation>> {
     match state.node()?.joins.confirm(name, claim.member_id, claim.secret).await {
         Ok(()) => Ok(ApiResponse(Confirmation::default())),
         // A success, because the joiner retries after an error, but must undo its join here.
@@ -175,30 +164,30 @@ pub(in crate::api) async fn joiner_confirm(
 }
 
 /// POST `/core/internal/cluster/{name}/drop`: an admitted joiner gives up.
-pub(in crate::api) async fn joiner_drop(
+pub async fn joiner_drop(
     state: State,
     PathName(name): PathName,
     Body(claim): Body<Claim>,
-) -> Result<ApiResponse<Empty>, Error> {
+) -> Result<ApiResponse<Empty>> {
     state.node()?.joins.drop_joiner(name, claim.member_id, claim.secret).await?;
     Ok(EMPTY)
 }
 
 /// POST `/core/internal/cluster/{name}/rebuild`: a member with corrupt files rejoins.
-pub(in crate::api) async fn member_readmit(
+pub async fn member_readmit(
     state: State,
     PathName(name): PathName,
     Body(request): Body<RebuildRequest>,
-) -> Result<ApiResponse<Readmission>, Error> {
+) -> Result<ApiResponse<Readmission>> {
     Ok(ApiResponse(state.node()?.joins.readmit(name, request).await?))
 }
 
 /// GET `/core/internal/membership`: whether the caller's certificate belongs to a member. A member that was removed
 /// while it was down learns of its removal here.
-pub(in crate::api) async fn membership_show(
+pub async fn membership_show(
     state: State,
     Extension(context): Extension<RequestContext>,
-) -> Result<ApiResponse<Membership>, Error> {
+) -> Result<ApiResponse<Membership>> {
     let certificate =
         context.connection.certificate.ok_or_else(|| Error::forbidden("no client certificate was presented"))?;
     Ok(ApiResponse(state.node()?.trust_refresher.membership(certificate).await?))
@@ -206,13 +195,13 @@ pub(in crate::api) async fn membership_show(
 
 /// PUT `/core/internal/cluster/{name}`: this member was removed and forgets the cluster. Its database stays in
 /// `database.removed`, unless `?delete-data=1` deletes it.
-pub(in crate::api) async fn member_reset(
+pub async fn member_reset(
     state: State,
     PathName(name): PathName,
     flags: Flags,
     Extension(context): Extension<RequestContext>,
     headers: HeaderMap,
-) -> Result<ApiResponse<Empty>, Error> {
+) -> Result<ApiResponse<Empty>> {
     let node = state.node()?;
     let member_name = &node.name;
     if *member_name != name {

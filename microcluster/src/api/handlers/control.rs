@@ -6,15 +6,15 @@ use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::BothBodies;
 use crate::cluster::Owner;
 use crate::cluster::dns::Advertised;
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::join_token::JoinToken;
 use crate::state::{InitError, InitRequest, Lifecycle, State};
 
 /// POST `/core/control`: bootstrap or join.
-pub(in crate::api) async fn daemon_initialise(
+pub async fn daemon_initialise(
     state: State,
     BothBodies(mut request, mut options): BothBodies<ControlRequest, BootstrapOptions>,
-) -> Result<ApiResponse<Empty>, Error> {
+) -> Result<ApiResponse<Empty>> {
     if let Lifecycle::Member(node) = state.lifecycle() {
         let (name, address) = (node.name.clone(), node.address);
         return Err(InitError::AlreadyInitialised { name, address }.into());
@@ -40,13 +40,13 @@ pub(in crate::api) async fn daemon_initialise(
 }
 
 /// POST `/core/control/shutdown`: the daemon answers, then stops.
-pub(in crate::api) async fn daemon_shutdown(state: State) -> Result<ApiResponse<Empty>, Error> {
+pub async fn daemon_shutdown(state: State) -> Result<ApiResponse<Empty>> {
     state.shut_down().await?;
     Ok(EMPTY)
 }
 
 /// Checks that the request is complete and that its parts fit each other.
-fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitRequest, Error> {
+fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitRequest> {
     let certificate_names = options.certificate_names;
     let token = match (request.bootstrap, request.join_token.is_empty()) {
         (true, true) => None,

@@ -9,17 +9,17 @@ use super::sql;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, Flags};
 use crate::db::{DeclaredTypes, QueryResult, Value};
-use crate::error::Error;
+use crate::error::Result;
 use crate::state::State;
 use declared_types::Declared;
 
 /// POST `/core/control/sql`: all statements of a request are one transaction.
-pub(in crate::api) async fn control_sql_run(
+pub async fn control_sql_run(
     state: State,
     key: Option<sql::IdempotencyKey>,
     flags: Flags,
     Body(request): Body<SqlRequest>,
-) -> Result<ApiResponse<SqlResults>, Error> {
+) -> Result<ApiResponse<SqlResults>> {
     let text = request.query.clone();
     let results = sql::run(&state, state.node()?.app_db.clone(), key, &flags, request).await?;
     let mut types = declared_types(&state, &text, &results).await.into_iter();
@@ -32,7 +32,7 @@ pub(in crate::api) async fn control_sql_run(
 }
 
 /// GET `/core/control/sql`: the database as SQL, or with `schema=1` only its schema.
-pub(in crate::api) async fn control_sql_dump(state: State, flags: Flags) -> Result<ApiResponse<SqlDump>, Error> {
+pub async fn control_sql_dump(state: State, flags: Flags) -> Result<ApiResponse<SqlDump>> {
     sql::dump(&state.node()?.app_db, flags.has("schema")).await
 }
 

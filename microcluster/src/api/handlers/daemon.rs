@@ -14,7 +14,7 @@ use crate::api::extract::{Body, Flags, MapBody};
 use crate::backup::{Backups, Shipping};
 use crate::cluster::member_config::Missing;
 use crate::db::RaftState;
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::health::Health;
 use crate::jobs::{self, Progress};
 use crate::oidc::Issuers;
@@ -25,18 +25,18 @@ use crate::state::{Lifecycle, LifecycleError, State};
 const RESTART: &str = "restart";
 
 /// GET `/`: the path prefixes of all APIs.
-pub(in crate::api) async fn roots_list(state: State) -> ApiResponse<Vec<String>> {
+pub async fn roots_list(state: State) -> ApiResponse<Vec<String>> {
     let core = ["/core/1.0".to_owned()];
     ApiResponse(core.into_iter().chain(state.roots().iter().cloned()).collect())
 }
 
 /// GET `/core/1.0`
-pub(in crate::api) async fn server_show(state: State) -> ApiResponse<ServerStatus> {
+pub async fn server_show(state: State) -> ApiResponse<ServerStatus> {
     ApiResponse(state.server_status())
 }
 
 /// GET `/core/1.0/ready`: whether the daemon has started, and has a quorum if it is a member.
-pub(in crate::api) async fn ready_show(state: State) -> Result<ApiResponse<Empty>, Error> {
+pub async fn ready_show(state: State) -> Result<ApiResponse<Empty>> {
     match state.lifecycle() {
         Lifecycle::Member(node) if let Err(waits) = node.upgrades.check_serving() => Err(waits.into()),
         Lifecycle::LeftBehind { .. } => Err(LifecycleError::LeftBehind.into()),
@@ -54,51 +54,48 @@ pub(in crate::api) async fn ready_show(state: State) -> Result<ApiResponse<Empty
 }
 
 /// GET `/core/1.0/daemon/config`
-pub(in crate::api) async fn config_show(state: State) -> Result<ApiResponse<DaemonConfig>, Error> {
+pub async fn config_show(state: State) -> Result<ApiResponse<DaemonConfig>> {
     Ok(ApiResponse(state.node()?.config.current().public()))
 }
 
 /// PUT `/core/1.0/daemon/config`: missing fields are cleared.
-pub(in crate::api) async fn config_replace(
+pub async fn config_replace(
     state: State,
     flags: Flags,
     Body(update): Body<DaemonConfigUpdate>,
-) -> Result<ApiResponse<Empty>, Error> {
+) -> Result<ApiResponse<Empty>> {
     flags.boolean(RESTART)?;
-    update_config(&state, update, Missing::Clear).await?;
-    Ok(EMPTY)
+    update_config(&state, update, Missing::Clear).await
 }
 
 /// PATCH `/core/1.0/daemon/config`: missing fields stay as they are. The name and the address are no part of a patch.
-pub(in crate::api) async fn config_change(
+pub async fn config_change(
     state: State,
     flags: Flags,
     Body(update): Body<DaemonConfigUpdate>,
-) -> Result<ApiResponse<Empty>, Error> {
+) -> Result<ApiResponse<Empty>> {
     flags.boolean(RESTART)?;
     let update = DaemonConfigUpdate { name: None, address: None, ..update };
-    update_config(&state, update, Missing::Keep).await?;
-    Ok(EMPTY)
+    update_config(&state, update, Missing::Keep).await
 }
 
 /// GET `/core/1.0/daemon/servers`
-pub(in crate::api) async fn servers_list(state: State) -> Result<ApiResponse<BTreeMap<Name, ServerConfig>>, Error> {
+pub async fn servers_list(state: State) -> Result<ApiResponse<BTreeMap<Name, ServerConfig>>> {
     state.node()?;
     Ok(ApiResponse(state.servers().into_iter().map(|(name, address)| (name, ServerConfig { address })).collect()))
 }
 
 /// PUT `/core/1.0/daemon/servers`
-pub(in crate::api) async fn servers_replace(
+pub async fn servers_replace(
     state: State,
     MapBody(servers): MapBody<BTreeMap<Name, ServerConfig>>,
-) -> Result<ApiResponse<Empty>, Error> {
+) -> Result<ApiResponse<Empty>> {
     let update = DaemonConfigUpdate { servers: Some(servers), ..DaemonConfigUpdate::default() };
-    update_config(&state, update, Missing::Keep).await?;
-    Ok(EMPTY)
+    update_config(&state, update, Missing::Keep).await
 }
 
 /// GET `/core/1.0/daemon/status`
-pub(in crate::api) async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<DaemonReport>, Error> {
+pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<DaemonReport>> {
     let node = state.node()?;
     let (quorum, mut slow_writes) = tokio::join!(node.has_quorum(), slow_writes(&node.system_db));
     let raft = node.system_db.status();
@@ -131,12 +128,11 @@ pub(in crate::api) async fn status_show(state: State, caller: Caller) -> Result<
     report.upgrade = node.upgrades.check_serving().err().map(UpgradeStatus::from);
     report.coming_upgrade = node.upgrades.coming().map(UpgradeStatus::from);
     let addresses = state.servers();
-    let closed = node.config.closed_servers().into_iter();
-    report.closed_servers = closed
-        .filter_map(|(name, reason)| {
-            addresses.get(&name).map(|at| ClosedServer::new(*at, reason)).map(|closed| (name, closed))
-        })
-        .collect();
+    for (name, reason) in node.config.closed_servers() {
+        if let Some(address) = addresses.get(&name) {
+            report.closed_servers.insert(name, ClosedServer::new(*address, reason));
+        }
+    }
     if matches!(caller, Caller::User(_)) {
         // Viewers may not see SQL.
         for write in &mut slow_writes {
@@ -168,7 +164,8 @@ fn state_name(state: &RaftState) -> &'static str {
     }
 }
 
-async fn update_config(state: &State, update: DaemonConfigUpdate, missing: Missing) -> Result<(), Error> {
+async fn update_config(state: &State, update: DaemonConfigUpdate, missing: Missing) -> Result<ApiResponse<Empty>> {
     let node = state.node()?;
-    Ok(node.config.update(update, missing, state.settings(), &node.hooks).await?)
+    node.config.update(update, missing, state.settings(), &node.hooks).await?;
+    Ok(EMPTY)
 }

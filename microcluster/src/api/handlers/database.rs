@@ -3,7 +3,7 @@
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use http::header::{CONNECTION, UPGRADE};
-use http::{HeaderValue, StatusCode, Version};
+use http::{StatusCode, Version};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use microcluster_client::{MemberVerdict, RepairProgress, Verdict, Verification};
@@ -14,11 +14,11 @@ use crate::api::extract::PathName;
 use crate::cluster::Node;
 use crate::cluster::join::{rebuild, repair};
 use crate::db::{self, PROTOCOL};
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::state::State;
 
 /// POST `/core/internal/database` with `Upgrade`
-pub(in crate::api) async fn transport_open(state: State, mut request: Request) -> Result<Response, Error> {
+pub async fn transport_open(state: State, mut request: Request) -> Result<Response> {
     let node = state.joined_node()?;
     let protocol = request.headers().get(UPGRADE).cloned();
     let upgrade = request.extensions_mut().remove::<OnUpgrade>();
@@ -48,14 +48,11 @@ pub(in crate::api) async fn transport_open(state: State, mut request: Request) -
             }
         }
     });
-    let mut response = StatusCode::SWITCHING_PROTOCOLS.into_response();
-    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-    response.headers_mut().insert(UPGRADE, HeaderValue::from_static(PROTOCOL));
-    Ok(response)
+    Ok((StatusCode::SWITCHING_PROTOCOLS, [(CONNECTION, "Upgrade"), (UPGRADE, PROTOCOL)]).into_response())
 }
 
 /// PATCH `/core/internal/database`: a member was upgraded. The answer is empty, without an envelope.
-pub(in crate::api) async fn upgrade_notice(state: State) -> Result<Response, Error> {
+pub async fn upgrade_notice(state: State) -> Result<Response> {
     state.node()?.upgrades.wake();
     Ok(StatusCode::OK.into_response())
 }
@@ -68,7 +65,7 @@ async fn serve(node: &Node, upgrade: OnUpgrade) {
 }
 
 /// POST `/core/1.0/database/verify`: compares the databases of the members. A member that differs from most is rebuilt.
-pub(in crate::api) async fn database_verify(state: State) -> Result<ApiResponse<Verification>, Error> {
+pub async fn database_verify(state: State) -> Result<ApiResponse<Verification>> {
     let node = state.node()?;
     let verification = rebuild::verify(&node, &node.upgrades).await?;
     let wrong: Vec<_> = verification.wrong().map(|(id, _, _)| *id).collect();
@@ -79,14 +76,11 @@ pub(in crate::api) async fn database_verify(state: State) -> Result<ApiResponse<
             db::Verdict::Damaged(detail) => (Verdict::Damaged, detail),
             db::Verdict::Unknown(detail) => (Verdict::Unknown, detail),
         };
-        match verdict {
-            Verdict::Different | Verdict::Damaged if wrong.contains(&id) => {
-                detail.push_str("; it is rebuilt from them")
-            }
-            Verdict::Different | Verdict::Damaged => {
-                detail.push_str("; no majority of the members agrees on the content")
-            }
-            Verdict::Same | Verdict::Unknown => {}
+        if matches!(verdict, Verdict::Different | Verdict::Damaged) {
+            detail.push_str(match wrong.contains(&id) {
+                true => "; it is rebuilt from them",
+                false => "; no majority of the members agrees on the content",
+            });
         }
         MemberVerdict { name: peer.name, address: peer.address, verdict, detail }
     });
@@ -98,10 +92,7 @@ pub(in crate::api) async fn database_verify(state: State) -> Result<ApiResponse<
 }
 
 /// POST `/core/1.0/database/repair/{name}`: takes the next step of a repair from the named member.
-pub(in crate::api) async fn database_repair(
-    state: State,
-    PathName(name): PathName,
-) -> Result<ApiResponse<RepairProgress>, Error> {
+pub async fn database_repair(state: State, PathName(name): PathName) -> Result<ApiResponse<RepairProgress>> {
     let node = state.node()?;
     Ok(ApiResponse(repair::repair(&node, &node.upgrades, name).await?))
 }

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
-use http::StatusCode;
 use microcluster_client::MemberProbe;
 use serde_json::{Value, json};
 
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::oidc::Issuers;
 use crate::state::{CpuProfiler, State};
 use crate::tasks::blocking;
@@ -19,7 +18,7 @@ const PROFILE_SECONDS_DEFAULT: u64 = 10;
 const PROFILE_SECONDS_MAX: u64 = 60;
 
 /// GET `/core/1.0/daemon/probe`
-pub(in crate::api) async fn probe_run(state: State) -> Result<ApiResponse<MemberProbe>, Error> {
+pub async fn probe_run(state: State) -> Result<ApiResponse<MemberProbe>> {
     let node = state.node()?;
     let (write, links) = tokio::join!(node.health_probe.test_write(), node.health_probe.ping_peers());
     let mut probe = MemberProbe::default();
@@ -37,7 +36,7 @@ fn uniform_settings(state: &State) -> BTreeMap<String, String> {
 }
 
 /// GET `/core/1.0/daemon/debug`: needs no quorum. Each field is named here, so that no secret is added by accident.
-pub(in crate::api) async fn debug_show(state: State) -> Result<ApiResponse<BTreeMap<String, Value>>, Error> {
+pub async fn debug_show(state: State) -> Result<ApiResponse<BTreeMap<String, Value>>> {
     let (node, settings) = (state.node()?, state.settings());
     let text = |duration: Duration| format!("{duration:?}");
     let settings = json!({
@@ -70,14 +69,14 @@ pub(in crate::api) async fn debug_show(state: State) -> Result<ApiResponse<BTree
 }
 
 /// GET `/core/1.0/daemon/profile`
-pub(in crate::api) async fn profile_run(state: State, flags: Flags) -> Result<Response, Error> {
+pub async fn profile_run(state: State, flags: Flags) -> Result<Response> {
     let seconds = flags.number("seconds")?.unwrap_or(PROFILE_SECONDS_DEFAULT);
     if !(1..=PROFILE_SECONDS_MAX).contains(&seconds) {
         return Err(Error::bad_request(format!("a CPU profile takes 1 to {PROFILE_SECONDS_MAX} seconds")));
     }
     let missing = "this daemon has no CPU profiler; build it with the feature `profiler` of microclusterd";
     let profiler = state.shared::<CpuProfiler>().ok_or_else(|| Error::not_found(missing))?;
-    let busy = |_| Error::new(StatusCode::CONFLICT, "another CPU profile is running; retry when it has finished");
+    let busy = |_| Error::conflict("another CPU profile is running; retry when it has finished");
     let turn = profiler.turn.clone().try_lock_owned().map_err(busy)?;
     let stacks = blocking("CPU profile", move || {
         let _turn = turn;

@@ -4,29 +4,27 @@ use std::time::Instant;
 
 use axum::extract::{FromRequest, Path, Request};
 use axum::response::{IntoResponse, Response};
-use http::header::USER_AGENT;
-use microcluster_client::{Empty, HeartbeatInfo, Hook, MemberLocal, NOTIFICATION_USER_AGENT};
+use microcluster_client::{Empty, HeartbeatInfo, Hook, MemberLocal};
 
+use crate::api::caller::Notification;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::api::leader_forwarding::{self, Outcome};
 use crate::backup::{BackupPhase, Backups};
 use crate::cluster::HookError;
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::jobs::{Progress, Running};
 use crate::presence::{Memory, PresenceQuery, PresenceReport};
 use crate::state::State;
 
 /// POST `/core/internal/heartbeat`: with `begin_round`, the leader runs a heartbeat round before the answer. Otherwise
 /// a hint to read the member table again.
-pub(in crate::api) async fn heartbeat_run(state: State, request: Request) -> Result<Response, Error> {
+pub async fn heartbeat_run(state: State, notification: Notification, request: Request) -> Result<Response> {
     let (head, body) = request.into_parts();
-    let agent = head.headers.get(USER_AGENT);
-    // Members of the first release forward a round to the leader as a notification.
-    let is_notification = agent.is_some_and(|agent| agent.as_bytes().starts_with(NOTIFICATION_USER_AGENT.as_bytes()));
     let Body(info) = Body::<HeartbeatInfo>::from_request(Request::from_parts(head.clone(), body), &state).await?;
     let node = state.node()?;
-    if info.begin_round && !is_notification {
+    // Members of the first release forward a round to the leader as a notification.
+    if info.begin_round && !notification.0 {
         let body = serde_json::to_vec(&info).map_err(|error| Error::internal(error.to_string()))?;
         if let Outcome::Answered(response) =
             leader_forwarding::to_leader(&state, Request::from_parts(head, body.into())).await?
@@ -43,11 +41,7 @@ pub(in crate::api) async fn heartbeat_run(state: State, request: Request) -> Res
 }
 
 /// POST `/core/internal/hooks/{hook}`: runs a hook of the application, with the arguments in the body.
-pub(in crate::api) async fn hook_run(
-    state: State,
-    Path(hook): Path<String>,
-    request: Request,
-) -> Result<ApiResponse<Empty>, Error> {
+pub async fn hook_run(state: State, Path(hook): Path<String>, request: Request) -> Result<ApiResponse<Empty>> {
     let hook = match hook.as_str() {
         "pre-remove" => Hook::PreRemove(Body::<_>::from_request(request, &state).await?.0),
         "post-remove" => Hook::PostRemove(Body::<_>::from_request(request, &state).await?.0),
@@ -60,38 +54,29 @@ pub(in crate::api) async fn hook_run(
 }
 
 /// GET `/core/internal/jobs`: the jobs that run on this member. The next member waits for their end.
-pub(in crate::api) async fn jobs_show(state: State) -> ApiResponse<Running> {
+pub async fn jobs_show(state: State) -> ApiResponse<Running> {
     ApiResponse(state.shared::<Progress>().map(|progress| progress.running()).unwrap_or_default())
 }
 
 /// GET `/core/internal/backup`: whether this member makes a backup by itself. Other members wait for their turn.
-pub(in crate::api) async fn backup_phase_show(state: State) -> ApiResponse<BackupPhase> {
+pub async fn backup_phase_show(state: State) -> ApiResponse<BackupPhase> {
     ApiResponse(state.shared::<Backups>().map(|backups| backups.phase()).unwrap_or_default())
 }
 
 /// POST `/core/internal/presence`: which of some names this member has heard of lately.
-pub(in crate::api) async fn presence_show(
-    state: State,
-    Body(question): Body<PresenceQuery>,
-) -> ApiResponse<PresenceReport> {
+pub async fn presence_show(state: State, Body(question): Body<PresenceQuery>) -> ApiResponse<PresenceReport> {
     let memory = state.shared::<Memory>();
     ApiResponse(memory.map(|memory| memory.testify(&question, Instant::now())).unwrap_or_default())
 }
 
 /// POST `/core/internal/truststore`: a hint that there is a new member. The member table decides.
-pub(in crate::api) async fn trust_nudge(
-    state: State,
-    Body(member): Body<MemberLocal>,
-) -> Result<ApiResponse<Empty>, Error> {
+pub async fn trust_nudge(state: State, Body(member): Body<MemberLocal>) -> Result<ApiResponse<Empty>> {
     state.node()?.trust_refresher.accept_introduction(member).await?;
     Ok(EMPTY)
 }
 
 /// DELETE `/core/internal/truststore/{name}`: a hint that a member was removed. The member table decides.
-pub(in crate::api) async fn trust_nudge_removed(
-    state: State,
-    PathName(_name): PathName,
-) -> Result<ApiResponse<Empty>, Error> {
+pub async fn trust_nudge_removed(state: State, PathName(_name): PathName) -> Result<ApiResponse<Empty>> {
     state.node()?.wake_reconciler();
     Ok(EMPTY)
 }

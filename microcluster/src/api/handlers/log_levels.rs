@@ -4,23 +4,20 @@ use microcluster_client::LogLevels;
 
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Body;
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::state::{self, State};
 
 /// GET `/core/1.0/daemon/log`
-pub(in crate::api) async fn log_levels_show(state: State) -> Result<ApiResponse<LogLevels>, Error> {
+pub async fn log_levels_show(state: State) -> Result<ApiResponse<LogLevels>> {
     change(&state, None)
 }
 
 /// PUT `/core/1.0/daemon/log`
-pub(in crate::api) async fn log_levels_set(
-    state: State,
-    Body(new): Body<LogLevels>,
-) -> Result<ApiResponse<LogLevels>, Error> {
+pub async fn log_levels_set(state: State, Body(new): Body<LogLevels>) -> Result<ApiResponse<LogLevels>> {
     change(&state, Some(&new.levels))
 }
 
-fn change(state: &State, new: Option<&str>) -> Result<ApiResponse<LogLevels>, Error> {
+fn change(state: &State, new: Option<&str>) -> Result<ApiResponse<LogLevels>> {
     let fixed = || {
         Error::not_found("this application does not support changing log levels at runtime (see Builder::log_levels)")
     };

@@ -24,43 +24,41 @@ impl State {
     /// # Errors
     /// Fails if a metric cannot be encoded.
     pub async fn metrics_text(&self) -> Result<String, Error> {
-        collect(self.clone()).await
-    }
-}
-
-async fn collect(state: State) -> Result<String, Error> {
-    // For this answer alone, so that values that are gone do not stay. The metrics of the state count on.
-    let (core, application) = (Metrics::default(), Metrics::default());
-    metrics::process::measure(&core);
-    core.gauge("microcluster_build_info", "Application version").with("version", state.version()).set(1.0);
-    if let Some(health) = state.shared::<Health>() {
-        for outcome in health.outcomes(&state).await {
-            let checks = core.gauge("microcluster_check_ok", "1 if the /readyz check passes, otherwise 0");
-            checks.with("check", outcome.name).set(number(outcome.failure.is_none().into()));
+        // For this answer alone, so that values that are gone do not stay. The metrics of the state count on.
+        let (core, application) = (Metrics::default(), Metrics::default());
+        metrics::process::measure(&core);
+        core.gauge("microcluster_build_info", "Application version").with("version", self.version()).set(1.0);
+        if let Some(health) = self.shared::<Health>() {
+            for outcome in health.outcomes(self).await {
+                let checks = core.gauge("microcluster_check_ok", "1 if the /readyz check passes, otherwise 0");
+                checks.with("check", outcome.name).set(number(outcome.failure.is_none().into()));
+            }
         }
-    }
-    if let Some(audit) = state.audit() {
-        let lost = core
-            .counter("microcluster_audit_lines_lost_total", "Audit log entries dropped because the disk was too slow");
-        lost.add(number(audit.lost()));
-    }
-    if let Ok(node) = state.joined_node() {
-        crate::cluster::measure(&node, &core).await;
-        if let Some(shipping) = state.shared::<Shipping>() {
-            shipping.measure(node.now(), &core);
+        if let Some(audit) = self.audit() {
+            let lost = core.counter(
+                "microcluster_audit_lines_lost_total",
+                "Audit log entries dropped because the disk was too slow",
+            );
+            lost.add(number(audit.lost()));
         }
+        if let Ok(node) = self.joined_node() {
+            crate::cluster::measure(&node, &core).await;
+            if let Some(shipping) = self.shared::<Shipping>() {
+                shipping.measure(node.now(), &core);
+            }
+        }
+        if let Some(issuers) = self.shared::<Issuers>() {
+            issuers.measure(&core);
+        }
+        if let Some(backups) = self.shared::<Backups>() {
+            backups.measure(self, &core);
+        }
+        // A daemon has this certificate before it is a member.
+        measure_certificate(&core, &Validity::of("server", &self.server_certificate().current().certificate));
+        if let Some(measurements) = self.shared::<Measurements>() {
+            measurements.run(self, &application).await;
+        }
+        let text = Metrics::text(&[&core, self.metrics(), &application]);
+        text.map_err(|_| Error::internal("cannot encode the metrics"))
     }
-    if let Some(issuers) = state.shared::<Issuers>() {
-        issuers.measure(&core);
-    }
-    if let Some(backups) = state.shared::<Backups>() {
-        backups.measure(&state, &core);
-    }
-    // A daemon has this certificate before it is a member.
-    measure_certificate(&core, &Validity::of("server", &state.server_certificate().current().certificate));
-    if let Some(measurements) = state.shared::<Measurements>() {
-        measurements.run(&state, &application).await;
-    }
-    let text = Metrics::text(&[&core, state.metrics(), &application]);
-    text.map_err(|_| Error::internal("cannot encode the metrics"))
 }

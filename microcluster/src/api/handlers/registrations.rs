@@ -8,14 +8,11 @@ use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags};
 use crate::cluster::fleet::filter::{Subject, matching};
 use crate::cluster::fleet::registrations::{RegistrationRequest, RegistrationResponse};
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::state::State;
 
 /// GET `/core/1.0/registrations`, with `?filter=EXPRESSION` only some of the machines.
-pub(in crate::api) async fn registrations_list(
-    state: State,
-    flags: Flags,
-) -> Result<ApiResponse<Vec<RegistrationRecord>>, Error> {
+pub async fn registrations_list(state: State, flags: Flags) -> Result<ApiResponse<Vec<RegistrationRecord>>> {
     let machines = state.node()?.fleet.registrations().await?;
     Ok(ApiResponse(match flags.text("filter")? {
         Some(filter) => matching(Subject::Machine, filter, machines).await?,
@@ -24,30 +21,27 @@ pub(in crate::api) async fn registrations_list(
 }
 
 /// POST `/core/1.0/registrations/{fingerprint}`
-pub(in crate::api) async fn machine_approve(
+pub async fn machine_approve(
     state: State,
     Path(machine): Path<String>,
     Body(approval): Body<Approval>,
-) -> Result<ApiResponse<RegistrationRecord>, Error> {
+) -> Result<ApiResponse<RegistrationRecord>> {
     Ok(ApiResponse(state.node()?.fleet.approve(fingerprint(&machine)?, approval).await?))
 }
 
 /// DELETE `/core/1.0/registrations/{fingerprint}`
-pub(in crate::api) async fn machine_refuse(
-    state: State,
-    Path(machine): Path<String>,
-) -> Result<ApiResponse<Empty>, Error> {
+pub async fn machine_refuse(state: State, Path(machine): Path<String>) -> Result<ApiResponse<Empty>> {
     state.node()?.fleet.reject(fingerprint(&machine)?).await?;
     Ok(EMPTY)
 }
 
 /// POST `/core/internal/registrations`: a machine registers with a ticket, or asks whether it is approved. Its
 /// certificate is that of the connection.
-pub(in crate::api) async fn machine_register(
+pub async fn machine_register(
     state: State,
     caller: Caller,
     Body(request): Body<RegistrationRequest>,
-) -> Result<ApiResponse<RegistrationResponse>, Error> {
+) -> Result<ApiResponse<RegistrationResponse>> {
     let machine = match caller {
         Caller::Certificate(machine) => Some(machine),
         _ => None,
@@ -55,6 +49,6 @@ pub(in crate::api) async fn machine_register(
     Ok(ApiResponse(state.node()?.fleet.register(machine, request).await?))
 }
 
-fn fingerprint(text: &str) -> Result<Fingerprint, Error> {
+fn fingerprint(text: &str) -> Result<Fingerprint> {
     text.parse().map_err(|e: microcluster_client::FingerprintError| Error::bad_request(e.to_string()))
 }

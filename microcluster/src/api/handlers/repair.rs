@@ -8,16 +8,13 @@ use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::cluster::dns::Advertised;
 use crate::cluster::{DUPLICATE, Move, MoveError, Moved, Node};
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::state::{InitError, Lifecycle, OnRejection, State};
 use crate::tasks::blocking;
 
 /// POST `/core/control/reset`: this daemon forgets its cluster, without asking the other members. It answers before the
 /// reset is done.
-pub(in crate::api) async fn daemon_reset(
-    state: State,
-    Body(request): Body<ResetRequest>,
-) -> Result<ApiResponse<Empty>, Error> {
+pub async fn daemon_reset(state: State, Body(request): Body<ResetRequest>) -> Result<ApiResponse<Empty>> {
     let node = match state.lifecycle() {
         Lifecycle::Uninitialised => return Ok(EMPTY),
         Lifecycle::Member(node) => node,
@@ -43,7 +40,7 @@ pub(in crate::api) async fn daemon_reset(
 }
 
 /// Rejects the reset of a member that has a quorum, because that is probably a mistake.
-async fn check_not_needed(node: &Node) -> Result<(), Error> {
+async fn check_not_needed(node: &Node) -> Result<()> {
     if !node.has_quorum().await {
         return Ok(());
     }
@@ -59,10 +56,10 @@ async fn check_not_needed(node: &Node) -> Result<(), Error> {
 }
 
 /// POST `/core/control/address`: this member gets another cluster address.
-pub(in crate::api) async fn address_set(
+pub async fn address_set(
     state: State,
     Body(HostRequest { address, .. }): Body<HostRequest>,
-) -> Result<ApiResponse<Empty>, Error> {
+) -> Result<ApiResponse<Empty>> {
     let advertised = Advertised::of(&address, state.settings().listen, Some(state.node()?.address)).await;
     state.set_address(advertised.map_err(InitError::from)?, OnRejection::Revert).await?;
     Ok(EMPTY)
@@ -70,12 +67,12 @@ pub(in crate::api) async fn address_set(
 
 /// PUT `/core/internal/cluster/{name}/address`: a member reports its new address. Never forwarded, because the
 /// certificate of the connection proves which member it is.
-pub(in crate::api) async fn member_moved(
+pub async fn member_moved(
     state: State,
     PathName(name): PathName,
     Extension(context): Extension<RequestContext>,
     Body(moved): Body<Move>,
-) -> Result<ApiResponse<Moved>, Error> {
+) -> Result<ApiResponse<Moved>> {
     Ok(ApiResponse(state.node()?.membership.accept_move(name, context.connection.certificate, moved).await?))
 }
 

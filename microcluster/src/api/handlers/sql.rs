@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
+use http::StatusCode;
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, StatusCode};
 use microcluster_client::{Consistency, SqlDump, SqlRequest, SqlStatement};
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -19,7 +19,7 @@ use crate::api::extract::{Body, Flags};
 use crate::api::sql_access::CallerDatabase;
 use crate::backup::Restores;
 use crate::db::{self, Contents, Database, Statement, Value, WriteForm, written_rows};
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::state::State;
 pub(in crate::api) use idempotency_key::IdempotencyKey;
 use json::{results, value};
@@ -39,13 +39,13 @@ pub(in crate::api) struct SqlCall {
 }
 
 /// POST `/core/internal/sql`: all statements of a request are one transaction.
-pub(in crate::api) async fn statements_run(
+pub async fn statements_run(
     state: State,
     CallerDatabase(database): CallerDatabase,
     key: Option<IdempotencyKey>,
     flags: Flags,
     Body(asked): Body<SqlCall, true>,
-) -> Result<Response, Error> {
+) -> Result<Response> {
     let SqlCall { query, parameters, consistency, statements, piece } = asked;
     let (answered, written) = match (query, statements) {
         (Some(query), None) if !piece => {
@@ -79,13 +79,13 @@ pub(in crate::api) async fn statements_run(
 }
 
 /// Runs the statements of a request.
-pub(in crate::api) async fn run(
+pub async fn run(
     state: &State,
     database: Database,
     key: Option<IdempotencyKey>,
     flags: &Flags,
     request: SqlRequest,
-) -> Result<Vec<db::QueryResult>, Error> {
+) -> Result<Vec<db::QueryResult>> {
     // As in the Go daemon. A script of only whitespace or comments succeeds.
     if request.query.is_empty() {
         return Err(Error::bad_request("the query is empty; give one or more SQL statements"));
@@ -105,7 +105,7 @@ pub(in crate::api) async fn run(
 }
 
 /// The database with the deadline from `?timeout_ms=`.
-fn with_timeout(database: Database, flags: &Flags) -> Result<Database, Error> {
+fn with_timeout(database: Database, flags: &Flags) -> Result<Database> {
     match flags.number("timeout_ms")? {
         None => Ok(database),
         Some(0) => Err(Error::bad_request("timeout_ms must be greater than 0; every write has a deadline")),
@@ -116,21 +116,17 @@ fn with_timeout(database: Database, flags: &Flags) -> Result<Database, Error> {
     }
 }
 
-fn part(statement: SqlStatement) -> Result<Statement, Error> {
+fn part(statement: SqlStatement) -> Result<Statement> {
     Ok(Statement { sql: statement.query, parameters: values(statement.parameters)? })
 }
 
-fn values(parameters: Vec<Json>) -> Result<Vec<Value>, Error> {
+fn values(parameters: Vec<Json>) -> Result<Vec<Value>> {
     parameters.into_iter().enumerate().map(value).collect()
 }
 
 /// GET `/core/internal/sql`: the database as SQL, or with `schema=1` only its schema. With `stream=1` the answer is the
 /// text itself, of any length, and `product=1` leaves out the cluster's own tables.
-pub(in crate::api) async fn database_dump(
-    state: State,
-    CallerDatabase(database): CallerDatabase,
-    flags: Flags,
-) -> Result<Response, Error> {
+pub async fn database_dump(state: State, CallerDatabase(database): CallerDatabase, flags: Flags) -> Result<Response> {
     let application_only = flags.has("product");
     let restores = state.shared::<Restores>().filter(|_| application_only);
     let without_rows = restores.map(|restores| restores.credential_tables()).unwrap_or_default();
@@ -141,12 +137,10 @@ pub(in crate::api) async fn database_dump(
     let chunks = database.dump_stream(contents).await?;
     // An error closes the connection before the end of the answer, so that the client sees that it is incomplete.
     let chunks = stream::unfold(chunks, |mut chunks| async { chunks.recv().await.map(|chunk| (chunk, chunks)) });
-    let mut response = Response::new(axum::body::Body::from_stream(chunks));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/sql"));
-    Ok(response)
+    Ok(([(CONTENT_TYPE, "application/sql")], axum::body::Body::from_stream(chunks)).into_response())
 }
 
 /// The dump in one answer.
-pub(in crate::api) async fn dump(database: &Database, schema_only: bool) -> Result<ApiResponse<SqlDump>, Error> {
+pub async fn dump(database: &Database, schema_only: bool) -> Result<ApiResponse<SqlDump>> {
     Ok(ApiResponse(SqlDump { text: database.dump(schema_only).await? }))
 }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::Body;
 use crate::api::sql_access::module_tables;
-use crate::error::Error;
+use crate::error::Result;
 use crate::state::State;
 
 /// The new SQL permissions of a group. Each permission includes those before it.
@@ -23,16 +23,16 @@ pub(in crate::api) struct SqlGrantRequest {
 }
 
 /// GET `/core/1.0/sql-grants`
-pub(in crate::api) async fn sql_grants_list(state: State) -> Result<ApiResponse<Vec<SqlGrant>>, Error> {
+pub async fn sql_grants_list(state: State) -> Result<ApiResponse<Vec<SqlGrant>>> {
     Ok(ApiResponse(state.node()?.users.sql_grants().await?))
 }
 
 /// PUT `/core/1.0/sql-grants/{group}`
-pub(in crate::api) async fn sql_grant_set(
+pub async fn sql_grant_set(
     state: State,
     Path(group): Path<String>,
     Body(request): Body<SqlGrantRequest>,
-) -> Result<ApiResponse<Empty>, Error> {
+) -> Result<ApiResponse<Empty>> {
     let permissions = SqlPermissions::default()
         .read(request.read.unwrap_or_default())
         .write(request.write.unwrap_or_default())
@@ -43,10 +43,7 @@ pub(in crate::api) async fn sql_grant_set(
 }
 
 /// DELETE `/core/1.0/sql-grants/{group}`
-pub(in crate::api) async fn sql_grant_revoke(
-    state: State,
-    Path(group): Path<String>,
-) -> Result<ApiResponse<Empty>, Error> {
+pub async fn sql_grant_revoke(state: State, Path(group): Path<String>) -> Result<ApiResponse<Empty>> {
     state.node()?.users.revoke_sql(group).await?;
     Ok(EMPTY)
 }

@@ -16,7 +16,7 @@ use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName};
 use crate::cluster::{SESSION_TIME, UserError};
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::oidc::Issuers;
 use crate::state::State;
 
@@ -24,14 +24,12 @@ use crate::state::State;
 const COOKIE_BYTES_MAX: usize = 4000;
 
 /// GET `/core/1.0/issuers`
-pub(in crate::api) async fn issuers_list(state: State) -> ApiResponse<Vec<Issuer>> {
+pub async fn issuers_list(state: State) -> ApiResponse<Vec<Issuer>> {
     ApiResponse(state.shared::<Issuers>().map(|issuers| issuers.public()).unwrap_or_default())
 }
 
 /// GET `/core/1.0/whoami`
-pub(in crate::api) async fn caller_show(
-    Extension(context): Extension<RequestContext>,
-) -> Result<ApiResponse<WhoAmI>, Error> {
+pub async fn caller_show(Extension(context): Extension<RequestContext>) -> Result<ApiResponse<WhoAmI>> {
     let mut caller = WhoAmI::default();
     match context.caller() {
         Caller::User(user) => {
@@ -54,24 +52,17 @@ pub(in crate::api) async fn caller_show(
 }
 
 /// GET `/core/1.0/users`
-pub(in crate::api) async fn users_list(state: State) -> Result<ApiResponse<Vec<UserRecord>>, Error> {
+pub async fn users_list(state: State) -> Result<ApiResponse<Vec<UserRecord>>> {
     Ok(ApiResponse(state.node()?.users.list().await?))
 }
 
 /// POST `/core/1.0/users`
-pub(in crate::api) async fn user_add(
-    state: State,
-    Body(request): Body<UserRequest>,
-) -> Result<ApiResponse<Secret>, Error> {
+pub async fn user_add(state: State, Body(request): Body<UserRequest>) -> Result<ApiResponse<Secret>> {
     Ok(ApiResponse(state.node()?.users.add(request).await?))
 }
 
 /// DELETE `/core/1.0/users/{name}`
-pub(in crate::api) async fn user_remove(
-    state: State,
-    PathName(name): PathName,
-    flags: Flags,
-) -> Result<ApiResponse<UserRemoval>, Error> {
+pub async fn user_remove(state: State, PathName(name): PathName, flags: Flags) -> Result<ApiResponse<UserRemoval>> {
     let withdrawn = if flags.has("keep_access") { Vec::new() } else { state.withdraw_access(&name).await? };
     match state.node()?.users.remove(name).await {
         // A module can know a name that the cluster does not, for example from a certificate that it has signed.
@@ -82,10 +73,10 @@ pub(in crate::api) async fn user_remove(
 }
 
 /// DELETE `/core/1.0/users/{name}/credentials/{fingerprint}`
-pub(in crate::api) async fn credential_revoke(
+pub async fn credential_revoke(
     state: State,
     Path((name, fingerprint)): Path<(String, String)>,
-) -> Result<ApiResponse<Empty>, Error> {
+) -> Result<ApiResponse<Empty>> {
     let name = name.parse::<Name>().map_err(|e| Error::bad_request(e.to_string()))?;
     let fingerprint = fingerprint.parse::<Fingerprint>().map_err(|e| Error::bad_request(e.to_string()))?;
     state.node()?.users.revoke_credential(name, fingerprint).await?;
@@ -93,20 +84,20 @@ pub(in crate::api) async fn credential_revoke(
 }
 
 /// POST `/core/1.0/users/accept`: the certificate of the connection becomes a credential.
-pub(in crate::api) async fn invitation_accept(
+pub async fn invitation_accept(
     state: State,
     Extension(context): Extension<RequestContext>,
     Body(request): Body<InvitationRequest>,
-) -> Result<ApiResponse<SignedIn>, Error> {
+) -> Result<ApiResponse<SignedIn>> {
     Ok(ApiResponse(state.node()?.users.accept_invitation(&request.secret, context.connection.certificate).await?))
 }
 
 /// POST `/core/1.0/users/session`: turns the bearer token of the request into a cookie.
-pub(in crate::api) async fn session_begin(
+pub async fn session_begin(
     state: State,
     Extension(context): Extension<RequestContext>,
     request: Request,
-) -> Result<Response, Error> {
+) -> Result<Response> {
     // A cookie must not prolong itself.
     let token = context.user.filter(|credential| credential.kind == CredentialKind::Token);
     let missing = "starting a session requires a bearer token: send it in the Authorization header";
@@ -125,10 +116,7 @@ pub(in crate::api) async fn session_begin(
 }
 
 /// DELETE `/core/1.0/users/session`: revokes the cookie of the request.
-pub(in crate::api) async fn session_end(
-    state: State,
-    Extension(context): Extension<RequestContext>,
-) -> Result<Response, Error> {
+pub async fn session_end(state: State, Extension(context): Extension<RequestContext>) -> Result<Response> {
     if context.user.as_ref().is_some_and(|credential| credential.user.issued.is_some()) {
         return Ok(with_cookie(EMPTY.into_response(), "", 0));
     }
@@ -149,7 +137,7 @@ fn with_cookie(mut response: Response, secret: &str, seconds: u64) -> Response {
 }
 
 /// POST `/core/internal/users`: another member has changed the users. The tables decide.
-pub(in crate::api) async fn users_nudge(state: State) -> Result<ApiResponse<Empty>, Error> {
+pub async fn users_nudge(state: State) -> Result<ApiResponse<Empty>> {
     state.node()?.users.sync().await?;
     Ok(EMPTY)
 }
