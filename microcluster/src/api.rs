@@ -39,7 +39,7 @@ pub use caller::{Caller, ClientAddress, ClientCertificates, Notification};
 pub(crate) use context::RequestContext;
 pub(crate) use cors::{AllowedOrigin, OriginError};
 pub(crate) use custom_authenticator::Authenticator;
-pub(crate) use dispatch::Api;
+pub(crate) use dispatch::{Api, allow_header};
 pub(crate) use envelope::ApiResponse;
 pub(crate) use extract::parse_json;
 pub(crate) use handlers::metrics::metrics_show;

@@ -1,6 +1,5 @@
 //! Admission control: the slots that a request needs before its handler runs.
 
-use std::fmt::Debug;
 use std::sync::Arc;
 
 use http::StatusCode;
@@ -14,7 +13,7 @@ use crate::error::Error;
 use crate::fair_share::{ClientKey, Share};
 
 /// The slot that a connection holds in its listener.
-pub(crate) trait ConnectionSlot: Debug + Send + Sync {
+pub(crate) trait ConnectionSlot: Send + Sync {
     /// Decides whether the connection may carry a request. The first request of a `user` moves an unauthenticated
     /// connection to the users' slots.
     fn admit(&self, user: Option<ClientKey>) -> Admission;

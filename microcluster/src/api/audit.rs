@@ -31,7 +31,8 @@ pub(super) struct Audited {
     is_sensitive: bool,
     is_unauthenticated: bool,
     begun: Instant,
-    is_written: bool,
+    /// The application writes its own line.
+    is_suppressed: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -118,23 +119,21 @@ impl Audited {
             is_sensitive,
             is_unauthenticated,
             begun: Instant::now(),
-            is_written: false,
+            is_suppressed: false,
         }))
     }
 
     /// Writes the line, if the request is sensitive or was rejected.
     pub fn end(mut self: Box<Self>, response: &Response) {
         self.line.status = Some(response.status().as_u16());
-        self.is_written = response.extensions().get::<OwnAuditLine>().is_some();
-        if !self.is_written {
-            self.write();
-        }
+        self.is_suppressed = response.extensions().get::<OwnAuditLine>().is_some();
     }
+}
 
-    fn write(&mut self) {
-        self.is_written = true;
+impl Drop for Audited {
+    fn drop(&mut self) {
         let is_rejected = matches!(self.line.status, Some(401 | 403));
-        if !self.is_sensitive && !is_rejected {
+        if self.is_suppressed || !(self.is_sensitive || is_rejected) {
             return;
         }
         if self.is_unauthenticated && self.line.status.is_none_or(|status| status >= 400) {
@@ -156,12 +155,4 @@ fn known_query(route: &Route, query: &str) -> String {
     };
     let known = query.split('&').filter(is_known).collect::<Vec<_>>().join("&");
     if known.is_empty() { known } else { format!("?{known}") }
-}
-
-impl Drop for Audited {
-    fn drop(&mut self) {
-        if !self.is_written {
-            self.write();
-        }
-    }
 }

@@ -1,6 +1,5 @@
 //! Authenticates the user of a request by client certificate, bearer token, OIDC token or session cookie.
 
-use std::fmt;
 use std::sync::Arc;
 
 use axum::extract::Request;
@@ -41,13 +40,6 @@ impl ConnectionUser {
         if let Some(credential) = credential {
             credential.ended().await;
         }
-    }
-}
-
-impl fmt::Debug for ConnectionUser {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = self.0.borrow().as_ref().map(|credential| credential.user.name.clone());
-        f.debug_tuple("ConnectionUser").field(&name).finish()
     }
 }
 

@@ -109,10 +109,8 @@ async fn drain(body: &mut Body, bytes_max: usize) {
     let mut left = bytes_max;
     let read = async {
         while let Some(Ok(frame)) = body.frame().await {
-            match left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) {
-                Some(less) => left = less,
-                None => break,
-            }
+            let Some(less) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { break };
+            left = less;
         }
     };
     // After the timeout the answer is sent anyway.
@@ -130,14 +128,7 @@ fn is_short(body: &Body) -> bool {
 
 /// Looks at all causes, because layers between may have wrapped the error.
 fn is_over_limit(error: &(dyn std::error::Error + 'static)) -> bool {
-    let mut cause = Some(error);
-    while let Some(error) = cause {
-        if error.is::<LengthLimitError>() {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+    std::iter::successors(Some(error), |&error| error.source()).any(|error| error.is::<LengthLimitError>())
 }
 
 impl HttpBody for Lent {

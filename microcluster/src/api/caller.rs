@@ -17,7 +17,7 @@ use super::route::{Connection, ListenerKind, Peer};
 use crate::cluster::User;
 use crate::error::Error;
 use crate::state::State;
-use crate::trust_store::{TrustedAs, TrustedMember};
+use crate::trust_store::TrustedAs;
 
 /// The client that sent a request. Handlers use it as an extractor, and custom access checks receive it as an argument.
 ///
@@ -149,13 +149,11 @@ impl Caller {
         let Some(fingerprint) = connection.certificate else {
             return Caller::Anonymous;
         };
-        let trusted = state.joined_node().map(|node| node.trust.current());
+        let Ok(node) = state.joined_node() else { return Caller::Certificate(fingerprint) };
+        let trusted = node.trust.current();
         // A joiner counts as a member only after its join.
-        let is_member = |member: &&TrustedMember| member.trusted_as == TrustedAs::Member;
-        let member = trusted
-            .ok()
-            .and_then(|trusted| trusted.get(&fingerprint).filter(is_member).map(|member| member.name.clone()));
-        member.map_or(Caller::Certificate(fingerprint), Caller::Member)
+        let member = trusted.get(&fingerprint).filter(|member| member.trusted_as == TrustedAs::Member);
+        member.map_or(Caller::Certificate(fingerprint), |member| Caller::Member(member.name.clone()))
     }
 }
 

@@ -105,7 +105,8 @@ impl Api {
         for (path, routes) in paths {
             let token_slots = token_slots.clone();
             let meter = Meter::new(state.metrics(), &path);
-            let path_routes = Arc::new(PathRoutes { allow: allow(&routes), routes, meter, token_slots });
+            let allow = allow_header(routes.iter().filter_map(|route| route.method.as_ref()));
+            let path_routes = Arc::new(PathRoutes { allow, routes, meter, token_slots });
             if !path.contains('{') {
                 fixed.insert(path.clone(), path_routes.clone());
             }
@@ -512,8 +513,8 @@ async fn unknown_path(meter: Arc<Meter>, mut request: Request) -> Response {
 }
 
 /// The methods of a path, as the `Allow` header lists them.
-fn allow(routes: &[Route]) -> HeaderValue {
-    let mut methods: Vec<&str> = routes.iter().filter_map(|route| Some(route.method.as_ref()?.as_str())).collect();
+pub(crate) fn allow_header<'a>(methods: impl Iterator<Item = &'a Method>) -> HeaderValue {
+    let mut methods: Vec<&str> = methods.map(Method::as_str).collect();
     if methods.contains(&"GET") {
         methods.push("HEAD");
     }

@@ -48,7 +48,7 @@ impl ListenerKind {
 }
 
 /// The connection of a request.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Connection {
     pub listener: ListenerKind,
     /// The certificate whose key the client has proven to own.

@@ -1,13 +1,11 @@
 //! Streams a history as server-sent events, resuming after the last sequence number that the client has seen.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
-use futures_util::future::{Either, select};
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
@@ -44,13 +42,8 @@ pub(crate) fn stream_events<T: ServerSent>(follower: Follower<T>) -> Response {
     let begin = follower.number();
     // The number comes first, so that a client that loses the connection before the first change goes on from here.
     let first = Bytes::from(format!("id: {begin}\n\n"));
-    let events = stream::unfold((Some(first), follower), |(first, mut follower)| async move {
-        let event = match first {
-            Some(first) => first,
-            None => next(&mut follower).await?,
-        };
-        Some((Ok::<_, FollowError>(event), (None, follower)))
-    });
+    let changes = stream::unfold(follower, |mut follower| async move { Some((next(&mut follower).await?, follower)) });
+    let events = stream::iter([first]).chain(changes).map(Ok::<Bytes, FollowError>);
     let mut response = Response::new(Body::from_stream(events));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
@@ -63,12 +56,12 @@ pub(crate) fn stream_events<T: ServerSent>(follower: Follower<T>) -> Response {
 /// The next event or comment. The stream closes if the subscriber cannot continue; the client then reconnects and
 /// receives the reason.
 async fn next<T: ServerSent>(follower: &mut Follower<T>) -> Option<Bytes> {
-    match select(pin!(follower.next()), pin!(tokio::time::sleep(COMMENT_INTERVAL))).await {
-        Either::Left((Ok(change), _)) => Some(change.event()),
-        Either::Left((Err(error), _)) => {
+    match tokio::time::timeout(COMMENT_INTERVAL, follower.next()).await {
+        Ok(Ok(change)) => Some(change.event()),
+        Ok(Err(error)) => {
             tracing::debug!(%error, "closing a subscriber's event stream");
             None
         }
-        Either::Right(_) => Some(Bytes::from_static(COMMENT)),
+        Err(_) => Some(Bytes::from_static(COMMENT)),
     }
 }

@@ -171,9 +171,7 @@ where
         return Ok(response.map(Body::new));
     }
     let mut answer = StatusCode::SWITCHING_PROTOCOLS.into_response();
-    for (name, value) in response.headers() {
-        answer.headers_mut().append(name, value.clone());
-    }
+    answer.headers_mut().clone_from(response.headers());
     answer.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("Upgrade"));
     let theirs = hyper::upgrade::on(response);
     let is_websocket = request_protocol.is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"));

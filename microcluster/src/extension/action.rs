@@ -106,60 +106,51 @@ where
     action(move |request: Request| {
         let service = service.clone();
         async move {
-            match service.oneshot(api::for_service(request)).await {
-                Ok(response) => response.into_response(),
-                Err(never) => match never {},
-            }
+            let Ok(response) = service.oneshot(api::for_service(request)).await;
+            response.into_response()
         }
     })
 }
 
 impl Action {
     /// Sets who may use the action. Default: [`Access::Member`].
-    pub fn access(mut self, access: Access) -> Action {
-        self.access = Some(access);
-        self
+    pub fn access(self, access: Access) -> Action {
+        Action { access: Some(access), ..self }
     }
 
     /// Lets clients choose the member that runs the action with `?target=NAME`. Other members forward the request,
     /// including WebSockets.
-    pub fn proxy_target(mut self) -> Action {
-        (self.target, self.leader) = (true, false);
-        self
+    pub fn proxy_target(self) -> Action {
+        Action { target: true, leader: false, ..self }
     }
 
     /// Runs the action on the leader. Other members forward the request.
-    pub fn leader_only(mut self) -> Action {
-        (self.target, self.leader) = (false, true);
-        self
+    pub fn leader_only(self) -> Action {
+        Action { target: false, leader: true, ..self }
     }
 
     /// Allows the action to run before the daemon is a member. By default such requests receive a 503.
-    pub fn allowed_before_init(mut self) -> Action {
-        self.before_init = true;
-        self
+    pub fn allowed_before_init(self) -> Action {
+        Action { before_init: true, ..self }
     }
 
     /// Allows the action to run during shutdown, until the listener closes: during
     /// [`Hooks::on_stop`](crate::Hooks::on_stop), and while in-flight requests drain. By default requests receive a 503
     /// as soon as shutdown starts. A [`leader_only`](Action::leader_only) action still runs for other members until
     /// there is a new leader.
-    pub fn allowed_during_shutdown(mut self) -> Action {
-        self.during_shutdown = true;
-        self
+    pub fn allowed_during_shutdown(self) -> Action {
+        Action { during_shutdown: true, ..self }
     }
 
     /// Sets the maximum body size in bytes. Default: 1 MiB. A request with a larger body receives a 413.
-    pub fn body_limit(mut self, bytes: usize) -> Action {
-        self.body_max = bytes;
-        self
+    pub fn body_limit(self, bytes: usize) -> Action {
+        Action { body_max: bytes, ..self }
     }
 
     /// Sets a timeout, after which the handler is cancelled and the client receives a 504. By default there is none,
     /// but a member that forwards the request waits at most ten minutes.
-    pub fn timeout(mut self, timeout: Duration) -> Action {
-        self.timeout = Some(timeout);
-        self
+    pub fn timeout(self, timeout: Duration) -> Action {
+        Action { timeout: Some(timeout), ..self }
     }
 
     /// Renders every [`Error`] in a custom format, for clients that expect one. This covers the handler's errors and
@@ -176,18 +167,13 @@ impl Action {
     /// let action = action(restart).errors(|_, error| (error.status(), error.message().to_owned()).into_response());
     /// # let _ = action;
     /// ```
-    pub fn errors(
-        mut self,
-        form: impl Fn(&Method, &Error) -> axum::response::Response + Send + Sync + 'static,
-    ) -> Action {
-        self.errors = Some(Arc::new(form));
-        self
+    pub fn errors(self, form: impl Fn(&Method, &Error) -> axum::response::Response + Send + Sync + 'static) -> Action {
+        Action { errors: Some(Arc::new(form)), ..self }
     }
 
     /// Adds what the description of the API says.
-    pub(super) fn described(mut self, operation: Operation) -> Action {
-        self.operation = Some(Arc::new(operation));
-        self
+    pub(super) fn described(self, operation: Operation) -> Action {
+        Action { operation: Some(Arc::new(operation)), ..self }
     }
 
     pub(super) fn of(handler: api::Handler) -> Action {

@@ -18,15 +18,8 @@ type Wrap = dyn Fn(Handler) -> Handler + Send + Sync;
 pub(super) struct Layers(Vec<Arc<Wrap>>);
 
 impl Layers {
-    pub fn add<L>(&mut self, layer: L)
-    where
-        L: Layer<Route> + Clone + Send + Sync + 'static,
-        L::Service: Service<Request> + Clone + Send + Sync + 'static,
-        <L::Service as Service<Request>>::Response: IntoResponse + 'static,
-        <L::Service as Service<Request>>::Error: Into<Infallible> + 'static,
-        <L::Service as Service<Request>>::Future: Send + 'static,
-    {
-        self.0.push(Arc::new(move |handler| wrap(layer.clone(), handler)));
+    pub fn add(&mut self, layer: impl Fn(Handler) -> Handler + Send + Sync + 'static) {
+        self.0.push(Arc::new(layer));
     }
 
     pub fn is_empty(&self) -> bool {
@@ -52,7 +45,7 @@ impl fmt::Debug for Layers {
     }
 }
 
-fn wrap<L>(layer: L, handler: Handler) -> Handler
+pub(super) fn wrap<L>(layer: L, handler: Handler) -> Handler
 where
     L: Layer<Route> + Clone + Send + Sync + 'static,
     L::Service: Service<Request> + Clone + Send + Sync + 'static,
@@ -75,10 +68,8 @@ where
     Arc::new(move |request, _state| {
         let service = service.clone();
         Box::pin(async move {
-            match service.oneshot(request).await {
-                Ok(response) => response,
-                Err(never) => match never {},
-            }
+            let Ok(response) = service.oneshot(request).await;
+            response
         })
     })
 }

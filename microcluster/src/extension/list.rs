@@ -134,11 +134,9 @@ impl List {
             limit: LIMIT,
             is_descending: false,
         };
-        if pairs.len() > VALUES_MAX {
-            return Err(Error::bad_request(format!(
-                "the query has {} values; at most {VALUES_MAX} are allowed",
-                pairs.len()
-            )));
+        let count = pairs.len();
+        if count > VALUES_MAX {
+            return Err(Error::bad_request(format!("the query has {count} values; at most {VALUES_MAX} are allowed")));
         }
         for (name, value) in pairs {
             match name.as_str() {

@@ -13,7 +13,7 @@ use tower::{Layer, Service};
 
 use super::access::Access;
 use super::action::{Action, IntoAction, action};
-use super::layers::Layers;
+use super::layers::{Layers, wrap};
 use crate::api::{self, ListenerKind, Route, WhileStopping};
 use crate::error::Error;
 
@@ -116,9 +116,8 @@ impl Resources {
 
     /// Marks all actions of these resources as [`allowed_during_shutdown`](Action::allowed_during_shutdown), so that a
     /// restart rejects no requests.
-    pub fn allowed_during_shutdown(mut self) -> Resources {
-        self.during_shutdown = true;
-        self
+    pub fn allowed_during_shutdown(self) -> Resources {
+        Resources { during_shutdown: true, ..self }
     }
 
     /// Wraps all actions of these resources in a `tower` middleware layer, like `layer` on an [`axum::Router`]. The
@@ -155,7 +154,7 @@ impl Resources {
         <L::Service as Service<Request>>::Error: Into<Infallible> + 'static,
         <L::Service as Service<Request>>::Future: Send + 'static,
     {
-        self.layers.add(layer);
+        self.layers.add(move |handler| wrap(layer.clone(), handler));
         self
     }
 
@@ -183,8 +182,7 @@ impl Resources {
 
     /// The path of the first mounted service whose path has a variable segment.
     pub(super) fn mounted_at_variable(&self) -> Option<String> {
-        let paths = self.mounts.iter().map(|mount| full_path(&self.prefix, &mount.path));
-        paths.into_iter().find(|path| path.contains('{'))
+        self.mounts.iter().map(|mount| full_path(&self.prefix, &mount.path)).find(|path| path.contains('{'))
     }
 
     /// The first group that no user can be in, because its name is invalid.
@@ -196,20 +194,17 @@ impl Resources {
 
     /// The path of the first action that may run on another member than the one that gets the request.
     pub(super) fn forwarded(&self) -> Option<String> {
-        let is_forwarded =
-            |endpoint: &&Endpoint| endpoint.actions.iter().any(|(_, action)| action.target || action.leader);
-        let endpoint = self.endpoints.iter().find(is_forwarded).map(|endpoint| endpoint.paths.first());
-        let mount = self.mounts.iter().find(|mount| mount.action.target || mount.action.leader);
-        let path = endpoint.or(mount.map(|mount| Some(&mount.path)))?;
-        Some(full_path(&self.prefix, path.map_or("", String::as_str)))
+        self.first_path(|action| action.target || action.leader)
     }
 
     /// The path of the first action that is only for members.
     pub(super) fn for_members(&self) -> Option<String> {
-        let is_for_members = |action: &Action| matches!(self.access_of(action), Access::Member);
-        let endpoints =
-            self.endpoints.iter().filter(|endpoint| endpoint.actions.iter().any(|(_, a)| is_for_members(a)));
-        let mounts = self.mounts.iter().filter(|mount| is_for_members(&mount.action)).map(|mount| &mount.path);
+        self.first_path(|action| matches!(self.access_of(action), Access::Member))
+    }
+
+    fn first_path(&self, is_wanted: impl Fn(&Action) -> bool) -> Option<String> {
+        let endpoints = self.endpoints.iter().filter(|endpoint| endpoint.actions.iter().any(|(_, a)| is_wanted(a)));
+        let mounts = self.mounts.iter().filter(|mount| is_wanted(&mount.action)).map(|mount| &mount.path);
         let path = endpoints.filter_map(|endpoint| endpoint.paths.first()).chain(mounts).next()?;
         Some(full_path(&self.prefix, path))
     }
@@ -304,12 +299,7 @@ impl fmt::Debug for Mount {
 
 /// Answers OPTIONS with the methods of an endpoint, as the daemon does where there are no layers.
 fn options<'a>(methods: impl Iterator<Item = &'a Method>) -> Action {
-    let mut all: Vec<&str> = methods.map(Method::as_str).collect();
-    if all.contains(&"GET") {
-        all.push("HEAD");
-    }
-    all.push("OPTIONS");
-    let all = all.join(", ");
+    let all = api::allow_header(methods);
     let response = move || std::future::ready((StatusCode::NO_CONTENT, [(ALLOW, all.clone())]));
     action(response).access(Access::Open).allowed_before_init().allowed_during_shutdown()
 }
@@ -317,12 +307,8 @@ fn options<'a>(methods: impl Iterator<Item = &'a Method>) -> Action {
 /// Joins prefix and path, with one slash before each.
 fn full_path(prefix: &str, path: &str) -> String {
     let parts = [prefix, path].map(|part| part.trim_matches('/'));
-    let mut full = String::new();
-    for part in parts.iter().filter(|part| !part.is_empty()) {
-        full.push('/');
-        full.push_str(part);
-    }
-    if full.is_empty() { "/".into() } else { full }
+    let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+    format!("/{}", parts.join("/"))
 }
 
 /// The paths of a mounted service: its own, with and without a slash at the end, and everything below.

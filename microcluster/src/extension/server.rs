@@ -40,7 +40,7 @@ pub(crate) enum Place {
 }
 
 /// A listener for this server alone.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct OwnListener {
     /// Parsed when the daemon starts.
     pub address: String,
@@ -117,14 +117,7 @@ impl Server {
     /// Server::listen("127.0.0.1:9443").serve_unix();
     /// ```
     pub fn listen(address: impl Into<String>) -> AdditionalServer {
-        let listener = OwnListener {
-            address: address.into(),
-            dedicated: false,
-            without_tls: false,
-            drain_timeout: None,
-            named: Vec::new(),
-            origins: Vec::new(),
-        };
+        let listener = OwnListener { address: address.into(), ..OwnListener::default() };
         AdditionalServer { listener, pre_init: false, resources: Vec::new() }
     }
 
@@ -144,18 +137,16 @@ impl Server {
 
 impl CoreApiServer {
     /// Also serves the resources on the control socket.
-    pub fn serve_unix(mut self) -> CoreApiServer {
-        self.unix = true;
-        self
+    pub fn serve_unix(self) -> CoreApiServer {
+        CoreApiServer { unix: true, ..self }
     }
 
     /// Sets whether the resources are also served on the pre-init address, until bootstrap or join. There are no
     /// members at that point, so clients can use only actions that are
     /// [`allowed_before_init`](crate::Action::allowed_before_init) and have [`Access::Open`](crate::Access) or a custom
     /// check.
-    pub fn pre_init(mut self, pre_init: bool) -> CoreApiServer {
-        self.pre_init = pre_init;
-        self
+    pub fn pre_init(self, pre_init: bool) -> CoreApiServer {
+        CoreApiServer { pre_init, ..self }
     }
 
     /// Adds resources.
@@ -225,9 +216,8 @@ impl AdditionalServer {
     /// Sets whether the server also listens before bootstrap or join. There are no members at that point, so clients
     /// can use only actions that are [`allowed_before_init`](crate::Action::allowed_before_init) and have
     /// [`Access::Open`](crate::Access) or a custom check.
-    pub fn pre_init(mut self, pre_init: bool) -> AdditionalServer {
-        self.pre_init = pre_init;
-        self
+    pub fn pre_init(self, pre_init: bool) -> AdditionalServer {
+        AdditionalServer { pre_init, ..self }
     }
 
     /// Adds resources.

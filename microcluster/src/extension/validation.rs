@@ -130,11 +130,9 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
             }
             Place::Own(own) => {
                 let mut paths = Paths::default();
-                server
-                    .resources
-                    .iter()
-                    .flat_map(|resources| resources.paths())
-                    .try_for_each(|path| paths.add(&name, path))?;
+                for path in server.resources.iter().flat_map(|resources| resources.paths()) {
+                    paths.add(&name, path)?;
+                }
                 let address = check_address(&name, own)?;
                 address.map_or(Ok(()), |address| check_free(&name, address, &described))?;
                 if let Some(error) = own.named.iter().find_map(|files| files.load().err()) {
@@ -208,12 +206,8 @@ fn check_address(name: &Name, place: &OwnListener) -> Result<Option<Address>, De
     if place.address.is_empty() {
         return Ok(None);
     }
-    let parsed = place.address.parse::<Address>();
-    let address = parsed.map_err(|source| DescriptionError::Address {
-        name: name.clone(),
-        address: place.address.clone(),
-        source,
-    })?;
+    let invalid = |source| DescriptionError::Address { name: name.clone(), address: place.address.clone(), source };
+    let address = place.address.parse::<Address>().map_err(invalid)?;
     if address.port() == 0 {
         return Err(DescriptionError::PortZero { name: name.clone() });
     }

@@ -104,16 +104,14 @@ impl WebSocketUpgrade {
     /// connection tells the client to start again, whereas a close frame means success.
     #[doc(alias = "abort")]
     #[must_use]
-    pub fn break_off(mut self) -> WebSocketUpgrade {
-        self.breaks_off = true;
-        self
+    pub fn break_off(self) -> WebSocketUpgrade {
+        WebSocketUpgrade { breaks_off: true, ..self }
     }
 
     /// Sets the maximum size in bytes of a message from the client. Default: 64 MiB.
     #[must_use]
-    pub fn message_limit(mut self, bytes: usize) -> WebSocketUpgrade {
-        self.upgrade = self.upgrade.max_message_size(bytes);
-        self
+    pub fn message_limit(self, bytes: usize) -> WebSocketUpgrade {
+        WebSocketUpgrade { upgrade: self.upgrade.max_message_size(bytes), ..self }
     }
 }
 

@@ -14,13 +14,7 @@ use crate::api::route::{Access, ListenerKind, Phase, Route};
 /// An operation as the document has it.
 pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: &mut Schemas) -> Value {
     let mut parameters = parameters(route, operation, &mut schemas.requests);
-    let mut description = operation.details.to_owned();
-    for sentence in [over(route), callers(route)] {
-        if !description.is_empty() {
-            description.push(' ');
-        }
-        description.push_str(&sentence);
-    }
+    let description = format!("{} {} {}", operation.details, over(route), callers(route));
     let mut responses = Map::new();
     for (code, reasons) in errors(route, operation, !parameters.is_empty()) {
         let schema = json!({ "$ref": "#/components/schemas/ErrorEnvelope" });
@@ -39,7 +33,7 @@ pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: 
         "operationId": id,
         "tags": [operation.tag],
         "summary": operation.summary,
-        "description": description,
+        "description": description.trim_start(),
         "security": security,
         "responses": responses,
     });

@@ -20,7 +20,7 @@ use crate::state::State;
 pub(crate) struct Operation {
     /// The name of the handler; empty for a closure.
     pub id: String,
-    /// The chapter of the Core API, or the server of the product.
+    /// The chapter of the Core API, or the server of the application.
     pub tag: String,
     pub summary: String,
     pub details: &'static str,
@@ -73,7 +73,7 @@ impl Success {
     }
 }
 
-/// A part of a request or of an answer that the description of the API knows. An extractor of a product for which
+/// A part of a request or of an answer that the description of the API knows. An application's extractor for which
 /// clients send nothing of their own needs only `impl Describe for …{}`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be described in OpenAPI",

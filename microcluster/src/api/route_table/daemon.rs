@@ -11,6 +11,8 @@ const CONFIG_ERRORS: &[(u16, &str)] = &[
     (409, "Two servers have the same address, or another process is using it."),
 ];
 
+const RESTART: &str = "`true` or `false`, accepted for clients of the Go daemon. Changes apply immediately either way.";
+
 const LOG_ERRORS: &[(u16, &str)] = &[(404, "The application does not support changing log levels at runtime.")];
 
 pub(super) fn routes() -> Vec<Route> {
@@ -47,10 +49,7 @@ pub(super) fn routes() -> Vec<Route> {
             .details(
                 "Omitted fields are cleared. The configuration is applied and written to disk before the response.",
             )
-            .query(
-                "restart",
-                "`true` or `false`, accepted for clients of the Go daemon. Changes apply immediately either way.",
-            )
+            .query("restart", RESTART)
             .fails_with(CONFIG_ERRORS),
         patch("/core/1.0/daemon/config", "Change the daemon's configuration", daemon::config_change)
             .target()
@@ -58,10 +57,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "Omitted fields are unchanged; `{}` or 0 clears a field. The name and address are ignored. The \
                  configuration is applied and written to disk before the response.",
             )
-            .query(
-                "restart",
-                "`true` or `false`, accepted for clients of the Go daemon. Changes apply immediately either way.",
-            )
+            .query("restart", RESTART)
             .fails_with(CONFIG_ERRORS),
         get("/core/1.0/daemon/servers", "List the additional servers", daemon::servers_list)
             .groups(&[VIEWERS])
@@ -83,19 +79,22 @@ pub(super) fn routes() -> Vec<Route> {
                  its certificates expire.",
             ),
         get("/core/1.0/daemon/probe", "Test a write and the links to other members", diagnostics::probe_run)
-.reserved()
+            .reserved()
             .groups(&[VIEWERS])
             .target()
             .details(
                 "The member sends a write without effect through the leader, unless one succeeded in the last five \
                  seconds, and pings its peers. Failures are part of the response.",
             ),
-        get("/core/1.0/daemon/debug", "Show the member's internal state", diagnostics::debug_show).reserved().target().details(
-            "Returns its Raft state, settings and latest events for a bug report, even without a quorum. The format is \
-             not stable.",
-        ),
+        get("/core/1.0/daemon/debug", "Show the member's internal state", diagnostics::debug_show)
+            .reserved()
+            .target()
+            .details(
+                "Returns its Raft state, settings and latest events for a bug report, even without a quorum. The \
+                 format is not stable.",
+            ),
         get("/core/1.0/daemon/profile", "Profile the daemon's CPU usage", diagnostics::profile_run)
-.reserved()
+            .reserved()
             .phase(Phase::Always)
             .target()
             .details("Samples all threads, and responds when the time is over.")

@@ -8,32 +8,19 @@ use crate::api::route::{Access, Phase, Route, TLS};
 use crate::cluster::schema;
 
 pub(super) fn routes() -> Vec<Route> {
+    let with_token = |route: Route| route.access(Access::Token).leader().body_max(CONTROL_BODY_MAX);
     vec![
-        Route::new(Method::POST, "/core/internal/cluster", cluster::joiner_admit)
-            .access(Access::Token)
-            .leader()
-            .body_max(CONTROL_BODY_MAX),
-        Route::new(Method::POST, "/core/internal/cluster/{name}/confirm", cluster::joiner_confirm)
-            .on(TLS)
-            .access(Access::Token)
-            .leader()
-            .body_max(CONTROL_BODY_MAX),
-        Route::new(Method::POST, "/core/internal/cluster/{name}/drop", cluster::joiner_drop)
-            .on(TLS)
-            .access(Access::Token)
-            .leader()
-            .body_max(CONTROL_BODY_MAX),
+        with_token(Route::new(Method::POST, "/core/internal/cluster", cluster::joiner_admit)),
+        with_token(Route::new(Method::POST, "/core/internal/cluster/{name}/confirm", cluster::joiner_confirm)).on(TLS),
+        with_token(Route::new(Method::POST, "/core/internal/cluster/{name}/drop", cluster::joiner_drop)).on(TLS),
         Route::new(Method::POST, "/core/internal/cluster/{name}/rebuild", cluster::member_readmit).on(TLS).leader(),
         Route::new(Method::PUT, "/core/internal/cluster/{name}/address", repair::member_moved)
             .on(TLS)
             .body_max(CONTROL_BODY_MAX),
         Route::new(Method::PUT, "/core/internal/cluster/{name}", cluster::member_reset).on(TLS),
         // The leader knows which machines have asked.
-        Route::new(Method::POST, "/core/internal/registrations", registrations::machine_register)
+        with_token(Route::new(Method::POST, "/core/internal/registrations", registrations::machine_register))
             .on(TLS)
-            .access(Access::Token)
-            .leader()
-            .body_max(CONTROL_BODY_MAX)
             .untraced()
             .since(schema::fleet_version()),
         // Open, because removed members ask here. The handler checks the certificate.

@@ -64,9 +64,8 @@ impl Route {
         usual(method, path, erase(handler))
     }
 
-    pub(super) fn on(mut self, listeners: &'static [ListenerKind]) -> Route {
-        self.listeners = Cow::Borrowed(listeners);
-        self
+    pub(super) fn on(self, listeners: &'static [ListenerKind]) -> Route {
+        Route { listeners: Cow::Borrowed(listeners), ..self }
     }
 
     /// For the users of the control socket alone.
@@ -80,15 +79,13 @@ impl Route {
         self.fails(503, "Some members have not been upgraded to this version yet.")
     }
 
-    pub(in crate::api) fn access(mut self, access: Access) -> Route {
-        self.access = access;
-        self
+    pub(in crate::api) fn access(self, access: Access) -> Route {
+        Route { access, ..self }
     }
 
     /// Beside admins, users in these groups may use the route.
-    pub(super) fn groups(mut self, groups: &[&str]) -> Route {
-        self.users = Users::admins_and(groups);
-        self
+    pub(super) fn groups(self, groups: &[&str]) -> Route {
+        Route { users: Users::admins_and(groups), ..self }
     }
 
     /// Admins alone may use the route, beside the callers of its access.
@@ -97,61 +94,50 @@ impl Route {
     }
 
     /// Admins and users with SQL permissions may use the route. Its handler must run their SQL with these permissions.
-    pub(super) fn sql_users(mut self) -> Route {
-        self.users = Users::WithSql;
-        self
+    pub(super) fn sql_users(self) -> Route {
+        Route { users: Users::WithSql, ..self }
     }
 
     /// All users may use the route.
-    pub(super) fn all_users(mut self) -> Route {
-        self.users = Users::All;
-        self
+    pub(super) fn all_users(self) -> Route {
+        Route { users: Users::All, ..self }
     }
 
-    pub(in crate::api) fn phase(mut self, phase: Phase) -> Route {
-        self.phase = phase;
-        self
+    pub(in crate::api) fn phase(self, phase: Phase) -> Route {
+        Route { phase, ..self }
     }
 
-    pub(super) fn leader(mut self) -> Route {
-        self.leader = true;
-        self
+    pub(super) fn leader(self) -> Route {
+        Route { leader: true, ..self }
     }
 
-    pub(super) fn target(mut self) -> Route {
-        self.target = true;
-        self
+    pub(super) fn target(self) -> Route {
+        Route { target: true, ..self }
     }
 
-    pub(super) fn bounded(mut self) -> Route {
-        self.bounded = true;
-        self
+    pub(super) fn bounded(self) -> Route {
+        Route { bounded: true, ..self }
     }
 
-    pub(super) fn reserved(mut self) -> Route {
-        self.reserved = true;
-        self
+    pub(super) fn reserved(self) -> Route {
+        Route { reserved: true, ..self }
     }
 
-    pub(in crate::api) fn body_max(mut self, bytes: usize) -> Route {
-        self.body_max = bytes;
-        self
+    pub(in crate::api) fn body_max(self, bytes: usize) -> Route {
+        Route { body_max: bytes, ..self }
     }
 
     /// Cancels the handler when the client hangs up.
-    pub(super) fn attached(mut self) -> Route {
-        self.detached = false;
-        self
+    pub(super) fn attached(self) -> Route {
+        Route { detached: false, ..self }
     }
 
-    pub(super) fn untraced(mut self) -> Route {
-        self.traced = false;
-        self
+    pub(super) fn untraced(self) -> Route {
+        Route { traced: false, ..self }
     }
 
-    pub(super) fn with_secrets(mut self) -> Route {
-        self.has_secrets = true;
-        self
+    pub(super) fn with_secrets(self) -> Route {
+        Route { has_secrets: true, ..self }
     }
 }
 
