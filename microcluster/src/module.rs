@@ -107,9 +107,8 @@ impl Module {
     /// Declares that this release works with the module's schema from `version` onwards, like
     /// [`Builder::serves_schema_since`](crate::Builder::serves_schema_since). Use 0 if it works without its tables. The
     /// module's code gets the current version from [`State::module_schema_version`].
-    pub fn serves_schema_since(mut self, version: u64) -> Module {
-        self.serves_since = Some(version);
-        self
+    pub fn serves_schema_since(self, version: u64) -> Module {
+        Module { serves_since: Some(version), ..self }
     }
 
     /// Registers a sequence whose numbers must never be reused, like [`Builder::counter`](crate::Builder::counter).

@@ -61,9 +61,8 @@ impl Feed {
 
     /// Sets the retention limits. See [`Kept`] for the defaults.
     #[doc(alias = "retention")]
-    pub fn kept(mut self, kept: Kept) -> Feed {
-        self.kept = kept;
-        self
+    pub fn kept(self, kept: Kept) -> Feed {
+        Feed { kept, ..self }
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) struct Topics {
     followers: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Topic {
     /// The numbers of its changes in memory after `since`.
     numbers: VecDeque<i64>,
@@ -40,12 +40,7 @@ impl Topics {
         self.followers += 1;
         let wake = Arc::new(Notify::new());
         for name in names {
-            let topic = self.topics.entry(name.clone()).or_insert_with(|| Topic {
-                numbers: VecDeque::new(),
-                since: end,
-                followers: HashMap::new(),
-                is_changed: false,
-            });
+            let topic = self.topics.entry(name.clone()).or_insert_with(|| Topic { since: end, ..Topic::default() });
             topic.followers.insert(self.followers, Arc::clone(&wake));
         }
         (self.followers, wake)

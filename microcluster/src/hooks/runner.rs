@@ -28,13 +28,14 @@ struct Shared {
     timeout: Duration,
     /// Held by the running hook.
     turn: tokio::sync::Mutex<()>,
-    /// The name of the running hook, for the error of a hook that waits too long.
-    running: Mutex<Option<&'static str>>,
+    /// The hook that started last, for the error of a hook that waits too long.
+    latest: Mutex<&'static str>,
 }
 
 impl Runner {
     pub fn new(hooks: ApplicationHooks, timeout: Duration) -> Self {
-        Runner(Arc::new(Shared { hooks, timeout, turn: tokio::sync::Mutex::default(), running: Mutex::default() }))
+        let latest = Mutex::new("another hook");
+        Runner(Arc::new(Shared { hooks, timeout, turn: tokio::sync::Mutex::default(), latest }))
     }
 
     /// Runs the hook of an event. `node` is this daemon as a member, if the lifecycle does not have it.
@@ -73,13 +74,13 @@ impl Shared {
         let hook = event.hook();
         let deadline = tokio::time::Instant::now() + timeout;
         let Ok(_turn) = tokio::time::timeout_at(deadline, self.turn.lock()).await else {
-            let running = self.running.lock().unwrap_or("another hook");
+            let running = *self.latest.lock();
             return Err(HookError::NoTurn { hook, running, waited: timeout });
         };
         if state.stopping().is_cancelled() && !matches!(event, Event::OnStop) {
             return Err(HookError::Stopped { hook });
         }
-        let _running = Running::begin(self, hook);
+        *self.latest.lock() = hook;
         tracing::debug!("running a hook");
         // The stop of the daemon cancels all hooks except `on_stop`.
         let cancelled = match event {
@@ -110,22 +111,6 @@ impl Shared {
                 Err(HookError::Panicked { hook })
             }
         }
-    }
-}
-
-/// Records the running hook until this is dropped.
-struct Running<'a>(&'a Shared);
-
-impl<'a> Running<'a> {
-    fn begin(shared: &'a Shared, hook: &'static str) -> Self {
-        *shared.running.lock() = Some(hook);
-        Running(shared)
-    }
-}
-
-impl Drop for Running<'_> {
-    fn drop(&mut self) {
-        *self.0.running.lock() = None;
     }
 }
 

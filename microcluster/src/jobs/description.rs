@@ -70,11 +70,9 @@ impl fmt::Debug for Job {
 
 /// Checks the jobs of an application before its daemon starts. The error says what is wrong with which job.
 pub(crate) fn check(jobs: &[Job]) -> Result<(), String> {
-    if jobs.len() > JOBS_MAX {
-        return Err(format!(
-            "it has {} jobs, but at most {JOBS_MAX} are allowed; combine several into one",
-            jobs.len()
-        ));
+    let count = jobs.len();
+    if count > JOBS_MAX {
+        return Err(format!("it has {count} jobs, but at most {JOBS_MAX} are allowed; combine several into one"));
     }
     let mut names = BTreeSet::new();
     for job in jobs {
@@ -92,9 +90,9 @@ pub(crate) fn check(jobs: &[Job]) -> Result<(), String> {
         if let Kind::Interval(interval) = kind
             && !(INTERVAL_MIN..=INTERVAL_MAX).contains(interval)
         {
+            let days = INTERVAL_MAX.as_secs() / 86_400;
             return Err(format!(
-                "the job {name:?} has an interval of {interval:?}; use {INTERVAL_MIN:?} to {} days",
-                INTERVAL_MAX.as_secs() / 86_400
+                "the job {name:?} has an interval of {interval:?}; use {INTERVAL_MIN:?} to {days} days"
             ));
         }
     }

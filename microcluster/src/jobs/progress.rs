@@ -77,7 +77,7 @@ pub(super) async fn ask(node: &Node, member: NodeId) -> Option<Running> {
     }
 }
 
-/// The jobs of the cluster for the status of a member. `own` is what this member runs.
+/// The jobs of the cluster for the status of a member.
 pub(crate) async fn report(node: &Node, progress: &Progress) -> Result<BTreeMap<String, JobStatus>, Error> {
     if node.upgrades.check_serving().is_err() {
         // The tables may be missing until the upgrade.

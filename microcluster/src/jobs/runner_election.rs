@@ -33,7 +33,7 @@ pub(super) enum Step {
     Leave,
 }
 
-/// The next step of a member that serves, and that runs the jobs of the generation `own`.
+/// The next step of a member that serves, and that runs the jobs of `generation`, if any.
 pub(super) fn step(part: RunnerLease, generation: Option<u64>, raft: &Status) -> Step {
     if !raft.has_quorum {
         // Another member may have taken over.

@@ -213,7 +213,7 @@ impl Runs {
 impl Record {
     async fn read(db: &Database, job: &str) -> Result<Record, Error> {
         let sql = "SELECT cut_off, failing_since FROM core_cluster_jobs WHERE name = ?1";
-        // At least as new as the entry with which this member has taken the part.
+        // At least as new as the entry with which this member became the job runner.
         let row = db.query_row(Consistency::AtLeast(db.seen_index()), sql, (job,), |row| {
             let since: Option<String> = row.get(1)?;
             let failing_since = since.and_then(|time| time.parse().ok());

@@ -38,7 +38,7 @@ struct Supervisor {
     held: Option<Held>,
 }
 
-/// The part, while this member has it.
+/// The job runner role, while this member has it.
 struct Held {
     generation: u64,
     /// Cancels the jobs.

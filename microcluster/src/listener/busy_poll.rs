@@ -45,7 +45,7 @@ impl BusyPoll {
 
     /// Notes the answer to a request.
     pub fn end(&self) {
-        if self.0.running.fetch_sub(1, Ordering::AcqRel) == 1 && self.backoff(Backoff::is_time) {
+        if self.0.running.fetch_sub(1, Ordering::AcqRel) == 1 && self.0.backoff.lock().is_time() {
             self.0.known.store(self.0.begun.load(Ordering::Relaxed), Ordering::Relaxed);
             self.0.answered.notify_one();
         }
@@ -60,7 +60,7 @@ impl BusyPoll {
         loop {
             self.0.answered.notified().await;
             let has_come = self.poll_once().await;
-            self.backoff(|backoff| backoff.note(has_come));
+            self.0.backoff.lock().note(has_come);
         }
     }
 
@@ -75,10 +75,6 @@ impl BusyPoll {
             task::yield_now().await;
         }
         true
-    }
-
-    fn backoff<T>(&self, change: impl FnOnce(&mut Backoff) -> T) -> T {
-        change(&mut self.0.backoff.lock())
     }
 }
 

@@ -11,8 +11,7 @@ pub(super) struct Limits {
     pub connections: usize,
     /// Connections for health checks and status while the client's pool is full.
     pub reserve: usize,
-    /// Additional connections on the cluster and pre-init addresses for unauthenticated clients
-    /// (`unauthenticated_clients`), which have no member certificate.
+    /// Additional connections on the cluster and pre-init addresses for clients without a member certificate.
     pub unauthenticated_clients: usize,
     /// Concurrent TLS handshakes. At the limit, a new handshake aborts the oldest one.
     pub handshakes: usize,

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use std::task::{Context, Poll, Waker};
 
 use microcluster_client::Fingerprint;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// One direction between two members: the certificate of the client, and the address of the listener.
@@ -25,23 +25,19 @@ struct Divided {
 
 /// Stops the bytes of these connections, present and future.
 pub(crate) fn divide(ways: impl IntoIterator<Item = Way>) {
-    divided().ways.extend(ways);
+    DIVIDED.lock().ways.extend(ways);
 }
 
 /// Heals the partition and delivers the held data.
 pub(crate) fn heal(ways: impl IntoIterator<Item = Way>) {
     let held = {
-        let mut divided = divided();
+        let mut divided = DIVIDED.lock();
         for way in ways {
             divided.ways.remove(&way);
         }
         std::mem::take(&mut divided.held)
     };
     held.into_iter().for_each(Waker::wake);
-}
-
-fn divided() -> MutexGuard<'static, Divided> {
-    DIVIDED.lock()
 }
 
 /// A connection that stalls without an error during a partition.
@@ -58,7 +54,7 @@ impl<S> Divisible<S> {
     /// Ready when there is no partition.
     fn poll_open(&self, cx: &Context<'_>) -> Poll<()> {
         let Some(way) = self.way else { return Poll::Ready(()) };
-        let mut divided = divided();
+        let mut divided = DIVIDED.lock();
         if !divided.ways.contains(&way) {
             return Poll::Ready(());
         }
