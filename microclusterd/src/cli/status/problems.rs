@@ -7,142 +7,116 @@ mod disks;
 mod expiry;
 mod probes;
 
-use std::fmt;
-
 pub(in crate::cli) use self::diagnosis::of;
 
-/// Something that needs attention. The texts are names and reasons for the sentence.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Something that needs attention. Its message says what is wrong, and what to do.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(in crate::cli) enum Problem {
-    NoQuorum {
-        unresponsive: String,
-    },
+    #[error("{}", no_quorum(unresponsive))]
+    NoQuorum { unresponsive: String },
     /// The other members have a quorum.
+    #[error("This member cannot reach the leader. Other members still accept writes.")]
     CutOff,
-    NoWrites {
-        reason: String,
-    },
-    Unconfirmed {
-        members: String,
-        reason: String,
-    },
-    Link {
-        from: String,
-        to: String,
-    },
+    #[error("A test write failed on every reachable member: {reason}. Check the leader's log.")]
+    NoWrites { reason: String },
+    #[error("A test write through {members} failed: {reason}. Check the log there.")]
+    Unconfirmed { members: String, reason: String },
+    #[error(
+        "{from} cannot reach {to}, which is running. Check the network and firewalls between them. You do not need to \
+         remove a member."
+    )]
+    Link { from: String, to: String },
     /// The leader has not said whether it reaches the member.
-    UnresponsiveHere {
-        member: String,
-    },
-    Setting {
-        name: String,
-        values: String,
-    },
-    Diverged {
-        member: String,
-    },
-    Renewal {
-        member: String,
-        reason: String,
-    },
-    TooManyFullDisks {
-        full: String,
-    },
+    #[error("{member} is unreachable from this member. For advice, run on the leader: microctl status")]
+    UnresponsiveHere { member: String },
+    #[error("The members differ in {name}: {values}. Restart them with the same value.")]
+    Setting { name: String, values: String },
+    #[error(
+        "Acknowledged writes may be lost: members were rolled back to an older copy. The lost writes are in \
+         database.damaged on {member}."
+    )]
+    Diverged { member: String },
+    #[error("{member} cannot switch to its next certificate: {reason}. Fix or delete server_next.crt there.")]
+    Renewal { member: String, reason: String },
+    #[error("Too many disks are full. Free disk space on: {full}")]
+    TooManyFullDisks { full: String },
+    #[error("All reachable members are waiting for the upgrade.")]
     NoneServes,
-    SlowWrite {
-        what: String,
-        id: String,
-    },
-    SlowApply {
-        what: String,
-    },
+    #[error("A write is holding the write lock: {what}. To cancel it, run: microctl sql --cancel {id}")]
+    SlowWrite { what: String, id: String },
+    #[error("A member is applying a committed write: {what}. It cannot be cancelled; wait for it to finish.")]
+    SlowApply { what: String },
+    #[error("This member serves no requests until the upgrade completes. Use another member.")]
     Waits,
+    #[error("This member is still starting. Its log shows what it is waiting for.")]
     NotStarted,
-    Unresponsive {
-        member: String,
-    },
-    UnresponsiveInUpgrade {
-        member: String,
-    },
-    NotTrusted {
-        member: String,
-    },
-    OtherDaemon {
-        member: String,
-    },
-    DiskFull {
-        member: String,
-    },
-    DiskNearlyFull {
-        member: String,
-        free: String,
-    },
-    Upgrade {
-        waits: String,
-    },
-    FewVoters {
-        voters: usize,
-    },
-    Behind {
-        entries: u64,
-    },
-    Check {
-        name: String,
-        reason: String,
-    },
-    Job {
-        name: String,
-        reason: String,
-    },
+    #[error(
+        "{member} is unreachable. Start it, or if it is permanently lost, run: microctl cluster remove {member} --force"
+    )]
+    Unresponsive { member: String },
+    #[error("{member} is unreachable. Start it with the new version.")]
+    UnresponsiveInUpgrade { member: String },
+    #[error("{member} does not trust this member. Check its log.")]
+    NotTrusted { member: String },
+    #[error("Another daemon is using the address of {member}. Run there: microctl cluster readdress IP:PORT")]
+    OtherDaemon { member: String },
+    #[error("The disk of {member} is full, so it cannot accept writes. Free some disk space.")]
+    DiskFull { member: String },
+    #[error("The disk of {member} is nearly full: {free} left. Free some disk space.")]
+    DiskNearlyFull { member: String, free: String },
+    #[error("The upgrade {waits}. For the next step, run: microctl cluster upgrade")]
+    Upgrade { waits: String },
+    #[error(
+        "The cluster has too few voters ({voters}) to tolerate a failure. Run: microctl cluster settings --voters 3"
+    )]
+    FewVoters { voters: usize },
+    #[error("This member is {entries} log entries behind. Wait for it to catch up, and check its disk.")]
+    Behind { entries: u64 },
+    #[error("The health check {name} is failing: {reason}")]
+    Check { name: String, reason: String },
+    #[error("The job {name} is failing: {reason}")]
+    Job { name: String, reason: String },
     /// `None`: it has expired.
-    Certificate {
-        name: String,
-        left: Option<String>,
-    },
-    Access {
-        users: String,
-    },
-    Backup {
-        member: String,
-        reason: String,
-    },
-    Bucket {
-        reason: String,
-    },
-    BucketMismatch {
-        reason: String,
-    },
-    BucketLoss {
-        reason: String,
-    },
-    ForeignWriter {
-        reason: String,
-    },
-    Gap {
-        since: String,
-        until: String,
-    },
-    Issuer {
-        name: String,
-        reason: String,
-    },
-    DiskHangs {
-        member: String,
-    },
-    NotReached {
-        by: String,
-        address: String,
-    },
-    OneWay {
-        member: String,
-    },
-    ClosedServer {
-        name: String,
-        reason: String,
-    },
-    Clock {
-        member: String,
-    },
+    #[error(
+        "The certificate {name} {}. To replace it, see: microctl certificates --help",
+        expiry_in_words(left.as_deref())
+    )]
+    Certificate { name: String, left: Option<String> },
+    #[error("The credentials of {users} expire soon or have expired. To issue new ones, see: microctl users --help")]
+    Access { users: String },
+    #[error("Backups on {member} are failing: {reason}")]
+    Backup { member: String, reason: String },
+    #[error("Backups to S3 are failing: {reason}")]
+    Bucket { reason: String },
+    #[error("A failover would change or stop the backups to S3: {reason}. Configure all members alike.")]
+    BucketMismatch { reason: String },
+    #[error("Backups have disappeared from S3: {reason}.")]
+    BucketLoss { reason: String },
+    #[error("Another writer has used the S3 prefix: {reason}.")]
+    ForeignWriter { reason: String },
+    #[error(
+        "The log in S3 has a gap: point-in-time recovery is not possible between {since} and {until}. Later times are \
+         not affected."
+    )]
+    Gap { since: String, until: String },
+    #[error("New sign-ins with the issuer {name} are failing: {reason}")]
+    Issuer { name: String, reason: String },
+    #[error("{member} is reachable, but its disk is unresponsive. Repair the disk and restart the daemon.")]
+    DiskHangs { member: String },
+    #[error(
+        "{by} cannot reach this member at {address}, although it can reach them. If this machine's address has \
+         changed, run: microctl cluster readdress IP:PORT. Otherwise check its firewall."
+    )]
+    NotReached { by: String, address: String },
+    #[error(
+        "{member} can reach this member but is unreachable at its own address. Check the address and firewall of \
+         {member}. You do not need to remove it."
+    )]
+    OneWay { member: String },
+    #[error("The server {name} is not listening: {reason}")]
+    ClosedServer { name: String, reason: String },
+    #[error("The clock of {member} is out of sync. Enable time synchronization (NTP) there.")]
+    Clock { member: String },
 }
 
 impl Problem {
@@ -174,146 +148,15 @@ impl Problem {
     }
 }
 
-/// One sentence that says what is wrong, and one with what to do.
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Problem::NoQuorum { unresponsive } if unresponsive.is_empty() => f.write_str(
-                "This member cannot reach a majority of the voters. Check the other members and the network.",
-            ),
-            Problem::NoQuorum { unresponsive } => {
-                write!(f, "Too few voters are reachable. Start the daemons on: {unresponsive}")
-            }
-            Problem::CutOff => f.write_str("This member cannot reach the leader. Other members still accept writes."),
-            Problem::NoWrites { reason } => {
-                write!(f, "A test write failed on every reachable member: {reason}. Check the leader's log.")
-            }
-            Problem::Unconfirmed { members, reason } => {
-                write!(f, "A test write through {members} failed: {reason}. Check the log there.")
-            }
-            Problem::Link { from, to } => write!(
-                f,
-                "{from} cannot reach {to}, which is running. Check the network and firewalls between them. You do not \
-                 need to remove a member."
-            ),
-            Problem::UnresponsiveHere { member } => {
-                write!(f, "{member} is unreachable from this member. For advice, run on the leader: microctl status")
-            }
-            Problem::Setting { name, values } => {
-                write!(f, "The members differ in {name}: {values}. Restart them with the same value.")
-            }
-            Problem::Diverged { member } => write!(
-                f,
-                "Acknowledged writes may be lost: members were rolled back to an older copy. The lost writes are in \
-                 database.damaged on {member}."
-            ),
-            Problem::Renewal { member, reason } => write!(
-                f,
-                "{member} cannot switch to its next certificate: {reason}. Fix or delete server_next.crt there."
-            ),
-            Problem::TooManyFullDisks { full } => write!(f, "Too many disks are full. Free disk space on: {full}"),
-            Problem::NoneServes => f.write_str("All reachable members are waiting for the upgrade."),
-            Problem::SlowWrite { what, id } => {
-                write!(f, "A write is holding the write lock: {what}. To cancel it, run: microctl sql --cancel {id}")
-            }
-            Problem::SlowApply { what } => {
-                write!(
-                    f,
-                    "A member is applying a committed write: {what}. It cannot be cancelled; wait for it to finish."
-                )
-            }
-            Problem::Waits => {
-                f.write_str("This member serves no requests until the upgrade completes. Use another member.")
-            }
-            Problem::NotStarted => f.write_str("This member is still starting. Its log shows what it is waiting for."),
-            Problem::Unresponsive { member } => write!(
-                f,
-                "{member} is unreachable. Start it, or if it is permanently lost, run: microctl cluster remove \
-                 {member} --force"
-            ),
-            Problem::UnresponsiveInUpgrade { member } => {
-                write!(f, "{member} is unreachable. Start it with the new version.")
-            }
-            Problem::NotTrusted { member } => {
-                write!(f, "{member} does not trust this member. Check its log.")
-            }
-            Problem::OtherDaemon { member } => {
-                write!(
-                    f,
-                    "Another daemon is using the address of {member}. Run there: microctl cluster readdress IP:PORT"
-                )
-            }
-            Problem::DiskFull { member } => {
-                write!(f, "The disk of {member} is full, so it cannot accept writes. Free some disk space.")
-            }
-            Problem::DiskNearlyFull { member, free } => {
-                write!(f, "The disk of {member} is nearly full: {free} left. Free some disk space.")
-            }
-            Problem::Upgrade { waits } => {
-                write!(f, "The upgrade {waits}. For the next step, run: microctl cluster upgrade")
-            }
-            Problem::FewVoters { voters } => {
-                write!(
-                    f,
-                    "The cluster has too few voters ({voters}) to tolerate a failure. Run: microctl cluster settings \
-                     --voters 3"
-                )
-            }
-            Problem::Behind { entries } => {
-                write!(f, "This member is {entries} log entries behind. Wait for it to catch up, and check its disk.")
-            }
-            Problem::Check { name, reason } => write!(f, "The health check {name} is failing: {reason}"),
-            Problem::Job { name, reason } => write!(f, "The job {name} is failing: {reason}"),
-            Problem::Certificate { name, left: Some(left) } => {
-                write!(f, "The certificate {name} expires in {left}. To replace it, see: microctl certificates --help")
-            }
-            Problem::Certificate { name, left: None } => {
-                write!(f, "The certificate {name} has expired. To replace it, see: microctl certificates --help")
-            }
-            Problem::Access { users } => {
-                write!(
-                    f,
-                    "The credentials of {users} expire soon or have expired. To issue new ones, see: microctl users \
-                     --help"
-                )
-            }
-            Problem::Backup { member, reason } => write!(f, "Backups on {member} are failing: {reason}"),
-            Problem::Bucket { reason } => write!(f, "Backups to S3 are failing: {reason}"),
-            Problem::BucketMismatch { reason } => {
-                write!(f, "A failover would change or stop the backups to S3: {reason}. Configure all members alike.")
-            }
-            Problem::BucketLoss { reason } => write!(f, "Backups have disappeared from S3: {reason}."),
-            Problem::ForeignWriter { reason } => write!(f, "Another writer has used the S3 prefix: {reason}."),
-            Problem::Gap { since, until } => write!(
-                f,
-                "The log in S3 has a gap: point-in-time recovery is not possible between {since} and {until}. Later \
-                 times are not affected."
-            ),
-            Problem::Issuer { name, reason } => {
-                write!(f, "New sign-ins with the issuer {name} are failing: {reason}")
-            }
-            Problem::DiskHangs { member } => {
-                write!(
-                    f,
-                    "{member} is reachable, but its disk is unresponsive. Repair the disk and restart the daemon."
-                )
-            }
-            Problem::NotReached { by, address } => write!(
-                f,
-                "{by} cannot reach this member at {address}, although it can reach them. If this machine's address has \
-                 changed, run: microctl cluster readdress IP:PORT. Otherwise check its firewall."
-            ),
-            Problem::OneWay { member } => write!(
-                f,
-                "{member} can reach this member but is unreachable at its own address. Check the address and firewall \
-                 of {member}. You do not need to remove it."
-            ),
-            Problem::ClosedServer { name, reason } => write!(f, "The server {name} is not listening: {reason}"),
-            Problem::Clock { member } => {
-                write!(f, "The clock of {member} is out of sync. Enable time synchronization (NTP) there.")
-            }
-        }
+fn no_quorum(unresponsive: &str) -> String {
+    match unresponsive {
+        "" => "This member cannot reach a majority of the voters. Check the other members and the network.".to_owned(),
+        _ => format!("Too few voters are reachable. Start the daemons on: {unresponsive}"),
     }
+}
+
+fn expiry_in_words(left: Option<&str>) -> String {
+    left.map_or_else(|| "has expired".to_owned(), |left| format!("expires in {left}"))
 }
 
 #[cfg(test)]
