@@ -63,56 +63,44 @@ enum Command {
     /// Check that a backup can be restored, and show its metadata; needs no daemon
     ///
     /// Runs the checks of a restore on a copy of the database in TMPDIR, which needs space for it.
-    Check(Check),
+    Check {
+        /// Backup file, or s3://BUCKET/PREFIX
+        file: PathBuf,
+        #[command(flatten)]
+        moment: RestorePoint,
+        #[command(flatten)]
+        output: Output,
+    },
     /// List the time ranges available in S3 for point-in-time recovery; needs no daemon
-    List(List),
+    List {
+        /// Location of the backups, as s3://BUCKET/PREFIX
+        address: String,
+        #[command(flatten)]
+        output: Output,
+    },
     /// Download the state at a point in time from S3 to an unencrypted backup file; needs no daemon
-    Fetch(Fetch),
+    Fetch {
+        /// Location of the backups, as s3://BUCKET/PREFIX
+        address: PathBuf,
+        /// File to write
+        file: PathBuf,
+        #[command(flatten)]
+        moment: RestorePoint,
+        /// Overwrite an existing file without confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Upload the latest writes to S3 now, and wait until they can be restored
     Flush,
     /// Make this cluster the owner of its --backup-to prefix, after a recovery or in place of a lost cluster
     ///
     /// The previous owner stops writing to the prefix. A restore from it then returns this cluster's data, and this
     /// cluster's retention deletes the existing backups as they age. Never run this on a test copy.
-    TakeOver(TakeOver),
-}
-
-#[derive(Debug, Args)]
-struct TakeOver {
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
-}
-
-#[derive(Debug, Args)]
-struct Check {
-    /// Backup file, or s3://BUCKET/PREFIX
-    file: PathBuf,
-    #[command(flatten)]
-    moment: RestorePoint,
-    #[command(flatten)]
-    output: Output,
-}
-
-#[derive(Debug, Args)]
-struct List {
-    /// Location of the backups, as s3://BUCKET/PREFIX
-    address: String,
-    #[command(flatten)]
-    output: Output,
-}
-
-#[derive(Debug, Args)]
-struct Fetch {
-    /// Location of the backups, as s3://BUCKET/PREFIX
-    address: PathBuf,
-    /// File to write
-    file: PathBuf,
-    #[command(flatten)]
-    moment: RestorePoint,
-    /// Overwrite an existing file without confirmation
-    #[arg(short, long)]
-    yes: bool,
+    TakeOver {
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
 }
 
 impl Backup {
@@ -150,7 +138,7 @@ impl Command {
     async fn run(self, client: impl FnOnce() -> Result<Client, Usage>) -> anyhow::Result<()> {
         match self {
             Command::Flush => print_flushed(&client()?.flush_backups().await?),
-            Command::TakeOver(TakeOver { yes }) => {
+            Command::TakeOver { yes } => {
                 let client = client()?;
                 if let Some(bucket) = client.daemon_report().await?.bucket.filter(|_| is_asking(yes)) {
                     let effect = "and its retention will delete the existing backups there as they age";
@@ -158,15 +146,15 @@ impl Command {
                 }
                 print_flushed(&client.take_over_backups().await?)
             }
-            Command::Check(Check { file, moment, output }) => {
+            Command::Check { file, moment, output } => {
                 let description = validated(&moment.local_file(&file).await?.path).await?;
                 output.format.print(&description, listing)
             }
-            Command::List(List { address, output }) => {
+            Command::List { address, output } => {
                 let times = BackupBucket::open(&address)?.restorable().await?;
                 output.format.print(&times, |times| bucket::listing(times))
             }
-            Command::Fetch(Fetch { address, file, moment, yes }) => {
+            Command::Fetch { address, file, moment, yes } => {
                 let cannot = || format!("cannot write {}", file.display());
                 let fetched = async {
                     let mut new_file = NewFile::create(&file).with_context(cannot)?;

@@ -3,8 +3,8 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
-use clap::{Args, Subcommand};
+use anyhow::{Context as _, bail, ensure};
+use clap::Subcommand;
 use microcluster::axum::http::Method;
 use microcluster_client::{
     CertificateName, CertificateRenewal, Client, KeyPair, Name, RenewedCertificate, Secret, TokenRecord, text,
@@ -18,7 +18,20 @@ const FILE_BYTES_MAX: usize = 128 << 10;
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Install your own certificate, without a restart
-    Set(Set),
+    Set {
+        /// Certificate to replace: `cluster`, `server` for this member's certificate, or the name of an additional
+        /// server
+        name: Name,
+        /// PEM file with the certificate, optionally followed by intermediate certificates
+        #[arg(long, value_name = "FILE")]
+        cert: PathBuf,
+        /// PEM file with the private key
+        #[arg(long, value_name = "FILE")]
+        key: PathBuf,
+        /// PEM file with the certificate of the issuing CA, for clients that verify against a CA
+        #[arg(long, value_name = "FILE")]
+        ca: Option<PathBuf>,
+    },
     /// Generate a new certificate for the cluster or for this member, or a new key for service account tokens
     ///
     /// A new cluster certificate covers the members' current addresses. Clients that pin the old certificate cannot
@@ -26,80 +39,60 @@ pub enum Command {
     /// list` shows their replacements.
     ///
     /// A new key for the API server's service accounts revokes all of their tokens.
-    Renew(Renew),
-}
-
-#[derive(Debug, Args)]
-pub struct Renew {
-    /// What to renew: `cluster`, `server` for this member's certificate, or `service-accounts` for the signing key
-    name: Name,
-    /// DNS names and IP addresses to include in addition to the member addresses; replaces the current list
-    #[arg(long, value_name = "NAME,IP…", value_delimiter = ',')]
-    cert_names: Option<Vec<CertificateName>>,
-}
-
-#[derive(Debug, Args)]
-pub struct Set {
-    /// Certificate to replace: `cluster`, `server` for this member's certificate, or the name of an additional server
-    name: Name,
-    /// PEM file with the certificate, optionally followed by intermediate certificates
-    #[arg(long, value_name = "FILE")]
-    cert: PathBuf,
-    /// PEM file with the private key
-    #[arg(long, value_name = "FILE")]
-    key: PathBuf,
-    /// PEM file with the certificate of the issuing CA, for clients that verify against a CA
-    #[arg(long, value_name = "FILE")]
-    ca: Option<PathBuf>,
+    Renew {
+        /// What to renew: `cluster`, `server` for this member's certificate, or `service-accounts` for the signing key
+        name: Name,
+        /// DNS names and IP addresses to include in addition to the member addresses; replaces the current list
+        #[arg(long, value_name = "NAME,IP…", value_delimiter = ',')]
+        cert_names: Option<Vec<CertificateName>>,
+    },
 }
 
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
-            Command::Set(set) => set.run(client).await,
-            Command::Renew(renew) => renew.run(client).await,
+            Command::Set { name, cert, key, ca } => {
+                let (cert, key) = (read(&cert)?, Secret::new(read(&key)?));
+                let ca = ca.as_deref().map(read).transpose()?.unwrap_or_default();
+                client.set_certificate(&name, &KeyPair { cert, key, ca }).await?;
+                tell(&format!("replaced the {name} certificate"));
+                Ok(())
+            }
+            Command::Renew { name, cert_names } => renew(client, &name, cert_names).await,
         }
     }
 }
 
-impl Renew {
-    async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let Renew { name, cert_names } = self;
-        match name.as_str() {
-            "cluster" => {}
-            "service-accounts" => {
-                anyhow::ensure!(cert_names.is_none(), "a signing key has no names; omit --cert-names");
-                return rotate_signing_key(client).await;
-            }
-            "server" => {
-                anyhow::ensure!(
-                    cert_names.is_none(),
-                    "a member certificate is issued for the member's name; omit --cert-names"
-                );
-                let RenewedCertificate { replaced, fingerprint, .. } = client.renew_member_certificate().await?;
-                return print(&format!(
-                    "This member has a new certificate:\n  old  {replaced}\n  new  {fingerprint}\n"
-                ));
-            }
-            _ => anyhow::bail!(
-                "only the cluster and server certificates can be renewed; replace {name} with `microctl certificates \
-                 set {name}`"
-            ),
+async fn renew(client: &Client, name: &Name, cert_names: Option<Vec<CertificateName>>) -> anyhow::Result<()> {
+    match name.as_str() {
+        "cluster" => {}
+        "service-accounts" => {
+            ensure!(cert_names.is_none(), "a signing key has no names; omit --cert-names");
+            return rotate_signing_key(client).await;
         }
-        let mut renewal = CertificateRenewal::default();
-        renewal.names = cert_names;
-        let renewed = client.renew_cluster_certificate(&renewal).await?;
-        // Ignores an error, because the certificate is already replaced.
-        let tokens = client.tokens().await.unwrap_or_default();
-        advise(&consequences(&renewed, &tokens))
+        "server" => {
+            ensure!(cert_names.is_none(), "a member certificate is issued for the member's name; omit --cert-names");
+            let RenewedCertificate { replaced, fingerprint, .. } = client.renew_member_certificate().await?;
+            return print(&format!("This member has a new certificate:\n  old  {replaced}\n  new  {fingerprint}\n"));
+        }
+        _ => bail!(
+            "only the cluster and server certificates can be renewed; replace {name} with `microctl certificates \
+                 set {name}`"
+        ),
     }
+    let mut renewal = CertificateRenewal::default();
+    renewal.names = cert_names;
+    let renewed = client.renew_cluster_certificate(&renewal).await?;
+    // Ignores an error, because the certificate is already replaced.
+    let tokens = client.tokens().await.unwrap_or_default();
+    advise(&consequences(&renewed, &tokens))
 }
 
 async fn rotate_signing_key(client: &Client) -> anyhow::Result<()> {
     match client.query::<()>(Method::POST, "/apiserver/1.0/signing-key", ()).await {
         Ok(()) => print("The API server has a new signing key. All service account tokens are revoked.\n"),
         Err(error) if error.code() == Some(404) => {
-            anyhow::bail!("this member has no API server, or runs a version before 0.1.3; try another member")
+            bail!("this member has no API server, or runs a version before 0.1.3; try another member")
         }
         Err(error) => Err(error.into()),
     }
@@ -125,20 +118,6 @@ fn consequences(renewed: &RenewedCertificate, tokens: &[TokenRecord]) -> String 
         );
     }
     text
-}
-
-impl Set {
-    async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let Set { name, cert, key, ca } = self;
-        let pair = KeyPair {
-            cert: read(&cert)?,
-            key: Secret::new(read(&key)?),
-            ca: ca.as_deref().map(read).transpose()?.unwrap_or_default(),
-        };
-        client.set_certificate(&name, &pair).await?;
-        tell(&format!("replaced the {name} certificate"));
-        Ok(())
-    }
 }
 
 /// Reads a file with a certificate or a key.

@@ -24,7 +24,12 @@ pub enum Command {
     /// List the cluster members
     List(List),
     /// Show one member
-    Show(Show),
+    Show {
+        /// Name of the member
+        name: Name,
+        #[command(flatten)]
+        output: Output,
+    },
     /// Compare all members' databases at one log index; fails unless all were compared and match
     Verify(Output),
     /// Give all members the data of one member, when `cluster verify` finds no majority
@@ -46,10 +51,23 @@ pub enum Command {
     /// Reject a registered machine
     Refuse(registrations::Refuse),
     /// Remove a member from the cluster; its daemon becomes uninitialised
-    Remove(Remove),
+    Remove {
+        /// Name of the member
+        name: Name,
+        /// Remove the member even if it is unreachable
+        #[arg(short, long)]
+        force: bool,
+        /// Delete the member's database instead of keeping it in database.removed
+        #[arg(long)]
+        delete_data: bool,
+    },
     /// Change this member's cluster address; also works while the daemon is stopped
     #[command(long_about = READDRESS_ABOUT)]
-    Readdress(Readdress),
+    Readdress {
+        /// New address at which the other members reach this one, as IP:PORT or HOST:PORT
+        #[arg(value_parser = HostAddress::cluster)]
+        address: HostAddress,
+    },
     /// Recover from permanent quorum loss by editing the member list
     #[command(long_about = recovery::ABOUT)]
     Edit,
@@ -62,13 +80,6 @@ Change this member's cluster address; also works while the daemon is stopped
 Run this command on the machine whose address has changed or will change. A running member moves to the new address, \
 and reverts if the cluster cannot reach it there. A stopped member announces its new address when it starts. With a \
 DNS name, the member follows later changes of its IP address by itself, even if all members move at the same time.";
-
-#[derive(Debug, Args)]
-pub struct Readdress {
-    /// New address at which the other members reach this one, as IP:PORT or HOST:PORT
-    #[arg(value_parser = HostAddress::cluster)]
-    address: HostAddress,
-}
 
 #[derive(Debug, Args)]
 pub struct List {
@@ -88,31 +99,11 @@ pub struct List {
     output: Output,
 }
 
-#[derive(Debug, Args)]
-pub struct Show {
-    /// Name of the member
-    name: Name,
-    #[command(flatten)]
-    output: Output,
-}
-
-#[derive(Debug, Args)]
-pub struct Remove {
-    /// Name of the member
-    name: Name,
-    /// Remove the member even if it is unreachable
-    #[arg(short, long)]
-    force: bool,
-    /// Delete the member's database instead of keeping it in database.removed
-    #[arg(long)]
-    delete_data: bool,
-}
-
 impl Command {
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
         let client = &context.client()?;
         match self {
-            Command::Readdress(Readdress { address }) => {
+            Command::Readdress { address } => {
                 let moved = context.app()?.readdress_to_host(address.clone()).await?;
                 print(&readdressed(&moved, &address))
             }
@@ -148,13 +139,13 @@ impl Command {
             Command::Waiting(arguments) => arguments.run(client).await,
             Command::Approve(arguments) => arguments.run(client).await,
             Command::Refuse(arguments) => arguments.run(client).await,
-            Command::Show(Show { name, output }) => {
+            Command::Show { name, output } => {
                 let member = client.cluster_member_report(&name).await.map_err(about_member(&name))?;
                 output.format.print(&member, details)
             }
             Command::Verify(output) => verify::verify(client, output).await,
             Command::Repair(repair) => repair.run(client).await,
-            Command::Remove(Remove { name, force, delete_data }) => {
+            Command::Remove { name, force, delete_data } => {
                 let removed = match delete_data {
                     true => client.remove_cluster_member_and_data(&name, force).await,
                     false => client.remove_cluster_member(&name, force).await,

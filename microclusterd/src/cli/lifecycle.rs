@@ -57,10 +57,21 @@ async fn tell_of_upgrade(client: &Client) -> Infallible {
 #[derive(Debug, Subcommand)]
 pub enum End {
     /// Stop the daemon and wait for its process to exit
-    Shutdown(Shutdown),
+    Shutdown {
+        /// Maximum time to wait for the daemon to exit, in seconds
+        #[arg(short, long, value_name = "SECONDS", default_value = "120", value_parser = seconds)]
+        timeout: Duration,
+    },
     /// Reset the daemon so that it can join or bootstrap a cluster again; also works while the daemon is stopped
     #[command(long_about = RESET_ABOUT)]
-    Reset(Reset),
+    Reset {
+        /// Delete the database instead of keeping it
+        #[arg(long)]
+        delete_data: bool,
+        /// Reset the daemon even if it is a member of a working cluster
+        #[arg(short, long)]
+        force: bool,
+    },
 }
 
 /// The help of `microctl reset`.
@@ -70,30 +81,15 @@ Reset the daemon so that it can join or bootstrap a cluster again; also works wh
 The database is kept as database.removed in the state directory. The other members are not notified: if they still \
 list this member, run `microctl cluster remove NAME --force` on one of them.";
 
-#[derive(Debug, Args)]
-pub struct Reset {
-    /// Delete the database instead of keeping it
-    #[arg(long)]
-    delete_data: bool,
-    /// Reset the daemon even if it is a member of a working cluster
-    #[arg(short, long)]
-    force: bool,
-}
-
 impl End {
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
         match self {
-            End::Shutdown(arguments) => arguments.run(&context.app()?.local_client()).await,
-            End::Reset(arguments) => arguments.run(context).await,
+            End::Shutdown { timeout } => shut_down(&context.app()?.local_client(), timeout).await,
+            End::Reset { delete_data, force } => {
+                let request = ResetRequest::default().delete_data(delete_data).force(force);
+                advise(&forgotten(&context.app()?.reset(request).await?))
+            }
         }
-    }
-}
-
-impl Reset {
-    async fn run(self, context: &Context) -> anyhow::Result<()> {
-        let Reset { delete_data, force } = self;
-        let request = ResetRequest::default().delete_data(delete_data).force(force);
-        advise(&forgotten(&context.app()?.reset(request).await?))
     }
 }
 
@@ -111,36 +107,24 @@ fn forgotten(Forgotten { name, kept, .. }: &Forgotten) -> String {
     text
 }
 
-#[derive(Debug, Args)]
-pub struct Shutdown {
-    /// Maximum time to wait for the daemon to exit, in seconds
-    #[arg(short, long, value_name = "SECONDS", default_value = "120", value_parser = seconds)]
-    timeout: Duration,
-}
-
-impl Shutdown {
-    async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let deadline = Instant::now() + self.timeout;
-        let process = Process::behind(client.server()).await;
-        match client.timeout(self.timeout).shutdown().await {
-            // The daemon may end before its answer arrives.
-            Ok(()) | Err(Error::Interrupted { .. }) => {}
-            Err(error) => return Err(error.into()),
+async fn shut_down(client: &Client, timeout: Duration) -> anyhow::Result<()> {
+    let deadline = Instant::now() + timeout;
+    let process = Process::behind(client.server()).await;
+    match client.timeout(timeout).shutdown().await {
+        // The daemon may end before its answer arrives.
+        Ok(()) | Err(Error::Interrupted { .. }) => {}
+        Err(error) => return Err(error.into()),
+    }
+    loop {
+        let response = client.timeout(STOPPED_INTERVAL * 10).status().await;
+        let unreachable = matches!(response, Err(Error::Unreachable { .. }));
+        if unreachable && process.as_ref().is_none_or(Process::has_ended) {
+            return Ok(());
         }
-        loop {
-            let response = client.timeout(STOPPED_INTERVAL * 10).status().await;
-            let unreachable = matches!(response, Err(Error::Unreachable { .. }));
-            if unreachable && process.as_ref().is_none_or(Process::has_ended) {
-                return Ok(());
-            }
-            if Instant::now() >= deadline {
-                bail!(
-                    "the daemon has not stopped after {} s; its log shows what it is waiting for",
-                    self.timeout.as_secs_f32()
-                );
-            }
-            tokio::time::sleep(STOPPED_INTERVAL).await;
+        if Instant::now() >= deadline {
+            bail!("the daemon has not stopped after {} s; its log shows what it is waiting for", timeout.as_secs_f32());
         }
+        tokio::time::sleep(STOPPED_INTERVAL).await;
     }
 }
 
@@ -152,9 +136,7 @@ struct Process {
 
 impl Process {
     async fn behind(server: &Server) -> Option<Self> {
-        let Server::Unix(path) = server else {
-            return None;
-        };
+        let Server::Unix(path) = server else { return None };
         let process = UnixStream::connect(path).await.ok()?.peer_cred().ok()?.pid()?;
         let stat = PathBuf::from(format!("/proc/{process}/stat"));
         // Without /proc, or from another container, the process cannot be watched.

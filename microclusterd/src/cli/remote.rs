@@ -67,9 +67,15 @@ Examples:
     /// List the remote clusters configured on this machine
     List(Output),
     /// Fetch and trust a cluster's new certificate after `certificates renew cluster`
-    Renew(Renew),
+    Renew {
+        /// Local name of the cluster
+        name: Name,
+    },
     /// Remove a remote cluster from this machine and delete its local credentials
-    Remove(Remove),
+    Remove {
+        /// Local name of the cluster
+        name: Name,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -110,18 +116,6 @@ pub struct Login {
     way: LoginFlags,
 }
 
-#[derive(Debug, Args)]
-pub struct Renew {
-    /// Local name of the cluster
-    name: Name,
-}
-
-#[derive(Debug, Args)]
-pub struct Remove {
-    /// Local name of the cluster
-    name: Name,
-}
-
 /// A cluster on other machines, and the credential for it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Remote {
@@ -159,8 +153,8 @@ impl Command {
                 let public: Vec<_> = remotes.iter().map(|(name, remote)| remote.public(name)).collect();
                 output.format.print(&public, |remotes| listing(remotes))
             }
-            Command::Renew(Renew { name }) => renew(&Remote::dir(&name)?).await,
-            Command::Remove(Remove { name }) => {
+            Command::Renew { name } => renew(&Remote::dir(&name)?).await,
+            Command::Remove { name } => {
                 let dir = Remote::dir(&name)?;
                 let remote = Remote::read(&dir)?;
                 fs::remove_dir_all(&dir).with_context(|| format!("cannot delete {}", dir.display()))?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use microcluster_client::{Address, Client, Name, ServerConfig};
 
 use super::output::{Listing, Output, tell};
@@ -12,14 +12,11 @@ pub enum Command {
     /// List the additional servers that have a configured address
     List(Output),
     /// Set server addresses; servers that you omit keep their current address
-    Set(Set),
-}
-
-#[derive(Debug, Args)]
-pub struct Set {
-    /// Server name and new address; NAME= restores the application's default address
-    #[arg(required = true, value_name = "NAME=[ADDRESS]", value_parser = setting)]
-    settings: Vec<(Name, Option<Address>)>,
+    Set {
+        /// Server name and new address; NAME= restores the application's default address
+        #[arg(required = true, value_name = "NAME=[ADDRESS]", value_parser = setting)]
+        settings: Vec<(Name, Option<Address>)>,
+    },
 }
 
 impl Command {
@@ -29,7 +26,7 @@ impl Command {
                 let servers = client.daemon_servers().await?;
                 output.format.print(&servers, listing)
             }
-            Command::Set(Set { settings }) => {
+            Command::Set { settings } => {
                 let mut servers = client.daemon_servers().await?;
                 for (name, address) in settings {
                     match address {

@@ -17,9 +17,17 @@ pub enum Command {
     /// List the tickets
     List(Output),
     /// Show one ticket, without its secret
-    Show(Show),
+    Show {
+        /// Name of the ticket
+        name: Name,
+        #[command(flatten)]
+        output: Output,
+    },
     /// Revoke a ticket and discard its pending registrations
-    Revoke(Revoke),
+    Revoke {
+        /// Name of the ticket
+        name: Name,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -46,20 +54,6 @@ pub struct Add {
     approve: bool,
 }
 
-#[derive(Debug, Args)]
-pub struct Show {
-    /// Name of the ticket
-    name: Name,
-    #[command(flatten)]
-    output: Output,
-}
-
-#[derive(Debug, Args)]
-pub struct Revoke {
-    /// Name of the ticket
-    name: Name,
-}
-
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
@@ -68,14 +62,14 @@ impl Command {
                 let tickets = client.tickets().await?;
                 output.format.print(&tickets, |tickets| listing(tickets))
             }
-            Command::Show(Show { name, output }) => {
+            Command::Show { name, output } => {
                 let tickets = client.tickets().await?;
                 let Some(ticket) = tickets.iter().find(|ticket| ticket.name == name) else {
                     bail!("there is no ticket {name}; `microctl tickets list` shows the tickets");
                 };
                 output.format.print(ticket, details)
             }
-            Command::Revoke(Revoke { name }) => Ok(client.revoke_ticket(&name).await?),
+            Command::Revoke { name } => Ok(client.revoke_ticket(&name).await?),
         }
     }
 }

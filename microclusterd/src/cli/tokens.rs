@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use microcluster_client::{Client, Name, TokenRecord, TokenRequest};
 
 use super::duration::parse_duration;
@@ -11,32 +11,26 @@ use super::output::{Listing, Output, print, time_or_never};
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Create and print a join token for a new member
-    Add(Add),
+    Add {
+        /// Name that the new member will have
+        name: Name,
+        /// How long the token is valid, such as 3h or 1h30m; 0 means that it never expires
+        #[arg(short, long, value_name = "DURATION", default_value = "3h", value_parser = parse_duration)]
+        expire_after: Duration,
+    },
     /// List the unused join tokens
     List(Output),
     /// Revoke a join token
-    Revoke(Revoke),
-}
-
-#[derive(Debug, Args)]
-pub struct Add {
-    /// Name that the new member will have
-    name: Name,
-    /// How long the token is valid, such as 3h or 1h30m; 0 means that it never expires
-    #[arg(short, long, value_name = "DURATION", default_value = "3h", value_parser = parse_duration)]
-    expire_after: Duration,
-}
-
-#[derive(Debug, Args)]
-pub struct Revoke {
-    /// Member name that the token was created for
-    name: Name,
+    Revoke {
+        /// Member name that the token was created for
+        name: Name,
+    },
 }
 
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
-            Command::Add(Add { name, expire_after }) => {
+            Command::Add { name, expire_after } => {
                 let expire_after = (!expire_after.is_zero()).then_some(expire_after);
                 let token = client.add_token(&TokenRequest { name, expire_after }).await?;
                 print(&format!("{}\n", token.expose()))
@@ -45,7 +39,7 @@ impl Command {
                 let tokens = client.tokens().await?;
                 output.format.print(&tokens, |t| listing(t))
             }
-            Command::Revoke(Revoke { name }) => Ok(client.revoke_token(&name).await?),
+            Command::Revoke { name } => Ok(client.revoke_token(&name).await?),
         }
     }
 }

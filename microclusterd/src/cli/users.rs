@@ -22,9 +22,20 @@ pub enum Command {
     /// List the users and their credentials
     List(Output),
     /// Remove a user with all their credentials and role bindings, and close their open connections
-    Remove(Remove),
+    Remove {
+        /// Name of the user
+        name: Name,
+        /// Keep the role bindings and signed certificates of this name, for a user that you add again
+        #[arg(long)]
+        keep_access: bool,
+    },
     /// Revoke one of a user's credentials and close the connections that use it
-    Revoke(Revoke),
+    Revoke {
+        /// Name of the user
+        name: Name,
+        /// Fingerprint of the credential, or a unique prefix
+        fingerprint: String,
+    },
     /// Manage the SQL permissions of groups
     #[command(subcommand)]
     Sql(sql::Command),
@@ -52,23 +63,6 @@ pub struct Invite {
     address: Vec<HostAddress>,
 }
 
-#[derive(Debug, Args)]
-pub struct Remove {
-    /// Name of the user
-    name: Name,
-    /// Keep the role bindings and signed certificates of this name, for a user that you add again
-    #[arg(long)]
-    keep_access: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct Revoke {
-    /// Name of the user
-    name: Name,
-    /// Fingerprint of the credential, or a unique prefix
-    fingerprint: String,
-}
-
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
@@ -92,8 +86,8 @@ impl Command {
                 granted_access::note_signed_certificates(client).await;
                 output.format.print(&users, |users| listing(users))
             }
-            Command::Remove(Remove { name, keep_access }) => granted_access::remove(client, &name, keep_access).await,
-            Command::Revoke(Revoke { name, fingerprint }) => {
+            Command::Remove { name, keep_access } => granted_access::remove(client, &name, keep_access).await,
+            Command::Revoke { name, fingerprint } => {
                 let users = client.users().await?;
                 let credential = find(&users, &name, &fingerprint)?;
                 client.revoke_credential(&name, credential).await?;

@@ -12,7 +12,10 @@ pub enum Command {
     /// List the groups that have SQL permissions
     List(Output),
     /// Remove all SQL permissions of a group
-    Revoke(Revoke),
+    Revoke {
+        /// Name of the group
+        group: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -38,12 +41,6 @@ pub struct Grant {
     schema: Vec<TablePattern>,
 }
 
-#[derive(Debug, Args)]
-pub struct Revoke {
-    /// Name of the group
-    group: String,
-}
-
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
@@ -56,7 +53,7 @@ impl Command {
                 let grants = client.sql_grants().await?;
                 output.format.print(&grants, |grants| listing(grants))
             }
-            Command::Revoke(Revoke { group }) => Ok(client.revoke_sql(&group).await?),
+            Command::Revoke { group } => Ok(client.revoke_sql(&group).await?),
         }
     }
 }
