@@ -216,9 +216,7 @@ impl Client {
         let body = match serde_json::to_vec(&body) {
             Ok(json) if json == b"null" => Bytes::new(),
             Ok(json) => json.into(),
-            Err(source) => {
-                return Err(Error::Request { path: path.into(), source: source.into() });
-            }
+            Err(source) => return Err(Error::Request { path: path.into(), source: source.into() }),
         };
         let body = self.within_timeout(self.answer(method, path, body)).await?;
         self.metadata(path, &body)
@@ -289,11 +287,14 @@ impl Client {
 
     /// The body of a successful response.
     fn answer<'a>(&'a self, method: Method, path: &'a str, body: Bytes) -> Call<'a, Bytes> {
-        Box::pin(async move {
-            let (head, body) = self.send(method, path, body).await?.into_parts();
-            let body = self.read(body).await?;
-            if head.status.is_success() { Ok(body) } else { Err(rejection(head.status, &head.headers, &body)) }
-        })
+        Box::pin(async move { self.content(self.send(method, path, body).await?).await })
+    }
+
+    /// Reads a response to its end. Fails unless its status is a success.
+    async fn content(&self, response: RawResponse) -> Result<Bytes, Error> {
+        let (head, body) = response.into_parts();
+        let body = self.read(body).await?;
+        if head.status.is_success() { Ok(body) } else { Err(rejection(head.status, &head.headers, &body)) }
     }
 
     fn send<'a>(&'a self, method: Method, path: &str, body: Bytes) -> Call<'a, RawResponse> {

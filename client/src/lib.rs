@@ -74,22 +74,17 @@ pub use tls::{
     Identity, PinnedVerifier, ServerTrust, TlsError, client_config, client_config_with_verifier, crypto_provider,
     install_crypto_provider, verify_server_certificate,
 };
-pub use types::HostRequest;
 pub use types::{
-    AddressRequest, BackupDescription, BackupGap, BackupIncident, BackupRange, BackupStatus, BootstrapOptions,
-    BucketSettings, BucketStatus, CertificateExpiry, CertificateRenewal, Change, ChangeKind, ClosedServer,
-    ClusterEvent, ClusterSettings, ClusterSettingsUpdate, Consistency, ControlRequest, DaemonConfig,
-    DaemonConfigUpdate, DaemonReport, DaemonStatus, DatabaseStatus, Empty, Envelope, EnvelopeType, EventKind,
-    HeartbeatInfo, Hook, InitConfig, InitConfigError, Issuer, JobStatus, JoinRequest, JoinResponse, KeyPair, Leader,
-    LogLevels, Member, MemberLocal, MemberReport, MemberStatus, MemberVerdict, NewMemberHook, RemovalHook,
-    RenewedCertificate, RepairProgress, ResetRequest, RestoreReport, Role, ServerConfig, ServerStatus, SqlBatch,
-    SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement, Timestamp, TimestampError, TokenRecord,
-    TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, Verdict, Verification, WhoAmI,
+    AddressRequest, Approval, BackupDescription, BackupGap, BackupIncident, BackupRange, BackupStatus,
+    BootstrapOptions, BucketSettings, BucketStatus, CertificateExpiry, CertificateRenewal, Change, ChangeKind,
+    ClosedServer, ClusterEvent, ClusterSettings, ClusterSettingsUpdate, Consistency, ControlRequest, CredentialKind,
+    CredentialRecord, DaemonConfig, DaemonConfigUpdate, DaemonReport, DaemonStatus, DatabaseStatus, Empty, Envelope,
+    EnvelopeType, EventKind, HeartbeatInfo, Hook, HostRequest, InitConfig, InitConfigError, InvitationRequest, Issuer,
+    JobStatus, JoinRequest, JoinResponse, KeyPair, Labels, Leader, LogLevels, Member, MemberLocal, MemberProbe,
+    MemberReport, MemberStatus, MemberUpdate, MemberVerdict, NewMemberHook, ProbeResult, RegistrationRecord,
+    RegistrationState, RemovalHook, RenewedCertificate, RepairProgress, ResetRequest, RestoreReport, Role, RoleWish,
+    RunningStatement, ServerConfig, ServerStatus, SignedIn, SqlBatch, SqlDump, SqlGrant, SqlPermissions, SqlRequest,
+    SqlResult, SqlResultType, SqlResults, SqlStatement, StatementKind, TicketRecord, TicketRequest, Timestamp,
+    TimestampError, TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, UserRecord,
+    UserRemoval, UserRequest, Verdict, Verification, WhoAmI,
 };
-pub use types::{
-    Approval, Labels, MemberUpdate, RegistrationRecord, RegistrationState, RoleWish, TicketRecord, TicketRequest,
-};
-pub use types::{CredentialKind, CredentialRecord, InvitationRequest, SignedIn, UserRecord, UserRemoval, UserRequest};
-pub use types::{MemberProbe, ProbeResult};
-pub use types::{RunningStatement, StatementKind};
-pub use types::{SqlGrant, SqlPermissions};

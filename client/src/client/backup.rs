@@ -107,9 +107,7 @@ impl Client {
         client.put_headers(request.headers_mut());
         let response = async {
             let response = shared.http.request(request).await.map_err(|e| client.no_response(e))?;
-            let (head, body) = response.into_parts();
-            let body = client.read(body).await?;
-            if head.status.is_success() { Ok(body) } else { Err(rejection(head.status, &head.headers, &body)) }
+            client.content(response).await
         };
         let body = client.within_timeout(response).await?;
         client.metadata(path, &body)

@@ -9,9 +9,9 @@ use http::header::CONTENT_TYPE;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
+use super::Client;
 use super::core_api::DUMP_BYTES_MAX;
-use super::{Client, rejection};
-use crate::{Empty, Error, RunningStatement, SqlBatch, SqlDump, SqlResults, SqlStatement};
+use crate::{Error, RunningStatement, SqlBatch, SqlDump, SqlResults, SqlStatement};
 
 const ACTIVITY: &str = "/core/1.0/database/activity";
 
@@ -59,7 +59,7 @@ impl Client {
     /// See [`Error`]; 404 if it has finished or is already committed.
     pub async fn cancel_statement(&self, id: &str) -> Result<(), Error> {
         let id: String = id.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        self.query::<Empty>(Method::DELETE, &format!("{ACTIVITY}/{id}"), ()).await.map(drop)
+        self.empty(Method::DELETE, &format!("{ACTIVITY}/{id}"), ()).await
     }
 
     /// Runs the next chunk of a long SQL script as one atomic transaction. Use
@@ -85,16 +85,13 @@ impl Client {
     /// See [`Error`].
     pub async fn sql_dump_stream(&self) -> Result<SqlDumpStream, Error> {
         const PATH: &str = "/core/internal/sql?stream=1&product=1";
-        let (head, body) = self.query_raw(Method::GET, PATH, Bytes::new()).await?.into_parts();
-        if head.headers.get(CONTENT_TYPE).is_some_and(|kind| kind == "application/sql") {
-            return Ok(SqlDumpStream { client: self.clone(), source: Source::Stream(body) });
+        let response = self.query_raw(Method::GET, PATH, Bytes::new()).await?;
+        if response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == "application/sql") {
+            return Ok(SqlDumpStream { client: self.clone(), source: Source::Stream(response.into_body()) });
         }
         // A rejection, or the whole dump from a daemon of an earlier version.
         let client = self.response_limit(DUMP_BYTES_MAX);
-        let body = client.within_timeout(client.read(body)).await?;
-        if !head.status.is_success() {
-            return Err(rejection(head.status, &head.headers, &body));
-        }
+        let body = client.within_timeout(client.content(response)).await?;
         let dump: SqlDump = client.metadata(PATH, &body)?;
         Ok(SqlDumpStream { client, source: Source::Whole(Some(dump.text.into())) })
     }
@@ -119,31 +116,24 @@ impl SqlDumpStream {
     /// # Errors
     /// Fails if the connection is lost. The dump received so far is then incomplete.
     pub async fn next(&mut self) -> Option<Result<Bytes, Error>> {
-        let body = match &mut self.source {
-            Source::Whole(text) => return text.take().map(Ok),
-            Source::Stream(body) => body,
-        };
-        next_chunk(&self.client, body).await
+        match &mut self.source {
+            Source::Whole(text) => text.take().map(Ok),
+            Source::Stream(body) => next_chunk(&self.client, body).await,
+        }
     }
 }
 
 /// The next chunk of a streamed response; `None` after the last one.
 pub(super) async fn next_chunk(client: &Client, body: &mut Incoming) -> Option<Result<Bytes, Error>> {
     let chunk = async {
-        loop {
-            match body.frame().await {
-                None => return Ok(None),
-                // Frames without data are trailers.
-                Some(Ok(frame)) => {
-                    if let Ok(data) = frame.into_data() {
-                        return Ok(Some(data));
-                    }
-                }
-                Some(Err(e)) => {
-                    return Err(Error::Interrupted { server: client.server().clone(), source: e.into() });
-                }
+        while let Some(frame) = body.frame().await {
+            let frame = frame.map_err(|e| Error::Interrupted { server: client.server().clone(), source: e.into() })?;
+            // Frames without data are trailers.
+            if let Ok(data) = frame.into_data() {
+                return Ok(Some(data));
             }
         }
+        Ok(None)
     };
     client.within_timeout(chunk).await.transpose()
 }
