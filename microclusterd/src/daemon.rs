@@ -189,49 +189,24 @@ impl Options {
         let builder = self.with_backups(Daemon::builder(state_dir))?.write_timeouts(self.write_timeouts());
         #[cfg(feature = "profiler")]
         let builder = builder.cpu_profiler(profiler::sample);
-        let Options { heartbeat, voters, stand_bys, listen, socket_group, pre_init_listen, allow_plain_http, .. } =
-            self;
-        let Options { health_listen, audit_log, requests, request_timeout, .. } = self;
-        let (register, bootstrap) = (self.register.zip(self.register_port), self.bootstrap);
-        let mut builder = builder.heartbeat_interval(heartbeat).allow_plain_http(allow_plain_http);
+        let mut builder = builder.heartbeat_interval(self.heartbeat).allow_plain_http(self.allow_plain_http);
         builder = self.proxy_protocol_from.into_iter().fold(builder, Builder::proxy_protocol_from);
-        if let Some(count) = voters {
-            builder = builder.voters(count);
-        }
-        if let Some(count) = stand_bys {
-            builder = builder.stand_bys(count);
-        }
-        if let Some(address) = listen {
-            builder = builder.listen(address.to_string());
-        }
-        if let Some(group) = socket_group {
-            builder = builder.socket_group(group);
-        }
-        if let Some(address) = pre_init_listen {
-            builder = builder.pre_init_listen(address.to_string());
-        }
-        if let Some(address) = health_listen {
-            builder = builder.health_listen(address.to_string());
-        }
-        if let Some(path) = audit_log {
-            builder = builder.audit_log(path);
-        }
-        if let Some(count) = requests {
-            builder = builder.requests_max(count);
-        }
-        if let Some(timeout) = request_timeout {
-            builder = builder.request_timeout(timeout);
-        }
+        builder = self.voters.into_iter().fold(builder, Builder::voters);
+        builder = self.stand_bys.into_iter().fold(builder, Builder::stand_bys);
+        builder = self.listen.iter().map(Address::to_string).fold(builder, Builder::listen);
+        builder = self.socket_group.into_iter().fold(builder, Builder::socket_group);
+        builder = self.pre_init_listen.iter().map(Address::to_string).fold(builder, Builder::pre_init_listen);
+        builder = self.health_listen.iter().map(Address::to_string).fold(builder, Builder::health_listen);
+        builder = self.audit_log.into_iter().fold(builder, Builder::audit_log);
+        builder = self.requests.into_iter().fold(builder, Builder::requests_max);
+        builder = self.request_timeout.into_iter().fold(builder, Builder::request_timeout);
         if let Some(path) = self.issuers {
             builder = builder.issuers(Issuers::read(path)?);
         }
-        if let Some((ticket, port)) = register {
+        if let Some((ticket, port)) = self.register.zip(self.register_port) {
             builder = builder.register(ticket, port);
         }
-        if let Some(file) = bootstrap {
-            builder = builder.bootstrap(file);
-        }
-        Ok(builder)
+        Ok(self.bootstrap.into_iter().fold(builder, Builder::bootstrap))
     }
 
     fn write_timeouts(&self) -> WriteTimeouts {
@@ -268,9 +243,7 @@ impl Options {
 
 /// Runs a daemon, and opens its log file again after each HUP.
 async fn with_log(log: Option<LogFile>, run: impl Future<Output = Result<(), RunError>>) -> anyhow::Result<()> {
-    let Some(log) = log else {
-        return Ok(run.await?);
-    };
+    let Some(log) = log else { return Ok(run.await?) };
     let mut hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?;
     let mut run = std::pin::pin!(run);
     loop {

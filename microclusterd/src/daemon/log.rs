@@ -7,7 +7,7 @@ mod levels;
 
 use std::env::VarError;
 use std::io::{self, IsTerminal};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::builder::FalseyValueParser;
@@ -59,11 +59,9 @@ pub(super) struct Running {
 impl Log {
     /// Sets up the log of the process. `MICROCLUSTERD_LOG` replaces the levels of `--verbose` and `--debug`.
     pub(super) fn init(&self) -> anyhow::Result<Running> {
-        let file = self
-            .log_file
-            .as_ref()
-            .map(|path| LogFile::open(path).with_context(|| format!("cannot open the log file {}", path.display())));
-        let file = file.transpose()?;
+        let open =
+            |path: &Path| LogFile::open(path).with_context(|| format!("cannot open the log file {}", path.display()));
+        let file = self.log_file.as_deref().map(open).transpose()?;
         let levels = Levels::parse(&self.levels()?)?;
         Ok(Running { levels: levels.install(self.layer(file.clone())), file })
     }
@@ -81,10 +79,8 @@ impl Log {
             LogFormat::Journald => layer.with_ansi(false).event_format(Escaped(Journald::default())).boxed(),
             LogFormat::Text => {
                 let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-                layer
-                    .with_ansi(file.is_none() && io::stderr().is_terminal() && !unwanted)
-                    .map_fmt_fields(Escaped)
-                    .boxed()
+                let has_colours = file.is_none() && io::stderr().is_terminal() && !unwanted;
+                layer.with_ansi(has_colours).map_fmt_fields(Escaped).boxed()
             }
         }
     }
