@@ -122,7 +122,7 @@ impl Backup {
         }
         if file == Path::new("-") {
             if io::stdout().is_terminal() {
-                return Err(Usage::new("a backup is binary data: redirect it to a file or a pipe").into());
+                bail!(Usage::new("a backup is binary data: redirect it to a file or a pipe"));
             }
             return take(&client()?, local, &mut |chunk| print_bytes(chunk)).await.map(drop);
         }
@@ -142,7 +142,7 @@ impl Command {
                 let client = client()?;
                 if let Some(bucket) = client.daemon_report().await?.bucket.filter(|_| is_asking(yes)) {
                     let effect = "and its retention will delete the existing backups there as they age";
-                    confirm(format!("This cluster will become the owner of {}, {effect}.", bucket.address)).await?;
+                    confirm(&format!("This cluster will become the owner of {}, {effect}.", bucket.address)).await?;
                 }
                 print_flushed(&client.take_over_backups().await?)
             }
@@ -185,7 +185,7 @@ async fn replacing<T>(
     // Not where standard error goes elsewhere: a script would wait at a hidden question.
     let asks = is_asking(yes) && io::stderr().is_terminal();
     if exists && asks {
-        confirm(format!("{file} already exists and will be overwritten.")).await?;
+        confirm(&format!("{file} already exists and will be overwritten.")).await?;
     }
     let written = write.await?;
     if exists && !yes && !asks {

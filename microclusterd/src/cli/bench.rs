@@ -106,7 +106,7 @@ impl Workload {
 impl Arguments {
     pub async fn run(self, client: &Client, state_dir: Option<PathBuf>) -> anyhow::Result<()> {
         if !matches!(self.format, Format::Table | Format::Json) {
-            return Err(Usage::new("bench supports only the table and json formats").into());
+            bail!(Usage::new("bench supports only the table and json formats"));
         }
         let text = "x".repeat(self.size as usize);
         let mut interruption = Interruption::listen()?;
@@ -114,7 +114,7 @@ impl Arguments {
         prepare(client, &text).await?;
         let measured = interruption.unless(self.measure(client, state_dir, &text)).await;
         let drop_table = SqlRequest::new(format!("DROP TABLE IF EXISTS {TABLE}"));
-        let dropped = interruption.unless(sql(client, &drop_table)).await;
+        let dropped = interruption.unless(client.sql(&drop_table)).await;
         let report = measured.transpose()?;
         let is_left = || format!("could not drop the benchmark table; run `microctl sql \"DROP TABLE {TABLE}\"`");
         dropped.with_context(is_left)?.with_context(is_left)?;
@@ -133,14 +133,8 @@ impl Arguments {
             tell(&format!("{} with {} clients for {} s …", workload.name(), self.clients, self.seconds));
             workloads.push(self.load(client, *workload, text).await?);
         }
-        Ok(Report {
-            clients: self.clients,
-            seconds: self.seconds,
-            size: self.size,
-            busy_poll: self.busy_poll,
-            workloads,
-            disk,
-        })
+        let Arguments { clients, seconds, size, busy_poll, .. } = *self;
+        Ok(Report { clients, seconds, size, busy_poll, workloads, disk })
     }
 
     async fn load(&self, client: &Client, workload: Workload, text: &str) -> anyhow::Result<Stats> {
@@ -216,15 +210,11 @@ async fn one_client(
 async fn prepare(client: &Client, text: &str) -> anyhow::Result<()> {
     let create =
         format!("DROP TABLE IF EXISTS {TABLE}; CREATE TABLE {TABLE}(id INTEGER PRIMARY KEY, n INTEGER, text TEXT)");
-    sql(client, &SqlRequest::new(create)).await.context("cannot create the benchmark table")?;
+    client.sql(&SqlRequest::new(create)).await.context("cannot create the benchmark table")?;
     let rows = format!(
         "WITH RECURSIVE row(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM row WHERE n < {ROWS})
          INSERT INTO {TABLE}(n, text) SELECT n, ?1 FROM row"
     );
-    sql(client, &SqlRequest::new(rows).with_parameters(vec![Value::from(text)])).await
-}
-
-async fn sql(client: &Client, request: &SqlRequest) -> anyhow::Result<()> {
-    client.sql(request).await?;
+    client.sql(&SqlRequest::new(rows).with_parameters(vec![Value::from(text)])).await?;
     Ok(())
 }

@@ -58,7 +58,7 @@ struct Console {
 /// A console that listens.
 pub(super) struct Server {
     console: Arc<Console>,
-    door: Arc<AccessControl>,
+    access: Arc<AccessControl>,
     listener: TcpListener,
 }
 
@@ -69,7 +69,7 @@ impl Arguments {
         print(&format!("{}\n", server.link()))?;
         tell("The link works once, in a browser on this machine. Press Ctrl-C to stop the console.");
         if !self.no_open && io::stdout().is_terminal() && has_desktop() {
-            open(&server.door);
+            open(&server.access);
         }
         let console = Arc::clone(&server.console);
         let served = interruption.unless(server.serve()).await.unwrap_or(Ok(()));
@@ -84,19 +84,19 @@ impl Server {
         client.daemon_report().await?;
         let contact = Contact::new(client, Credential::of(context)?);
         let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
-        let door = Arc::new(AccessControl::new(listener.local_addr().context("the console has no address")?));
-        Ok(Server { console: Arc::new(Console { contact, live: Live::default() }), door, listener })
+        let access = Arc::new(AccessControl::new(listener.local_addr().context("the console has no address")?));
+        Ok(Server { console: Arc::new(Console { contact, live: Live::default() }), access, listener })
     }
 
     /// The link for a browser, which works once.
     pub fn link(&self) -> String {
-        self.door.link()
+        self.access.link()
     }
 
     /// Serves the page; returns only after an error.
     pub async fn serve(self) -> anyhow::Result<()> {
-        let Server { console, door, listener } = self;
-        let app = app(Arc::clone(&console), door).into_make_service_with_connect_info::<SocketAddr>();
+        let Server { console, access, listener } = self;
+        let app = app(Arc::clone(&console), access).into_make_service_with_connect_info::<SocketAddr>();
         tokio::select! {
             served = async { serve(listener, app).await } => served.context("cannot serve the console"),
             () = console.live.look(&console.contact) => Ok(()),
@@ -131,16 +131,16 @@ pub(super) fn has_desktop() -> bool {
 }
 
 /// Opens the browser with a link of its own, because other users of the machine can read the arguments of a process.
-fn open(door: &AccessControl) {
-    if let Some(link) = door.link_for_this_user()
+fn open(access: &AccessControl) {
+    if let Some(link) = access.link_for_this_user()
         && let Err(error) = open::that_detached(link)
     {
         note(&format!("cannot open a browser; open the link yourself: {error}"));
     }
 }
 
-/// The page and its data, behind the door.
-fn app(console: Arc<Console>, door: Arc<AccessControl>) -> Router {
+/// The page and its data, behind the access control.
+fn app(console: Arc<Console>, access: Arc<AccessControl>) -> Router {
     let data = Router::new()
         .route("/live", get(live::live_show))
         .route("/session", get(session::session_show))
@@ -157,12 +157,12 @@ fn app(console: Arc<Console>, door: Arc<AccessControl>) -> Router {
         .route("/objects/{resource}/{name}", get(objects::object_show))
         .layer(DefaultBodyLimit::max(BODY_MAX))
         .with_state(console);
-    let inside = files::routes(door.folder()).nest(&format!("{}/data", door.folder()), data);
-    let inside = inside.layer(middleware::from_fn_with_state(Arc::clone(&door), access_control::check));
+    let inside = files::routes(access.folder()).nest(&format!("{}/data", access.folder()), data);
+    let inside = inside.layer(middleware::from_fn_with_state(Arc::clone(&access), access_control::check));
     Router::new()
         .route("/open/{key}", get(access_control::open))
         .fallback(access_control::closed)
-        .with_state(door)
+        .with_state(access)
         .merge(inside)
         .layer(middleware::from_fn(access_control::check_host))
 }

@@ -36,10 +36,8 @@ impl Arguments {
         // From here on a signal ends the demo, which then cleans up.
         let mut interruption = Interruption::listen()?;
         let program = env::current_exe().context("cannot find the current executable")?;
-        let dir = tempfile::Builder::new()
-            .prefix("microcluster-demo-")
-            .tempdir()
-            .context("cannot create a temporary directory")?;
+        let dir =
+            tempfile::TempDir::with_prefix("microcluster-demo-").context("cannot create a temporary directory")?;
         let mut cluster = Cluster::new(program, dir.path(), self.members)?;
         let outcome = interruption.unless(show(&mut cluster)).await.unwrap_or(Ok(()));
         let outcome = outcome.inspect_err(|error| {
@@ -64,7 +62,7 @@ async fn show(cluster: &mut Cluster) -> anyhow::Result<()> {
     if !(io::stdin().is_terminal() && io::stdout().is_terminal()) {
         return Ok(());
     }
-    let context = Context { state_dir: Some(cluster.members()[0].dir.clone()) };
+    let context = Context { state_dir: Some(cluster.members[0].dir.clone()) };
     let console = Server::listen(&context, (Ipv4Addr::LOCALHOST, 0).into()).await?;
     print(&farewell(cluster, &console.link()).await)?;
     tokio::select! {
@@ -78,33 +76,31 @@ async fn restart_killed(cluster: &mut Cluster) -> anyhow::Result<()> {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(first) = cluster.killed().first().copied() else { continue };
-        let name = &cluster.members()[first].name;
+        let name = &cluster.members[first].name;
         print(&format!("{name} was killed. It will restart in {} s and catch up.\n", RESTART_DELAY.as_secs()))?;
         tokio::time::sleep(RESTART_DELAY).await;
         for index in cluster.killed() {
             cluster.spawn(index)?;
-            let member = &cluster.members()[index];
+            let member = &cluster.members[index];
             print(&format!("{} restarted as process {}.\n", member.name, member.process_id().unwrap_or_default()))?;
         }
     }
 }
 
 async fn farewell(cluster: &Cluster, link: &str) -> String {
-    let program = cluster.program().display();
+    let program = cluster.program.display();
     let mut text = String::from("\nThe cluster keeps running until you press Ctrl-C. In another terminal, try:\n\n");
-    let names: Vec<_> = cluster.members().iter().map(|member| member.name.as_str()).collect();
+    let names: Vec<_> = cluster.members.iter().map(|member| member.name.as_str()).collect();
     let others = if names.len() > 1 { format!("   # or {}", names[1..].join(", ")) } else { String::new() };
-    let first = cluster.dir().join(names[0]);
+    let first = cluster.dir.join(names[0]);
     text.push_str(&format!("  export MICROCLUSTER_STATE_DIR={}{others}\n", first.display()));
     text.push_str(&format!("  {program} status\n  {program} cluster list\n  {program} sql\n  {program} --help\n\n"));
     if names.len() >= 3
         && let Ok(leader) = cluster.leader().await
-        && let Some(id) = cluster.members()[leader].process_id()
+        && let Some(id) = cluster.members[leader].process_id()
     {
-        text.push_str(&format!(
-            "To watch a failover in the console, kill the leader, {}: kill -9 {id}\n",
-            names[leader]
-        ));
+        let name = names[leader];
+        text.push_str(&format!("To watch a failover in the console, kill the leader, {name}: kill -9 {id}\n"));
     }
     text.push_str(&format!("The console: {link}\n"));
     text

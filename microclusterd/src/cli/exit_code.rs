@@ -48,14 +48,11 @@ fn block_on_erased(command: Pin<Box<dyn Future<Output = anyhow::Result<()>> + '_
         Err(error) if error.is::<ClosedPipe>() => ExitCode::SUCCESS,
         Err(error) => {
             note(&format!("Error: {}", one_line(&error)));
-            let (is_usage, is_member) = (error.is::<Usage>(), error.is::<AlreadyMember>());
-            ExitCode::from(if is_usage {
-                2
-            } else if is_member {
-                3
-            } else {
-                1
-            })
+            match error {
+                _ if error.is::<Usage>() => ExitCode::from(2),
+                _ if error.is::<AlreadyMember>() => ExitCode::from(3),
+                _ => ExitCode::FAILURE,
+            }
         }
     }
 }

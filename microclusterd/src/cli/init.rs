@@ -212,7 +212,7 @@ impl Restored {
             if self.keep.is_empty() {
                 return Ok(());
             }
-            return Err(Usage::new("only a cluster backup contains users and members; omit --keep").into());
+            bail!(Usage::new("only a cluster backup contains users and members; omit --keep"));
         };
         if !self.keep.is_empty() && !self.beside {
             self.check_old_cluster(&backup).await?;
@@ -242,15 +242,10 @@ impl Restored {
     }
 
     async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let again = || {
-            format!(
-                "the new cluster is running but has no data yet; try again with `microctl restore {}`",
-                self.arguments
-            )
-        };
-        let report = send(client, &self.file.path, self.keep.contains(&Kept::Users), self.schema_version)
-            .await
-            .with_context(again)?;
+        let (arguments, keeps_users) = (&self.arguments, self.keep.contains(&Kept::Users));
+        let again =
+            || format!("the new cluster is running but has no data yet; try again with `microctl restore {arguments}`");
+        let report = send(client, &self.file.path, keeps_users, self.schema_version).await.with_context(again)?;
         match &report.backup {
             Some(backup) => note(&format!("restored the tables as of {}", whole_seconds(backup.made_at))),
             None => note("restored the tables from the file"),

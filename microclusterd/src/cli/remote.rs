@@ -186,10 +186,7 @@ impl Add {
         let invitation = match (&self.owner, &self.key) {
             (Some(owner), Some(key)) => self.invitation_of_owner(&Identity::new(read(owner)?, read(key)?)).await?,
             _ if self.target().parse::<HostAddress>().is_ok() => {
-                return Err(Usage::new(
-                    "an address needs --owner and --key, or --issuer; otherwise pass an invitation",
-                )
-                .into());
+                bail!(Usage::new("an address needs --owner and --key, or --issuer; otherwise pass an invitation"));
             }
             _ => self.target().parse::<Invitation>().map_err(|e| Usage::new(e.to_string()))?,
         };

@@ -63,11 +63,8 @@ impl Restore {
             debug_assert!(undo, "clap demands one of the two");
             let client = client()?;
             if asks {
-                confirm(
-                    "All members will revert the application's tables to their state before the last restore."
-                        .to_owned(),
-                )
-                .await?;
+                let effect = "All members will revert the application's tables to their state before the last restore.";
+                confirm(effect).await?;
             }
             let report = client.restore_replaced().await?;
             note("reverted the tables to their state before the last restore");
@@ -77,12 +74,8 @@ impl Restore {
         };
         if check {
             let description = validated(&moment.local_file(&file).await?.path).await?;
-            note(&format!(
-                "{} is a complete backup, made by {} at {}",
-                file.display(),
-                description.made_by,
-                whole_seconds(description.made_at)
-            ));
+            let (made_by, made_at) = (description.made_by, whole_seconds(description.made_at));
+            note(&format!("{} is a complete backup, made by {made_by} at {made_at}", file.display()));
             return Ok(());
         }
         let client = client()?;
@@ -92,11 +85,8 @@ impl Restore {
                 Some(backup) => origin(&backup, &members(&client).await),
                 None => "not a cluster backup".to_owned(),
             };
-            confirm(format!(
-                "{} is {source}. It will replace the application's tables on all members.",
-                file.display()
-            ))
-            .await?;
+            let effect = "It will replace the application's tables on all members.";
+            confirm(&format!("{} is {source}. {effect}", file.display())).await?;
         }
         let report = send(&client, &local.path, false, schema_version).await?;
         tell_of(&report, &members(&client).await);
@@ -169,7 +159,7 @@ pub(super) fn is_asking(yes: bool) -> bool {
 }
 
 /// Fails unless the user agrees. Signals are handled meanwhile.
-pub(super) async fn confirm(what: String) -> anyhow::Result<()> {
+pub(super) async fn confirm(what: &str) -> anyhow::Result<()> {
     prompt(&format!("{what} Continue? [y/N] "));
     ensure!(tokio::task::spawn_blocking(is_answered_yes).await??, "nothing was changed");
     Ok(())

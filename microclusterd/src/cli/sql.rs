@@ -17,6 +17,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::bail;
 use clap::Args;
 use microcluster_client::text::Reader;
 use microcluster_client::{Client, SqlRequest, SqlResult, SqlResultType, SqlResults};
@@ -26,7 +27,7 @@ use super::exit_code::Usage;
 use super::output::{Format, Listing, Look, Output, Rendered, note, print, print_bytes};
 use crate::escape;
 
-const TABLES: &str =
+pub(super) const TABLES: &str =
     "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*' ORDER BY name";
 const HELP: &str = "\
 End a statement with a semicolon. All statements in one input run as one transaction.
@@ -106,33 +107,23 @@ impl Arguments {
         let client = if form.format == Format::Csv { client.tagged_text() } else { client };
         let client = &write_timeout.map_or_else(|| client.clone(), |timeout| client.write_timeout(timeout));
         if self.header && !form.format.is_csv() {
-            return Err(Usage::new(
-                "--header applies only to `-f csv`: the other formats already include the column names",
-            )
-            .into());
+            bail!(Usage::new("--header applies only to `-f csv`: the other formats already include the column names"));
         }
         let in_chunks = self.pieces || self.from_line.is_some();
         let from_line = self.from_line.map_or(1, NonZeroUsize::get);
         if let Some(file) = &self.import {
             let Some(table) = query else {
-                return Err(
-                    Usage::new("no table: put its name after the file, as in `--import people.csv people`").into()
-                );
+                bail!(Usage::new("no table: put its name after the file, as in `--import people.csv people`"));
             };
             return import::import(client, form, file, table, &self.csv, in_chunks, from_line).await;
         }
         if self.csv != import::Csv::default() {
-            return Err(Usage::new(
-                "options for reading CSV, such as --separator and --no-header, apply only to --import",
-            )
-            .into());
+            bail!(Usage::new("options for reading CSV, such as --separator and --no-header, apply only to --import"));
         }
         if in_chunks && query != Some("-") {
-            return Err(Usage::new(
-                "--pieces and --from-line apply only to --import and to a script on standard input: `microctl sql \
-                     -`",
-            )
-            .into());
+            bail!(Usage::new(
+                "--pieces and --from-line apply only to --import and to a script on standard input: `microctl sql -`"
+            ));
         }
         match query {
             Some("-") => load::load(client, form, in_chunks, from_line).await,

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use clap::Args;
 use microcluster::db::rusqlite;
 use microcluster::{BackupBucket, Restorable, describe_backup};
@@ -42,9 +42,7 @@ impl RestorePoint {
     pub async fn local_file(&self, source: &Path) -> anyhow::Result<LocalFile> {
         let Some(bucket) = open(source, self.backup_key.as_deref())? else {
             if self.at.is_some() {
-                return Err(
-                    Usage::new("a backup file holds a single point in time; --at needs s3://BUCKET/PREFIX").into()
-                );
+                bail!(Usage::new("a backup file holds a single point in time; --at needs s3://BUCKET/PREFIX"));
             }
             return Ok(LocalFile { path: source.to_owned(), _folder: None });
         };
@@ -77,12 +75,10 @@ impl RestorePoint {
 pub(super) fn open(place: &Path, key: Option<&Path>) -> anyhow::Result<Option<BackupBucket>> {
     // Also with one slash or a capital letter, so that a mistake in an address does not name a local file.
     let Some(address) = place.to_str().filter(|text| text.to_ascii_lowercase().starts_with("s3:/")) else {
-        return match key {
-            Some(_) => {
-                Err(Usage::new("only backups in S3 are encrypted; --backup-key needs s3://BUCKET/PREFIX").into())
-            }
-            None => Ok(None),
-        };
+        if key.is_some() {
+            bail!(Usage::new("only backups in S3 are encrypted; --backup-key needs s3://BUCKET/PREFIX"));
+        }
+        return Ok(None);
     };
     let bucket = BackupBucket::open(address)?;
     Ok(Some(match key {

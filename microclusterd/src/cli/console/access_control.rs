@@ -72,7 +72,7 @@ impl AccessControl {
         link
     }
 
-    /// Whether a link opens the door. It does so once.
+    /// Whether the key of a link is valid. This uses it up.
     fn take(&self, text: &str, client: SocketAddr) -> bool {
         let text = Secret::from(text);
         let mut keys = self.keys.lock();
@@ -96,24 +96,24 @@ fn secret() -> String {
 
 /// GET `/open/{key}`: trades the key of a link for a cookie.
 pub(super) async fn open(
-    State(door): State<Arc<AccessControl>>,
+    State(access): State<Arc<AccessControl>>,
     ConnectInfo(client): ConnectInfo<SocketAddr>,
     Path(key): Path<String>,
 ) -> Response {
-    if !door.take(&key, client) {
+    if !access.take(&key, client) {
         return refuse("This link was already used, or belongs to another user.");
     }
-    let folder = door.folder();
+    let folder = access.folder();
     // The browser goes on by a page, not by a redirect: after a click on another site it would not send the cookie.
     let page = Html(format!("<!doctype html><meta http-equiv=\"refresh\" content=\"0; url={folder}/\">"));
-    let cookie = format!("{COOKIE_NAME}={}; Path={folder}/; HttpOnly; SameSite=Strict", door.cookie.expose());
+    let cookie = format!("{COOKIE_NAME}={}; Path={folder}/; HttpOnly; SameSite=Strict", access.cookie.expose());
     ([(SET_COOKIE, cookie)], page).into_response()
 }
 
 /// Lets a request into the folder if it has the cookie and comes from the page itself.
-pub(super) async fn check(State(door): State<Arc<AccessControl>>, request: Request, next: Next) -> Response {
+pub(super) async fn check(State(access): State<Arc<AccessControl>>, request: Request, next: Next) -> Response {
     let headers = request.headers();
-    if !door.knows(headers) {
+    if !access.knows(headers) {
         return refuse("This browser is not signed in.");
     }
     if !is_from_page(request.method(), headers) {

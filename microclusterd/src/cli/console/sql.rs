@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::Console;
 use super::response::ApiResult;
 use super::session::Caller;
-use crate::cli::sql::is_system_table;
+use crate::cli::sql::{TABLES, is_system_table};
 
 /// Most rows of a result that the page gets.
 const ROWS_MAX: usize = 1_000;
@@ -25,8 +25,6 @@ const OTHER_VERBS: [&str; 11] =
     ["ANALYZE", "ATTACH", "BEGIN", "COMMIT", "DETACH", "END", "REINDEX", "RELEASE", "ROLLBACK", "SAVEPOINT", "VACUUM"];
 /// The only pragmas that the daemon lets a client set.
 const WRITABLE_PRAGMAS: [&str; 2] = ["application_id", "user_version"];
-const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*' \
-     ORDER BY name";
 
 #[derive(Serialize)]
 pub(super) struct Tables {

@@ -21,9 +21,9 @@ const LOG_LINES_SHOWN: usize = 5;
 
 /// A cluster of processes; dropping it kills them.
 pub(super) struct Cluster {
-    program: PathBuf,
-    dir: PathBuf,
-    members: Vec<Member>,
+    pub program: PathBuf,
+    pub dir: PathBuf,
+    pub members: Vec<Member>,
 }
 
 /// One member, its process included while it runs.
@@ -48,25 +48,11 @@ impl Cluster {
         Ok(Cluster { program, dir: dir.to_owned(), members })
     }
 
-    pub fn program(&self) -> &Path {
-        &self.program
-    }
-
-    pub fn dir(&self) -> &Path {
-        &self.dir
-    }
-
-    pub fn members(&self) -> &[Member] {
-        &self.members
-    }
-
     /// The index of the member that leads.
     pub async fn leader(&self) -> anyhow::Result<usize> {
         let leader = self.members[0].client().daemon_status().await?.leader.context("the cluster has no leader")?;
-        self.members
-            .iter()
-            .position(|member| member.name == leader.name)
-            .context("the leader is not a member of the demo cluster")
+        let index = self.members.iter().position(|member| member.name == leader.name);
+        index.context("the leader is not a member of the demo cluster")
     }
 
     /// Starts a member and waits until its control socket answers.
@@ -118,11 +104,8 @@ impl Cluster {
     /// A command of `microctl` for a member.
     pub fn microctl(&self, index: usize, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
-        command
-            .args(arguments)
-            .env("MICROCLUSTER_STATE_DIR", &self.members[index].dir)
-            .stdin(Stdio::null())
-            .kill_on_drop(true);
+        let dir = &self.members[index].dir;
+        command.args(arguments).env("MICROCLUSTER_STATE_DIR", dir).stdin(Stdio::null()).kill_on_drop(true);
         command
     }
 

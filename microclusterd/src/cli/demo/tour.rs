@@ -16,8 +16,8 @@ const TOKEN_SHOWN: usize = 24;
 
 /// Shows a cluster from its first member to the loss of its leader.
 pub(super) async fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let count = cluster.members().len();
-    let dir = cluster.dir().display().to_string();
+    let count = cluster.members.len();
+    let dir = cluster.dir.display().to_string();
     print(&format!("Starting a local {count}-member cluster in {dir}.\n"))?;
     form(cluster).await?;
     write_and_read(cluster).await?;
@@ -30,10 +30,10 @@ pub(super) async fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
 /// Bootstrap and joins.
 async fn form(cluster: &mut Cluster) -> anyhow::Result<()> {
     say("The first member bootstraps the cluster. Each other member joins with its own token.")?;
-    for index in 0..cluster.members().len() {
+    for index in 0..cluster.members.len() {
         cluster.start(index).await?;
-        let name = cluster.members()[index].name.to_string();
-        let address = cluster.members()[index].address.to_string();
+        let name = cluster.members[index].name.to_string();
+        let address = cluster.members[index].address.to_string();
         if index == 0 {
             show(cluster, 0, &["init", &name, &address, "--bootstrap", "--cluster-name", "demo"]).await?;
             continue;
@@ -52,7 +52,7 @@ async fn form(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// SQL on several members.
 async fn write_and_read(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let last = cluster.members().len() - 1;
+    let last = cluster.members.len() - 1;
     let second = last.min(1);
     say("The SQLite database is replicated to every member, and each one accepts reads and writes.")?;
     let create = "CREATE TABLE note (id INTEGER PRIMARY KEY, author TEXT, text TEXT)";
@@ -64,7 +64,7 @@ async fn write_and_read(cluster: &mut Cluster) -> anyhow::Result<()> {
 /// Kills the leader, writes through another member, and starts the killed member again.
 async fn lose_the_leader(cluster: &mut Cluster) -> anyhow::Result<()> {
     let lost = cluster.leader().await?;
-    let leader = cluster.members()[lost].name.clone();
+    let leader = cluster.members[lost].name.clone();
     let other = if lost == 0 { 1 } else { 0 };
     say(&format!("Failover: the leader, {leader}, is killed. The others elect a new leader."))?;
     let started = Instant::now();
@@ -85,14 +85,14 @@ async fn lose_the_leader(cluster: &mut Cluster) -> anyhow::Result<()> {
     show(cluster, other, &["cluster", "list"]).await?;
 
     say(&format!("{leader} restarts and catches up on the writes that it missed."))?;
-    let dir = cluster.members()[lost].dir.display().to_string();
+    let dir = cluster.members[lost].dir.display().to_string();
     print(&format!("$ microclusterd --state-dir {dir} &\n"))?;
     cluster.start(lost).await?;
     show(cluster, lost, &["sql", "SELECT * FROM note"]).await
 }
 
 fn insert(cluster: &Cluster, index: usize, text: &str) -> String {
-    let name = &cluster.members()[index].name;
+    let name = &cluster.members[index].name;
     format!("INSERT INTO note (author, text) VALUES ('{name}', '{text}')")
 }
 
@@ -107,7 +107,7 @@ fn print_command(cluster: &Cluster, index: usize, arguments: &[&str]) -> anyhow:
         false => (*argument).to_owned(),
     };
     let arguments: Vec<_> = arguments.iter().map(quoted).collect();
-    let name = &cluster.members()[index].name;
+    let name = &cluster.members[index].name;
     print(&format!("{name}$ microctl {}\n", arguments.join(" ")))
 }
 

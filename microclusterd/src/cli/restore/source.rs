@@ -28,9 +28,7 @@ pub(in crate::cli) async fn send(
 ) -> anyhow::Result<RestoreReport> {
     if file == Path::new("-") {
         let stdin = io::stdin().as_fd().try_clone_to_owned().context("cannot read standard input")?;
-        let stdin = File::from_std(stdin.into());
-        let size = known_size(&stdin).await;
-        return upload(client, Upload::new(stdin, size), users, schema_version).await;
+        return upload(client, File::from_std(stdin.into()), users, schema_version).await;
     }
     if file.is_dir() {
         bail!("{} is a directory: specify a file in it", file.display());
@@ -39,29 +37,20 @@ pub(in crate::cli) async fn send(
     // Removed when it was sent.
     let whole = tokio::task::spawn_blocking(move || with_log(&path)).await??;
     let file = whole.as_ref().map_or(file, NamedTempFile::path);
-    let cannot = || format!("cannot read {}", file.display());
-    let opened = File::open(file).await.with_context(cannot)?;
-    let size = known_size(&opened).await;
-    upload(client, Upload::new(opened, size), users, schema_version).await
+    let opened = File::open(file).await.with_context(|| format!("cannot read {}", file.display()))?;
+    upload(client, opened, users, schema_version).await
 }
 
-async fn upload(
-    client: &Client,
-    file: Upload<File>,
-    users: bool,
-    version: Option<u64>,
-) -> anyhow::Result<RestoreReport> {
+async fn upload(client: &Client, file: File, users: bool, version: Option<u64>) -> anyhow::Result<RestoreReport> {
+    // A pipe has no size.
+    let size = file.metadata().await.ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len());
+    let file = Upload { file, bytes: 0, progress: Some(Progress::new("sent", size)) };
     let Some(version) = version else { return Ok(client.restore(file, users).await?) };
     let report = client.restore_at_version(file, version).await?;
     if report.schema_version.is_none() && report.backup.is_none() {
         note("Warning: --schema-version had no effect: the file comes from a cluster, or the daemon is too old");
     }
     Ok(report)
-}
-
-/// `None` for a pipe.
-async fn known_size(file: &File) -> Option<u64> {
-    file.metadata().await.ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len())
 }
 
 /// What a backup says of itself. `None` for another file, and for a pipe, which can be read only once.
@@ -104,26 +93,20 @@ fn is_sqlite(file: &Path) -> bool {
 }
 
 /// A file that shows how much of it was read.
-struct Upload<R> {
-    file: Pin<Box<R>>,
+struct Upload {
+    file: File,
     bytes: u64,
     progress: Option<Progress>,
 }
 
-impl<R> Upload<R> {
-    fn new(file: R, size: Option<u64>) -> Self {
-        Upload { file: Box::pin(file), bytes: 0, progress: Some(Progress::new("sent", size)) }
-    }
-}
-
-impl<R: AsyncRead> AsyncRead for Upload<R> {
+impl AsyncRead for Upload {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(self.file.as_mut().poll_read(context, buffer))?;
+        ready!(Pin::new(&mut self.file).poll_read(context, buffer))?;
         let read = buffer.filled().len() - before;
         self.bytes += read as u64;
         let bytes = self.bytes;

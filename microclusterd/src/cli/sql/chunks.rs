@@ -18,7 +18,7 @@ pub(super) struct Chunker {
     text: Vec<u8>,
     offset: usize,
     is_ended: bool,
-    piece: Chunk,
+    chunk: Chunk,
     /// An earlier load has run the lines before this one.
     from_line: usize,
     /// Whether a chunk can have settings. Otherwise foreign keys stay on.
@@ -53,7 +53,7 @@ impl Chunker {
             text: Vec::new(),
             offset: 0,
             is_ended: false,
-            piece: Chunk::default(),
+            chunk: Chunk::default(),
             from_line,
             has_settings,
             settings: Vec::new(),
@@ -101,7 +101,7 @@ impl Chunker {
         if !self.is_ended {
             return Ok(None);
         }
-        let last = [std::mem::take(&mut self.piece), std::mem::take(&mut self.schema)];
+        let last = [std::mem::take(&mut self.chunk), std::mem::take(&mut self.schema)];
         let mut last = last.into_iter().filter(|chunk| !chunk.text.is_empty());
         let next = last.next();
         self.schema = last.next().unwrap_or_default();
@@ -142,8 +142,8 @@ impl Chunker {
                     self.settings.push(setting);
                 }
                 // The next chunks begin with the present settings. This chunk needs the change itself.
-                if self.has_settings && !self.piece.text.is_empty() {
-                    self.piece.add(text, line);
+                if self.has_settings && !self.chunk.text.is_empty() {
+                    self.chunk.add(text, line);
                 }
                 return Ok(None);
             }
@@ -154,17 +154,17 @@ impl Chunker {
         if !self.has_settings && !self.settings.is_empty() && !only_adds(text) {
             bail!("line {line}: this statement can run without foreign keys {}", Self::LATER);
         }
-        let length = self.piece.text.len();
-        let is_new_line = line > self.piece.last;
+        let length = self.chunk.text.len();
+        let is_new_line = line > self.chunk.last;
         let is_too_long = length > 0 && length + text.len() > REQUEST_BYTES_MAX;
         if is_too_long && !is_new_line {
             bail!("line {line}: more than 16 MiB of statements on one line; put each on its own line");
         }
-        let full = (is_too_long || length >= CHUNK_BYTES && is_new_line).then(|| std::mem::take(&mut self.piece));
-        if self.piece.text.is_empty() && self.has_settings {
-            self.piece.text.extend(self.settings.iter().map(Setting::to_string));
+        let full = (is_too_long || length >= CHUNK_BYTES && is_new_line).then(|| std::mem::take(&mut self.chunk));
+        if self.chunk.text.is_empty() && self.has_settings {
+            self.chunk.text.extend(self.settings.iter().map(Setting::to_string));
         }
-        self.piece.add(text, line);
+        self.chunk.add(text, line);
         Ok(full)
     }
 }

@@ -58,7 +58,7 @@ pub(super) async fn load(client: &Client, form: Form, in_chunks: bool, from_line
 pub(super) struct Load {
     client: Client,
     form: Form,
-    pieces: Chunker,
+    chunker: Chunker,
     /// Whether the daemon supports chunks. Otherwise each chunk is an ordinary request.
     has_chunks: bool,
     from_line: usize,
@@ -85,7 +85,7 @@ impl Load {
         Ok(Load {
             client,
             form,
-            pieces: Chunker::new(from_line, has_chunks),
+            chunker: Chunker::new(from_line, has_chunks),
             has_chunks,
             from_line,
             next_line: from_line,
@@ -103,17 +103,14 @@ impl Load {
     }
 
     /// Runs the text whose first bytes are `part`.
-    async fn run<R>(mut self, mut input: R, mut part: Vec<u8>) -> anyhow::Result<()>
-    where
-        R: Read + Send + 'static,
-    {
+    async fn run<R: Read + Send + 'static>(mut self, mut input: R, mut part: Vec<u8>) -> anyhow::Result<()> {
         let ran = loop {
             self.bytes_read += part.len() as u64;
             if part.is_empty() {
-                self.pieces.end();
+                self.chunker.end();
                 break self.run_chunks().await;
             }
-            self.pieces.push(&part);
+            self.chunker.push(&part);
             if let Err(error) = self.run_chunks().await {
                 break Err(error);
             }
@@ -126,12 +123,12 @@ impl Load {
         ran?;
         let all = SqlResults { results: Some(vec![SqlResult::exec(self.rows_affected)]) };
         print_results(&all, self.form)?;
-        if self.pieces.foreign_keys_were_off() { check_foreign_keys(&self.client).await } else { Ok(()) }
+        if self.chunker.foreign_keys_were_off() { check_foreign_keys(&self.client).await } else { Ok(()) }
     }
 
     /// Runs all chunks that are complete.
     async fn run_chunks(&mut self) -> anyhow::Result<()> {
-        while let Some(chunk) = self.pieces.next().map_err(|error| anyhow!("{error}; {}", self.next_step()))? {
+        while let Some(chunk) = self.chunker.next().map_err(|error| anyhow!("{error}; {}", self.next_step()))? {
             let sent = send(&self.client, &chunk.text, self.has_chunks).await;
             let results = sent.map_err(|error| self.failed(&error, &chunk))?;
             self.rows_affected += results.results.iter().flatten().map(|result| result.rows_affected).sum::<u64>();

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use microcluster_client::{DaemonReport, Error, JobStatus, MemberProbe, Name, ServerStatus, Timestamp, UpgradeStatus};
+use microcluster_client::{
+    DaemonReport, DatabaseStatus, Error, JobStatus, MemberProbe, Name, ServerStatus, Timestamp, UpgradeStatus,
+};
 use serde::Serialize;
 
 use super::evidence::{Survey, round_trip};
@@ -42,11 +44,8 @@ impl<'a> Details<'a> {
         let mut listing = member(self.report, now);
         let mut row = |name: String, value: Field| listing.row([Field::new(name), value]);
         for (name, probe) in self.probes {
-            let write = round_trip(&probe.write);
-            row(
-                format!("write via {name}"),
-                write.map_or_else(|error| Field::bad(format!("failed: {error}")), Field::new),
-            );
+            let write = round_trip(&probe.write).map_err(|error| format!("failed: {error}"));
+            row(format!("write via {name}"), write.map_or_else(Field::bad, Field::new));
         }
         for (name, probe) in self.probes.iter().filter(|(_, probe)| !probe.links.is_empty()) {
             row(format!("ping from {name}"), links(probe));
@@ -90,14 +89,8 @@ fn member(report: &DaemonReport, now: Timestamp) -> Listing {
     for (name, job) in &report.jobs {
         row(&format!("job {name}"), job_state(job, now));
     }
-    let database = &status.database;
-    row(
-        "database",
-        Field::new(format!(
-            "{}, term {}, applied {} of {}",
-            database.state, database.term, database.applied_index, database.last_log_index
-        )),
-    );
+    let DatabaseStatus { state, term, applied_index, last_log_index } = &status.database;
+    row("database", Field::new(format!("{state}, term {term}, applied {applied_index} of {last_log_index}")));
     if let Some(version) = &report.sqlite {
         row("SQLite", Field::new(version.as_str()));
     }

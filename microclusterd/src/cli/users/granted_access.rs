@@ -30,10 +30,8 @@ pub(super) async fn remove(client: &Client, name: &Name, keep_access: bool) -> a
 
 /// These certificates authenticate a name without a user of the cluster, so the list of users does not have them.
 pub(super) async fn note_signed_certificates(client: &Client) {
-    let certificates = match client
-        .query::<Vec<SignedCertificate>>(Method::GET, "/apiserver/1.0/certificates", ())
-        .await
-    {
+    let response = client.query(Method::GET, "/apiserver/1.0/certificates", ()).await;
+    let certificates: Vec<SignedCertificate> = match response {
         Ok(certificates) => certificates,
         // The daemon has no API server, or an older one.
         Err(error) if error.code() == Some(404) => return,
