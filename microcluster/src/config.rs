@@ -75,12 +75,8 @@ impl BackupSchedule {
     /// Takes a backup once per interval, which must be at least one second. Restarting the daemon does not change when
     /// the next backup is due.
     pub fn every(interval: Duration) -> Self {
-        BackupSchedule {
-            interval: interval.max(Duration::from_secs(1)),
-            kept: 7,
-            dir: None,
-            log_interval: Duration::from_secs(5),
-        }
+        let interval = interval.max(Duration::from_secs(1));
+        BackupSchedule { interval, kept: 7, dir: None, log_interval: Duration::from_secs(5) }
     }
 
     /// Sets how many of the newest backups are retained. Default: 7; minimum: 1.
@@ -127,8 +123,9 @@ impl Unattended {
     }
 }
 
-/// What the application and the operator set, fixed while the daemon runs.
-#[derive(Clone, Debug)]
+/// What the application and the operator set, fixed while the daemon runs. [`Settings::new`] has the usual values;
+/// `Default` only supplies the empty ones.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
     pub state_dir: PathBuf,
     /// Version of the application.
@@ -185,28 +182,12 @@ impl Settings {
             version: env!("CARGO_PKG_VERSION").into(),
             heartbeat_interval: Duration::from_secs(10),
             verify_interval: Duration::from_secs(24 * 3600),
-            role_flags: RoleFlags::default(),
-            listen: None,
-            proxies: Vec::new(),
-            unattended: Unattended::default(),
-            socket_group: None,
-            pre_init_listen: None,
-            schema_external_version: 0,
-            api_extensions: Vec::new(),
-            serves_since: ServesSince::default(),
-            servers: BTreeMap::new(),
-            allow_plain_http: false,
             requests_max: 4096,
-            request_timeout: None,
             drain_timeout: Duration::from_secs(5),
             hook_timeout: Duration::from_secs(60),
-            on_start_timeout: None,
-            broadcasts_config: false,
             pending_timeout: Duration::from_secs(60),
             sqlite: u64::from(rusqlite::version_number().unsigned_abs()),
-            modules: BTreeMap::new(),
-            backups: None,
-            uniform: BTreeMap::new(),
+            ..Settings::default()
         }
     }
 

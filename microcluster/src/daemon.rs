@@ -243,13 +243,9 @@ impl Core {
             Lifecycle::Uninitialised => {}
             Lifecycle::Member(node) => {
                 let (name, address) = (node.name.clone(), node.address);
-                response.send(Err(InitError::AlreadyInitialised { name, address })).ok();
-                return;
+                return drop(response.send(Err(InitError::AlreadyInitialised { name, address })));
             }
-            other => {
-                response.send(Err(other.not_now().into())).ok();
-                return;
-            }
+            other => return drop(response.send(Err(other.not_now().into()))),
         }
         shared.state.set_lifecycle(Lifecycle::Initialising(None));
         let initialise = async move { shared.initialise(request, response).await };
@@ -314,9 +310,8 @@ async fn transfer_leadership(node: &Node) {
     if !status.is_leader() || status.voters.len() < 2 {
         return;
     }
-    match tokio::time::timeout(node.system_db.extend_timeout(TRANSFER_TIMEOUT), node.upgrades.transfer_leadership())
-        .await
-    {
+    let timeout = node.system_db.extend_timeout(TRANSFER_TIMEOUT);
+    match tokio::time::timeout(timeout, node.upgrades.transfer_leadership()).await {
         Ok(Ok(())) => {}
         Ok(Err(e)) => tracing::warn!(error = %e, "cannot transfer leadership"),
         Err(_) => tracing::warn!("the leadership transfer timed out"),

@@ -71,15 +71,13 @@ impl CoreShared {
             );
             self.state.set_lifecycle(Lifecycle::Resetting);
             blocking("reset marker", move || dir.mark_reset_keeping_database()).await??;
-            if let Err(fatal) = self.reset(true).await {
-                self.give_up(fatal).await;
-            }
+            self.reset(true).await;
             return Ok(());
         }
         if source.kind() != io::ErrorKind::AddrNotAvailable {
             return Err(StartError::Listen { address, source });
         }
-        let own = member.others.iter().find_map(|other| own_ip_towards(*other));
+        let own = member.others.iter().find_map(|other| own_ip_towards(*other).ok().filter(|ip| !ip.is_unspecified()));
         let own = own.map(|ip| SocketAddr::new(ip, address.port()));
         Err(StartError::AddressGone { address, own, state_dir: self.state.dir().path().to_owned() })
     }
@@ -151,12 +149,11 @@ fn advertised(node: &Node) -> Advertised {
 }
 
 /// The address of this machine from which packets to another member would leave. Sends nothing.
-fn own_ip_towards(other: Address) -> Option<IpAddr> {
+pub(super) fn own_ip_towards(other: Address) -> io::Result<IpAddr> {
     let any: IpAddr = if other.ip().is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect(other.socket_addr()).ok()?;
-    let local_ip = socket.local_addr().ok()?.ip();
-    (!local_ip.is_unspecified()).then_some(local_ip)
+    let socket = UdpSocket::bind((any, 0))?;
+    socket.connect(other.socket_addr())?;
+    Ok(socket.local_addr()?.ip())
 }
 
 /// The error for an address that the machine has lost, with the commands that help.

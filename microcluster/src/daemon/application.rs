@@ -17,7 +17,7 @@ use crate::module::Module;
 use crate::state::{DaemonSlot, Measurement, SharedValues};
 
 /// What an application has set with the builder.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Application {
     pub settings: Settings,
     pub write_timeouts: crate::db::WriteTimeouts,
@@ -72,34 +72,7 @@ pub(crate) struct Application {
 
 impl Application {
     pub fn new(settings: Settings) -> Self {
-        Application {
-            settings,
-            write_timeouts: Default::default(),
-            pre_init_listen: None,
-            listen: None,
-            values: SharedValues::default(),
-            servers: Vec::new(),
-            hooks: ApplicationHooks::default(),
-            restart_hooks: false,
-            failure_domain: 0,
-            stop_signals: signals::usual_ends(),
-            jobs: Vec::new(),
-            checks: Vec::new(),
-            measurements: Vec::new(),
-            health_listen: None,
-            audit_log: None,
-            schema: Vec::new(),
-            feeds: Vec::new(),
-            counters: Vec::new(),
-            credentials: Credentials::default(),
-            histories: Histories::default(),
-            modules: Vec::new(),
-            given_up: Vec::new(),
-            module_schemas: ModuleSchemas::new(),
-            import: None,
-            slot: DaemonSlot::default(),
-            lists: Vec::new(),
-        }
+        Application { settings, stop_signals: signals::usual_ends(), ..Application::default() }
     }
 
     /// Notes that this method of the builder was called with an append-only list.
@@ -117,11 +90,8 @@ impl Application {
             return Err(StartError::Description { reason });
         }
         let is_given_before = |(place, name): &(usize, &&str)| self.lists[..*place].contains(name);
-        match self.lists.iter().enumerate().find(is_given_before) {
-            None => Ok(()),
-            Some((_, name)) => Err(StartError::Description {
-                reason: format!("Builder::{name} was called twice; pass all entries in one list, oldest first"),
-            }),
-        }
+        let Some((_, name)) = self.lists.iter().enumerate().find(is_given_before) else { return Ok(()) };
+        let reason = format!("Builder::{name} was called twice; pass all entries in one list, oldest first");
+        Err(StartError::Description { reason })
     }
 }

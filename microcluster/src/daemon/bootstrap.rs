@@ -43,14 +43,10 @@ impl CoreShared {
         response: oneshot::Sender<Result<(), InitError>>,
     ) {
         let hooks = self.state.settings().hook_timeout.saturating_mul(HOOKS_MAX);
-        let run = self.bootstrap_or_join(request);
-        let mut run = std::pin::pin!(run);
-        // If the daemon stops, it drops this task and with it `answer`, which tells the caller.
-        let ended = tokio::time::timeout(RESPONSE_TIMEOUT.saturating_add(hooks), run.as_mut()).await;
-        match ended {
-            Ok(ended) => {
-                response.send(ended).ok();
-            }
+        let mut run = std::pin::pin!(self.bootstrap_or_join(request));
+        // If the daemon stops, it drops this task and with it `response`, which tells the caller.
+        match tokio::time::timeout(RESPONSE_TIMEOUT.saturating_add(hooks), run.as_mut()).await {
+            Ok(ended) => drop(response.send(ended)),
             Err(_) => {
                 response.send(Err(InitError::StillJoining)).ok();
                 if let Err(e) = run.await {
@@ -71,8 +67,7 @@ impl CoreShared {
         if request.token.is_some() {
             return self.join(request, tcp, server).await;
         }
-        let begun = self.bootstrap(&request, tcp, &server).await;
-        if let Err(e) = begun {
+        if let Err(e) = self.bootstrap(&request, tcp, &server).await {
             tracing::warn!(error = %Chain(&e), "the bootstrap failed and is rolled back");
             self.undo().await;
             return Err(e);
@@ -107,13 +102,8 @@ impl CoreShared {
     /// because it is closed first.
     fn check_address(&self, address: Address) -> Result<(), InitError> {
         let mut servers = self.state.settings().servers.iter().filter_map(|(name, at)| Some((name, (*at)?)));
-        match servers.find(|(_, at)| at.overlaps(address)) {
-            Some((name, at)) => Err(InitError::AddressTaken {
-                address,
-                taken: format!("the server {name} is configured to listen on {at}"),
-            }),
-            None => Ok(()),
-        }
+        let Some((name, at)) = servers.find(|(_, at)| at.overlaps(address)) else { return Ok(()) };
+        Err(InitError::AddressTaken { address, taken: format!("the server {name} is configured to listen on {at}") })
     }
 
     /// Runs the hooks that can reject a bootstrap or a join before it begins.

@@ -83,9 +83,7 @@ impl CoreShared {
     /// used, the one in use is kept.
     pub(super) async fn reload_server_certificate(&self) {
         let dir = self.state.dir().clone();
-        let Ok(loaded) = blocking("certificates", move || load(&dir, "server")).await else {
-            return;
-        };
+        let Ok(loaded) = blocking("certificates", move || load(&dir, "server")).await else { return };
         let member = self.state.joined_node();
         if let Ok(node) = &member {
             node.certificates.next_due.notify_one();

@@ -133,6 +133,13 @@ pub enum StartError {
     },
 }
 
+impl StartError {
+    /// An invalid configuration of the application.
+    pub(super) fn invalid(reason: impl ToString) -> StartError {
+        StartError::Description { reason: reason.to_string() }
+    }
+}
+
 /// Why a daemon failed to start, or stopped without being asked to.
 ///
 /// The `Debug` output is human-readable, because Rust prints it when `main` returns this error.

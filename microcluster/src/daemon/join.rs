@@ -28,7 +28,7 @@ use crate::error::Chain;
 use crate::hooks::Event;
 use crate::listener;
 use crate::state::{InitError, InitRequest, Lifecycle, LifecycleError};
-use crate::state_dir::{FileError, MODE_SECRET, read_file, remove_file, sync_directory, write_file};
+use crate::state_dir::{FileError, MODE_SECRET, failed, read_file, remove_file, sync_directory, write_file};
 use crate::tasks::blocking;
 use crate::tls::{KeyPair, SharedPair, install};
 use crate::trust_store::{Trust, TrustSet, TrustedMember};
@@ -147,13 +147,9 @@ impl CoreShared {
 
     /// Writes the join record. From here on the join goes on after a restart.
     pub(super) async fn write_record(&self, record: &JoinRecord) -> Result<(), InitError> {
-        let (path, record) = (self.state.dir().join_record(), record.clone());
-        blocking("join record", move || -> Result<(), InitError> {
-            let unwritable = |e: serde_json::Error| FileError { action: "write", path: path.clone(), source: e.into() };
-            let json = serde_json::to_vec(&record).map_err(unwritable)?;
-            Ok(write_file(&path, &json, MODE_SECRET)?)
-        })
-        .await?
+        let path = self.state.dir().join_record();
+        let json = serde_json::to_vec(record).map_err(|e| failed("write", &path)(e.into()))?;
+        Ok(blocking("join record", move || write_file(&path, &json, MODE_SECRET)).await??)
     }
 }
 
@@ -215,13 +211,8 @@ impl Joining<'_> {
             // A member that is rebuilt keeps its operator's settings.
             let before = read_file(&dir.daemon_config())?;
             let before = before.and_then(|text| crate::yaml::from_str::<MemberConfig>(&text).ok());
-            Ok(match before {
-                Some(before) => {
-                    let MemberConfig { host, servers, failure_domain, .. } = before;
-                    MemberConfig { host, servers, failure_domain, ..fresh }
-                }
-                None => fresh,
-            })
+            let Some(MemberConfig { host, servers, failure_domain, .. }) = before else { return Ok(fresh) };
+            Ok(MemberConfig { host, servers, failure_domain, ..fresh })
         })
         .await??;
         let identity = Identity { config, is_member: false, trust: Trust::new(trusted), cluster };
@@ -241,7 +232,8 @@ impl Joining<'_> {
         let (node, claim) = (self.node()?, self.claim());
         let timeout = CONFIRM_TIMEOUT + self.core.state.settings().hook_timeout;
         tokio::select! {
-            confirmed = request_confirmation(&self.record, &claim, &node, timeout, &self.core.changes) => confirmed,
+            () = self.core.changes.stopping() => Err(InitError::NotNow(LifecycleError::ShuttingDown)),
+            confirmed = request_confirmation(&self.record, &claim, &node, timeout) => confirmed,
             // This node may lead by now. Then no other member can confirm it, but its own replica shows it.
             () = until_member(&node) => Ok(()),
         }
@@ -326,15 +318,13 @@ impl Joining<'_> {
             let mut calls = HedgedCalls::new(&self.record.members);
             let ask = |member| ask_to_drop(&node, member, &path, timeout, self.claim());
             while let Some((member, response)) = calls.next(ask).await {
+                // 403: the cluster does not know this node's certificate any more, because it has removed the node.
+                let is_removed = response.as_ref().err().is_none_or(|e| e.code() == Some(403));
+                // This node deletes its log after this answer, so it counts only from a member of this cluster.
+                if is_removed && node.trust_refresher.is_of_this_cluster(member.address).await {
+                    return Ok(());
+                }
                 match response {
-                    // This node deletes its log after this answer, so it counts only from a member of this cluster.
-                    Ok(Empty {}) if node.trust_refresher.is_of_this_cluster(member.address).await => return Ok(()),
-                    // The cluster does not know this node's certificate any more, because it has removed the node.
-                    Err(e)
-                        if e.code() == Some(403) && node.trust_refresher.is_of_this_cluster(member.address).await =>
-                    {
-                        return Ok(());
-                    }
                     // The token is spent or revoked, so the join cannot be undone. It goes on without the hook.
                     Err(e) if e.code() == Some(409) => {
                         tracing::warn!(error = %Chain(&e), "a hook rejected the join too late; already a member");
@@ -359,11 +349,7 @@ impl Joining<'_> {
             let path = format!("/core/internal/cluster/{}/drop", self.record.name);
             let mut calls = HedgedCalls::new(&self.record.members);
             let ask = |member| ask_to_drop(node, member, &path, DROP_TIMEOUT, self.claim());
-            while let Some((_, response)) = calls.next(ask).await {
-                if response.is_ok() {
-                    break;
-                }
-            }
+            while let Some((_, Err(_))) = calls.next(ask).await {}
         }
         self.core.undo().await;
     }

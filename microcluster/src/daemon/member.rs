@@ -164,23 +164,16 @@ impl CoreShared {
         }
         tasks.spawn("tickets and machines", keep_fleet(node.fleet.clone(), tasks.clone()));
         tasks.spawn_until_stop("certificates", keep_certificates(node.certificates.clone()));
-        tasks.spawn_until_stop(
-            "own certificate",
-            keep_own_certificate(node.certificates.clone(), node.upgrades.clone()),
-        );
+        let own_certificate = keep_own_certificate(node.certificates.clone(), node.upgrades.clone());
+        tasks.spawn_until_stop("own certificate", own_certificate);
         tasks.spawn("servers", keep_servers(self.servers.clone(), node.clone(), tasks.clone()));
         tasks.spawn("own row", keep_own_row(node.local.clone(), node.config.clone(), tasks.clone()));
         tasks.spawn("reconciler", keep_reconciled(node.membership.clone(), tasks.clone()));
         let Runtimes { app, control, .. } = self.state.runtimes();
-        tasks.spawn_on(
-            &control,
-            "heartbeat",
-            keep_heartbeat(node.liveness.clone(), node.hooks.clone(), interval, tasks.clone(), app),
-        );
-        tasks.spawn(
-            "verification",
-            keep_verified(node.local.clone(), node.upgrades.clone(), verify_interval, tasks.clone()),
-        );
+        let heartbeat = keep_heartbeat(node.liveness.clone(), node.hooks.clone(), interval, tasks.clone(), app);
+        tasks.spawn_on(&control, "heartbeat", heartbeat);
+        let verification = keep_verified(node.local.clone(), node.upgrades.clone(), verify_interval, tasks.clone());
+        tasks.spawn("verification", verification);
         tasks.spawn("upgrade", report_if_too_old(node.clone(), self.control.clone(), tasks.clone()));
         if !self.application.jobs.is_empty() {
             let (jobs, state) = (self.application.jobs.clone(), self.state.clone());
@@ -195,8 +188,7 @@ impl CoreShared {
         tasks.spawn_until_stop("counters", keep_counters(node.system_db.clone(), node.upgrades.clone(), counters));
         tasks.spawn_until_stop("backups", keep_backups(self.state.clone(), node.clone()));
         tasks.spawn_until_stop("histories", run_histories(self.application.histories.clone(), node.clone()));
-        let watch = watch_database(node.system_db.clone(), self.control.clone(), tasks.clone());
-        tasks.spawn("database watch", watch);
+        tasks.spawn("database watch", watch_database(node.system_db.clone(), self.control.clone(), tasks.clone()));
         *self.running.lock().await = Some(Running { node: node.clone(), listener, tasks });
         Ok(())
     }

@@ -68,24 +68,9 @@ impl Application {
     }
 
     fn add_module(&mut self, module: Module) -> Result<(), ModuleError> {
-        let Module {
-            name,
-            schema,
-            schemas,
-            serves_since,
-            counters,
-            credentials,
-            servers,
-            feeds,
-            histories,
-            hooks,
-            jobs,
-            values,
-            checks,
-            measurements,
-        } = module;
+        let Module { name, schema, serves_since, credentials, values, .. } = module;
         check_name(&name)?;
-        if schemas > 1 {
+        if module.schemas > 1 {
             return Err(ModuleError::SchemaTwice { name });
         }
         if let Some(since) = serves_since {
@@ -95,16 +80,16 @@ impl Application {
             self.settings.serves_since.modules.insert(name.clone(), since);
         }
         self.values.append(values).map_err(|value| ModuleError::ValueTwice { name: name.clone(), value })?;
-        self.counters.extend(counters);
+        self.counters.extend(module.counters);
         self.credentials.tables.extend(credentials.tables);
         self.credentials.access_queries.extend(credentials.access_queries);
-        self.servers.extend(servers);
-        self.feeds.extend(feeds);
-        self.histories.append(histories);
-        self.hooks.append(hooks);
-        self.jobs.extend(jobs);
-        self.checks.extend(checks);
-        self.measurements.extend(measurements);
+        self.servers.extend(module.servers);
+        self.feeds.extend(module.feeds);
+        self.histories.append(module.histories);
+        self.hooks.append(module.hooks);
+        self.jobs.extend(module.jobs);
+        self.checks.extend(module.checks);
+        self.measurements.extend(module.measurements);
         // A module without migrations must not make the cluster wait for an upgrade.
         if !schema.is_empty() {
             self.settings.modules.insert(name.clone(), Some(schema.len() as u64));

@@ -11,9 +11,7 @@ use crate::tls;
 impl CoreShared {
     /// Opens the pre-init address, if there is one and it is closed.
     pub(super) async fn open_pre_init(&self) -> Result<(), StartError> {
-        let Some(address) = self.state.settings().pre_init_listen else {
-            return Ok(());
-        };
+        let Some(address) = self.state.settings().pre_init_listen else { return Ok(()) };
         let address = address.socket_addr();
         let mut pre_init = self.pre_init.lock().await;
         if pre_init.is_some() {

@@ -48,9 +48,7 @@ impl Core {
     /// Rebuilds the running member, unless it is the only one.
     pub(super) fn begin_rebuild(&self, reason: String) {
         let shared = self.shared.clone();
-        let Lifecycle::Member(node) = shared.state.lifecycle() else {
-            return;
-        };
+        let Lifecycle::Member(node) = shared.state.lifecycle() else { return };
         let corrupt = CorruptMember::running(&node);
         if corrupt.others.is_empty() {
             tracing::error!(reason, "the database is corrupt, and there is no other member to rebuild it from");

@@ -8,6 +8,7 @@ mod bootstrap_file;
 mod machine_key;
 mod requests;
 
+use std::path::Path;
 use std::time::Duration;
 
 use microcluster_client::{Backoff, InitConfig, Ticket};
@@ -18,8 +19,7 @@ use super::StartError;
 use crate::cluster::dns::Advertised;
 use crate::cluster::fleet::registrations::Approved;
 use crate::config::Unattended;
-use crate::error::Chain;
-use crate::error::printable_path;
+use crate::error::{Chain, printable_path};
 use crate::join_token::{JoinToken, TokenError};
 use crate::state::{InitError, InitRequest, Lifecycle, State};
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
@@ -71,28 +71,25 @@ pub(super) async fn check(state: &State) -> Result<(), StartError> {
 
 /// Makes this daemon a member whenever it belongs to no cluster.
 pub(super) async fn keep_member(state: State) {
-    let Unattended { register, bootstrap, .. } = &state.settings().unattended;
-    if register.is_some() || bootstrap.is_some() {
-        join_again_and_again(&state).await;
+    let Unattended { register: ticket, bootstrap: file, .. } = &state.settings().unattended;
+    if ticket.is_none() && file.is_none() {
+        return;
     }
-}
-
-async fn join_again_and_again(state: &State) {
     let (mut requests, mut backoff, mut last_report) = (Requests::default(), BACKOFF, String::new());
     loop {
         state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member(_))).await;
         if let Lifecycle::Member(_) = state.lifecycle() {
-            if let Err(e) = note_member(state).await {
+            if let Err(e) = note_member(&state).await {
                 tracing::warn!(error = %Chain(&e), "cannot record that this daemon is a member");
             }
             (backoff, last_report) = (BACKOFF, String::new());
             state.until(|now| !matches!(now, Lifecycle::Member(_))).await;
             continue;
         }
-        let joined = match plan(state).await {
+        let joined = match plan(&state).await {
             Ok(Plan::Nothing) => return,
-            Ok(Plan::Bootstrap(file)) => bootstrap(state, *file).await,
-            Ok(Plan::Register(ticket, port)) => register(state, &mut requests, &ticket, port).await,
+            Ok(Plan::Bootstrap(file)) => bootstrap(&state, *file).await,
+            Ok(Plan::Register(ticket, port)) => register(&state, &mut requests, &ticket, port).await,
             Err(e) => Err(e),
         };
         if let Err(e) = joined {
@@ -111,7 +108,8 @@ async fn join_again_and_again(state: &State) {
 async fn plan(state: &State) -> Result<Plan, JoinError> {
     let (unattended, marker) = (state.settings().unattended.clone(), state.state_dir().join(WAS_MEMBER));
     let read = move || -> Result<Plan, JoinError> {
-        let text = |path: &std::path::Path| {
+        let wrong = |path: &Path, reason: String| JoinError::Content { path: path.display().to_string(), reason };
+        let text = |path: &Path| {
             let missing = || JoinError::Content { path: printable_path(path), reason: "it is missing".into() };
             // An error from reading would print the path, which may be the secret itself and too long for a file name.
             if path.try_exists().is_err_and(|error| error.kind() == std::io::ErrorKind::InvalidFilename) {
@@ -122,9 +120,8 @@ async fn plan(state: &State) -> Result<Plan, JoinError> {
         if let Some(path) = &unattended.bootstrap
             && !marker.exists()
         {
-            let file = BootstrapFile::parse(&text(path)?);
-            let wrong = |reason| JoinError::Content { path: path.display().to_string(), reason };
-            return Ok(Plan::Bootstrap(Box::new(file.map_err(wrong)?)));
+            let file = BootstrapFile::parse(&text(path)?).map_err(|reason| wrong(path, reason))?;
+            return Ok(Plan::Bootstrap(Box::new(file)));
         }
         let Some((path, port)) = &unattended.register else {
             if unattended.bootstrap.is_some() {
@@ -136,9 +133,7 @@ async fn plan(state: &State) -> Result<Plan, JoinError> {
             }
             return Ok(Plan::Nothing);
         };
-        let ticket = text(path)?.parse::<Ticket>();
-        let ticket =
-            ticket.map_err(|e| JoinError::Content { path: path.display().to_string(), reason: e.to_string() })?;
+        let ticket = text(path)?.parse::<Ticket>().map_err(|e| wrong(path, e.to_string()))?;
         Ok(Plan::Register(ticket, *port))
     };
     blocking("ticket", read).await?

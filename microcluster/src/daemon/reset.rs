@@ -26,11 +26,7 @@ impl Core {
         shared.state.set_lifecycle(Lifecycle::Resetting);
         response.send(Ok(())).ok();
         span.in_scope(|| tracing::warn!("this member was removed from its cluster and is resetting"));
-        let reset = async move {
-            if let Err(fatal) = shared.reset(force).await {
-                shared.give_up(fatal).await;
-            }
-        };
+        let reset = async move { shared.reset(force).await };
         self.shared.changes.spawn("reset", reset.instrument(span.clone()));
     }
 
@@ -48,12 +44,9 @@ impl Core {
         );
         let shared = self.shared.clone();
         self.shared.changes.spawn("leave", async move {
-            let left = match shared.mark_reset_keeping_database().await {
+            match shared.mark_reset_keeping_database().await {
                 Ok(()) => shared.reset(true).await,
-                Err(fatal) => Err(fatal),
-            };
-            if let Err(fatal) = left {
-                shared.give_up(fatal).await;
+                Err(fatal) => shared.give_up(fatal).await,
             }
         });
     }
@@ -68,8 +61,8 @@ impl CoreShared {
         marked.map_err(|e| failed(e.into()))?.map_err(|e| failed(e.into()))
     }
 
-    /// Stops what runs for the member, and forgets its cluster.
-    pub(super) async fn reset(&self, force: bool) -> Result<(), Fatal> {
+    /// Stops what runs for the member, and forgets its cluster. A failure stops the daemon.
+    pub(super) async fn reset(&self, force: bool) {
         // Before `on_start` is done, it has yet to run anyway.
         let restarts_hooks = self.application.restart_hooks && self.state.is_started();
         if restarts_hooks {
@@ -79,18 +72,19 @@ impl CoreShared {
             }
         }
         self.stop_member(self.state.settings().drain_timeout).await;
-        self.forget().await?;
+        if let Err(fatal) = self.forget().await {
+            return self.give_up(fatal).await;
+        }
         // Before the daemon can join again.
         if let Err(e) = self.application.hooks.run(&self.state, None, Event::PostRemove { force }).await {
             tracing::error!(error = %Chain(&e), "a hook failed after this member's reset");
         }
         self.become_uninitialised().await;
-        if !restarts_hooks {
-            return Ok(());
-        }
-        match self.application.hooks.run(&self.state, None, Event::OnStart).await {
-            Ok(()) | Err(HookError::Stopped { .. }) => Ok(()),
-            Err(e) => Err(Fatal::new("the application's hook on_start failed after the removal").caused_by(e)),
+        if restarts_hooks
+            && let Err(e) = self.application.hooks.run(&self.state, None, Event::OnStart).await
+            && !matches!(e, HookError::Stopped { .. })
+        {
+            self.give_up(Fatal::new("the application's hook on_start failed after the removal").caused_by(e)).await;
         }
     }
 

@@ -113,9 +113,11 @@ impl Servers {
         self.report(self.open_all(moved).await).await
     }
 
-    /// The same for the servers that are open before bootstrap and join.
+    /// The same for the servers that are open before bootstrap and join, at the application's addresses.
     pub async fn open_each_pre_init(&self) -> BTreeMap<Name, String> {
-        self.report(self.open_pre_init().await).await
+        let pre_init = self.described.iter().filter(|server| server.pre_init);
+        let opened = self.open_at(pre_init.map(|server| (server, server.address)).collect()).await;
+        self.report(opened).await
     }
 
     /// Logs which servers are not open, once for each error.
@@ -129,12 +131,6 @@ impl Servers {
         }
         logged.clone_from(&failed);
         failed
-    }
-
-    /// Opens the servers that are open before bootstrap and join, at the application's addresses.
-    pub async fn open_pre_init(&self) -> Result<(), NotOpened> {
-        let pre_init = self.described.iter().filter(|server| server.pre_init);
-        self.open_at(pre_init.map(|server| (server, server.address)).collect()).await
     }
 
     /// Opens all servers, at the addresses in `moved` or else at the application's. Closes those that have neither.
@@ -158,8 +154,7 @@ impl Servers {
             let mut others = wanted.iter().filter_map(|(_, to)| *to);
             let is_in_the_way = others.any(|to| present.is_some_and(|present| present.overlaps(to)));
             if is_moving && is_in_the_way {
-                let before = open.servers.remove_entry(&server.name);
-                closing.extend(before);
+                closing.extend(open.servers.remove_entry(&server.name));
             }
         }
         join_all(closing.drain(..).map(|(name, server)| self.close(name, server))).await;

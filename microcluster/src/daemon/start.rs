@@ -64,36 +64,11 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     application.check_lists()?;
     auto_init::cluster_address(&application.settings.unattended)?;
     let application = application.with_modules()?;
-    jobs::check(&application.jobs).map_err(|reason| StartError::Description { reason })?;
-    let checked = Feeds::check(&application.feeds, &application.all_updates());
-    checked.map_err(|e| StartError::Description { reason: e.to_string() })?;
-    let Application {
-        settings,
-        pre_init_listen,
-        listen,
-        mut values,
-        servers,
-        hooks,
-        restart_hooks,
-        failure_domain,
-        jobs,
-        mut checks,
-        measurements,
-        health_listen,
-        audit_log,
-        schema,
-        feeds,
-        counters,
-        credentials,
-        histories,
-        module_schemas,
-        write_timeouts,
-        import,
-        slot,
-        ..
-    } = application;
+    jobs::check(&application.jobs).map_err(StartError::invalid)?;
+    Feeds::check(&application.feeds, &application.all_updates()).map_err(StartError::invalid)?;
+    let Application { settings, mut values, mut checks, jobs, credentials, module_schemas, .. } = application;
     values.insert(Arc::new(ModuleTables::new(settings.modules.keys(), &module_schemas, &credentials.tables)));
-    values.insert(Arc::new(Restores::new(counters, credentials)));
+    values.insert(Arc::new(Restores::new(application.counters, credentials)));
     let no_threads = |source| StartError::File { action: "start", path: "threads".into(), source };
     let (runtimes, threads) = Runtimes::start().map_err(no_threads)?;
     values.insert(Arc::new(runtimes));
@@ -101,15 +76,15 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     values.insert(Arc::new(Progress::default()));
     let presence_groups = jobs.iter().filter_map(Job::presence_group).map(str::to_owned);
     values.insert(Arc::new(Memory::new(presence_groups)));
-    values.insert(Arc::new(Proxies::parse(&settings.proxies).map_err(|reason| StartError::Description { reason })?));
+    values.insert(Arc::new(Proxies::parse(&settings.proxies).map_err(StartError::invalid)?));
     let previous_cluster = Arc::new(PreviousCluster::default());
     checks.extend(settings.unattended.may_bootstrap().then(|| previous_cluster.clone().check()));
-    values.insert(Arc::new(Health::new(checks).map_err(|reason| StartError::Description { reason })?));
-    values.insert(Arc::new(Measurements(measurements)));
-    let described = extension::check(&servers, pre_init_listen.as_deref());
-    let described = described.map_err(|e| StartError::Description { reason: e.to_string() })?;
-    let settings = complete_settings(settings, &described, listen.as_deref())?;
-    let health = health_listen.as_deref().map(|text| parse_listen(text, "for health checks")).transpose()?;
+    values.insert(Arc::new(Health::new(checks).map_err(StartError::invalid)?));
+    values.insert(Arc::new(Measurements(application.measurements)));
+    let described = extension::check(&application.servers, application.pre_init_listen.as_deref());
+    let described = described.map_err(StartError::invalid)?;
+    let settings = complete_settings(settings, &described, application.listen.as_deref())?;
+    let health = application.health_listen.map(|text| parse_listen(&text, "for health checks")).transpose()?;
     let path = settings.state_dir.clone();
     let (dir, server, stored) = blocking("state directory", move || load(&path)).await??;
     let group = socket_group_id(&settings)?;
@@ -117,10 +92,10 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let (control, internal) = mpsc::channel(COMMANDS_MAX);
     let Described { core: routes, roots, additional, .. } = described;
     values.insert(Arc::new(Description::new(&routes)));
-    let audit = audit_log.map(open_audit_log).transpose()?;
+    let audit = application.audit_log.map(open_audit_log).transpose()?;
     let state = State::new(settings, values, roots, dir, CertificateCell::new(server), commands_in, audit);
-    let health = match health {
-        Some(address) => Some(bind_for_health(address).await?),
+    let health = match health.map(|address| address.socket_addr()) {
+        Some(address) => Some(listener::bind(address).await.map_err(|source| StartError::Listen { address, source })?),
         None => None,
     };
     let requests = Tasks::new("requests");
@@ -140,20 +115,20 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
         previous_cluster,
         application: ApplicationParts {
             routes,
-            hooks: Runner::new(hooks, state.settings().hook_timeout),
-            restart_hooks,
-            failure_domain,
+            hooks: Runner::new(application.hooks, state.settings().hook_timeout),
+            restart_hooks: application.restart_hooks,
+            failure_domain: application.failure_domain,
             jobs,
-            schema,
-            feeds,
-            histories,
+            schema: application.schema,
+            feeds: application.feeds,
+            histories: application.histories,
             module_schemas,
-            import,
-            write_timeouts,
+            import: application.import,
+            write_timeouts: application.write_timeouts,
         },
         control: control.clone(),
     });
-    slot.fill(&state);
+    application.slot.fill(&state);
     let (done, wait) = oneshot::channel();
     let core = Core { shared: shared.clone(), commands, internal, control_socket, health, _threads: threads };
     if let Err(e) = shared.begin(stored).await {
@@ -171,12 +146,6 @@ fn open_audit_log(path: PathBuf) -> Result<AuditLog, StartError> {
     AuditLog::open(&path).map_err(|source| StartError::File { action: "open the audit log", path, source })
 }
 
-/// Binds the address for `/livez` and `/readyz` over plain HTTP.
-async fn bind_for_health(address: Address) -> Result<TcpListener, StartError> {
-    let address = address.socket_addr();
-    listener::bind(address).await.map_err(|source| StartError::Listen { address, source })
-}
-
 /// Adds the parsed addresses and the servers to the settings, and checks the number of voters.
 fn complete_settings(
     mut settings: Settings,
@@ -187,8 +156,8 @@ fn complete_settings(
     settings.listen = listen.map(|text| parse_listen(text, "as a member")).transpose()?;
     settings.servers = described.additional.iter().map(|server| (server.name.clone(), server.address)).collect();
     for server in &described.additional {
-        let checked = server.address.map(|address| check_plain_http(server, address, &settings)).transpose();
-        checked.map_err(|e| StartError::Description { reason: e.to_string() })?;
+        let checked = server.address.map_or(Ok(()), |address| check_plain_http(server, address, &settings));
+        checked.map_err(StartError::invalid)?;
     }
     let voters = settings.role_flags.counts().voters;
     if voters.is_multiple_of(2) {
@@ -199,9 +168,8 @@ fn complete_settings(
 
 /// Parses an address that the daemon is to listen on.
 fn parse_listen(text: &str, purpose: &str) -> Result<Address, StartError> {
-    let unusable = |reason: &dyn Display| StartError::Description {
-        reason: format!("it cannot listen on {text:?} {purpose}: {reason}"),
-    };
+    let unusable =
+        |reason: &dyn Display| StartError::invalid(format!("it cannot listen on {text:?} {purpose}: {reason}"));
     let address = text.parse::<Address>().map_err(|e| unusable(&e))?;
     if address.port() == 0 {
         return Err(unusable(&"the other members need a fixed port, not port 0"));
@@ -257,10 +225,8 @@ impl CoreShared {
         let certificate = self.state.server_certificate().current().identity();
         let trust = Trust::new(trusted);
         let peers = Peers::new(&certificate, trust.clone()).map_err(|e| StartError::Tls { reason: e.to_string() })?;
-        let cluster_fingerprint = cluster.fingerprint();
         // For the case that the member cannot listen, or its database is corrupt.
-        let corrupt =
-            CorruptMember { id, name: name.clone(), address, peers, cluster: cluster_fingerprint, others, node: None };
+        let corrupt = CorruptMember { id, name, address, peers, cluster: cluster.fingerprint(), others, node: None };
         let socket = self.state.settings().listens_on(address).socket_addr();
         let tcp = match tcp {
             Some(tcp) => tcp,
@@ -332,17 +298,12 @@ fn load(path: &Path) -> Result<(StateDir, KeyPair, Stored), StartError> {
         ImportError::File(e) | ImportError::Unfinished(e) => e.into(),
         other => StartError::Content { path: archive, reason: other.to_string() },
     })?;
-    let machine = machine_name();
     let stored = find(&dir)?;
     let server = match &stored {
         Stored::Member(member) => identity_check::load_certificate(&dir, member)?,
         // Not generated again, because the other members know this one by its certificate.
-        Stored::Joiner(_) => {
-            let path = dir.key_pair("server").certificate;
-            let missing = || StartError::Content { path, reason: "it and its key are missing".into() };
-            tls::load(&dir, "server")?.ok_or_else(missing)?
-        }
-        Stored::Nothing => load_or_make_server(&dir, &machine)?,
+        Stored::Joiner(_) => load_required(&dir, "server")?,
+        Stored::Nothing => load_or_make_server(&dir, &machine_name())?,
     };
     match stored {
         Stored::Nothing => remove_interrupted_bootstrap(&dir)?,
@@ -354,6 +315,11 @@ fn load(path: &Path) -> Result<(StateDir, KeyPair, Stored), StartError> {
         }
     }
     Ok((dir, server, stored))
+}
+
+fn load_required(dir: &StateDir, name: &str) -> Result<KeyPair, StartError> {
+    let path = dir.key_pair(name).certificate;
+    tls::load(dir, name)?.ok_or_else(|| StartError::Content { path, reason: "it and its key are missing".into() })
 }
 
 /// Removes the files of a bootstrap that a crash interrupted. Its caller was not told that it succeeded.
@@ -381,15 +347,11 @@ fn find(dir: &StateDir) -> Result<Stored, StartError> {
     if let Some(text) = read_file(&path)? {
         let config =
             yaml::from_str::<MemberConfig>(&text).map_err(|e| StartError::Content { path, reason: e.to_string() })?;
-        match record {
-            // This member is being rebuilt.
-            Some(record) if record.id != config.id => return Ok(Stored::Joiner(Box::new(record))),
-            // The join was complete, and only its record was left.
-            _ => {}
+        // With another id, this member is being rebuilt. Otherwise the join was complete, and only its record was left.
+        if let Some(record) = record.filter(|record| record.id != config.id) {
+            return Ok(Stored::Joiner(Box::new(record)));
         }
-        let cert_path = dir.key_pair("cluster").certificate;
-        let missing = || StartError::Content { path: cert_path, reason: "it and its key are missing".into() };
-        let cluster = tls::load(dir, "cluster")?.ok_or_else(missing)?;
+        let cluster = load_required(dir, "cluster")?;
         let trusted = TrustSet::load(&dir.truststore())?;
         return Ok(Stored::Member(Box::new(StoredMember { config, cluster, trusted })));
     }

@@ -13,9 +13,7 @@ pub(super) fn stopping() {
 }
 
 fn tell(what: &str) {
-    let Some(socket) = std::env::var_os("NOTIFY_SOCKET").and_then(|path| path.into_string().ok()) else {
-        return;
-    };
+    let Ok(socket) = std::env::var("NOTIFY_SOCKET") else { return };
     if let Err(e) = send(&socket, what) {
         tracing::warn!(error = %e, what, "cannot notify systemd");
     }

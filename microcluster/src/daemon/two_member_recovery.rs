@@ -26,8 +26,7 @@ impl Core {
     pub(super) fn begin_alone(&self, lost: NodeId, span: Span, response: oneshot::Sender<Result<(), InitError>>) {
         let shared = self.shared.clone();
         let Lifecycle::Member(node) = shared.state.lifecycle() else {
-            response.send(Err(shared.state.lifecycle().not_now().into())).ok();
-            return;
+            return drop(response.send(Err(shared.state.lifecycle().not_now().into())));
         };
         // Not in the task, so that no removal and no rebuild begins at the same time.
         shared.state.set_lifecycle(Lifecycle::Initialising(None));

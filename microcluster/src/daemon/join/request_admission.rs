@@ -86,9 +86,7 @@ async fn request_once(
             let client = match Client::tls(address, Some(identity), &trust) {
                 Ok(client) => client,
                 Err(Error::Tls { source, .. }) => return Err(source.into()),
-                Err(e) => {
-                    return Err(InitError::BadResponse { reason: e.to_string() });
-                }
+                Err(e) => return Err(InitError::BadResponse { reason: e.to_string() }),
             };
             tried.push(async move { (address, request_from(&client, path, request, is_reached).await) });
         }
@@ -140,12 +138,8 @@ impl Failures {
                 }
                 self.not_now = Some(rejected);
             }
-            Error::Tls { source: TlsError::WrongCertificate { .. }, .. } => {
-                self.other_cluster = Some(address);
-            }
-            Error::Body { source, .. } => {
-                return Err(InitError::BadResponse { reason: source.to_string() });
-            }
+            Error::Tls { source: TlsError::WrongCertificate { .. }, .. } => self.other_cluster = Some(address),
+            Error::Body { source, .. } => return Err(InitError::BadResponse { reason: source.to_string() }),
             error => self.tried.push(Chain(&error).to_string()),
         }
         Ok(())

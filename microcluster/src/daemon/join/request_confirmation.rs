@@ -13,8 +13,7 @@ use crate::cluster::join::{Claim, JoinRecord};
 use crate::cluster::{Confirmation, HookRejection, Node};
 use crate::daemon::hedged_calls::NEXT_CALL_AFTER;
 use crate::error::Chain;
-use crate::state::{InitError, LifecycleError};
-use crate::tasks::Tasks;
+use crate::state::InitError;
 
 /// How long to ask before the log says that the join waits.
 const WARN_AFTER: Duration = Duration::from_secs(30);
@@ -28,15 +27,7 @@ pub(super) async fn request_confirmation(
     claim: &Claim,
     node: &Node,
     timeout: Duration,
-    changes: &Tasks,
 ) -> Result<(), InitError> {
-    tokio::select! {
-        () = changes.stopping() => Err(InitError::NotNow(LifecycleError::ShuttingDown)),
-        response = ask_all(record, claim, node, timeout) => response,
-    }
-}
-
-async fn ask_all(record: &JoinRecord, claim: &Claim, node: &Node, timeout: Duration) -> Result<(), InitError> {
     let path = format!("/core/internal/cluster/{}/confirm", record.name);
     let path = path.as_str();
     let ask = |member: MemberLocal| async move {

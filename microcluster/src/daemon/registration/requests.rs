@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use http::Method;
@@ -12,7 +12,9 @@ use rustls::pki_types::ServerName;
 use tokio::net::lookup_host;
 
 use crate::cluster::fleet::registrations::{RegistrationRequest, RegistrationResponse};
+use crate::daemon::address_change::own_ip_towards;
 use crate::error::Chain;
+use crate::state::machine_name;
 use crate::tls::{KeyPair, TICKET_SERVER_NAME};
 
 /// How long the resolver and one member may take to answer.
@@ -75,7 +77,7 @@ impl Requests {
         for address in addresses {
             let request = RegistrationRequest {
                 secret: ticket.secret.clone(),
-                name: host_name()?,
+                name: machine_name().parse::<Name>().or_else(|_| NAME_UNKNOWN.parse())?,
                 address: local_address(address, port)?,
                 version: version.to_owned(),
                 run: self.run,
@@ -106,9 +108,8 @@ impl Requests {
 
     /// The address at which the members can reach this machine: the local one of the connection that worked last.
     pub fn own_address(&self, port: u16) -> Result<Address, RequestError> {
-        let member = self.known.first().copied();
-        let unknown = || RequestError::Unreachable { tried: Vec::new() };
-        member.ok_or_else(unknown).and_then(|member| local_address(member, port))
+        let member = self.known.first().ok_or(RequestError::Unreachable { tried: Vec::new() })?;
+        local_address(*member, port)
     }
 
     /// The addresses to try, and the host names that have none.
@@ -127,23 +128,7 @@ impl Requests {
     }
 }
 
-/// The address that this machine uses towards a member, with the port of its own. Connecting a UDP socket sends
-/// nothing.
+/// The address that this machine uses towards a member, with the port of its own.
 fn local_address(member: Address, port: u16) -> Result<Address, RequestError> {
-    let any: IpAddr = match member.ip() {
-        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let local = || {
-        let socket = UdpSocket::bind((any, 0))?;
-        socket.connect(member.socket_addr())?;
-        socket.local_addr()
-    };
-    let local = local().map_err(RequestError::NoAddress)?;
-    Ok(SocketAddr::new(local.ip(), port).into())
-}
-
-fn host_name() -> Result<Name, RequestError> {
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    Ok(host.parse::<Name>().or_else(|_| NAME_UNKNOWN.parse())?)
+    Ok(SocketAddr::new(own_ip_towards(member).map_err(RequestError::NoAddress)?, port).into())
 }
