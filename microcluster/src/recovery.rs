@@ -209,9 +209,7 @@ impl PreparedRecovery {
 
 impl LogPosition {
     fn of(outline: &Outline) -> LogPosition {
-        outline
-            .last
-            .map_or_else(LogPosition::default, |last| LogPosition { term: last.leader_id.term, index: last.index })
+        outline.last.map(|last| LogPosition { term: last.leader_id.term, index: last.index }).unwrap_or_default()
     }
 }
 

@@ -30,10 +30,6 @@ pub(crate) enum ArchiveError {
 pub(crate) struct Files<'a, R: Read>(tar::Entries<'a, R>);
 
 impl<'a, R: Read> Files<'a, R> {
-    pub fn of(tar: &'a mut tar::Archive<R>) -> Result<Self, ArchiveError> {
-        tar.entries().map(Files).map_err(corrupt)
-    }
-
     /// Reads the next file into memory.
     pub fn text(&mut self, name: &str) -> Result<Vec<u8>, ArchiveError> {
         let mut text = Vec::new();
@@ -66,7 +62,7 @@ pub(crate) fn read_all<R: Read, T, E: From<ArchiveError>>(
     read: impl FnOnce(&mut Files<'_, R>) -> Result<T, E>,
 ) -> Result<T, E> {
     let mut tar = tar::Archive::new(unzipped);
-    let mut files = Files::of(&mut tar)?;
+    let mut files = Files(tar.entries().map_err(corrupt)?);
     let result = read(&mut files)?;
     if files.0.next().is_some() {
         return Err(corrupt("it has an unexpected file at its end").into());
@@ -78,6 +74,13 @@ pub(crate) fn read_all<R: Read, T, E: From<ArchiveError>>(
         return Err(corrupt("unexpected data follows the archive").into());
     }
     Ok(result)
+}
+
+/// Reads only the description, which is the first file.
+pub(crate) fn describe<T: DeserializeOwned>(unzipped: impl Read, name: &str, known: u32) -> Result<T, ArchiveError> {
+    let mut tar = tar::Archive::new(unzipped);
+    let text = Files(tar.entries().map_err(corrupt)?).text(name)?;
+    parse(name, &text, known)
 }
 
 /// Parses the description in the file `name`, if it has the format `known`.

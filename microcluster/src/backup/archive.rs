@@ -16,7 +16,7 @@ pub(super) use crate::tar_gz::{ArchiveError, corrupt, unzipped};
 
 /// The version of the format. Other versions are rejected.
 pub(super) const FORMAT: u32 = 1;
-const DESCRIPTION: &str = "backup.json";
+pub(super) const DESCRIPTION: &str = "backup.json";
 const STATE: &str = "state.db";
 const SUMS: &str = "SHA256SUMS";
 

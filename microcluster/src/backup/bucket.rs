@@ -19,6 +19,7 @@ use super::archive::ArchiveError;
 use super::restore_source::SourceError;
 use super::validation::BackupError;
 use crate::db::ReplayError;
+use crate::error::chain;
 use crate::s3::{AddressError, S3, S3Address, S3Error, SettingsError};
 use crate::tasks::TaskLost;
 use encryption::{DecryptError, Key, KeyError};
@@ -166,7 +167,7 @@ impl fmt::Display for BackupBucket {
 
 impl From<BucketError> for BackupError {
     fn from(error: BucketError) -> BackupError {
-        BackupError::of(&error)
+        BackupError { reason: chain(&error) }
     }
 }
 

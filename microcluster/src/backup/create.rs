@@ -69,7 +69,7 @@ pub(super) fn describe_state(
 ) -> io::Result<()> {
     let joined = members.into_iter().filter(|row| !row.role.is_joining());
     description.members = joined.map(|row| (row.identity.name, row.identity.address)).collect();
-    description.schema = kinds(level);
+    description.schema = level.all_kinds().collect();
     description.database_bytes = std::fs::metadata(file)?.len();
     Ok(())
 }
@@ -116,11 +116,6 @@ impl Write for Pipe {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-/// The versions of a level by their names in `core_schema`.
-pub(super) fn kinds(level: &Level) -> std::collections::BTreeMap<String, u64> {
-    level.all_kinds().collect()
 }
 
 impl From<CreateError> for Error {

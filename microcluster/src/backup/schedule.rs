@@ -15,7 +15,7 @@ use super::create::{CreateError, take};
 use super::disk_space::Bounded;
 use super::identity::{Identity, first_term};
 use super::retention::{BackupFiles, FolderError, Lineage};
-use super::schedule_lock::{LockOutcome, Phase};
+use super::schedule_lock::{Phase, ScheduleLock};
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
 use crate::db::{self, DiskSpace, SnapshotError, check_space};
@@ -34,7 +34,7 @@ const RECORD: &str = "last_backup.json";
 /// The state of this member's scheduled backups.
 #[derive(Debug)]
 pub(crate) struct Backups {
-    turn: LockOutcome,
+    turn: ScheduleLock,
     begun: Instant,
     last: Mutex<LastTry>,
 }
@@ -69,7 +69,7 @@ enum MakeError {
 
 impl Default for Backups {
     fn default() -> Backups {
-        Backups { turn: LockOutcome::default(), begun: Instant::now(), last: Mutex::default() }
+        Backups { turn: ScheduleLock::default(), begun: Instant::now(), last: Mutex::default() }
     }
 }
 
@@ -163,17 +163,13 @@ async fn release_space(node: &Node) {
 
 /// Removes the tables that a restore has replaced, and returns whether there were any.
 fn forget_replaced(node: &Node) -> bool {
-    match node.system_db.forget_replaced() {
-        Ok(true) => {
-            tracing::warn!("disk space is low: deleted the tables that the last restore replaced");
-            true
-        }
-        Ok(false) => false,
-        Err(e) => {
-            tracing::warn!(error = %e, "cannot delete the tables that the last restore replaced");
-            false
-        }
+    let forgotten = node.system_db.forget_replaced();
+    match &forgotten {
+        Ok(true) => tracing::warn!("disk space is low: deleted the tables that the last restore replaced"),
+        Ok(false) => {}
+        Err(e) => tracing::warn!(error = %e, "cannot delete the tables that the last restore replaced"),
     }
+    forgotten.unwrap_or(false)
 }
 
 /// Makes a backup if one is due, and returns how long to wait.

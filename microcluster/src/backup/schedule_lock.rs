@@ -20,7 +20,7 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// Whether this member makes a backup.
 #[derive(Debug, Default)]
-pub(super) struct LockOutcome(Mutex<Phase>);
+pub(super) struct ScheduleLock(Mutex<Phase>);
 
 /// The state of a member's own backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,9 +43,9 @@ enum Next {
 }
 
 /// It is this member's turn until this is dropped.
-pub(super) struct Held<'a>(&'a LockOutcome);
+pub(super) struct Held<'a>(&'a ScheduleLock);
 
-impl LockOutcome {
+impl ScheduleLock {
     /// Waits until no other member makes a backup.
     pub async fn take(&self, node: &Node) -> Held<'_> {
         let begun = Instant::now();

@@ -11,18 +11,13 @@ use super::restore::{is_disk_full, prepare};
 use super::restore_source::{Kind, SourceError, unpack_kind};
 use crate::db::without_depth_limit;
 use crate::error::Chain;
+use crate::tar_gz;
 
 /// Why a backup cannot be read, or cannot be written to a bucket.
 #[derive(Debug, thiserror::Error)]
 #[error("{reason}")]
 pub struct BackupError {
-    reason: String,
-}
-
-impl BackupError {
-    pub(super) fn of(error: &(dyn std::error::Error + 'static)) -> BackupError {
-        BackupError { reason: Chain(error).to_string() }
-    }
+    pub(super) reason: String,
 }
 
 /// The result of [`validate_backup`].
@@ -93,23 +88,8 @@ fn open_archive<'a>(path: &Path, read: impl FnMut(u64) + 'a) -> Result<Box<dyn R
 
 /// As [`describe_backup`], for the first bytes of a file.
 pub(super) fn describe(source: impl Read) -> Result<Option<BackupDescription>, SourceError> {
-    /// Stops reading after the description.
-    enum Stop {
-        Described(Box<BackupDescription>),
-        Failed(ArchiveError),
-    }
-    impl From<ArchiveError> for Stop {
-        fn from(error: ArchiveError) -> Stop {
-            Stop::Failed(error)
-        }
-    }
     let Kind::Backup(unzipped) = Kind::of(source)? else { return Ok(None) };
-    let described = |found: &BackupDescription| Err(Stop::Described(Box::new(found.clone())));
-    match archive::read::<Stop>(unzipped, &mut io::sink(), described) {
-        Ok(found) => Ok(Some(found)),
-        Err(Stop::Described(found)) => Ok(Some(*found)),
-        Err(Stop::Failed(e)) => Err(e.into()),
-    }
+    Ok(Some(tar_gz::describe(unzipped, archive::DESCRIPTION, archive::FORMAT)?))
 }
 
 fn open(path: &Path) -> Result<File, BackupError> {

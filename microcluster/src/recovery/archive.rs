@@ -16,7 +16,7 @@ use crate::cluster::RaftMember;
 use crate::db::recovery::RecoveryId;
 use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_SECRET, StateDir, failed, remove_file, sync_directory};
-use crate::tar_gz::{self, ArchiveError, Files};
+use crate::tar_gz::{self, ArchiveError};
 
 /// The version of the archive's format. Others are rejected.
 pub(super) const FORMAT: u32 = 2;
@@ -122,8 +122,7 @@ pub(super) fn write(state: &Path, meta: Meta, to: &Path) -> Result<(), FileError
 
 /// Reads the description of an archive.
 pub(super) fn read_meta(path: &Path) -> Result<Meta, ReadError> {
-    let mut tar = tar::Archive::new(tar_gz::unzipped(File::open(path).map_err(failed("open", path))?));
-    Ok(tar_gz::parse(META, &Files::of(&mut tar)?.text(META)?, FORMAT)?)
+    Ok(tar_gz::describe(tar_gz::unzipped(File::open(path).map_err(failed("open", path))?), META, FORMAT)?)
 }
 
 /// Reads an archive to its end, and writes its state into an existing file.

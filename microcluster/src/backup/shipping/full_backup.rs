@@ -8,8 +8,8 @@ use microcluster_client::{Backoff, BackupGap, EventKind};
 use super::ownership_check::Expectation;
 use super::status::Work;
 use super::{RETRY_DELAY, ShipError, Shipper, object_format, sleep_unless_requested};
-use crate::backup::bucket::{Full, timestamp};
-use crate::backup::create::{CreateError, kinds, take};
+use crate::backup::bucket::{Full, Part, timestamp};
+use crate::backup::create::{CreateError, take};
 use crate::config::BackupSchedule;
 use crate::db::{self, Consistency, level};
 use crate::s3::{Rejection, S3Error};
@@ -109,7 +109,7 @@ impl Shipper<'_> {
     }
 
     async fn level(&self) -> Result<u64, db::Error> {
-        Ok(Full::level_of(&kinds(&self.node.system_db.read(Consistency::Local, level).await?)))
+        Ok(Full::level_of(&self.node.system_db.read(Consistency::Local, level).await?.all_kinds().collect()))
     }
 
     /// Returns when the level of the cluster changes. The watch also fires for other schema changes.
@@ -168,10 +168,8 @@ impl Shipper<'_> {
             // A server may acknowledge a deletion without carrying it out.
             let first = parts.first().map(|part| part.object.name.clone());
             let is_last = parts.len() < DELETE_BATCH || first == previous;
-            let parts = stream::iter(parts).map(Ok);
-            parts
-                .try_for_each_concurrent(DELETES_MAX, |part| async move { bucket.s3.delete(&part.object.name).await })
-                .await?;
+            let delete = |part: Part| async move { bucket.s3.delete(&part.object.name).await };
+            stream::iter(parts).map(Ok).try_for_each_concurrent(DELETES_MAX, delete).await?;
             if is_last {
                 return Ok(());
             }
