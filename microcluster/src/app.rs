@@ -240,13 +240,11 @@ impl App {
         let authority = read_file(&self.state_dir.join("cluster.ca"))?;
         // An authority needs a server name: without it the client would accept any certificate that the authority has
         // signed.
-        match (authority, certificate.server_names().next()) {
-            (Some(authority), Some(name)) => {
-                let trust = ServerTrust::Authority { certificate: authority, name: name.to_str().into_owned() };
-                Ok(Client::tls(address, Some(&identity), &trust)?)
-            }
-            _ => Ok(Client::tls(address, Some(&identity), &ServerTrust::Pinned(certificate.fingerprint))?),
-        }
+        let trust = match (authority, certificate.server_names().next()) {
+            (Some(certificate), Some(name)) => ServerTrust::Authority { certificate, name: name.to_str().into_owned() },
+            _ => ServerTrust::Pinned(certificate.fingerprint),
+        };
+        Ok(Client::tls(address, Some(&identity), &trust)?)
     }
 
     /// Returns a client for the server at `address` that trusts only the given PEM certificate.

@@ -21,11 +21,13 @@ pub(crate) use secret_path::printable_path;
 /// let error = Error::not_found("no node named \"n7\"");
 /// assert_eq!(error.status(), 404);
 /// ```
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
 pub struct Error {
     status: StatusCode,
     message: String,
     retry_after_seconds: Option<u32>,
+    #[source]
     source: Option<Box<dyn StdError + Send + Sync>>,
 }
 
@@ -117,18 +119,6 @@ impl Error {
     }
 }
 
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl StdError for Error {
-    fn source(&self) -> Option<&(dyn StdError + 'static)> {
-        self.source.as_deref().map(|source| source as &(dyn StdError + 'static))
-    }
-}
-
 /// An error that stops the daemon. [`Builder::run`](crate::Builder::run) returns it.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}")]
@@ -153,7 +143,7 @@ impl Fatal {
 }
 
 /// An error and all its causes in one line, for the log.
-pub(crate) struct Chain<'a>(pub &'a (dyn StdError + 'static));
+pub(crate) struct Chain<'a>(pub &'a dyn StdError);
 
 impl fmt::Display for Chain<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -168,15 +158,8 @@ impl fmt::Display for Chain<'_> {
 }
 
 /// An error with its causes, on one line.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
+pub(crate) fn chain(error: &dyn StdError) -> String {
+    Chain(error).to_string()
 }
 
 #[cfg(test)]

@@ -123,18 +123,13 @@ async fn own(state: &State) -> Vec<Outcome> {
         Lifecycle::Member(node) => (node.upgrades.check_serving().map_err(Error::from), node.has_quorum().await),
         other => (Err(other.not_now().into()), false),
     };
-    let started = state.is_started().then_some(()).ok_or_else(|| LifecycleError::Starting.to_string());
-    let quorum = has_quorum.then_some(()).ok_or_else(|| "too few members of the cluster can be reached".to_owned());
+    let started = (!state.is_started()).then(|| LifecycleError::Starting.to_string());
     let quorum = match state.node() {
-        Ok(node) if has_quorum => node.announcer.check_recorded().await,
-        _ => quorum,
+        Ok(node) if has_quorum => node.announcer.check_recorded().await.err(),
+        _ => (!has_quorum).then(|| "too few members of the cluster can be reached".to_owned()),
     };
-    let outcomes = [started, member.map_err(|e| e.message().to_owned()), quorum];
-    OWN[1..]
-        .iter()
-        .zip(outcomes)
-        .map(|(name, checked)| Outcome { name: (*name).to_owned(), failure: checked.err() })
-        .collect()
+    let failures = [started, member.err().map(|e| e.message().to_owned()), quorum];
+    OWN[1..].iter().zip(failures).map(|(name, failure)| Outcome { name: (*name).to_owned(), failure }).collect()
 }
 
 impl fmt::Debug for Check {

@@ -54,22 +54,19 @@ pub struct WebTls {
 
 /// Why a request failed. Messages omit the path and query, because these can contain secrets.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)]
 pub enum WebError {
     /// The CA file is missing or invalid.
     #[error("cannot read the certificates in {}: {reason}", .path.display())]
-    #[allow(missing_docs)]
     Authorities { path: PathBuf, reason: String },
     /// The connection failed.
     #[error("no response from {server}: {reason}")]
-    #[allow(missing_docs)]
     Connection { server: String, reason: String },
     /// The request timed out.
     #[error("no response from {server} within {} s", .after.as_secs())]
-    #[allow(missing_docs)]
     Timeout { server: String, after: Duration },
     /// The response exceeds the caller's size limit.
     #[error("the response from {server} has more than {bytes_max} bytes")]
-    #[allow(missing_docs)]
     TooLarge { server: String, bytes_max: usize },
 }
 

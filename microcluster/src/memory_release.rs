@@ -3,7 +3,6 @@
 //! The C allocator retains free memory below a block that is still in use. After serving 256 clients,
 //! that was a quarter of a daemon's memory.
 
-use std::future::Future;
 use std::time::Duration;
 
 use rustix::time::{ClockId, Timespec, clock_gettime};

@@ -102,22 +102,19 @@ impl State {
         commands: mpsc::Sender<Command>,
         audit: Option<AuditLog>,
     ) -> State {
-        let lifecycle = watch::Sender::new(Lifecycle::Starting);
-        let (started, stopping) = (CancellationToken::new(), CancellationToken::new());
-        let (metrics, request_slots) = (Metrics::default(), FairShare::new(settings.requests_max));
         let shared = Shared {
+            request_slots: FairShare::new(settings.requests_max),
             settings,
             values,
             roots,
             dir,
-            lifecycle,
+            lifecycle: watch::Sender::new(Lifecycle::Starting),
             commands,
             server_certificate,
-            metrics,
+            metrics: Metrics::default(),
             audit,
-            request_slots,
-            started,
-            stopping,
+            started: CancellationToken::new(),
+            stopping: CancellationToken::new(),
         };
         State(Arc::new(shared), None)
     }
@@ -432,10 +429,8 @@ impl State {
 
     /// The state for a job, whose writes are rejected once the fence is closed.
     pub(crate) fn for_job(&self, node: Arc<Node>, cancelled: CancellationToken, fence: Fence) -> State {
-        State(
-            self.0.clone(),
-            Some(Arc::new(HookCall { node: Some(node), cancelled, new_identity: None, fence: Some(fence) })),
-        )
+        let call = HookCall { node: Some(node), cancelled, new_identity: None, fence: Some(fence) };
+        State(self.0.clone(), Some(Arc::new(call)))
     }
 
     /// Cancelled when the daemon begins to stop.

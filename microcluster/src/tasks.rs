@@ -1,6 +1,5 @@
 //! Task supervision. All tasks are spawned here, so that each has an owner that cancels and joins it.
 
-use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -34,18 +33,11 @@ struct Group {
 /// Why a task has no result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TaskLost {
-    /// The task panicked.
     #[error("the task {task} panicked")]
-    Panicked {
-        /// The task's name.
-        task: &'static str,
-    },
+    Panicked { task: &'static str },
     /// The shutdown of its group dropped the task.
     #[error("the task {task} was cancelled")]
-    CutOff {
-        /// The task's name.
-        task: &'static str,
-    },
+    CutOff { task: &'static str },
 }
 
 impl Tasks {
@@ -111,18 +103,11 @@ impl Tasks {
         if tokio::time::timeout(drain, self.0.tracker.wait()).await.is_ok() {
             return;
         }
-        tracing::debug!(
-            purpose = self.0.purpose,
-            tasks = self.0.tracker.len(),
-            "cancelling tasks that have not finished after {drain:?}"
-        );
-        self.0.abort.cancel();
-        if tokio::time::timeout(ABORT_WAIT, self.0.tracker.wait()).await.is_err() {
-            tracing::error!(
-                purpose = self.0.purpose,
-                tasks = self.0.tracker.len(),
-                "some tasks did not stop; a thread is blocked"
-            );
+        let Group { purpose, tracker, abort, .. } = &*self.0;
+        tracing::debug!(purpose, tasks = tracker.len(), "cancelling tasks that have not finished after {drain:?}");
+        abort.cancel();
+        if tokio::time::timeout(ABORT_WAIT, tracker.wait()).await.is_err() {
+            tracing::error!(purpose, tasks = tracker.len(), "some tasks did not stop; a thread is blocked");
         }
     }
 
@@ -139,13 +124,10 @@ impl Tasks {
             let caught = AssertUnwindSafe(future).catch_unwind();
             tokio::select! {
                 biased;
-                outcome = caught => match outcome {
-                    Ok(value) => Ok(value),
-                    Err(panic) => {
-                        tracing::error!(task = name, panic = panic_message(&*panic), "a task panicked");
-                        Err(TaskLost::Panicked { task: name })
-                    }
-                },
+                outcome = caught => outcome.map_err(|panic| {
+                    tracing::error!(task = name, panic = panic_message(&*panic), "a task panicked");
+                    TaskLost::Panicked { task: name }
+                }),
                 () = abort.cancelled() => Err(TaskLost::CutOff { task: name }),
             }
         })
@@ -172,11 +154,8 @@ pub(crate) async fn caught<T: Send + 'static>(work: impl FnOnce() -> T + Send + 
 
 /// The message of a panic.
 pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
-    panic
-        .downcast_ref::<&str>()
-        .copied()
-        .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
-        .unwrap_or("no message")
+    let literal = panic.downcast_ref::<&str>().copied();
+    literal.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
 }
 
 #[cfg(test)]

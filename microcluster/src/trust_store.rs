@@ -1,15 +1,15 @@
 //! The certificates of trusted members, as a value that tasks can watch. `truststore/` caches it on disk.
 
 use std::collections::HashMap;
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fs, io};
 
 use microcluster_client::{Address, Fingerprint, FingerprintError, HostAddress, MemberLocal, Name, text};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::state_dir::{FileError, MODE_PUBLIC, remove_file, sync_directory, write_file};
+use crate::state_dir::{FileError, MODE_PUBLIC, failed, remove_file, sync_directory, write_file};
 use crate::yaml;
 
 /// How much of a longer name its file's name holds, before the fingerprint.
@@ -139,11 +139,7 @@ impl TrustSet {
         let stored = || self.certificates().filter(|member| member.trusted_as == TrustedAs::Member);
         for member in stored() {
             let path = truststore.join(file_name(member));
-            let text = yaml::to_string(&member.stored()).map_err(|e| FileError {
-                action: "write",
-                path: path.clone(),
-                source: std::io::Error::other(e),
-            })?;
+            let text = yaml::to_string(&member.stored()).map_err(|e| failed("write", &path)(io::Error::other(e)))?;
             // A file that cannot be read is replaced, too.
             if !fs::read(&path).is_ok_and(|stored| stored == text.as_bytes()) {
                 write_file(&path, text.as_bytes(), MODE_PUBLIC)?;
@@ -173,8 +169,8 @@ impl TrustSet {
                 _ => continue,
             };
             let content = match fs::read(&path) {
-                Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
-                read => read.map_err(|source| FileError { action: "read", path: path.clone(), source })?,
+                Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
+                read => read.map_err(failed("read", &path))?,
             };
             let parsed = text::read_to_string(content.as_slice(), usize::MAX)
                 .map_err(|e| e.to_string())

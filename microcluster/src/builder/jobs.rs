@@ -1,6 +1,5 @@
 //! Builder methods for jobs and presence groups.
 
-use std::future::Future;
 use std::time::Duration;
 
 use super::Builder;

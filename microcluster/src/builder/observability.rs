@@ -95,23 +95,15 @@ impl Builder {
 
     /// Lets operators change the application's log levels at runtime, as in `microctl log debug`. `change` applies the
     /// new levels, if any are given. It returns the levels in effect, or the reason why the new ones are invalid.
-    pub fn log_levels(
-        mut self,
-        change: impl Fn(Option<&str>) -> std::result::Result<String, String> + Send + Sync + 'static,
-    ) -> Self {
-        self.application.values.insert(Arc::new(LogLevels(Arc::new(change))));
-        self
+    pub fn log_levels(self, change: impl Fn(Option<&str>) -> Result<String, String> + Send + Sync + 'static) -> Self {
+        self.shared(Arc::new(LogLevels(Arc::new(change))))
     }
 
     /// Provides the profiler for `microctl debug --cpu-profile`. `sample` runs on a thread where it may block, and
     /// never concurrently. It samples the process for the given time, and returns folded stacks (`a;b;c COUNT` on each
     /// line) or the reason for a failure.
-    pub fn cpu_profiler(
-        mut self,
-        sample: impl Fn(Duration) -> std::result::Result<String, String> + Send + Sync + 'static,
-    ) -> Self {
-        self.application.values.insert(Arc::new(CpuProfiler { sample: Box::new(sample), turn: Arc::default() }));
-        self
+    pub fn cpu_profiler(self, sample: impl Fn(Duration) -> Result<String, String> + Send + Sync + 'static) -> Self {
+        self.shared(Arc::new(CpuProfiler { sample: Box::new(sample), turn: Arc::default() }))
     }
 
     /// Declares a setting that must be equal on all members. `microctl status` reports members whose values differ.

@@ -1,6 +1,5 @@
 //! Clients with which handlers and hooks call other members.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

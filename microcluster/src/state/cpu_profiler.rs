@@ -1,6 +1,5 @@
 //! The CPU profiler that an application can provide for bug reports.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,10 +13,4 @@ pub(crate) struct CpuProfiler {
     pub sample: Box<Sample>,
     /// Locked while a profile is running.
     pub turn: Arc<Mutex<()>>,
-}
-
-impl fmt::Debug for CpuProfiler {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("CpuProfiler")
-    }
 }

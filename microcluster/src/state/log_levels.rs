@@ -1,6 +1,5 @@
 //! The application's log levels, which can be changed at runtime.
 
-use std::fmt;
 use std::sync::Arc;
 
 /// Changes the levels if some are given, and returns those in force.
@@ -9,9 +8,3 @@ type Change = dyn Fn(Option<&str>) -> Result<String, String> + Send + Sync;
 /// How the application changes the levels of its log.
 #[derive(Clone)]
 pub(crate) struct LogLevels(pub Arc<Change>);
-
-impl fmt::Debug for LogLevels {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("LogLevels")
-    }
-}

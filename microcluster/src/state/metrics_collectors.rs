@@ -44,9 +44,7 @@ impl Measurements {
                 match tokio::time::timeout(TIMEOUT, measured).await {
                     Ok(Ok(Ok(()))) => {}
                     Ok(Ok(Err(error))) => tracing::warn!(error = %Chain(&error), "metrics collector failed"),
-                    Ok(Err(panic)) => {
-                        tracing::warn!(panic = panic_message(&*panic), "metrics collector panicked");
-                    }
+                    Ok(Err(panic)) => tracing::warn!(panic = panic_message(&*panic), "metrics collector panicked"),
                     Err(_) => tracing::warn!("metrics collector timed out after {TIMEOUT:?}"),
                 }
             }

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::key_pair::{KeyPair, KeyPairError, SharedPair};
 use crate::state_dir::{
-    FileError, KeyPairPaths, MODE_PUBLIC, MODE_SECRET, StateDir, read_file, remove_file, sync_directory, write_file,
+    FileError, KeyPairPaths, MODE_PUBLIC, MODE_SECRET, StateDir, failed, read_file, remove_file, sync_directory,
+    write_file,
 };
 
 /// A key pair cannot be read.
@@ -64,9 +65,7 @@ pub(crate) fn install(dir: &StateDir, name: &str, new: &SharedPair, from_cluster
     if replacement.is_in_place(&paths) {
         return Ok(false);
     }
-    let unwritable =
-        |e: serde_json::Error| FileError { action: "write", path: paths.pending.clone(), source: e.into() };
-    let json = serde_json::to_vec(&replacement).map_err(unwritable)?;
+    let json = serde_json::to_vec(&replacement).map_err(|e| failed("write", &paths.pending)(e.into()))?;
     write_file(&paths.pending, &json, MODE_SECRET)?;
     replacement.carry_out(&paths)?;
     Ok(true)
@@ -93,10 +92,7 @@ pub(crate) fn finish_installs(dir: &StateDir) -> Result<(), FileError> {
 impl Replacement {
     fn is_in_place(&self, paths: &KeyPairPaths) -> bool {
         // A file that is missing or cannot be read counts as empty.
-        let holds = |path, text: &str| match fs::read(path) {
-            Ok(bytes) => bytes == text.as_bytes(),
-            Err(_) => text.is_empty(),
-        };
+        let holds = |path, text: &str| fs::read(path).unwrap_or_default() == text.as_bytes();
         !paths.pending.exists()
             && paths.shared.exists() == self.is_shared
             && holds(&paths.certificate, &self.certificate)

@@ -188,16 +188,15 @@ impl Certificate {
             date.ok_or_else(|| CertificateError::X509("its dates cannot be represented".into()))
         };
         let (valid_from, expires_at) = (date(parsed.validity().not_before)?, date(parsed.validity().not_after)?);
-        let texts = |values: &[&str]| values.iter().map(ToString::to_string).collect::<Vec<_>>();
         let alternative = parsed.subject_alternative_name().map_err(|e| x509(&e))?;
         let (names, addresses) = match alternative {
             Some(alternative) => {
                 let all = &alternative.value.general_names;
-                (texts(&all.iter().filter_map(dns_name).collect::<Vec<_>>()), all.iter().filter_map(address).collect())
+                (all.iter().filter_map(dns_name).collect(), all.iter().filter_map(address).collect())
             }
             None => {
                 let common = parsed.subject().iter_common_name();
-                (texts(&common.filter_map(|name| name.as_str().ok()).collect::<Vec<_>>()), Vec::new())
+                (common.filter_map(|name| name.as_str().ok()).map(str::to_owned).collect(), Vec::new())
             }
         };
         let is_generated = parsed.subject().iter_organization().any(|name| name.as_str() == Ok(ORGANIZATION));
@@ -262,11 +261,9 @@ fn address(name: &GeneralName<'_>) -> Option<IpAddr> {
     v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from)).ok()
 }
 
-fn dns_name<'a>(name: &GeneralName<'a>) -> Option<&'a str> {
-    match name {
-        GeneralName::DNSName(name) => Some(name),
-        _ => None,
-    }
+fn dns_name(name: &GeneralName<'_>) -> Option<String> {
+    let GeneralName::DNSName(name) = name else { return None };
+    Some((*name).to_owned())
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -86,7 +86,7 @@ impl ResolvesServerCert for ClusterResolver {
 /// The TLS configuration of a listener that presents `certificate`.
 pub(crate) fn server_config(certificate: impl ResolvesServerCert + 'static) -> Result<ServerConfig, Error> {
     let provider = microcluster_client::crypto_provider();
-    let verifier = AnyClientCertificate::new(&provider);
+    let verifier = AnyClientCertificate { algorithms: provider.signature_verification_algorithms };
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(Arc::new(verifier))
@@ -103,12 +103,6 @@ pub(crate) fn server_config(certificate: impl ResolvesServerCert + 'static) -> R
 #[derive(Debug)]
 struct AnyClientCertificate {
     algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl AnyClientCertificate {
-    fn new(provider: &CryptoProvider) -> Self {
-        AnyClientCertificate { algorithms: provider.signature_verification_algorithms }
-    }
 }
 
 impl ClientCertVerifier for AnyClientCertificate {
