@@ -10,14 +10,8 @@ use crate::wire::request::IncludeObject;
 
 /// The column for kinds that declare none.
 pub(crate) fn age() -> Column {
-    Column {
-        name: "Age".into(),
-        type_name: "date".into(),
-        format: String::new(),
-        description: "The time since the object was created".into(),
-        priority: 0,
-        value: ColumnValue::Age(|object| object["metadata"]["creationTimestamp"].clone()),
-    }
+    let created = ColumnValue::Age(|object| object["metadata"]["creationTimestamp"].clone());
+    Column { description: "The time since the object was created".into(), ..Column::new("Age", "date", created) }
 }
 
 /// Whether one of the columns is for the name. Else the name comes first.

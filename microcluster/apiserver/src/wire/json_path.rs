@@ -37,31 +37,24 @@ enum Step {
 /// The longer ones come first.
 const COMPARISONS: [&str; 6] = ["==", "!=", "<=", ">=", "<", ">"];
 
-/// Why a path cannot be used.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{reason}")]
-pub(crate) struct PathError {
-    reason: String,
-}
-
 impl JsonPath {
-    /// Reads a path that begins with a dot: `.spec.hosts[0].name`.
-    pub fn parse(text: &str) -> Result<JsonPath, PathError> {
+    /// Reads a path that begins with a dot: `.spec.hosts[0].name`. `None` if it is invalid or unsupported.
+    pub fn parse(text: &str) -> Option<JsonPath> {
         if !text.starts_with(['.', '[']) {
-            return Err(wrong("a path must start with a dot, such as .spec.replicas"));
+            return None;
         }
         let (mut steps, mut rest) = (Vec::new(), text);
         while !rest.is_empty() {
             if let Some(after) = rest.strip_prefix("..") {
                 if steps.contains(&Step::Below) {
-                    return Err(wrong("a path can have only one .."));
+                    return None;
                 }
                 steps.push(Step::Below);
                 rest = if after.starts_with('[') { after } else { &rest[1..] };
             }
             let (step, after) = match rest.strip_prefix('[') {
                 Some(inside) => {
-                    let end = closing(inside).ok_or_else(|| wrong("a [ has no ]"))?;
+                    let end = closing(inside)?;
                     (bracket(inside[..end].trim())?, &inside[end + 1..])
                 }
                 None => field(rest.strip_prefix('.').unwrap_or(rest))?,
@@ -69,10 +62,10 @@ impl JsonPath {
             steps.push(step);
             rest = after;
             if steps.len() > DEPTH_MAX {
-                return Err(wrong("the path exceeds the maximum nesting depth"));
+                return None;
             }
         }
-        Ok(JsonPath(steps))
+        Some(JsonPath(steps))
     }
 
     /// All values at the path.
@@ -157,7 +150,7 @@ fn compare(candidate: &Value, name: &str, value: &Value) -> bool {
 }
 
 /// A field after its dot. A backslash takes the next character as it is.
-fn field(text: &str) -> Result<(Step, &str), PathError> {
+fn field(text: &str) -> Option<(Step, &str)> {
     let (mut name, mut characters) = (String::new(), text.char_indices());
     let mut end = text.len();
     while let Some((index, character)) = characters.next() {
@@ -171,42 +164,34 @@ fn field(text: &str) -> Result<(Step, &str), PathError> {
         }
     }
     match name.as_str() {
-        "" => Err(wrong("expected a field name after the dot")),
-        "*" => Ok((Step::All, &text[end..])),
-        _ => Ok((Step::Field(name), &text[end..])),
+        "" => None,
+        "*" => Some((Step::All, &text[end..])),
+        _ => Some((Step::Field(name), &text[end..])),
     }
 }
 
 /// What is between two brackets. Nothing stands for the first item.
-fn bracket(text: &str) -> Result<Step, PathError> {
+fn bracket(text: &str) -> Option<Step> {
     if text == "*" {
-        return Ok(Step::All);
+        return Some(Step::All);
     }
     if let Ok(index) = if text.is_empty() { Ok(0) } else { text.parse() } {
-        return Ok(Step::Item(index));
+        return Some(Step::Item(index));
     }
     if let Some(inside) = text.strip_prefix("?(").and_then(|text| text.strip_suffix(')')) {
         return filter(inside);
     }
     let parts: Vec<&str> = outside_quotes(text, ',');
     if parts.len() > 1 {
-        return parts.into_iter().map(|part| bracket(part.trim())).collect::<Result<_, _>>().map(Step::Several);
+        return parts.into_iter().map(|part| bracket(part.trim())).collect::<Option<_>>().map(Step::Several);
     }
-    if let Some(name) = quoted(text) {
-        return Ok(Step::Field(name.into()));
-    }
-    slice(text).ok_or_else(|| wrong(&format!("[{text}] is not supported")))
+    quoted(text).map(|name| Step::Field(name.into())).or_else(|| slice(text))
 }
 
 /// `FROM:TO:STEP`, of which each can be missing.
 fn slice(text: &str) -> Option<Step> {
-    let numbers: Option<Vec<Option<i64>>> = text
-        .split(':')
-        .map(|part| match part.trim() {
-            "" => Some(None),
-            number => number.parse().ok().map(Some),
-        })
-        .collect();
+    let number = |part: &str| if part.is_empty() { Some(None) } else { part.parse().ok().map(Some) };
+    let numbers: Option<Vec<Option<i64>>> = text.split(':').map(str::trim).map(number).collect();
     match numbers?.as_slice() {
         [from, to] => Some(Step::Slice { from: *from, to: *to, step: 1 }),
         [from, to, step] => {
@@ -217,7 +202,7 @@ fn slice(text: &str) -> Option<Step> {
     }
 }
 
-fn filter(text: &str) -> Result<Step, PathError> {
+fn filter(text: &str) -> Option<Step> {
     let comparison = COMPARISONS.into_iter().filter_map(|name| Some((text.find(name)?, name)));
     // Of two at the same place, the longer one.
     let first = comparison.min_by_key(|(place, name)| (*place, usize::MAX - name.len()));
@@ -225,21 +210,17 @@ fn filter(text: &str) -> Result<Step, PathError> {
         None => (text, None),
         Some((place, name)) => {
             let value = text[place + name.len()..].trim();
-            let value = match quoted(value) {
-                Some(text) => text.into(),
-                None => {
-                    serde_json::from_str(value).map_err(|_| wrong(&format!("{value} is not a string or a number")))?
-                }
-            };
+            let value = quoted(value).map(Value::from).or_else(|| serde_json::from_str(value).ok())?;
             (&text[..place], Some((name, value)))
         }
     };
-    let path = path.trim().strip_prefix('@').ok_or_else(|| wrong("the left side of a filter must start with @"))?;
+    let path = path.trim().strip_prefix('@')?;
     if path.contains("?(") {
-        return Err(wrong("filters cannot be nested"));
+        // Filters cannot be nested.
+        return None;
     }
     let path = if path.is_empty() { JsonPath(Vec::new()) } else { JsonPath::parse(path)? };
-    Ok(Step::Filter { path, test })
+    Some(Step::Filter { path, test })
 }
 
 /// The parts of a text between separators that are not in quotes.
@@ -276,10 +257,6 @@ fn closing(text: &str) -> Option<usize> {
         }
     }
     None
-}
-
-fn wrong(reason: &str) -> PathError {
-    PathError { reason: reason.into() }
 }
 
 #[cfg(test)]
@@ -323,10 +300,10 @@ mod tests {
     #[test]
     fn other_texts_are_refused() {
         for path in ["", "spec.a", ".", ".a..b..c", ".a[", ".a[x]", ".a[1:2:0]", ".a[?(b==1)]", ".a[?(@.b==x)]"] {
-            assert!(JsonPath::parse(path).is_err(), "{path}");
+            assert!(JsonPath::parse(path).is_none(), "{path}");
         }
         for long in [".a", "[?(@", "[", "[0,"] {
-            assert!(JsonPath::parse(&long.repeat(1_000_000)).is_err(), "{long}");
+            assert!(JsonPath::parse(&long.repeat(1_000_000)).is_none(), "{long}");
         }
     }
 }

@@ -23,7 +23,7 @@ impl Template {
         let chunk = |text: &str| {
             let (before, inside) = text.split_once('{')?;
             let (path, missing) = inside.split_once('|').unwrap_or((inside, NONE));
-            Some(Segment { before: before.into(), path: JsonPath::parse(path).ok()?, missing: missing.into() })
+            Some(Segment { before: before.into(), path: JsonPath::parse(path)?, missing: missing.into() })
         };
         text.strip_suffix('}')?.split('}').map(chunk).collect::<Option<_>>().map(Template)
     }

@@ -138,14 +138,9 @@ fn members() -> Option<Kind> {
 fn column(words: &[String]) -> Option<Column> {
     let [heading, cell, marks @ ..] = words else { return None };
     let (type_name, value) = cells::find(cell)?;
-    Some(Column {
-        name: heading.clone(),
-        type_name: type_name.into(),
-        format: if cell == "name" { "name".into() } else { String::new() },
-        description: String::new(),
-        priority: i64::from(marks.iter().any(|mark| mark == "wide")),
-        value,
-    })
+    let format = if cell == "name" { "name".into() } else { String::new() };
+    let priority = i64::from(marks.iter().any(|mark| mark == "wide"));
+    Some(Column { format, priority, ..Column::new(heading, type_name, value) })
 }
 
 fn selectable(row: &Row, of: &Type) -> Option<Vec<Selectable>> {

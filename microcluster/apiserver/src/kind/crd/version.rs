@@ -36,6 +36,13 @@ pub(crate) struct Column {
     pub value: ColumnValue,
 }
 
+impl Column {
+    pub fn new(name: &str, type_name: &str, value: ColumnValue) -> Column {
+        let (name, type_name) = (name.into(), type_name.into());
+        Column { name, type_name, format: String::new(), description: String::new(), priority: 0, value }
+    }
+}
+
 /// Where the cells of a column come from.
 #[derive(Clone, Debug)]
 pub(crate) enum ColumnValue {
@@ -143,10 +150,10 @@ fn parse_columns(columns: &Value, errors: &mut Vec<FieldError>) -> Vec<Column> {
             errors.push(wrong_field(&place, column, "name", ""));
         }
         let value = match JsonPath::parse(text(column, "/jsonPath")) {
-            Ok(path) => ColumnValue::Path(path),
+            Some(path) => ColumnValue::Path(path),
             // Kubernetes checks only the dot. An empty column is better than a kind that cannot be installed.
-            Err(_) if text(column, "/jsonPath").starts_with('.') => ColumnValue::Cell(|_| Value::Null),
-            Err(_) => {
+            None if text(column, "/jsonPath").starts_with('.') => ColumnValue::Cell(|_| Value::Null),
+            None => {
                 errors.push(wrong_field(&place, column, "jsonPath", "must be a simple json path starting with ."));
                 continue;
             }
@@ -172,7 +179,7 @@ fn parse_scale(scale: &Value, errors: &mut Vec<FieldError>) -> Option<Scale> {
     }
     let mut path = |field: &str, within: &[&str]| {
         let path = text(scale, &format!("/{field}"));
-        let parsed = JsonPath::parse(path).ok();
+        let parsed = JsonPath::parse(path);
         // Kubernetes takes an index for a part of the name, and then finds nothing.
         let parts = || path.trim_start_matches('.').split('.').collect();
         let fields = parsed.as_ref().map(|parsed| parsed.fields().unwrap_or_else(parts));
@@ -197,11 +204,11 @@ fn parse_scale(scale: &Value, errors: &mut Vec<FieldError>) -> Option<Scale> {
 fn parse_selectable(fields: &Value, schema: &Value, errors: &mut Vec<FieldError>) -> Vec<Selectable> {
     let mut parsed = Vec::new();
     for (index, field) in items(fields).iter().enumerate() {
-        let path = JsonPath::parse(text(field, "/jsonPath")).ok();
+        let path = JsonPath::parse(text(field, "/jsonPath"));
         let names = path.as_ref().and_then(JsonPath::fields);
-        let described = names
-            .as_ref()
-            .and_then(|names| names.iter().try_fold(schema, |schema, name| schema.get("properties")?.get(*name)));
+        let find =
+            |names: &Vec<&str>| names.iter().try_fold(schema, |schema, name| schema.get("properties")?.get(*name));
+        let described = names.as_ref().and_then(find);
         let type_name = described.map(|schema| text(schema, "/type")).unwrap_or_default();
         match names {
             Some(names) if ["string", "integer", "boolean"].contains(&type_name) => {

@@ -48,14 +48,7 @@ pub(crate) async fn patch_scale(
 
 /// The table of a scale.
 pub(crate) fn scale_row(scale: Value, include: IncludeObject, meta: &str) -> Value {
-    let column = |name: &str, value| Column {
-        name: name.into(),
-        type_name: "integer".into(),
-        format: String::new(),
-        description: String::new(),
-        priority: 0,
-        value: ColumnValue::Cell(value),
-    };
+    let column = |name: &str, value| Column::new(name, "integer", ColumnValue::Cell(value));
     let columns = [
         column("Desired", |scale| scale["spec"]["replicas"].clone()),
         column("Available", |scale| scale["status"]["replicas"].clone()),
@@ -80,13 +73,8 @@ async fn change(
         let replicas = check(target, &current.stored, &wanted)?;
         let mut new = current.object.clone();
         set(&mut new, &scale.replicas, replicas.into());
-        let steps = Pipeline {
-            target,
-            part: Subresource::Scale,
-            options: &options,
-            current: Some(&current),
-            origin: &Origin::Sent,
-        };
+        let (part, origin) = (Subresource::Scale, &Origin::Sent);
+        let steps = Pipeline { target, part, options: &options, current: Some(&current), origin };
         if let Some(written) = steps.run(new).await?.written() {
             return Ok(ApiResponse::ok(show(scale, &written.object)));
         }
@@ -168,9 +156,5 @@ fn show(scale: &Scale, object: &Value) -> Value {
 
 /// Sets the value at a path of fields.
 fn set(object: &mut Value, path: &[String], value: Value) {
-    match path {
-        [] => {}
-        [last] => drop(as_map(object).insert(last.clone(), value)),
-        [first, rest @ ..] => set(as_map(object).entry(first).or_insert_with(|| json!({})), rest, value),
-    }
+    *path.iter().fold(object, |parent, field| as_map(parent).entry(field).or_insert(Value::Null)) = value;
 }
