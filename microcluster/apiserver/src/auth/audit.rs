@@ -139,7 +139,7 @@ impl Audited {
         }
         if self.event.verb == "watch" && parts.status == StatusCode::OK {
             self.enter(Stage::ResponseStarted);
-            let mut ending = Ending(Some(self));
+            let mut ending = Ending(self);
             let chunks = body.into_data_stream().map(move |chunk| {
                 // The line is written when the stream is dropped, however it ends.
                 let _ = &mut ending;
@@ -197,12 +197,10 @@ impl Audited {
 }
 
 /// Writes the last line of a watch.
-struct Ending(Option<Audited>);
+struct Ending(Audited);
 
 impl Drop for Ending {
     fn drop(&mut self) {
-        if let Some(mut audited) = self.0.take() {
-            audited.enter(Stage::ResponseComplete);
-        }
+        self.0.enter(Stage::ResponseComplete);
     }
 }

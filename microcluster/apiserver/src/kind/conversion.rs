@@ -20,7 +20,7 @@ type Work = dyn Fn(Value) -> Result<Value, serde_json::Error> + Send + Sync;
 
 /// A function that makes an object of one version from one of another version.
 #[derive(Clone)]
-pub(crate) struct Conversion {
+struct Conversion {
     from: String,
     to: String,
     work: Arc<Work>,
@@ -36,19 +36,14 @@ impl fmt::Debug for Conversion {
     }
 }
 
-impl Conversion {
-    pub fn new(
-        from: impl Into<String>,
-        to: impl Into<String>,
-        work: impl Fn(Value) -> Result<Value, serde_json::Error> + Send + Sync + 'static,
-    ) -> Conversion {
-        Conversion { from: from.into(), to: to.into(), work: Arc::new(work) }
-    }
-}
-
 impl Conversions {
-    pub fn add(&mut self, conversion: Conversion) {
-        self.0.push(conversion);
+    pub fn add(
+        &mut self,
+        from: &str,
+        to: &str,
+        work: impl Fn(Value) -> serde_json::Result<Value> + Send + Sync + 'static,
+    ) {
+        self.0.push(Conversion { from: from.into(), to: to.into(), work: Arc::new(work) });
     }
 
     pub fn is_empty(&self) -> bool {
@@ -104,19 +99,17 @@ mod tests {
     use super::*;
 
     /// Adds the version to the list of those that the object went through.
-    fn step(from: &str, to: &'static str) -> Conversion {
-        Conversion::new(from, to, move |mut object| {
-            object["way"] = format!("{}{to}", object["way"].as_str().unwrap_or_default()).into();
-            object["metadata"] = json!({"uid": "other", "labels": {"to": to}});
-            Ok(object)
-        })
+    fn step(to: &str, mut object: Value) -> Value {
+        object["way"] = format!("{}{to}", object["way"].as_str().unwrap_or_default()).into();
+        object["metadata"] = json!({"uid": "other", "labels": {"to": to}});
+        object
     }
 
     #[test]
     fn an_object_takes_the_shortest_way() {
         let mut all = Conversions::default();
         for (from, to) in [("a", "b"), ("b", "a"), ("b", "c"), ("c", "d"), ("b", "d")] {
-            all.add(step(from, to));
+            all.add(from, to, move |object| Ok(step(to, object)));
         }
         let object = json!({"metadata": {"name": "h", "uid": "u"}});
         let converted = all.convert(&object, "a", "d").unwrap().unwrap();

@@ -49,7 +49,8 @@ impl Selector {
     pub fn parse(labels: &str, fields: &str, selectable: &[Selectable]) -> Result<Selector> {
         let fields = parse_fields(fields, selectable)?;
         let name = fields.iter().find(|field| field.is_equal && field.pointer == "/metadata/name");
-        Ok(Selector { labels: parse_labels(labels)?, name: name.map(|field| field.value.clone()), fields })
+        let labels = split(labels).map(parse_label).collect::<Result<_>>()?;
+        Ok(Selector { labels, name: name.map(|field| field.value.clone()), fields })
     }
 
     pub fn is_empty(&self) -> bool {
@@ -146,16 +147,8 @@ fn parse_field(part: &str, selectable: &[Selectable]) -> Result<FieldRequirement
         let message = format!("objects cannot be selected by the field {field:?}; the CRD must declare it");
         return Err(ApiError::bad_request(message));
     };
-    Ok(FieldRequirement {
-        pointer: known.pointer,
-        missing: known.missing,
-        value: unescape(value).ok_or_else(wrong)?,
-        is_equal,
-    })
-}
-
-fn parse_labels(text: &str) -> Result<Vec<Requirement>> {
-    split(text).map(parse_label).collect()
+    let value = unescape(value).ok_or_else(wrong)?;
+    Ok(FieldRequirement { pointer: known.pointer, missing: known.missing, value, is_equal })
 }
 
 fn parse_label(part: &str) -> Result<Requirement> {

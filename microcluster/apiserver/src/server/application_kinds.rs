@@ -36,8 +36,8 @@ pub(crate) struct ApplicationKinds {
     definitions: Arc<BTreeMap<String, Own>>,
     pub rules: Arc<[Rule]>,
     pub actions: Arc<[ObjectAction]>,
-    /// By the names of the definitions.
-    additions: HashMap<String, Additions>,
+    /// What the application adds to the definitions, by their names.
+    pub additions: HashMap<String, Additions>,
 }
 
 /// A definition of this daemon.
@@ -54,36 +54,29 @@ impl ApplicationKinds {
     /// `kept` is for the histories of objects that the application answers for.
     pub fn of(state: &State, kept: Kept) -> ApplicationKinds {
         let kinds = state.parts::<Kinds>();
-        let definitions = kinds.iter().flat_map(|kinds| kinds.definitions()).map(|definition| {
+        let definitions = kinds.iter().flat_map(|kinds| &kinds.definitions).map(|definition| {
             let digest = Sha256::digest(definition["spec"].to_string());
             let digest = digest.iter().map(|byte| format!("{byte:02x}")).collect();
-            (
-                name(definition).to_owned(),
-                Own { definition: definition.clone(), digest, is_provided: AtomicBool::new(false) },
-            )
+            let own = Own { definition: definition.clone(), digest, is_provided: AtomicBool::new(false) };
+            (name(definition).to_owned(), own)
         });
         let definitions: Arc<BTreeMap<String, Own>> = Arc::new(definitions.collect());
         let protection = protection(definitions.clone());
-        let rules = kinds.iter().flat_map(|kinds| kinds.rules().to_vec()).chain([protection]).collect();
-        let actions: Arc<[ObjectAction]> = kinds.iter().flat_map(|kinds| kinds.actions().to_vec()).collect();
+        let rules = kinds.iter().flat_map(|kinds| kinds.rules.clone()).chain([protection]).collect();
+        let actions: Arc<[ObjectAction]> = kinds.iter().flat_map(|kinds| kinds.actions.clone()).collect();
         let mut additions: HashMap<String, Additions> = HashMap::new();
-        for (resource, conversions) in kinds.iter().flat_map(|kinds| kinds.conversions().clone()) {
+        for (resource, conversions) in kinds.iter().flat_map(|kinds| kinds.conversions.clone()) {
             additions.entry(resource).or_default().conversions = conversions;
         }
         for action in actions.iter() {
             additions.entry(action.resource.clone()).or_default().actions.push(action.name.clone());
         }
-        let sources = kinds.iter().flat_map(|kinds| kinds.sources().to_vec()).chain([members::source()]);
+        let sources = kinds.iter().flat_map(|kinds| kinds.sources.clone()).chain([members::source()]);
         for source in sources {
             let added = additions.entry(source.resource.clone()).or_default();
             added.objects = Some(Computed::new(source, kept));
         }
         ApplicationKinds { definitions, rules, actions, additions }
-    }
-
-    /// What the application adds to the definitions, by their names.
-    pub fn additions(&self) -> &HashMap<String, Additions> {
-        &self.additions
     }
 
     /// The namespaced kinds of this daemon, with their actions.
@@ -95,10 +88,7 @@ impl ApplicationKinds {
 
     /// The definitions of this daemon by name, each with its digest.
     pub fn digests(&self) -> BTreeMap<String, String> {
-        self.definitions
-            .iter()
-            .map(|(name, application_kind)| (name.clone(), application_kind.digest.clone()))
-            .collect()
+        self.definitions.iter().map(|(name, own)| (name.clone(), own.digest.clone())).collect()
     }
 
     /// Adds the definition before the first request for a kind, because hooks run before the job that adds them all.
@@ -106,19 +96,19 @@ impl ApplicationKinds {
         if self.definitions.is_empty() {
             return Ok(());
         }
-        let Some(application_kind) = self.definitions.get(&format!("{}.{}", path.plural, path.group)) else {
+        let Some(own) = self.definitions.get(&format!("{}.{}", path.plural, path.group)) else {
             return Ok(());
         };
-        if application_kind.is_provided.load(Ordering::Relaxed) {
+        if own.is_provided.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let lacking = Box::pin(install::install(service, state, application_kind, false)).await?;
+        let lacking = Box::pin(install::install(service, state, own, false)).await?;
         if lacking.is_empty() {
             return Ok(());
         }
         Err(ApiError::unavailable(format!(
             "the kind {} is new in this release and is unavailable until all members have it; waiting for {}",
-            name(&application_kind.definition),
+            name(&own.definition),
             lacking.join(", ")
         )))
     }
@@ -127,8 +117,8 @@ impl ApplicationKinds {
     /// members.
     pub async fn install(&self, service: &Service, state: &State) -> Result<BTreeMap<&str, Vec<String>>> {
         let mut waiting = BTreeMap::new();
-        for (name, application_kind) in self.definitions.iter() {
-            let lacking = install::install(service, state, application_kind, true).await?;
+        for (name, own) in self.definitions.iter() {
+            let lacking = install::install(service, state, own, true).await?;
             if !lacking.is_empty() {
                 waiting.insert(name.as_str(), lacking);
             }

@@ -2,7 +2,7 @@
 
 use microcluster::axum::extract::Request;
 use microcluster::axum::middleware::{Next, from_fn};
-use microcluster::axum::response::{IntoResponse as _, Response};
+use microcluster::axum::response::IntoResponse as _;
 use microcluster::{Caller, ClientAddress, Error, Resources, State};
 
 use crate::auth::non_resource_action::NonResourceAction;
@@ -39,16 +39,18 @@ const TAKEN: [&str; 8] = ["", "api", "apis", "healthz", "livez", "openapi", "rea
 ///   protect them, and requests for such routes are rejected.
 #[doc(alias = "rbac")]
 pub fn by_roles(resources: Resources) -> Resources {
-    let check = |state: State, caller: Caller, address: ClientAddress, request: Request, next: Next| {
-        pass(state, caller, address, request, NonResourceAction { next, is_elsewhere: true })
-    };
-    resources.access(requester::access()).layer(from_fn(check))
+    protect(resources, true)
 }
 
-/// The same for resources on the address of the API server, within its limits.
-pub(crate) fn beside_objects(resources: Resources) -> Resources {
-    let check = |state: State, caller: Caller, address: ClientAddress, request: Request, next: Next| {
-        pass(state, caller, address, request, NonResourceAction { next, is_elsewhere: false })
+/// Resources on the address of the API server, and not elsewhere, are also subject to its limits.
+pub(crate) fn protect(resources: Resources, is_elsewhere: bool) -> Resources {
+    let check = move |state: State, caller: Caller, peer: ClientAddress, mut request: Request, next: Next| async move {
+        let Some(auth_filter) = state.shared::<AuthFilter>() else {
+            return Error::internal("by_roles requires an API server: add the ApiServer module").into_response();
+        };
+        request.extensions_mut().insert(peer);
+        request.extensions_mut().insert(NonResourceAction { next, is_elsewhere });
+        auth_filter.serve(state, &caller, request).await
     };
     resources.access(requester::access()).layer(from_fn(check))
 }
@@ -63,19 +65,4 @@ pub(crate) fn check_paths(paths: &[String]) -> Result<(), String> {
         Some(path) => Err(format!("the path {path} is reserved by the API server; use another path")),
         None => Ok(()),
     }
-}
-
-async fn pass(
-    state: State,
-    caller: Caller,
-    address: ClientAddress,
-    mut request: Request,
-    action: NonResourceAction,
-) -> Response {
-    let Some(auth_filter) = state.shared::<AuthFilter>() else {
-        return Error::internal("by_roles requires an API server: add the ApiServer module").into_response();
-    };
-    request.extensions_mut().insert(address);
-    request.extensions_mut().insert(action);
-    auth_filter.serve(state, &caller, request).await
 }

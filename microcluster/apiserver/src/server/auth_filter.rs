@@ -66,7 +66,7 @@ impl AuthFilter {
         authenticate: Option<Authenticate>,
         authorize: Option<Authorize>,
     ) -> AuthFilter {
-        let (builtin, history) = (service.registry.builtin, service.history().clone());
+        let (builtin, history) = (service.registry.builtin, service.history.clone());
         let host = service.settings.host.clone().map(Host::new).map(Arc::new);
         let client_ca = service.settings.client_ca.clone().map(ClientCaFile::new).map(Arc::new);
         let rbac = Arc::new(Rbac::new(builtin, authorize, host));
@@ -84,8 +84,7 @@ impl AuthFilter {
     /// Answers a request.
     pub async fn serve(&self, state: State, caller: &Caller, request: Request) -> Response {
         let (mut parts, body) = request.into_parts();
-        let is_elsewhere =
-            parts.extensions.get::<NonResourceAction>().is_some_and(|own_action| own_action.is_elsewhere);
+        let is_elsewhere = parts.extensions.get::<NonResourceAction>().is_some_and(|own| own.is_elsewhere);
         let socket = Socket::of(&mut parts).await;
         let mut response = offload::spare(self.pass(state, caller, parts, body)).await;
         if let Some(socket) = socket {
@@ -157,8 +156,7 @@ impl AuthFilter {
         mut parts: Parts,
         body: Body,
     ) -> Response {
-        let is_elsewhere =
-            parts.extensions.get::<NonResourceAction>().is_some_and(|own_action| own_action.is_elsewhere);
+        let is_elsewhere = parts.extensions.get::<NonResourceAction>().is_some_and(|own| own.is_elsewhere);
         if is_elsewhere && Roles::default().allow(&Requester::new("", []), &action) {
             let message = format!("all users may read {}, so RBAC cannot protect it", parts.uri.path());
             return reject(ApiError::internal(message), &parts);
@@ -262,7 +260,7 @@ impl AuthFilter {
     pub fn kinds(&self, state: &State) -> &ApplicationKinds {
         self.kinds.get_or_init(|| {
             let kinds = ApplicationKinds::of(state, self.service.limits.history);
-            self.service.registry.describe(kinds.additions().clone());
+            self.service.registry.describe(kinds.additions.clone());
             self.rbac.describe(kinds.namespaced());
             kinds
         })

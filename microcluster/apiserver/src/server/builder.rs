@@ -43,7 +43,9 @@ use crate::store::{objects, service_accounts};
 use crate::verb::write::Features;
 #[cfg(feature = "kube")]
 use crate::wire::admission_error::Refused;
+use crate::wire::api_error;
 use crate::wire::limits::Limits;
+use crate::wire::metrics::show_inflight;
 
 /// Bodies that are so many times as large as the limit are rejected before they are read. Smaller ones that are still
 /// too large get an answer that clients of Kubernetes understand.
@@ -329,7 +331,7 @@ impl From<ApiServer> for Module {
             .access_query(objects::ACCESS)
             .access_query(objects::CERTIFICATE_ACCESS)
             .on_user_removal(user_access::withdraw)
-            .history(auth_filter.service.history())
+            .history(&auth_filter.service.history)
             .shared(auth_filter.clone())
             .part(Arc::new(api.kinds))
             .take_parts::<Kinds>(move |kinds| {
@@ -356,8 +358,8 @@ impl From<ApiServer> for Module {
                 for (certificate, key) in sni_certificates {
                     server = server.sni_certificate(certificate, key);
                 }
-                let status_routes = api.resources.into_iter().map(application_routes::beside_objects);
-                let all = [resources(rejected)].into_iter().chain(status_routes);
+                let routes = api.resources.into_iter().map(|own| application_routes::protect(own, false));
+                let all = [resources(rejected)].into_iter().chain(routes);
                 let layered = all.map(|resources| api.layers.0.iter().fold(resources, |inner, layer| layer(inner)));
                 module.server(SERVER, layered.fold(server, AdditionalServer::resources))
             }
@@ -392,13 +394,8 @@ async fn collect(state: State) -> Result<()> {
         return Ok(());
     };
     auth_filter.kinds(&state);
-    garbage_collector::collect(
-        &auth_filter.service.registry,
-        auth_filter.service.features,
-        &state,
-        auth_filter.rbac.host.is_some(),
-    )
-    .await
+    let AuthFilter { service, rbac, .. } = &*auth_filter;
+    garbage_collector::collect(&service.registry, service.features, &state, rbac.host.is_some()).await
 }
 
 /// Writes the status of quotas, policies and requests for certificates.
@@ -408,11 +405,7 @@ async fn write_statuses(state: State) -> Result<()> {
         return Ok(());
     };
     auth_filter.kinds(&state);
-    let writing = status_controller::write(&auth_filter.service, &state);
-    tokio::select! {
-        () = state.cancelled() => Ok(()),
-        ended = writing => ended.map_err(|failure| Error::unavailable(failure.to_string())),
-    }
+    until_cancelled(&state, status_controller::write(&auth_filter.service, &state)).await
 }
 
 /// Stores the effective rules of the cluster roles.
@@ -436,13 +429,21 @@ async fn provide_accounts(state: State) -> Result<()> {
     if auth_filter.service.is_bare || auth_filter.rbac.host.is_some() {
         return Ok(());
     }
-    service_accounts::provide_defaults(&state, || endpoint::root_certificates(&state)).await
+    let store = objects::Store::new(state.database()?);
+    until_cancelled(&state, service_accounts::provide_defaults(&store, || endpoint::root_certificates(&state))).await
+}
+
+/// Runs a controller for as long as this member runs the jobs.
+async fn until_cancelled(state: &State, controller: impl Future<Output = api_error::Result<()>>) -> Result<()> {
+    let ended = state.cancellation().run_until_cancelled(controller).await;
+    ended.unwrap_or(Ok(())).map_err(|failure| Error::unavailable(failure.to_string()))
 }
 
 /// Adds what the metrics show of this moment.
 async fn measure(state: State, into: Metrics) -> Result<()> {
     if let Some(auth_filter) = state.shared::<AuthFilter>() {
-        auth_filter.service.measure(&into);
+        let (reads, writes) = auth_filter.service.places.taken();
+        show_inflight(&into, reads, writes);
     }
     Ok(())
 }

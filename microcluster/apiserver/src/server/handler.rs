@@ -5,12 +5,12 @@ mod discover;
 use std::sync::Arc;
 use std::time::Instant;
 
+use microcluster::State;
 use microcluster::axum::body::Body;
 use microcluster::axum::http::request::Parts;
 use microcluster::axum::http::{self, Method, StatusCode};
 use microcluster::axum::response::Response;
 use microcluster::changes::History;
-use microcluster::{Metrics, State};
 use serde_json::Value;
 
 use crate::ApiServer;
@@ -34,11 +34,11 @@ use crate::verb::write::admission::{Admitter, Configurations};
 use crate::verb::write::{self, Features, Patch, Subresource, Target};
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::limits::{Limits, Slots};
-use crate::wire::metrics::{Requests, Subject, show_inflight};
+use crate::wire::metrics::{Requests, Subject};
 use crate::wire::protobuf;
 use crate::wire::request::{
-    Accept, DeleteOptions, Document, Encoding, Form, Parameters, Path, ResourcePath, delete_options, media_type,
-    parse_object, read_body,
+    Accept, DeleteOptions, Document, Encoding, Form, Parameters, Path, ResourcePath, WriteParameters, delete_options,
+    media_type, parse_object, read_body,
 };
 use crate::wire::response::{ApiResponse, Content, respond};
 
@@ -51,8 +51,9 @@ pub(crate) struct Service {
     pub features: Features,
     configurations: Configurations,
     pub limits: Limits,
-    places: Slots,
-    history: History<ObjectEvent>,
+    pub places: Slots,
+    /// The history that the daemon has to run for the watches.
+    pub history: History<ObjectEvent>,
     requests: Requests,
     paths: Vec<String>,
     pub settings: Settings,
@@ -106,17 +107,6 @@ impl Service {
         let Path::Resource(path) = path else { return false };
         self.registry.builtin.find(&path.group, &path.plural).is_some_and(|kind| kind.object_type().is_some())
     }
-
-    /// The history that the daemon has to run for the watches.
-    pub fn history(&self) -> &History<ObjectEvent> {
-        &self.history
-    }
-
-    /// Adds what the metrics show of this moment.
-    pub fn measure(&self, into: &Metrics) {
-        let (reads, writes) = self.places.taken();
-        show_inflight(into, reads, writes);
-    }
 }
 
 /// A request without its body.
@@ -135,14 +125,11 @@ pub(crate) async fn serve(service: &Service, state: &State, path: Path, parts: P
     let begun = Instant::now();
     let accept = Accept::parse(&parts.headers, service.has_protobuf(&path));
     let encoding = accept.as_ref().map_or(Encoding::Json, |accept| accept.encoding);
-    let answer = match (accept, &path) {
-        (Ok(accept), _) => answer(service, state, &parts, &path, accept, body).await,
-        // The metrics and the documents of OpenAPI have types of their own.
-        (Err(_), Path::Metrics | Path::OpenApiV2 | Path::OpenApiV3 | Path::OpenApiV3Group(..)) => {
-            let accept = Accept { encoding: Encoding::Json, form: Form::Object };
-            answer(service, state, &parts, &path, accept, body).await
-        }
-        (Err(failure), _) => Err(failure),
+    // The metrics and the documents of OpenAPI have types of their own.
+    let has_own_type = matches!(path, Path::Metrics | Path::OpenApiV2 | Path::OpenApiV3 | Path::OpenApiV3Group(..));
+    let answer = match accept {
+        Err(failure) if !has_own_type => Err(failure),
+        accept => answer(service, state, &parts, &path, accept.unwrap_or(Accept::JSON), body).await,
     };
     let response = respond(answer, encoding, &parts.headers);
     let is_known = |path: &ResourcePath| service.registry.is_known(&path.group, &path.plural);
@@ -295,17 +282,11 @@ impl Request<'_> {
 
     /// Runs an action of the application on an object.
     async fn act(&self, target: &Target, name: &str, action: &str, body: Body) -> Result<ApiResponse> {
-        if self.parts.method != Method::POST {
-            return Err(self.wrong_method());
-        }
-        let (kind, options) = (&target.served.kind, self.parameters.for_write("CreateOptions")?);
+        let (kind, options) = (&target.served.kind, self.post_options()?);
+        let is_meant = |registered: &&ObjectAction| registered.resource == kind.resource && registered.name == action;
         let admission = target.store.admission.as_ref();
-        let found = admission.and_then(|admission| {
-            let is_meant =
-                |registered: &&ObjectAction| registered.resource == kind.resource && registered.name == action;
-            Some((admission, admission.actions.iter().find(is_meant)?))
-        });
-        let Some((admission, found)) = found else { return Ok(nothing(self.parts.uri.path())) };
+        let found = admission.and_then(|admission| admission.actions.iter().find(is_meant));
+        let Some((admission, found)) = admission.zip(found) else { return Ok(nothing(self.parts.uri.path())) };
         let body = read_body(&self.parts.headers, body, &self.service.limits).await?;
         let body =
             if body.is_empty() { Value::Null } else { parse_object(media_type(&self.parts.headers), &body)?.value };
@@ -374,11 +355,7 @@ impl Request<'_> {
 
     /// Assigns a pod to a node, or evicts it.
     async fn place_pod(&self, target: &Target, name: &str, action: &str, body: Body) -> Result<ApiResponse> {
-        if self.parts.method != Method::POST {
-            return Err(self.wrong_method());
-        }
-        let options = self.parameters.for_write("CreateOptions")?;
-        let request = self.document(body).await?.value;
+        let (options, request) = (self.post_options()?, self.document(body).await?.value);
         match action {
             "binding" => write::bind(target, name, options, &request).await,
             _ => write::evict(target, name, options, &request).await,
@@ -387,11 +364,7 @@ impl Request<'_> {
 
     /// Makes a token for a service account.
     async fn token(&self, target: &Target, name: &str, body: Body) -> Result<ApiResponse> {
-        if self.parts.method != Method::POST {
-            return Err(self.wrong_method());
-        }
-        let options = self.parameters.for_write("CreateOptions")?;
-        let request = self.document(body).await?.value;
+        let (options, request) = (self.post_options()?, self.document(body).await?.value);
         let of = ("authentication.k8s.io/v1", "TokenRequest");
         let request = target.admit_part(of, name, None, &request, options.dry_run).await?;
         let answer = create_token(&self.store, (target.namespace.as_str(), name), request, options.dry_run).await?;
@@ -417,7 +390,7 @@ impl Request<'_> {
         let warnings = target.served.deprecation().into_iter().collect();
         // Only other forms need the object itself.
         let content = match self.accept {
-            Accept { encoding: Encoding::Json, form: Form::Object } => Content::Json(target.served.text(&stored)?),
+            Accept::JSON => Content::Json(target.served.text(&stored)?),
             _ => Content::Value(target.served.show(&stored)?),
         };
         Ok(ApiResponse { status: StatusCode::OK, content, warnings })
@@ -492,6 +465,15 @@ impl Request<'_> {
         let mut options = delete_options(&document.value)?;
         options.dry_run |= delete_options(&self.parameters.delete_options())?.dry_run;
         Ok(options)
+    }
+
+    /// The options of a request to a path that allows only POST.
+    fn post_options(&self) -> Result<WriteParameters> {
+        if self.parts.method == Method::POST {
+            self.parameters.for_write("CreateOptions")
+        } else {
+            Err(self.wrong_method())
+        }
     }
 
     fn wrong_method(&self) -> ApiError {

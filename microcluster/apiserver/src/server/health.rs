@@ -30,10 +30,7 @@ pub(crate) async fn health(state: &State, caller: &Caller, path: &str, parameter
     match outcomes.into_iter().find(|(check, _)| *check == name) {
         Some((_, None)) => ApiResponse::text("ok"),
         Some((_, Some(failure))) => failed(format!("{failure}\n")),
-        None => ApiResponse {
-            status: StatusCode::NOT_FOUND,
-            ..ApiResponse::text(format!("{endpoint} has no check {name}\n"))
-        },
+        None => ApiResponse { status: StatusCode::NOT_FOUND, ..failed(format!("{endpoint} has no check {name}\n")) },
     }
 }
 

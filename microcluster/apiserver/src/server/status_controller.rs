@@ -7,12 +7,11 @@ use std::time::Duration;
 use microcluster::State;
 use serde_json::{Value, json};
 
-use crate::kind::crd::{Builtin, DEFINITIONS};
+use crate::kind::crd::DEFINITIONS;
 use crate::server::handler::Service;
 use crate::store::kinds::quotas;
 use crate::store::kinds::signing_requests::{self, REQUESTS};
 use crate::store::objects::{QUOTAS, Store};
-use crate::verb::served_version::Served;
 use crate::verb::write::admission::{VALIDATING_POLICIES, type_warnings};
 use crate::verb::write::{self, Target};
 use crate::wire::api_error::Result;
@@ -50,9 +49,8 @@ async fn look(service: &Service, store: &Store, changed: Option<&[(String, Strin
         if resource == QUOTAS && changed.is_some() && !namespaces.contains(stored.namespace.as_str()) {
             continue;
         }
-        let kind = Builtin::Kubernetes.kinds().iter().find(|kind| kind.resource == resource);
-        let Some(served) = kind.cloned().and_then(Served::stored) else { continue };
-        let object = served.show(&stored)?;
+        let target = Target::built_in(store.clone(), &resource, &stored.namespace)?;
+        let object = target.served.show(&stored)?;
         let wanted = match resource.as_str() {
             QUOTAS => Some(quotas::status(store, &stored.namespace, object.clone()).await?),
             REQUESTS => signing_requests::decide(store, &object).await?,
@@ -60,7 +58,6 @@ async fn look(service: &Service, store: &Store, changed: Option<&[(String, Strin
         };
         if let Some(status) = wanted.filter(|status| *status != object["status"]) {
             // If the object has changed meanwhile, that change brings the next look.
-            let target = Target::new(store.clone(), served, stored.namespace.as_str());
             write::release(&target, &stored, |object| object["status"] = status).await?;
         }
     }

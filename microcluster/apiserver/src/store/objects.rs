@@ -342,13 +342,12 @@ impl Store {
 
     /// Waits until this member can show the state. The result is how to read it then.
     async fn reach(&self, freshness: Freshness) -> Result<Consistency> {
-        match freshness {
+        let asked = match freshness {
             Freshness::Newest => return Ok(Consistency::Linearizable),
             Freshness::Own => return Ok(Consistency::AtLeast(self.database.seen_index())),
             Freshness::Any => return Ok(Consistency::Local),
-            Freshness::Version(_) => {}
-        }
-        let Freshness::Version(asked) = freshness else { return Ok(Consistency::Local) };
+            Freshness::Version(asked) => asked,
+        };
         let deadline = Instant::now() + VERSION_WAIT;
         // Before the first read, so that no write is missed between the two.
         let mut watch = self.database.watch(["apiserver_changes"]);

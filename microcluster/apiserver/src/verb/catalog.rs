@@ -31,11 +31,6 @@ impl Catalog {
         Catalog { kinds, reviews, openapi_v2: Default::default() }
     }
 
-    /// Whether the group without a name has kinds.
-    pub fn has_core(&self) -> bool {
-        !self.of_group("").is_empty()
-    }
-
     /// The groups with kinds. The one without a name comes first.
     pub fn groups(&self) -> impl Iterator<Item = &str> {
         self.kinds.chunk_by(|one, other| one.group == other.group).map(|kinds| kinds[0].group.as_str())

@@ -32,10 +32,8 @@ pub(crate) fn groups(kinds: &Catalog) -> Value {
 
 /// One group with its versions; `None` if no kind is in it.
 pub(crate) fn group(kinds: &Catalog, name: &str) -> Option<Value> {
-    let versions: Vec<Value> = all_versions(kinds, name)
-        .into_iter()
-        .map(|version| json!({"groupVersion": api_version(name, version), "version": version}))
-        .collect();
+    let entry = |version: &str| json!({"groupVersion": api_version(name, version), "version": version});
+    let versions: Vec<Value> = all_versions(kinds, name).into_iter().map(entry).collect();
     let preferred = versions.first()?.clone();
     Some(json!({
         "kind": "APIGroup", "apiVersion": "v1", "name": name, "versions": versions, "preferredVersion": preferred,
@@ -79,18 +77,14 @@ pub(crate) fn resources(kinds: &Catalog, group: &str, version: &str) -> Option<V
 
 /// Groups with all their resources in one answer. `is_core` chooses between `/api` and `/apis`.
 pub(crate) fn aggregated(kinds: &Catalog, is_core: bool, meta: &str) -> Value {
-    let names = if is_core { Vec::from_iter(kinds.has_core().then_some("")) } else { all_groups(kinds) };
+    let names = if is_core { kinds.groups().filter(|name| name.is_empty()).collect() } else { all_groups(kinds) };
     let items = names.into_iter().map(|group| {
-        let versions: Vec<Value> = all_versions(kinds, group)
-            .into_iter()
-            .map(|version| {
-                let served = kinds.served(group, version);
-                let mut resources: Vec<Value> =
-                    served.map(|(kind, served)| aggregated_resource(kind, served, version)).collect();
-                resources.extend(reviews(kinds, group, version).map(aggregated_review));
-                json!({"version": version, "resources": resources, "freshness": "Current"})
-            })
-            .collect();
+        let entry = |version: &str| {
+            let served = kinds.served(group, version).map(|(kind, served)| aggregated_resource(kind, served, version));
+            let resources: Vec<Value> = served.chain(reviews(kinds, group, version).map(aggregated_review)).collect();
+            json!({"version": version, "resources": resources, "freshness": "Current"})
+        };
+        let versions: Vec<Value> = all_versions(kinds, group).into_iter().map(entry).collect();
         let metadata = if group.is_empty() { json!({}) } else { json!({"name": group}) };
         json!({"metadata": metadata, "versions": versions})
     });

@@ -101,11 +101,7 @@ pub(crate) async fn list(
             Ok(Some((chunk, (listing, next))))
         })
     });
-    Ok(ApiResponse {
-        status: StatusCode::OK,
-        content: Content::Stream(Body::from_stream(chunks), is_compressed),
-        warnings,
-    })
+    Ok(ApiResponse { warnings, ..ApiResponse::new(Content::Stream(Body::from_stream(chunks), is_compressed)) })
 }
 
 /// Where to begin, and at which version.

@@ -82,17 +82,10 @@ fn schemas_of(kind: &Kind, version: &KindVersion) -> [(String, Value); 2] {
 
 fn paths_of(kind: &Kind, version: &KindVersion) -> Map<String, Value> {
     let mut paths = Map::new();
-    let root = if kind.group.is_empty() {
-        format!("/api/{}", version.name)
-    } else {
-        format!("/apis/{}/{}", kind.group, version.name)
-    };
-    let plural = &kind.names.plural;
-    let list = if kind.is_namespaced {
-        format!("{root}/namespaces/{{namespace}}/{plural}")
-    } else {
-        format!("{root}/{plural}")
-    };
+    let (group, name, plural) = (&kind.group, &version.name, &kind.names.plural);
+    let root = if group.is_empty() { format!("/api/{name}") } else { format!("/apis/{group}/{name}") };
+    let scope = if kind.is_namespaced { "/namespaces/{namespace}" } else { "" };
+    let list = format!("{root}{scope}/{plural}");
     let object = format!("{list}/{{name}}");
     let mut add = |path: String, methods: &[(&str, &str)]| {
         let is_possible = |method: &str| match method {
@@ -167,12 +160,9 @@ fn operation(kind: &Kind, version: &KindVersion, method: &str, action: &str) -> 
             let types = ["application/json-patch+json", "application/merge-patch+json", "application/apply-patch+yaml"];
             let strategic = kind.is_builtin().then_some("application/strategic-merge-patch+json");
             let patch = |name: &str| {
-                let value_type = if name.contains("json-patch") { "array" } else { "object" };
-                let schema = if value_type == "array" {
-                    json!({"type": value_type, "items": {"type": "object"}})
-                } else {
-                    json!({"type": value_type})
-                };
+                let object = json!({"type": "object"});
+                let schema =
+                    if name.contains("json-patch") { json!({"type": "array", "items": object}) } else { object };
                 (name.to_owned(), json!({"schema": schema}))
             };
             let content: Map<String, Value> = types.into_iter().chain(strategic).map(patch).collect();

@@ -77,8 +77,7 @@ impl Registry {
         }
         let place = Place { resource: DEFINITIONS, namespace: "", name: &resource };
         let Some(version) = store.version_of(place).await? else { return Ok(None) };
-        let known = self.known(&resource, version, Some(now));
-        let kind = match known {
+        let kind = match self.known(&resource, version, Some(now)) {
             Some(kind) => Some(kind),
             None => self.read(store, &resource).await?,
         };
@@ -87,10 +86,8 @@ impl Registry {
 
     async fn read(&self, store: &Store, resource: &str) -> Result<Option<Arc<Kind>>> {
         let place = Place { resource: DEFINITIONS, namespace: "", name: resource };
-        match store.read(Freshness::Own, place).await? {
-            Some(stored) => Ok(self.learn(&stored).await),
-            None => Ok(None),
-        }
+        let Some(stored) = store.read(Freshness::Own, place).await? else { return Ok(None) };
+        Ok(self.learn(&stored).await)
     }
 
     /// All kinds that clients can use.
@@ -155,10 +152,8 @@ impl Registry {
 /// The kind of a definition as it is stored now.
 pub(crate) async fn read_kind(store: &Store, resource: &str) -> Result<Option<Arc<Kind>>> {
     let place = Place { resource: DEFINITIONS, namespace: "", name: resource };
-    match store.read(Freshness::Newest, place).await? {
-        Some(stored) => Ok(parse(&stored).await.map(Arc::new)),
-        None => Ok(None),
-    }
+    let Some(stored) = store.read(Freshness::Newest, place).await? else { return Ok(None) };
+    Ok(parse(&stored).await.map(Arc::new))
 }
 
 /// Reads a definition. A large one takes a while, so this happens on a thread that may block.
@@ -169,15 +164,6 @@ async fn parse(definition: &Stored) -> Option<Kind> {
         let kind = Kind::parse_stored(&definition).map_err(|errors| format!("{errors:?}"))?;
         Ok::<_, String>(Kind { defined_at, ..kind })
     });
-    match parsed.await {
-        Ok(Ok(kind)) => Some(kind),
-        Ok(Err(error)) => {
-            tracing::error!(name, error, "a stored CRD is invalid");
-            None
-        }
-        Err(error) => {
-            tracing::error!(name, %error, "failed to read a CRD");
-            None
-        }
-    }
+    let parsed = parsed.await.inspect_err(|error| tracing::error!(name, %error, "failed to read a CRD")).ok()?;
+    parsed.inspect_err(|error| tracing::error!(name, error, "a stored CRD is invalid")).ok()
 }

@@ -45,7 +45,7 @@ pub(crate) enum MessageError {
     #[error("{0} is not a valid time")]
     Time(&'static str),
     #[error(transparent)]
-    Wire(WireError),
+    Wire(#[from] WireError),
 }
 
 /// The type of a body or an answer.

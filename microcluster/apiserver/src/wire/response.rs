@@ -22,7 +22,6 @@ const WARNINGS_MAX: usize = 32;
 const WARNING_CHARACTERS_MAX: usize = 256;
 
 /// An answer that succeeded.
-#[derive(Debug)]
 pub(crate) struct ApiResponse {
     pub status: StatusCode,
     pub content: Content,
@@ -58,23 +57,21 @@ impl From<Value> for Written {
     }
 }
 
-impl std::fmt::Debug for Content {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Content")
-    }
-}
-
 impl ApiResponse {
+    pub fn new(content: Content) -> ApiResponse {
+        ApiResponse { status: StatusCode::OK, content, warnings: Vec::new() }
+    }
+
     pub fn ok(value: Value) -> ApiResponse {
-        ApiResponse { status: StatusCode::OK, content: Content::Value(value), warnings: Vec::new() }
+        ApiResponse::new(Content::Value(value))
     }
 
     pub fn written(written: Written) -> ApiResponse {
-        ApiResponse { status: StatusCode::OK, content: Content::Written(written), warnings: Vec::new() }
+        ApiResponse::new(Content::Written(written))
     }
 
     pub fn text(text: impl Into<String>) -> ApiResponse {
-        ApiResponse { status: StatusCode::OK, content: Content::Text("text/plain", text.into()), warnings: Vec::new() }
+        ApiResponse::new(Content::Text("text/plain", text.into()))
     }
 }
 
@@ -85,24 +82,11 @@ pub(crate) fn respond(answer: Result<ApiResponse>, encoding: Encoding, headers: 
         Err(failure) => return reject(&failure, encoding),
     };
     let (content_type, body) = match (content, encoding) {
-        (Content::Value(value), Encoding::Json) => {
-            // Quicker than its `Display`. A value is always JSON.
-            ("application/json", line(serde_json::to_vec(&value).unwrap_or_default()))
-        }
         (Content::Json(text) | Content::Written(Written { text: Some(text), .. }), Encoding::Json) => {
             ("application/json", line(text))
         }
-        (Content::Written(Written { object, .. }), encoding) => {
-            return respond(Ok(ApiResponse { status, content: Content::Value(object), warnings }), encoding, headers);
-        }
-        (Content::Value(value), Encoding::Protobuf { .. }) => protobuf(&value),
-        (Content::Json(text), Encoding::Protobuf { .. }) => {
-            protobuf(&serde_json::from_slice(&text).unwrap_or_default())
-        }
-        (Content::Value(value), Encoding::Yaml) => ("application/yaml", yaml(&value)),
-        (Content::Json(text), Encoding::Yaml) => {
-            ("application/yaml", yaml(&serde_json::from_slice(&text).unwrap_or_default()))
-        }
+        (Content::Json(text), _) => serialize(&serde_json::from_slice(&text).unwrap_or_default(), encoding),
+        (Content::Value(object) | Content::Written(Written { object, .. }), _) => serialize(&object, encoding),
         (Content::Text(content_type, text), _) => (content_type, text.into_bytes()),
         (Content::Compressed(content_type, bytes), _) if takes_gzip(headers) => {
             return as_gzip(with_headers(status, content_type, bytes.into(), &warnings));
@@ -151,12 +135,7 @@ pub(crate) fn takes_gzip(headers: &HeaderMap) -> bool {
 }
 
 fn reject(failure: &ApiError, encoding: Encoding) -> Response {
-    let status = failure.to_status();
-    let (content_type, body) = match encoding {
-        Encoding::Protobuf { .. } => protobuf(&status),
-        Encoding::Yaml => ("application/yaml", yaml(&status)),
-        Encoding::Json => ("application/json", line(status.to_string().into_bytes())),
-    };
+    let (content_type, body) = serialize(&failure.to_status(), encoding);
     let mut response = with_headers(failure.code, content_type, body.into(), &failure.warnings);
     if let Some(seconds) = failure.retry_after {
         response.headers_mut().insert(RETRY_AFTER, seconds.into());
@@ -194,16 +173,15 @@ fn line(mut text: Vec<u8>) -> Vec<u8> {
     text
 }
 
-/// JSON, if the value is no object of a core kind.
-fn protobuf(value: &Value) -> (&'static str, Vec<u8>) {
-    match encode(value) {
-        Some(bytes) => (MEDIA_TYPE, bytes),
-        None => ("application/json", line(value.to_string().into_bytes())),
+/// The content type and the body for a value. JSON replaces protobuf if the value is no object of a core kind.
+fn serialize(value: &Value, encoding: Encoding) -> (&'static str, Vec<u8>) {
+    // Quicker than its `Display`. A value is always JSON.
+    let json = || ("application/json", line(serde_json::to_vec(value).unwrap_or_default()));
+    match encoding {
+        Encoding::Json => json(),
+        Encoding::Yaml => ("application/yaml", microcluster::yaml::to_string(value).unwrap_or_default().into_bytes()),
+        Encoding::Protobuf { .. } => encode(value).map_or_else(json, |bytes| (MEDIA_TYPE, bytes)),
     }
-}
-
-fn yaml(value: &Value) -> Vec<u8> {
-    microcluster::yaml::to_string(value).unwrap_or_default().into_bytes()
 }
 
 /// Compresses the chunks of a stream, or leaves them as they are.

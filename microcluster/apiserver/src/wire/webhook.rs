@@ -79,7 +79,8 @@ impl Endpoint {
     }
 
     async fn post(&self, url: &Uri, review: &Value, timeout: Duration) -> Result<Value, String> {
-        let client = self.client.get_or_init(|| client(&self.bundle)).as_ref().map_err(Clone::clone)?;
+        let client =
+            self.client.get_or_init(|| Web::trusting(certificates(&self.bundle)?)).as_ref().map_err(Clone::clone)?;
         let (mut url, review) = (format!("{url}?timeout={}s", timeout.as_secs()), Bytes::from(review.to_string()));
         let mut repetitions = 0;
         let body = loop {
@@ -96,11 +97,8 @@ impl Endpoint {
                 Some(Repetition::After(pause)) => tokio::time::sleep(pause.min(timeout)).await,
                 Some(Repetition::At(location)) => url = location,
                 None => {
-                    return Err(format!(
-                        "the response is {}: {:.200}",
-                        head.status,
-                        String::from_utf8_lossy(&body).trim()
-                    ));
+                    let body = String::from_utf8_lossy(&body);
+                    return Err(format!("the response is {}: {:.200}", head.status, body.trim()));
                 }
             }
             repetitions += 1;
@@ -149,10 +147,6 @@ fn url(config: &Value) -> Result<Uri, FieldError> {
     let parsed = url.parse().ok().filter(|uri| is_plain(uri) && !has_user(uri) && !url.contains(['?', '#']));
     let message = || format!("{url:?} must be https://HOST[:PORT][/PATH], without a user, a query or a fragment");
     parsed.ok_or_else(|| FieldError::new(field, Cause::Invalid, message()))
-}
-
-fn client(bundle: &str) -> Result<Web, String> {
-    Web::trusting(certificates(bundle)?)
 }
 
 fn certificates(bundle: &str) -> Result<Vec<CertificateDer<'static>>, String> {

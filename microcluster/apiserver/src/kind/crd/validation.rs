@@ -68,11 +68,8 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
     }
     match text(spec, "/conversion/strategy") {
         "None" if !spec["conversion"]["webhook"].is_null() => {
-            report(
-                "spec.conversion.webhook",
-                Cause::Forbidden,
-                "should not be set when strategy is not set to Webhook",
-            );
+            let detail = "should not be set when strategy is not set to Webhook";
+            report("spec.conversion.webhook", Cause::Forbidden, detail);
         }
         "None" | "Webhook" => {}
         _ => report("spec.conversion.strategy", Cause::NotSupported, &supported_values(["None", "Webhook"])),

@@ -46,12 +46,8 @@ impl Definition {
                 reader.report(source, "message", Cause::Invalid, "must not contain line breaks");
             }
             None if rule.contains(['\n', '\r']) => {
-                reader.report(
-                    source,
-                    "message",
-                    Cause::Required,
-                    "message must be specified if rule contains line breaks",
-                );
+                let detail = "message must be specified if rule contains line breaks";
+                reader.report(source, "message", Cause::Required, detail);
             }
             _ => {}
         }

@@ -75,9 +75,8 @@ fn node(reader: &mut Reader, source: Source<'_>, outer: &Node) -> Node {
             reader.errors.push(reject(path, Cause::Forbidden, None, "must not be specified in a nested context"));
         }
         if let Some(source) = reader.schema(schema, &path) {
-            merged
-                .properties
-                .insert(name.clone(), node(reader, source, outer.properties.get(name).unwrap_or(&unknown)));
+            let outer = outer.properties.get(name).unwrap_or(&unknown);
+            merged.properties.insert(name.clone(), node(reader, source, outer));
         }
     }
     if let Some(items) = source.keywords.get("items").filter(|value| !value.is_null()) {

@@ -195,17 +195,15 @@ pub(super) fn is_whole(value: &Value) -> bool {
 impl Node {
     /// The node for a field of an object, or for an entry of a map.
     pub(super) fn field(&self, name: &str) -> Option<&Node> {
-        self.properties.get(name).or(match &self.additional {
-            Some(Additional::Node(node)) => Some(node),
-            _ => None,
-        })
+        self.properties.get(name).or(self.map_values())
     }
 
     pub(super) fn children(&self) -> impl Iterator<Item = &Node> {
-        let additional = match &self.additional {
-            Some(Additional::Node(node)) => Some(&**node),
-            _ => None,
-        };
-        self.properties.values().chain(additional).chain(self.items.as_deref())
+        self.properties.values().chain(self.map_values()).chain(self.items.as_deref())
+    }
+
+    /// The node for the entries of a map.
+    fn map_values(&self) -> Option<&Node> {
+        if let Some(Additional::Node(node)) = &self.additional { Some(node) } else { None }
     }
 }

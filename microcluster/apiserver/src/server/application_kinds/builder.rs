@@ -10,10 +10,8 @@ use crate::auth::admission_rules::{Admit, Rule};
 #[cfg(feature = "kube")]
 use crate::auth::object_action::Invocation;
 use crate::auth::object_action::ObjectAction;
-#[cfg(feature = "kube")]
-use crate::kind::conversion::Conversion;
 use crate::kind::conversion::Conversions;
-use crate::kind::crd::{self, Builtin, DEFINITIONS, has_names};
+use crate::kind::crd::{self, Builtin, KindVersion, has_names};
 use crate::store::source::AnySource;
 #[cfg(feature = "kube")]
 use crate::store::source::Source;
@@ -60,12 +58,12 @@ use crate::wire::validation::is_dns_label;
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct Kinds {
-    definitions: Vec<Value>,
-    rules: Vec<Rule>,
+    pub(super) definitions: Vec<Value>,
+    pub(super) rules: Vec<Rule>,
     /// By the names of the definitions.
-    conversions: HashMap<String, Conversions>,
-    actions: Vec<ObjectAction>,
-    sources: Vec<AnySource>,
+    pub(super) conversions: HashMap<String, Conversions>,
+    pub(super) actions: Vec<ObjectAction>,
+    pub(super) sources: Vec<AnySource>,
     /// Definitions that are no JSON.
     errors: Vec<String>,
 }
@@ -206,10 +204,8 @@ impl Kinds {
     {
         let conversions = self.conversions.entry(resource_of::<New>()).or_default();
         let (old, new) = (Old::version(&()), New::version(&()));
-        let work = move |object| serde_json::to_value(up(serde_json::from_value(object)?));
-        conversions.add(Conversion::new(old.clone(), new.clone(), work));
-        let work = move |object| serde_json::to_value(down(serde_json::from_value(object)?));
-        conversions.add(Conversion::new(new, old, work));
+        conversions.add(&old, &new, move |object| serde_json::to_value(up(serde_json::from_value(object)?)));
+        conversions.add(&new, &old, move |object| serde_json::to_value(down(serde_json::from_value(object)?)));
         self
     }
 
@@ -304,26 +300,6 @@ impl Kinds {
         kinds.sources.push(AnySource::new::<K, _>(resource, is_namespaced, source));
         kinds
     }
-
-    pub(super) fn sources(&self) -> &[AnySource] {
-        &self.sources
-    }
-
-    pub(super) fn actions(&self) -> &[ObjectAction] {
-        &self.actions
-    }
-
-    pub(super) fn conversions(&self) -> &HashMap<String, Conversions> {
-        &self.conversions
-    }
-
-    pub(super) fn definitions(&self) -> &[Value] {
-        &self.definitions
-    }
-
-    pub(super) fn rules(&self) -> &[Rule] {
-        &self.rules
-    }
 }
 
 /// The plural name of a kind with its group.
@@ -333,11 +309,14 @@ fn resource_of<K: kube::Resource<DynamicType = ()>>() -> String {
     if group.is_empty() { plural.into_owned() } else { format!("{plural}.{group}") }
 }
 
+/// The version of the kind of CRDs, which has their schema.
+fn crd_version() -> Option<&'static KindVersion> {
+    Builtin::Common.kinds().iter().find(|kind| kind.is_definition())?.versions.first()
+}
+
 /// The definition as the server stores it, so that the two can be compared.
 fn complete(mut definition: Value) -> Value {
-    if let Some(version) =
-        Builtin::Common.kinds().iter().find(|kind| kind.is_definition()).and_then(|kind| kind.versions.first())
-    {
+    if let Some(version) = crd_version() {
         version.schema.prune(&mut definition);
         version.schema.apply_defaults(&mut definition);
     }
@@ -370,12 +349,7 @@ pub(crate) fn check(all: &[(Arc<str>, Arc<Kinds>)], builtin: Builtin) -> Result<
                     "the modules {other} and {module} both register the kind {name}; remove it from one"
                 ));
             }
-            let schema = Builtin::Common
-                .kinds()
-                .iter()
-                .find(|kind| kind.resource == DEFINITIONS)
-                .and_then(|kind| kind.versions.first());
-            let mut errors = schema.map(|version| version.schema.validate(definition, None)).unwrap_or_default();
+            let mut errors = crd_version().map(|version| version.schema.validate(definition, None)).unwrap_or_default();
             if errors.is_empty() {
                 errors = crd::check(definition, None, builtin);
             }

@@ -29,51 +29,39 @@ const ATTEMPTS_MAX: usize = 5;
 
 /// Adds a definition, or replaces an earlier one if `replaces` says so. As long as members lack the definition, the
 /// cluster keeps what it has, and the result names them.
-pub(super) async fn install(
-    service: &Service,
-    state: &State,
-    application_kind: &Own,
-    replaces: bool,
-) -> Result<Vec<String>> {
-    let place = format!("{PATH_OF_DEFINITIONS}/{}", name(&application_kind.definition));
+pub(super) async fn install(service: &Service, state: &State, own: &Own, replaces: bool) -> Result<Vec<String>> {
+    let kind = name(&own.definition);
+    let place = format!("{PATH_OF_DEFINITIONS}/{kind}");
     for _ in 0..ATTEMPTS_MAX {
         let (status, stored) = call(service, state, Method::GET, &place, Value::Null).await?;
         let is_there = status == StatusCode::OK;
-        if is_there && (!replaces || stored["spec"] == application_kind.definition["spec"]) {
-            application_kind.is_provided.store(true, Ordering::Relaxed);
+        if is_there && (!replaces || stored["spec"] == own.definition["spec"]) {
+            own.is_provided.store(true, Ordering::Relaxed);
             return check_names(&stored);
         }
-        let lacking = members_without(state, application_kind).await?;
+        let lacking = members_without(state, own).await?;
         if !lacking.is_empty() {
             return Ok(lacking);
         }
         let (status, response) = if is_there {
             let mut new = stored;
-            new["spec"] = application_kind.definition["spec"].clone();
+            new["spec"] = own.definition["spec"].clone();
             call(service, state, Method::PUT, &place, new).await?
         } else {
             let mut new = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"});
-            new["spec"] = application_kind.definition["spec"].clone();
-            new["metadata"] = application_kind.definition["metadata"].clone();
+            new["spec"] = own.definition["spec"].clone();
+            new["metadata"] = own.definition["metadata"].clone();
             map(&mut new, "metadata").remove("creationTimestamp");
             call(service, state, Method::POST, PATH_OF_DEFINITIONS, new).await?
         };
         match status {
-            StatusCode::OK | StatusCode::CREATED => {
-                tracing::info!(kind = name(&application_kind.definition), "installed the CRD of this release");
-            }
+            StatusCode::OK | StatusCode::CREATED => tracing::info!(kind, "installed the CRD of this release"),
             // Another member was quicker.
             StatusCode::CONFLICT => {}
-            _ => {
-                return Err(ApiError::internal(format!(
-                    "cannot add {}: {}",
-                    name(&application_kind.definition),
-                    text(&response, "/message")
-                )));
-            }
+            _ => return Err(ApiError::internal(format!("cannot add {kind}: {}", text(&response, "/message")))),
         }
     }
-    Err(ApiError::unavailable(format!("the CRD {} keeps changing concurrently", name(&application_kind.definition))))
+    Err(ApiError::unavailable(format!("the CRD {kind} keeps changing concurrently")))
 }
 
 /// A definition of a client can have taken a name before.
@@ -86,14 +74,12 @@ fn check_names(definition: &Value) -> Result<Vec<String>> {
 }
 
 /// The other members that do not have the same definition, or do not answer.
-async fn members_without(state: &State, application_kind: &Own) -> Result<Vec<String>> {
+async fn members_without(state: &State, own: &Own) -> Result<Vec<String>> {
     let ask = |member: microcluster::MemberClient| async move {
         member.client.query::<BTreeMap<String, String>>(Method::GET, PATH, ()).await
     };
     let answers = state.connect()?.query_all(true, MEMBER_TIMEOUT, ask).await;
-    let has_it = |digests: &BTreeMap<String, String>| {
-        digests.get(name(&application_kind.definition)) == Some(&application_kind.digest)
-    };
+    let has_it = |digests: &BTreeMap<String, String>| digests.get(name(&own.definition)) == Some(&own.digest);
     let lacking = answers.into_iter().filter(|(_, response)| !response.as_ref().is_ok_and(has_it));
     Ok(lacking.map(|(member, _)| member.to_string()).collect())
 }

@@ -23,8 +23,7 @@ impl Request<'_> {
         match path {
             Path::Version => return Ok(ApiResponse::ok(self.service.settings.version.to_json())),
             Path::Metrics => {
-                let content = Content::Text(METRICS_TYPE, self.state.metrics_text().await?);
-                return Ok(ApiResponse { content, ..ApiResponse::text("") });
+                return Ok(ApiResponse::new(Content::Text(METRICS_TYPE, self.state.metrics_text().await?)));
             }
             Path::Unknown => return Ok(nothing(self.parts.uri.path())),
             _ => {}
@@ -40,11 +39,8 @@ impl Request<'_> {
         offload::announce(answer_bytes).await;
         let document = match (path, self.accept.form) {
             (Path::Root, _) => Some(json!({"paths": paths::all(self.state, &kinds, &self.service.paths).await})),
-            (Path::CoreVersions, Form::Groups(meta)) => {
-                return Ok(aggregated(discovery::aggregated(&kinds, true, meta), meta));
-            }
-            (Path::Groups, Form::Groups(meta)) => {
-                return Ok(aggregated(discovery::aggregated(&kinds, false, meta), meta));
+            (Path::CoreVersions | Path::Groups, Form::Groups(meta)) => {
+                return Ok(aggregated(discovery::aggregated(&kinds, *path == Path::CoreVersions, meta), meta));
             }
             (Path::CoreVersions, _) => Some(discovery::core_versions(&kinds, self.address())),
             (Path::Groups, _) => Some(discovery::groups(&kinds)),
@@ -73,10 +69,7 @@ impl Request<'_> {
             true => (Format::Protobuf, "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"),
             false => (Format::Json, "application/json"),
         };
-        ApiResponse {
-            content: Content::Compressed(content_type, openapi::version_2(kinds, format)),
-            ..ApiResponse::text("")
-        }
+        ApiResponse::new(Content::Compressed(content_type, openapi::version_2(kinds, format)))
     }
 }
 
@@ -86,5 +79,5 @@ fn aggregated(groups: Value, meta: &str) -> ApiResponse {
         "v2" => "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList",
         _ => "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList",
     };
-    ApiResponse { content: Content::Text(content_type, groups.to_string()), ..ApiResponse::text("") }
+    ApiResponse::new(Content::Text(content_type, groups.to_string()))
 }

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use microcluster::{Error, State};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -18,17 +17,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// A new certificate changes no object, so an idle server looks for one this often.
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Works for as long as this member runs the jobs. `certificates` reads the PEM for the config maps.
-pub(crate) async fn provide_defaults<F>(state: &State, certificates: impl Fn() -> F) -> microcluster::Result<()>
+/// Works until the caller cancels it. `certificates` reads the PEM for the config maps.
+pub(crate) async fn provide_defaults<F>(store: &Store, certificates: impl Fn() -> F) -> Result<()>
 where
     F: Future<Output = Option<String>>,
 {
-    let store = Store::new(state.database()?);
-    let ended = state.cancellation().run_until_cancelled(provide(&store, certificates)).await;
-    ended.transpose().map(drop).map_err(|failure| Error::unavailable(failure.to_string()))
-}
-
-async fn provide<F: Future<Output = Option<String>>>(store: &Store, certificates: impl Fn() -> F) -> Result<()> {
     let (mut changed, mut seen) = (store.watch_objects(), None);
     loop {
         let newest = Some((store.newest_account().await?, certificates().await));

@@ -52,13 +52,8 @@ pub(crate) async fn bind(
             }
         }
         metadata::normalize(&mut new)?;
-        let steps = Pipeline {
-            target,
-            part: Subresource::Binding,
-            options: &options,
-            current: Some(&current),
-            origin: &Origin::Sent,
-        };
+        let (part, origin) = (Subresource::Binding, &Origin::Sent);
+        let steps = Pipeline { target, part, options: &options, current: Some(&current), origin };
         if steps.run(new).await?.written().is_some() {
             return Ok(done());
         }

@@ -3,18 +3,10 @@
 use serde_json::Value;
 
 use super::target::{ATTEMPTS_MAX, Target};
-use crate::FieldError;
 use crate::kind::crd;
 use crate::store::objects::{CLEANUP, Freshness, Place, Store};
 use crate::wire::api_error::Result;
 use crate::wire::object::{finalizers, is_deleting, map, name, text};
-
-pub(super) use crate::kind::crd::terminate;
-
-/// What is wrong with a complete definition on this server.
-pub(super) fn check(target: &Target, new: &Value, old: Option<&Value>) -> Vec<FieldError> {
-    crd::check(new, old, target.served.kind.builtin.unwrap_or_default())
-}
 
 /// Decides which names the definition gets, and returns the newest version among the others of its group.
 pub(super) async fn accept(store: &Store, object: &mut Value) -> Result<u64> {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::crds;
 use super::target::{ATTEMPTS_MAX, Target};
-use crate::kind::crd::{Kind, Trait};
+use crate::kind::crd::{self, Kind, Trait};
 use crate::kind::selector::Selector;
 use crate::store::kinds::pods::{self, PODS};
 use crate::store::kinds::{namespaces, priority_classes};
@@ -345,7 +345,7 @@ fn mark(target: &Target, object: &mut Value, finalizers: Vec<String>, grace: i64
     metadata.extend(generation.map(|generation| ("generation".into(), (generation + 1).into())));
     namespaces::mark(kind, object);
     if kind.is_definition() {
-        crds::terminate(object);
+        crd::terminate(object);
     }
     if options.is_eviction {
         pods::mark_evicted(object, now);

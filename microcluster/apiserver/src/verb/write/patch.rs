@@ -82,11 +82,9 @@ impl Patch {
     const POSSIBLE: &str = "application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml";
 
     pub fn parse(kind: &Kind, media_type: &str, body: &[u8]) -> Result<Patch> {
-        let merge_patch = || -> Result<Document> {
-            match parse_json(body)? {
-                document if document.value.is_object() => Ok(document),
-                _ => Err(ApiError::bad_request("a merge patch must be an object")),
-            }
+        let merge_patch = || match parse_json(body)? {
+            document if document.value.is_object() => Ok(document),
+            _ => Err(ApiError::bad_request("a merge patch must be an object")),
         };
         match media_type {
             "application/strategic-merge-patch+json" if kind.is_builtin() => {

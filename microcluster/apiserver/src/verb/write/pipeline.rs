@@ -9,7 +9,7 @@ use super::decode::{apply_defaults, check_depth};
 use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
 use super::{admission, admission_plugins, crds, delete};
-use crate::kind::crd::Trait;
+use crate::kind::crd::{self, Trait};
 use crate::kind::metadata;
 use crate::kind::pod_warnings::pod_warnings;
 use crate::kind::schema::Nulls;
@@ -248,7 +248,7 @@ impl Pipeline<'_> {
         }
         // These checks compile the object. What an earlier release has accepted must not block other changes.
         if errors.is_empty() && kind.is_definition() && old.is_none_or(|old| new["spec"] != old["spec"]) {
-            errors = crds::check(self.target, new, old);
+            errors = crd::check(new, old, kind.builtin.unwrap_or_default());
         }
         if errors.is_empty() && old.is_none_or(|old| admission::is_changed(kind, new, old)) {
             errors = admission::check(kind, new);
@@ -315,11 +315,8 @@ impl Pipeline<'_> {
             };
             if self.options.dry_run {
                 namespaces::provide(store, self.target.subject(&name), namespace, true).await?;
-                return Ok(if is_taken().await? {
-                    Outcome::NameTaken(name.clone())
-                } else {
-                    Outcome::Done(object.into())
-                });
+                let is_taken = is_taken().await?;
+                return Ok(if is_taken { Outcome::NameTaken(name.clone()) } else { Outcome::Done(object.into()) });
             }
             let (uid, body) = (text(&object, "/metadata/uid"), self.target.to_body(&object, None).await?);
             if let Some(version) = store.create_charged(place, uid, body.clone(), condition, charge).await? {

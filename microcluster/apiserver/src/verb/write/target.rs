@@ -56,12 +56,8 @@ impl Target {
     /// The same for a built-in kind.
     pub fn built_in(store: Store, resource: &str, namespace: &str) -> Result<Target> {
         let kind = Builtin::Kubernetes.kinds().iter().find(|kind| kind.resource == resource);
-        let served = kind.cloned().and_then(Served::stored);
-        Ok(Target::new(
-            store,
-            served.ok_or_else(|| ApiError::internal(format!("{resource} is not built in")))?,
-            namespace,
-        ))
+        let missing = || ApiError::internal(format!("{resource} is not built in"));
+        Ok(Target::new(store, kind.cloned().and_then(Served::stored).ok_or_else(missing)?, namespace))
     }
 
     /// Reads an object for a request in this version.
@@ -240,11 +236,8 @@ impl Target {
         if !is_needed || self.namespace.is_empty() || self.store.read(Freshness::Newest, place).await?.is_some() {
             return Ok(());
         }
-        Err(ApiError::not_found(Subject {
-            group: String::new(),
-            kind: NAMESPACES.into(),
-            name: self.namespace.clone(),
-        }))
+        let subject = Subject { kind: NAMESPACES.into(), name: self.namespace.clone(), ..Subject::default() };
+        Err(ApiError::not_found(subject))
     }
 
     fn attempt<'a>(

@@ -252,9 +252,3 @@ fn write_value(number: u32, field: &Field, value: &Value, bytes: &mut Vec<u8>) {
     }
     write_bytes(number, &inner, bytes);
 }
-
-impl From<WireError> for MessageError {
-    fn from(error: WireError) -> MessageError {
-        MessageError::Wire(error)
-    }
-}

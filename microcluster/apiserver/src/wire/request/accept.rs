@@ -39,20 +39,21 @@ pub(crate) enum Form {
 /// The version of a type that is not the object's own.
 pub(crate) type MetaVersion = &'static str;
 
-const JSON: Accept = Accept { encoding: Encoding::Json, form: Form::Object };
 const POSSIBLE: &str = "application/json, application/yaml";
 
 impl Accept {
+    pub const JSON: Accept = Accept { encoding: Encoding::Json, form: Form::Object };
+
     /// The first type in the header that the server can answer with. Only some kinds have protobuf.
     pub fn parse(headers: &HeaderMap, has_protobuf: bool) -> Result<Accept> {
         let header = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
         if header.trim().is_empty() {
-            return Ok(JSON);
+            return Ok(Accept::JSON);
         }
         let mut ranges = header.split(',').filter(|range| has_protobuf || range.trim() != MEDIA_TYPE);
         let first = ranges.find_map(|range| parse_range(range).or_else(|| parse_metadata(range)));
         let first = first.ok_or_else(|| ApiError::not_acceptable(POSSIBLE))?;
-        let or_json = ranges.filter_map(parse_range).any(|other| other == Accept { form: first.form, ..JSON });
+        let or_json = ranges.filter_map(parse_range).any(|other| other == Accept { form: first.form, ..Accept::JSON });
         Ok(match first.encoding {
             Encoding::Protobuf { .. } => Accept { encoding: Encoding::Protobuf { or_json }, ..first },
             _ => first,
@@ -95,20 +96,13 @@ fn parse_range(range: &str) -> Option<Accept> {
             _ => {}
         }
     }
-    let meta = match version {
-        "v1" => Some("v1"),
-        "v1beta1" => Some("v1beta1"),
-        _ => None,
-    };
+    let one_of = |known: [MetaVersion; 2]| known.into_iter().find(|known| *known == version);
+    let meta = one_of(["v1", "v1beta1"]);
     let form = match (target, group) {
         ("", _) => Form::Object,
         ("Table", "meta.k8s.io") => Form::Table(meta?),
         ("PartialObjectMetadata" | "PartialObjectMetadataList", "meta.k8s.io") => Form::Metadata(meta?),
-        ("APIGroupDiscoveryList", "apidiscovery.k8s.io") => match version {
-            "v2" => Form::Groups("v2"),
-            "v2beta1" => Form::Groups("v2beta1"),
-            _ => return None,
-        },
+        ("APIGroupDiscoveryList", "apidiscovery.k8s.io") => Form::Groups(one_of(["v2", "v2beta1"])?),
         _ => return None,
     };
     Some(Accept { encoding, form })

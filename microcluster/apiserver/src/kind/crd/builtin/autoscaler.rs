@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Builtin;
-use crate::kind::conversion::{Conversion, Conversions};
+use crate::kind::conversion::Conversions;
 use crate::wire::object::{as_map, items, map, metadata};
 
 pub(super) const KIND: &str = "HorizontalPodAutoscaler";
@@ -12,8 +12,8 @@ const OTHER_METRICS: &str = "cluster.microcluster/other-metrics";
 
 pub(super) fn conversions() -> Conversions {
     let mut conversions = Conversions::default();
-    conversions.add(Conversion::new("v2", "v1", |autoscaler| Ok(to_v1(autoscaler))));
-    conversions.add(Conversion::new("v1", "v2", |autoscaler| Ok(to_v2(autoscaler))));
+    conversions.add("v2", "v1", |autoscaler| Ok(to_v1(autoscaler)));
+    conversions.add("v1", "v2", |autoscaler| Ok(to_v2(autoscaler)));
     conversions
 }
 

@@ -40,9 +40,8 @@ impl Writer<'_> {
         let resource = self.objects.resource();
         let allowed = self.admission.filter(|_| self.objects.writes().contains(&write));
         let Some(admission) = allowed else {
-            return Err(ApiError::method_not_allowed(format!(
-                "the application does not support this write to {resource}"
-            )));
+            let message = format!("the application does not support this write to {resource}");
+            return Err(ApiError::method_not_allowed(message));
         };
         let read = |body: &str| {
             let mut object: Value = serde_json::from_str(body).unwrap_or_default();

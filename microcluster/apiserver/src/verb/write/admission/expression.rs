@@ -25,7 +25,7 @@ const CONDITIONS_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Expression {
-    text: String,
+    pub text: String,
     rule: Result<Rule, String>,
 }
 
@@ -110,10 +110,6 @@ impl Expression {
             errors.add("matchConditions", Cause::TooMany, format!("must have at most {CONDITIONS_MAX} items"));
         }
         conditions
-    }
-
-    pub fn text(&self) -> &str {
-        &self.text
     }
 }
 

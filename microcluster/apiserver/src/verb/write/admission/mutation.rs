@@ -57,7 +57,7 @@ impl Mutation {
                 }
                 merge_fields(shape, &mut view.object, &result);
             }
-            _ => return Err(format!("expression '{}' returned a value of the wrong type", self.expression.text())),
+            _ => return Err(format!("expression '{}' returned a value of the wrong type", self.expression.text)),
         }
         Ok(())
     }

@@ -34,7 +34,7 @@ impl Validation {
         let message_expression =
             message_expression.map(|_| Expression::parse(source, "messageExpression", names, &Type::string(), errors));
         let message = source["message"].as_str().map(|message| message.trim().to_owned());
-        let message = message.unwrap_or_else(|| format!("failed expression: {}", condition.text()));
+        let message = message.unwrap_or_else(|| format!("failed expression: {}", condition.text));
         let reason = text(source, "/reason");
         if !REASONS.contains(&reason) {
             errors.add("reason", Cause::NotSupported, format!("must be one of {}", REASONS[1..].join(", ")));

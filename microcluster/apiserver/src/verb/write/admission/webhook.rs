@@ -34,12 +34,6 @@ pub(super) struct Webhook {
     pub is_reinvoked: bool,
 }
 
-/// The answer of a webhook.
-struct Verdict {
-    response: Value,
-    operations: Vec<Value>,
-}
-
 impl Webhook {
     /// Reads the webhooks of a configuration.
     pub fn parse_all(configuration: &Value, variables: &Environment, errors: &mut Errors) -> Vec<Webhook> {
@@ -66,9 +60,7 @@ impl Webhook {
             errors.add("name", Cause::Invalid, "should be a domain with at least three segments separated by dots");
         }
         let endpoint = Endpoint::new(&source["clientConfig"]);
-        if let Some(error) = endpoint.error() {
-            errors.add(error.field, error.cause, error.message);
-        }
+        errors.0.extend(endpoint.error());
         let mut versions = items(&source["admissionReviewVersions"]).iter();
         let version = versions.find_map(|given| ["v1", "v1beta1"].into_iter().find(|known| given == known));
         if version.is_none() {
@@ -121,7 +113,7 @@ impl Webhook {
             }
             Ok(false) | Err(_) => return Ok(None),
         }
-        let Verdict { response, operations } = match self.call(&scope.view).await {
+        let (response, operations) = match self.call(&scope.view).await {
             Ok(verdict) => verdict,
             // A client must not get past the webhook by overloading it.
             Err(error @ CallError::Busy) => {
@@ -148,7 +140,8 @@ impl Webhook {
         Err(ApiError::of_webhook(&response["status"], message))
     }
 
-    async fn call(&self, view: &View) -> Result<Verdict, CallError> {
+    /// The response of the webhook, and the operations of its patch.
+    async fn call(&self, view: &View) -> Result<(Value, Vec<Value>), CallError> {
         let wrong = |reason: &str| CallError::Failed(format!("received invalid webhook response: {reason}"));
         let (uid, api_version) = (uid(), format!("admission.k8s.io/{}", self.review_version));
         let mut review = json!({"apiVersion": api_version, "kind": "AdmissionReview", "request": view.request});
@@ -172,7 +165,7 @@ impl Webhook {
         if operations.len() > OPERATIONS_MAX {
             return Err(wrong("the patch has too many operations"));
         }
-        Ok(Verdict { response, operations })
+        Ok((response, operations))
     }
 
     fn check_patch(&self, has_patch: bool, patch_type: &str) -> Result<(), &'static str> {

@@ -75,9 +75,9 @@ impl Binding {
         let has = |action: &str| self.actions.iter().any(|given| given == action);
         let source = format!("ValidatingAdmissionPolicy '{}' with binding '{}'", self.policy.name, self.name);
         if has("Warn") {
-            violations
-                .iter()
-                .for_each(|failed| attempt.warn(format!("Validation failed for {source}: {}", failed.message)));
+            for Violation { message, .. } in violations {
+                attempt.warn(format!("Validation failed for {source}: {message}"));
+            }
         }
         if has("Audit") {
             let entries = violations.iter().map(|failed| {
