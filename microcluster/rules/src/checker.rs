@@ -6,32 +6,13 @@ mod macros;
 mod node;
 mod sizes;
 
-use std::sync::Arc;
-
 pub(crate) use node::{Call, Loop, LoopKind, Node, NodeKind};
 
 use crate::cost::size_of;
 use crate::syntax::{Expression, ExpressionKind};
 use crate::types::{Kind, Type};
-use crate::value::{Text, Value};
+use crate::value::Value;
 use crate::{CompileError, Environment, escape};
-
-/// The names of types, which `type(x)` is compared with.
-const TYPE_NAMES: [(&str, &str); 13] = [
-    ("bool", "bool"),
-    ("int", "int"),
-    ("uint", "uint"),
-    ("double", "double"),
-    ("string", "string"),
-    ("bytes", "bytes"),
-    ("list", "list"),
-    ("map", "map"),
-    ("null_type", "null"),
-    ("type", "type"),
-    ("optional_type", "optional"),
-    ("google.protobuf.Timestamp", "timestamp"),
-    ("google.protobuf.Duration", "duration"),
-];
 
 pub(crate) fn check(expression: &Expression, environment: &Environment) -> Result<Node, CompileError> {
     Checker { environment, locals: Vec::new(), mixed_lists: false }.check(expression)
@@ -55,22 +36,15 @@ struct Local {
 
 impl Checker<'_> {
     fn check(&mut self, expression: &Expression) -> Result<Node, CompileError> {
-        let constant = |kind, value| Ok(Node::new(NodeKind::Constant(value), Type::of(kind).at_most(0)));
+        let constant = |kind, value, size| Ok(Node::new(NodeKind::Constant(value), Type::of(kind).at_most(size)));
         match &expression.kind {
-            ExpressionKind::Null => constant(Kind::Null, Value::Null),
-            ExpressionKind::Bool(value) => constant(Kind::Bool, Value::Bool(*value)),
-            ExpressionKind::Int(value) => constant(Kind::Int, Value::Int(*value)),
-            ExpressionKind::Uint(value) => constant(Kind::Uint, Value::Uint(*value)),
-            ExpressionKind::Double(value) => constant(Kind::Double, Value::Double(*value)),
-            ExpressionKind::Text(text) => {
-                let value = Value::Text(Text::from(text.clone()));
-                let size = text.chars().count() as u64;
-                Ok(Node::new(NodeKind::Constant(value), Type::string().at_most(size)))
-            }
-            ExpressionKind::Bytes(bytes) => {
-                let value = Value::Bytes(bytes.as_slice().into());
-                Ok(Node::new(NodeKind::Constant(value), Type::bytes().at_most(bytes.len() as u64)))
-            }
+            ExpressionKind::Null => constant(Kind::Null, Value::Null, 0),
+            ExpressionKind::Bool(value) => constant(Kind::Bool, Value::Bool(*value), 0),
+            ExpressionKind::Int(value) => constant(Kind::Int, Value::Int(*value), 0),
+            ExpressionKind::Uint(value) => constant(Kind::Uint, Value::Uint(*value), 0),
+            ExpressionKind::Double(value) => constant(Kind::Double, Value::Double(*value), 0),
+            ExpressionKind::Text(text) => constant(Kind::String, Value::text(text), text.chars().count() as u64),
+            ExpressionKind::Bytes(bytes) => constant(Kind::Bytes, Value::Bytes(bytes[..].into()), bytes.len() as u64),
             ExpressionKind::Name(name) => self.name(expression, name),
             ExpressionKind::Select { operand, field, optional } => self.select(expression, operand, field, *optional),
             ExpressionKind::Index { operand, index, optional } => self.index(expression, operand, index, *optional),
@@ -99,20 +73,12 @@ impl Checker<'_> {
         type_named(name).ok_or_else(|| expression.error(format!("unknown name '{name}'")))
     }
 
-    /// Is this the name of a variable? Names with dots are those of types and functions otherwise.
-    fn is_variable(&self, name: &str) -> bool {
-        self.environment.position(name).is_some() || self.locals.iter().any(|local| local.name == name)
-    }
-
-    /// The name with dots that the expression writes, if its first part is no variable.
+    /// The name with dots that the expression writes, if its first part is no variable. It names a type or a function.
     fn dotted(&self, expression: &Expression) -> Option<String> {
-        match &expression.kind {
-            ExpressionKind::Name(name) if !self.is_variable(name) => Some(name.clone()),
-            ExpressionKind::Select { operand, field, optional: false } => {
-                Some(format!("{}.{field}", self.dotted(operand)?))
-            }
-            _ => None,
-        }
+        let name = expression.dotted()?;
+        let first = name.split('.').next()?;
+        let is_local = self.locals.iter().any(|local| local.name == first);
+        (!is_local && self.environment.position(first).is_none()).then_some(name)
     }
 
     fn select(
@@ -143,7 +109,7 @@ impl Checker<'_> {
         let dotted = self.dotted(operand).map(|prefix| format!("{prefix}.{field}"));
         let Some(name) = dotted.filter(|name| self.environment.has_prefix_of(name)) else { return self.check(operand) };
         let value = self.name(operand, &name)?;
-        let key = Node::new(NodeKind::Constant(Value::Text(Text::from(field.to_owned()))), Type::string());
+        let key = Node::new(NodeKind::Constant(Value::text(field)), Type::string());
         let result = Type::map(value.result.clone());
         Ok(Node::new(NodeKind::Map(vec![(key, value, false)]), result))
     }
@@ -204,12 +170,9 @@ impl Checker<'_> {
     fn conditional(&mut self, expression: &Expression, parts: &[Expression; 3]) -> Result<Node, CompileError> {
         let [condition, then, otherwise] = parts;
         let parts = [self.condition(condition, "?")?, self.check(then)?, self.check(otherwise)?];
-        let result = parts[1].result.join(&parts[2].result).ok_or_else(|| {
-            expression.error(format!(
-                "the branches of '? :' have different types: {} and {}",
-                parts[1].result, parts[2].result
-            ))
-        })?;
+        let (one, other) = (&parts[1].result, &parts[2].result);
+        let mixed = || expression.error(format!("the branches of '? :' have different types: {one} and {other}"));
+        let result = one.join(other).ok_or_else(mixed)?;
         Ok(Node::new(NodeKind::Conditional(Box::new(parts)), result))
     }
 
@@ -285,8 +248,16 @@ impl Checker<'_> {
     }
 }
 
+/// The name of a type, which `type(x)` is compared with.
 fn type_named(name: &str) -> Option<Node> {
-    let (_, value) = TYPE_NAMES.into_iter().find(|(known, _)| *known == name)?;
+    let plain = ["bool", "int", "uint", "double", "string", "bytes", "list", "map", "type"];
+    let value = match name {
+        "null_type" => "null",
+        "optional_type" => "optional",
+        "google.protobuf.Timestamp" => "timestamp",
+        "google.protobuf.Duration" => "duration",
+        _ => plain.into_iter().find(|known| *known == name)?,
+    };
     Some(Node::new(NodeKind::Constant(Value::Type(value)), Type::of(Kind::Type)))
 }
 
@@ -319,8 +290,8 @@ impl Type {
     fn wrapping(&self, value: Type, optional: bool) -> Type {
         match (&self.kind, &value.kind) {
             (_, Kind::Optional(_)) => value,
-            (Kind::Optional(_), _) => Type::of(Kind::Optional(Arc::new(value))),
-            _ if optional => Type::of(Kind::Optional(Arc::new(value))),
+            (Kind::Optional(_), _) => Type::optional(value),
+            _ if optional => Type::optional(value),
             _ => value,
         }
     }

@@ -205,13 +205,13 @@ impl<'a, 'b> Machine<'a, 'b> {
         decisive: bool,
         error: &mut Option<EvaluationError>,
     ) -> Result<bool, EvaluationError> {
-        let problem = match self.condition(condition) {
-            Ok(value) => return Ok(value == decisive),
-            Err(EvaluationError::BudgetExceeded) => return Err(EvaluationError::BudgetExceeded),
-            Err(problem) => problem,
-        };
-        error.get_or_insert(problem);
-        Ok(false)
+        match self.condition(condition) {
+            Err(problem) if problem != EvaluationError::BudgetExceeded => {
+                error.get_or_insert(problem);
+                Ok(false)
+            }
+            result => result.map(|value| value == decisive),
+        }
     }
 
     fn condition(&mut self, node: &'a Node) -> Result<bool, EvaluationError> {
@@ -232,8 +232,7 @@ impl<'a, 'b> Machine<'a, 'b> {
         self.budget.spend(10)?;
         let mut values = Vec::with_capacity(elements.len());
         for (element, optional) in elements {
-            let value = self.evaluate(element)?;
-            values.extend(present(value, *optional));
+            values.extend(present(self.evaluate(element)?, *optional));
         }
         Ok(Value::list(values))
     }

@@ -154,10 +154,8 @@ fn is_hostname(text: &str) -> bool {
 
 /// `ann@example.org`, or `Ann <ann@example.org>`.
 fn is_email(text: &str) -> bool {
-    let address = match text.strip_suffix('>').and_then(|text| text.rsplit_once('<')) {
-        Some((_name, address)) => address,
-        None => text,
-    };
+    let bracketed = text.strip_suffix('>').and_then(|text| text.rsplit_once('<'));
+    let address = bracketed.map_or(text, |(_name, address)| address);
     let is_word = |next: char| next.is_alphanumeric() || !next.is_ascii() || "!#$%&'*+-/=?^_`{|}~".contains(next);
     let are_words = |text: &str| text.split('.').all(|word| !word.is_empty() && word.chars().all(is_word));
     address.rsplit_once('@').is_some_and(|(user, domain)| {
@@ -183,10 +181,7 @@ fn digits(text: &str) -> Option<Vec<u32>> {
 }
 
 fn is_isbn10(text: &str) -> bool {
-    let (number, check) = match text.strip_suffix(['X', 'x']) {
-        Some(number) => (number, Some(10)),
-        None => (text, None),
-    };
+    let (number, check) = text.strip_suffix(['X', 'x']).map_or((text, None), |number| (number, Some(10)));
     digits(number).is_some_and(|mut digits| {
         digits.extend(check);
         digits.len() == 10 && digits.iter().zip(1..).map(|(digit, weight)| digit * weight).sum::<u32>() % 11 == 0
@@ -194,24 +189,17 @@ fn is_isbn10(text: &str) -> bool {
 }
 
 fn is_isbn13(text: &str) -> bool {
-    digits(text).is_some_and(|digits| {
-        digits.len() == 13
-            && digits.iter().zip([1, 3].into_iter().cycle()).map(|(digit, weight)| digit * weight).sum::<u32>() % 10
-                == 0
-    })
+    let Some(digits) = digits(text) else { return false };
+    let sum: u32 = digits.iter().zip([1_u32, 3].into_iter().cycle()).map(|(digit, weight)| digit * weight).sum();
+    digits.len() == 13 && sum.is_multiple_of(10)
 }
 
+/// The Luhn checksum.
 fn is_credit_card(text: &str) -> bool {
-    let doubled = |digit: u32| digit * 2 / 10 + digit * 2 % 10;
-    digits(text).is_some_and(|digits| {
-        let sum: u32 = digits
-            .iter()
-            .rev()
-            .enumerate()
-            .map(|(place, digit)| if place % 2 == 1 { doubled(*digit) } else { *digit })
-            .sum();
-        (13..=16).contains(&digits.len()) && sum.is_multiple_of(10)
-    })
+    let Some(digits) = digits(text) else { return false };
+    let products = digits.iter().rev().zip([1_u32, 2].into_iter().cycle()).map(|(digit, weight)| digit * weight);
+    let sum: u32 = products.map(|product: u32| product / 10 + product % 10).sum();
+    (13..=16).contains(&digits.len()) && sum.is_multiple_of(10)
 }
 
 /// `123-45-6789`. Spaces may replace the hyphens, or nothing.

@@ -117,7 +117,7 @@ impl Quoted {
             (false, true) => Token::Text(body.into()),
             (true, true) => Token::Bytes(body.into()),
             (false, false) => Token::Text(literal::text(body)?),
-            (true, false) => Token::Bytes(literal::bytes(body)?),
+            (true, false) => Token::Bytes(literal::decode(body, true)?),
         };
         Ok((token, end + self.quote.len()))
     }

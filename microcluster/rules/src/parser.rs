@@ -135,12 +135,12 @@ impl<'s> Parser<'s> {
     fn members(&mut self, mut operand: Expression) -> Result<Expression, CompileError> {
         loop {
             let offset = self.offset();
-            let receiver = |operand| Some(Box::new(operand));
             let kind = if self.take(".") {
                 let optional = self.take("?");
                 let name = self.word()?.to_owned();
                 if !optional && self.take("(") {
-                    ExpressionKind::Call { receiver: receiver(operand), name, arguments: self.arguments(")")? }
+                    let arguments = self.separated(")", Self::expression)?;
+                    ExpressionKind::Call { receiver: Some(Box::new(operand)), name, arguments }
                 } else {
                     ExpressionKind::Select { operand: Box::new(operand), field: name, optional }
                 }
@@ -167,7 +167,7 @@ impl<'s> Parser<'s> {
             return Ok(expression);
         }
         let kind = if self.take("[") {
-            self.list()?
+            ExpressionKind::List(self.separated("]", Self::element)?)
         } else if self.take("{") {
             ExpressionKind::Map(self.entries(Self::expression)?)
         } else {
@@ -191,7 +191,7 @@ impl<'s> Parser<'s> {
             self.next += 1;
             match kind {
                 ExpressionKind::Name(name) if self.take("(") => {
-                    ExpressionKind::Call { receiver: None, name, arguments: self.arguments(")")? }
+                    ExpressionKind::Call { receiver: None, name, arguments: self.separated(")", Self::expression)? }
                 }
                 kind => kind,
             }
@@ -199,30 +199,26 @@ impl<'s> Parser<'s> {
         Expression::new(kind, offset)
     }
 
-    /// Expressions between commas, up to the closing bracket.
-    fn arguments(&mut self, close: &'static str) -> Result<Vec<Expression>, CompileError> {
-        let mut arguments = Vec::new();
+    /// Items between commas, up to the closing bracket.
+    fn separated<T>(
+        &mut self,
+        close: &'static str,
+        item: impl Fn(&mut Self) -> Result<T, CompileError>,
+    ) -> Result<Vec<T>, CompileError> {
+        let mut items = Vec::new();
         while !self.take(close) {
-            arguments.push(self.expression()?);
+            items.push(item(self)?);
             if !self.take(",") {
                 self.expect(close)?;
                 break;
             }
         }
-        Ok(arguments)
+        Ok(items)
     }
 
-    fn list(&mut self) -> Result<ExpressionKind, CompileError> {
-        let mut elements = Vec::new();
-        while !self.take("]") {
-            let optional = self.take("?");
-            elements.push((self.expression()?, optional));
-            if !self.take(",") {
-                self.expect("]")?;
-                break;
-            }
-        }
-        Ok(ExpressionKind::List(elements))
+    fn element(&mut self) -> Result<(Expression, bool), CompileError> {
+        let optional = self.take("?");
+        Ok((self.expression()?, optional))
     }
 
     /// The entries of a map or the fields of an object, up to the closing brace.
@@ -230,18 +226,12 @@ impl<'s> Parser<'s> {
         &mut self,
         key: fn(&mut Self) -> Result<Expression, CompileError>,
     ) -> Result<Vec<(Expression, Expression, bool)>, CompileError> {
-        let mut entries = Vec::new();
-        while !self.take("}") {
-            let optional = self.take("?");
-            let key = key(self)?;
-            self.expect(":")?;
-            entries.push((key, self.expression()?, optional));
-            if !self.take(",") {
-                self.expect("}")?;
-                break;
-            }
-        }
-        Ok(entries)
+        self.separated("}", |parser| {
+            let optional = parser.take("?");
+            let key = key(parser)?;
+            parser.expect(":")?;
+            Ok((key, parser.expression()?, optional))
+        })
     }
 
     fn field_name(&mut self) -> Result<Expression, CompileError> {
@@ -259,10 +249,7 @@ impl<'s> Parser<'s> {
     }
 
     fn uint(&self, digits: &str) -> Result<u64, CompileError> {
-        let parsed = match hexadecimal(digits) {
-            Some(number) => u64::from_str_radix(number, 16),
-            None => digits.parse(),
-        };
+        let parsed = hexadecimal(digits).map_or_else(|| digits.parse(), |number| u64::from_str_radix(number, 16));
         parsed.map_err(|_| self.error(format!("'{digits}u' is not a 64-bit unsigned integer")))
     }
 

@@ -60,20 +60,14 @@ impl Translation<'_> {
     fn run(&mut self) -> Result<(), PatternError> {
         let mut repeated = false;
         while let Some(next) = self.rest.next() {
-            let repeats = match next {
+            let mut repeats = matches!(next, '*' | '+' | '?');
+            match next {
                 '\\' => self.escape(false)?,
                 '[' => self.class()?,
-                '{' => self.repetition()?,
-                '*' | '+' | '?' => {
-                    self.written.push(next);
-                    true
-                }
+                '{' => repeats = self.repetition()?,
                 '(' => self.group()?,
-                next => {
-                    self.written.push(next);
-                    false
-                }
-            };
+                next => self.written.push(next),
+            }
             // `a*?` is a lazy repetition. `a**` and `a???` are none.
             if repeats && repeated {
                 return Err(PatternError("nested repetition operator".into()));
@@ -87,7 +81,7 @@ impl Translation<'_> {
     }
 
     /// What follows a backslash, within brackets or not.
-    fn escape(&mut self, in_class: bool) -> Result<bool, PatternError> {
+    fn escape(&mut self, in_class: bool) -> Result<(), PatternError> {
         let Some(next) = self.rest.next() else { return Err(PatternError("trailing backslash".into())) };
         match next {
             'd' => self.written.push_str("[0-9]"),
@@ -107,7 +101,7 @@ impl Translation<'_> {
             '<' | '>' => self.written.push(next),
             next => self.written.extend(['\\', next]),
         }
-        Ok(false)
+        Ok(())
     }
 
     /// `\Q...\E`: the text between stands for itself.
@@ -123,7 +117,7 @@ impl Translation<'_> {
     }
 
     /// `[a-z]`: other brackets and `&`, `~` within stand for themselves.
-    fn class(&mut self) -> Result<bool, PatternError> {
+    fn class(&mut self) -> Result<(), PatternError> {
         self.written.push('[');
         self.written.extend(self.rest.next_if_eq(&'^'));
         if self.rest.next_if_eq(&']').is_some() {
@@ -134,11 +128,9 @@ impl Translation<'_> {
             match next {
                 ']' => {
                     self.written.push(']');
-                    return Ok(false);
+                    return Ok(());
                 }
-                '\\' => {
-                    self.escape(true)?;
-                }
+                '\\' => self.escape(true)?,
                 '[' if self.rest.peek() == Some(&':') => {
                     self.written.push('[');
                     for next in self.rest.by_ref() {
@@ -174,17 +166,15 @@ impl Translation<'_> {
             return Err(PatternError(format!("more than {REPETITIONS_MAX} repetitions")));
         }
         self.written.push('{');
-        self.written.push_str(&inside);
-        self.written.push('}');
-        self.rest.by_ref().take(inside.len() + 1).for_each(drop);
+        self.written.extend(self.rest.by_ref().take(inside.len() + 1));
         Ok(true)
     }
 
     /// `(`, or `(?i)` with its flags. The flag `x` belongs to the crate alone.
-    fn group(&mut self) -> Result<bool, PatternError> {
+    fn group(&mut self) -> Result<(), PatternError> {
         self.written.push('(');
         if self.rest.next_if_eq(&'?').is_none() {
-            return Ok(false);
+            return Ok(());
         }
         self.written.push('?');
         while let Some(flag) = self.rest.next_if(|next| next.is_ascii_lowercase() || matches!(next, 'U' | '-')) {
@@ -193,7 +183,7 @@ impl Translation<'_> {
             }
             self.written.push(flag);
         }
-        Ok(false)
+        Ok(())
     }
 }
 

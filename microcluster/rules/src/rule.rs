@@ -96,13 +96,10 @@ impl Rule {
     /// Compiles a rule that must return the given type, such as `bool` for a condition or `string` for a message.
     pub fn compile_as(text: &str, environment: &Environment, result: &Type) -> Result<Self, CompileError> {
         let rule = Self::compile(text, environment)?;
-        match std::mem::discriminant(&rule.root.result.kind) == std::mem::discriminant(&result.kind) {
-            true => Ok(rule),
-            false => Err(CompileError {
-                message: format!("the rule returns {}, not {result}", rule.root.result),
-                position: 0,
-            }),
+        if std::mem::discriminant(&rule.root.result.kind) == std::mem::discriminant(&result.kind) {
+            return Ok(rule);
         }
+        Err(CompileError { message: format!("the rule returns {}, not {result}", rule.root.result), position: 0 })
     }
 
     /// Returns the worst-case cost of one evaluation, with all strings, lists and maps at their maximum sizes.

@@ -25,9 +25,7 @@ impl Signature {
             None => (None, head),
         };
         let (name, parameters) = head.strip_suffix(')')?.split_once('(')?;
-        let mut types = receiver.map(parse_type).into_iter().collect::<Vec<_>>();
-        types.extend(split(parameters).map(parse_type));
-        let parameters = types.into_iter().collect::<Option<_>>()?;
+        let parameters = receiver.into_iter().chain(split(parameters)).map(parse_type).collect::<Option<_>>()?;
         Some(Self { name, method: receiver.is_some(), parameters, result: parse_type(result)? })
     }
 

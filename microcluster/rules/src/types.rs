@@ -205,13 +205,6 @@ impl Type {
     }
 }
 
-impl Kind {
-    fn may_be_null(&self) -> bool {
-        use Kind::*;
-        matches!(self, Null | Object(_) | Timestamp | Duration | Optional(_) | Url | Ip | Cidr | Quantity | Semver)
-    }
-}
-
 impl fmt::Display for Type {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.kind {
@@ -225,6 +218,11 @@ impl fmt::Display for Type {
 }
 
 impl Kind {
+    fn may_be_null(&self) -> bool {
+        use Kind::*;
+        matches!(self, Null | Object(_) | Timestamp | Duration | Optional(_) | Url | Ip | Cidr | Quantity | Semver)
+    }
+
     /// The name of the type, without those of its parts.
     pub(crate) fn name(&self) -> &'static str {
         match self {

@@ -5,7 +5,7 @@ use super::{Call, Checker, Node, NodeKind};
 use crate::cost::Cost;
 use crate::evaluate::Machine;
 use crate::functions;
-use crate::syntax::{Expression, ExpressionKind};
+use crate::syntax::Expression;
 use crate::types::{Kind, Type};
 use crate::value::Value;
 use crate::{Budget, CompileError, Environment, Pattern, PatternError};
@@ -139,13 +139,5 @@ fn run_early(expression: &Expression, name: &str, node: Node) -> Result<Node, Co
     match value.owned() {
         Some(value) if name != "format" => Ok(Node::new(NodeKind::Constant(value), node.result)),
         _ => Ok(node),
-    }
-}
-
-/// The operand and name of a field, as `has` takes them.
-pub(super) fn selected(expression: &Expression) -> Option<(&Expression, &str)> {
-    match &expression.kind {
-        ExpressionKind::Select { operand, field, optional: false } => Some((operand, field)),
-        _ => None,
     }
 }

@@ -1,8 +1,5 @@
 //! Macros: calls whose arguments are unevaluated expressions, such as `list.all(x, x > 0)`.
 
-use std::sync::Arc;
-
-use super::calls::selected;
 use super::{Checker, Local, Loop, LoopKind, Node, NodeKind, declared_name, field_type};
 use crate::CompileError;
 use crate::signature::has_order;
@@ -55,7 +52,7 @@ impl Checker<'_> {
 
     fn has(&mut self, expression: &Expression, arguments: &[Expression]) -> Result<Node, CompileError> {
         let [argument] = arguments else { return Err(expression.error("'has' takes one field")) };
-        let Some((operand, field)) = selected(argument) else {
+        let ExpressionKind::Select { operand, field, optional: false } = &argument.kind else {
             return Err(argument.error("'has' takes a field, such as 'self.name'"));
         };
         let operand = self.operand_of(operand, field)?;
@@ -152,7 +149,7 @@ impl Checker<'_> {
         let wrapped = match &node.result.kind {
             Kind::Optional(_) | Kind::Dyn if flat => node.result.clone(),
             _ if flat => return Err(result.error(format!("'optFlatMap' takes an optional, not {}", node.result))),
-            _ => Type::of(Kind::Optional(Arc::new(node.result.clone()))),
+            _ => Type::optional(node.result.clone()),
         };
         let kind = NodeKind::WithValue { optional: Box::new(optional), result: Box::new(node), flat };
         Ok(Node::new(kind, wrapped))

@@ -9,7 +9,10 @@ use crate::value::Value;
 pub(super) fn result_size(function: &str, arguments: &[Node]) -> Option<u64> {
     let size = |index: usize| arguments.get(index).map_or(0, |argument| size_of(&argument.result));
     // A negative number stands for everything.
-    let number = |index: usize| number(arguments.get(index)?);
+    let number = |index: usize| match arguments.get(index)?.kind {
+        NodeKind::Constant(Value::Int(number)) => u64::try_from(number).ok(),
+        _ => None,
+    };
     Some(match function {
         "substring" | "trim" | "lowerAscii" | "upperAscii" | "find" | "findAll" | "reverse" | "distinct" | "sort"
         | "flatten" | "bytes" | "dyn" | "optional.unwrap" | "unwrapOpt" => size(0),
@@ -36,12 +39,4 @@ pub(super) fn result_size(function: &str, arguments: &[Node]) -> Option<u64> {
         "join" => joined(Size::declared(&arguments.first()?.result), size(1)),
         _ => return None,
     })
-}
-
-/// The number that an argument writes.
-fn number(argument: &Node) -> Option<u64> {
-    match argument.kind {
-        NodeKind::Constant(Value::Int(number)) => u64::try_from(number).ok(),
-        _ => None,
-    }
 }

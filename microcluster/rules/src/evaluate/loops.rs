@@ -24,33 +24,23 @@ impl<'a> Machine<'a, '_> {
     #[inline(never)]
     pub(super) fn each(&mut self, each: &'a Loop) -> Evaluated<'a> {
         let range = self.evaluate(&each.range)?;
-        let mut progress = Progress::default();
-        let mut decided = false;
-        match &range {
-            Value::List(list) => {
-                for (position, element) in list.iter().enumerate() {
-                    decided = self.round(each, Value::Int(position as i64), element?, &mut progress)?;
-                    if decided {
-                        break;
-                    }
-                }
-            }
-            Value::Map(map) => {
-                for (key, value) in map.iter() {
-                    // With one variable, the loop goes through the keys.
-                    let value = if each.two_variables { value? } else { key.value() };
-                    decided = self.round(each, key.value(), value, &mut progress)?;
-                    if decided {
-                        break;
-                    }
-                }
-            }
+        let entries: Box<dyn Iterator<Item = (Value<'a>, Evaluated<'a>)> + '_> = match &range {
+            Value::List(list) => Box::new((0..).map(Value::Int).zip(list.iter())),
+            Value::Map(map) if each.two_variables => Box::new(map.iter().map(|(key, value)| (key.value(), value))),
+            // With one variable, the loop goes through the keys.
+            Value::Map(map) => Box::new(map.iter().map(|(key, _)| (key.value(), Ok(key.value())))),
             _ => return Err(EvaluationError::NoSuchOverload("a macro".into())),
+        };
+        let mut progress = Progress::default();
+        for (key, value) in entries {
+            if self.round(each, key, value?, &mut progress)? {
+                return Ok(Value::Bool(each.kind == LoopKind::Exists));
+            }
         }
         if each.kind == LoopKind::SortBy {
             return self.sorted(progress);
         }
-        progress.result(each.kind, decided)
+        progress.result(each.kind)
     }
 
     fn sorted(&mut self, progress: Progress<'a>) -> Evaluated<'a> {
@@ -104,10 +94,7 @@ impl<'a> Machine<'a, '_> {
                     progress.list.extend(self.locals.last().cloned());
                 }
             }
-            LoopKind::Map => {
-                let value = self.evaluate(&each.body)?;
-                progress.list.push(value);
-            }
+            LoopKind::Map => progress.list.push(self.evaluate(&each.body)?),
             LoopKind::MapValues => {
                 let value = self.evaluate(&each.body)?;
                 progress.map.extend(entry.map(|entry| (entry, value)));
@@ -125,8 +112,7 @@ impl<'a> Machine<'a, '_> {
                 }
             }
             LoopKind::SortBy => {
-                let key = self.evaluate(&each.body)?;
-                progress.keys.push(key);
+                progress.keys.push(self.evaluate(&each.body)?);
                 progress.list.extend(self.locals.last().cloned());
             }
         }
@@ -135,12 +121,10 @@ impl<'a> Machine<'a, '_> {
 }
 
 impl<'a> Progress<'a> {
-    fn result(self, kind: LoopKind, decided: bool) -> Evaluated<'a> {
+    /// The result if no round has decided it.
+    fn result(self, kind: LoopKind) -> Evaluated<'a> {
         match kind {
-            LoopKind::All | LoopKind::Exists => match self.error {
-                Some(error) if !decided => Err(error),
-                _ => Ok(Value::Bool(decided == (kind == LoopKind::Exists))),
-            },
+            LoopKind::All | LoopKind::Exists => self.error.map_or(Ok(Value::Bool(kind == LoopKind::All)), Err),
             LoopKind::ExistsOne => Ok(Value::Bool(self.matches == 1)),
             LoopKind::Filter | LoopKind::Map | LoopKind::SortBy => Ok(Value::list(self.list)),
             LoopKind::MapValues | LoopKind::MapEntries => Ok(Value::Map(Map::Values(Arc::new(self.map)))),

@@ -13,7 +13,7 @@ pub(super) const CONVERSIONS: &[Row] = &[
     ("bool(string) -> bool", Fixed, |a| match a.text(0)? {
         "1" | "t" | "true" | "TRUE" | "True" | "T" => Ok(Value::Bool(true)),
         "0" | "f" | "false" | "FALSE" | "False" | "F" => Ok(Value::Bool(false)),
-        text => Err(unreadable(text, "bool")),
+        _ => Err(unreadable(a)),
     }),
     ("int(int) -> int", Fixed, |a| a.value(0).cloned()),
     ("int(uint) -> int", Fixed, |a| i64::try_from(a.uint(0)?).map(Value::Int).map_err(|_| a.overflow())),
@@ -23,9 +23,7 @@ pub(super) const CONVERSIONS: &[Row] = &[
         let fits = value > i64::MIN as f64 && value < i64::MAX as f64;
         if fits { Ok(Value::Int(value as i64)) } else { Err(a.overflow()) }
     }),
-    ("int(string) -> int", Fixed, |a| {
-        short(a, "int")?.parse().map(Value::Int).map_err(|_| unreadable_argument(a, "int"))
-    }),
+    ("int(string) -> int", Fixed, |a| parsed(a, |text| text.parse().ok()).map(Value::Int)),
     ("int(timestamp) -> int", Fixed, |a| Ok(Value::Int(a.timestamp(0)?.seconds()))),
     ("uint(uint) -> uint", Fixed, |a| a.value(0).cloned()),
     ("uint(int) -> uint", Fixed, |a| u64::try_from(a.int(0)?).map(Value::Uint).map_err(|_| a.overflow())),
@@ -34,15 +32,11 @@ pub(super) const CONVERSIONS: &[Row] = &[
         let fits = value >= 0.0 && value < u64::MAX as f64;
         if fits { Ok(Value::Uint(value as u64)) } else { Err(a.overflow()) }
     }),
-    ("uint(string) -> uint", Fixed, |a| {
-        short(a, "uint")?.parse().map(Value::Uint).map_err(|_| unreadable_argument(a, "uint"))
-    }),
+    ("uint(string) -> uint", Fixed, |a| parsed(a, |text| text.parse().ok()).map(Value::Uint)),
     ("double(double) -> double", Fixed, |a| a.value(0).cloned()),
     ("double(int) -> double", Fixed, |a| Ok(Value::Double(a.int(0)? as f64))),
     ("double(uint) -> double", Fixed, |a| Ok(Value::Double(a.uint(0)? as f64))),
-    ("double(string) -> double", Fixed, |a| {
-        short(a, "double")?.parse().map(Value::Double).map_err(|_| unreadable_argument(a, "double"))
-    }),
+    ("double(string) -> double", Fixed, |a| parsed(a, |text| text.parse().ok()).map(Value::Double)),
     ("string(string) -> string", Fixed, |a| a.value(0).cloned()),
     ("string(bool) -> string", Fixed, |a| Ok(Value::text(a.bool(0)?.to_string()))),
     ("string(int) -> string", Fixed, |a| Ok(Value::text(a.int(0)?.to_string()))),
@@ -64,26 +58,20 @@ pub(super) const CONVERSIONS: &[Row] = &[
         Timestamp::from_seconds(a.int(0)?).map(Value::Timestamp).ok_or(a.overflow())
     }),
     ("timestamp(string) -> timestamp", Fixed, |a| {
-        Timestamp::parse(a.text(0)?).map(Value::Timestamp).ok_or_else(|| unreadable_argument(a, "timestamp"))
+        Timestamp::parse(a.text(0)?).map(Value::Timestamp).ok_or_else(|| unreadable(a))
     }),
     ("duration(duration) -> duration", Fixed, |a| a.value(0).cloned()),
-    ("duration(string) -> duration", Fixed, |a| {
-        Duration::parse(short(a, "duration")?).map(Value::Duration).ok_or_else(|| unreadable_argument(a, "duration"))
-    }),
+    ("duration(string) -> duration", Fixed, |a| parsed(a, Duration::parse).map(Value::Duration)),
 ];
 
-/// The text of a number or duration. Longer texts are refused unread, so that the cost is fixed.
-fn short<'b>(a: &Arguments<'_, 'b>, wanted: &str) -> Result<&'b str, EvaluationError> {
-    let text = a.text(0)?;
-    if text.len() <= 1000 { Ok(text) } else { Err(unreadable(text, wanted)) }
+/// Parses a number or duration. Longer texts are rejected unread, so that the cost is fixed.
+fn parsed<T>(a: &Arguments<'_, '_>, parse: fn(&str) -> Option<T>) -> Result<T, EvaluationError> {
+    Some(a.text(0)?).filter(|text| text.len() <= 1000).and_then(parse).ok_or_else(|| unreadable(a))
 }
 
-fn unreadable_argument(a: &Arguments<'_, '_>, wanted: &str) -> EvaluationError {
-    unreadable(a.text(0).unwrap_or_default(), wanted)
-}
-
-fn unreadable(text: &str, wanted: &str) -> EvaluationError {
-    EvaluationError::invalid(format!("'{text:.40}' is not a valid {wanted}"))
+/// A conversion has the name of the type that it returns.
+fn unreadable(a: &Arguments<'_, '_>) -> EvaluationError {
+    EvaluationError::invalid(format!("'{:.40}' is not a valid {}", a.text(0).unwrap_or_default(), a.name))
 }
 
 /// The shortest text that reads as this number. Very large and small numbers have an exponent.

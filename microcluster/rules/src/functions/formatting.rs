@@ -4,7 +4,7 @@ use super::strings::quote;
 use super::{Arguments, Row, conversion};
 use crate::EvaluationError;
 use crate::cost::Cost::*;
-use crate::value::{List, Value};
+use crate::value::Value;
 
 pub(super) const FORMATTING: &[Row] = &[("(string).format(list<dyn>) -> string", Read, format)];
 
@@ -75,7 +75,10 @@ fn plain(value: &Value<'_>, quoted: bool) -> Result<String, EvaluationError> {
         Value::Text(text) => text.to_string(),
         Value::Bytes(bytes) => String::from_utf8_lossy(bytes).into_owned(),
         Value::Double(value) => conversion::double(*value),
-        Value::List(list) => format!("[{}]", all(list)?.join(", ")),
+        Value::List(list) => {
+            let elements = list.iter().map(|value| plain(&value?, true));
+            format!("[{}]", elements.collect::<Result<Vec<_>, _>>()?.join(", "))
+        }
         Value::Map(map) => {
             let entries =
                 map.iter().map(|(key, value)| Ok(format!("{}:{}", plain(&key.value(), true)?, plain(&value?, true)?)));
@@ -86,10 +89,6 @@ fn plain(value: &Value<'_>, quoted: bool) -> Result<String, EvaluationError> {
             json => json.to_string(),
         },
     })
-}
-
-fn all(list: &List<'_>) -> Result<Vec<String>, EvaluationError> {
-    list.iter().map(|value| plain(&value?, true)).collect()
 }
 
 /// `1.5×10⁰³`: a power of ten with two digits at least.

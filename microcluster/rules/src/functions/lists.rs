@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use super::{Arguments, Row};
 use crate::cost::Cost::*;
+use crate::value::time::Duration;
 use crate::value::{List, Value, contains, contains_all, equal, order};
 use crate::{Budget, EvaluationError};
 
@@ -28,15 +29,9 @@ pub(super) const LISTS: &[Row] = &[
     ("(list<int>).sum() -> int", Elements, |a| sum(a, Value::Int(0))),
     ("(list<uint>).sum() -> uint", Elements, |a| sum(a, Value::Uint(0))),
     ("(list<double>).sum() -> double", Elements, |a| sum(a, Value::Double(0.0))),
-    ("(list<duration>).sum() -> duration", Elements, |a| sum(a, Value::Duration(crate::value::time::Duration(0)))),
-    ("(list<A>).indexOf(A) -> int", Elements, |a| {
-        let index = position(a.list(0)?.iter().enumerate(), a)?;
-        Ok(Value::Int(index))
-    }),
-    ("(list<A>).lastIndexOf(A) -> int", Elements, |a| {
-        let index = position(values(a)?.into_iter().map(Ok).enumerate().rev(), a)?;
-        Ok(Value::Int(index))
-    }),
+    ("(list<duration>).sum() -> duration", Elements, |a| sum(a, Value::Duration(Duration(0)))),
+    ("(list<A>).indexOf(A) -> int", Elements, |a| position(a.list(0)?.iter().enumerate(), a)),
+    ("(list<A>).lastIndexOf(A) -> int", Elements, |a| position(values(a)?.into_iter().map(Ok).enumerate().rev(), a)),
     ("(list<A>).first() -> optional<A>", Fixed, |a| at(a.list(0)?, 0)),
     ("(list<A>).last() -> optional<A>", Fixed, |a| at(a.list(0)?, a.list(0)?.len().wrapping_sub(1))),
     ("(list<A>).slice(int, int) -> list<A>", Scan, |a| {
@@ -127,7 +122,7 @@ fn sum<'a>(a: &Arguments<'a, '_>, zero: Value<'a>) -> Result<Value<'a>, Evaluati
             (Value::Uint(total), Value::Uint(value)) => total.checked_add(value).map(Value::Uint),
             (Value::Double(total), Value::Double(value)) => Some(Value::Double(total + value)),
             (Value::Duration(total), Value::Duration(value)) => {
-                total.0.checked_add(value.0).map(|nanos| Value::Duration(crate::value::time::Duration(nanos)))
+                total.0.checked_add(value.0).map(|nanos| Value::Duration(Duration(nanos)))
             }
             _ => return Err(a.no_overload()),
         }
@@ -140,14 +135,14 @@ fn sum<'a>(a: &Arguments<'a, '_>, zero: Value<'a>) -> Result<Value<'a>, Evaluati
 fn position<'a>(
     values: impl Iterator<Item = (usize, Result<Value<'a>, EvaluationError>)>,
     a: &mut Arguments<'a, '_>,
-) -> Result<i64, EvaluationError> {
+) -> Result<Value<'a>, EvaluationError> {
     let wanted = a.value(1)?;
     for (position, value) in values {
         if equal(&value?, wanted, a.budget)? {
-            return Ok(position as i64);
+            return Ok(Value::Int(position as i64));
         }
     }
-    Ok(-1)
+    Ok(Value::Int(-1))
 }
 
 /// Copies the elements, and in place of a list its elements, down to `depth` lists within each other.

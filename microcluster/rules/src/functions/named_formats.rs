@@ -72,8 +72,5 @@ pub(super) const FORMATS: &[Row] = &[
 
 /// A prefix may end with `-`, because more follows.
 fn completed(prefix: &str) -> String {
-    match prefix.strip_suffix('-') {
-        Some(start) => format!("{start}a"),
-        None => prefix.into(),
-    }
+    prefix.strip_suffix('-').map_or_else(|| prefix.to_owned(), |start| format!("{start}a"))
 }

@@ -16,21 +16,15 @@ pub(super) const OPTIONALS: &[Row] = &[
     ("(optional<A>).value() -> A", Fixed, |a| {
         a.optional(0)?.cloned().ok_or_else(|| EvaluationError::invalid("an optional has no value"))
     }),
-    ("(optional<A>).orValue(A) -> A", Fixed, |a| or(a, |value| Ok(value.clone()))),
+    ("(optional<A>).orValue(A) -> A", Fixed, |a| or(a, |value| value)),
     ("optional.unwrap(list<optional<A>>) -> list<A>", Copy, present),
     ("(list<optional<A>>).unwrapOpt() -> list<A>", Copy, present),
-    ("(optional<A>).or(optional<A>) -> optional<A>", Fixed, |a| or(a, |value| Ok(Value::some(value.clone())))),
+    ("(optional<A>).or(optional<A>) -> optional<A>", Fixed, |a| or(a, Value::some)),
 ];
 
 /// The first argument if it has a value, or else the second one.
-fn or<'a>(
-    a: &Arguments<'a, '_>,
-    present: fn(&Value<'a>) -> Result<Value<'a>, EvaluationError>,
-) -> Result<Value<'a>, EvaluationError> {
-    match a.optional(0)? {
-        Some(value) => present(value),
-        None => a.value(1).cloned(),
-    }
+fn or<'a>(a: &Arguments<'a, '_>, wrap: fn(Value<'a>) -> Value<'a>) -> Result<Value<'a>, EvaluationError> {
+    a.optional(0)?.map_or_else(|| a.value(1).cloned(), |value| Ok(wrap(value.clone())))
 }
 
 /// The values of those optionals that have one.

@@ -1,9 +1,11 @@
 //! String functions. Indexes count characters, not bytes.
 
+use std::borrow::Cow;
+
 use super::{Arguments, Row};
-use crate::EvaluationError;
 use crate::cost::Cost::*;
 use crate::value::Value;
+use crate::{EvaluationError, Pattern};
 
 pub(super) const TEXTS: &[Row] = &[
     ("size(string) -> int", Scan, |a| length(a.text(0)?)),
@@ -49,41 +51,25 @@ pub(super) const TEXTS: &[Row] = &[
 ];
 
 pub(super) const PATTERNS: &[Row] = &[
-    ("(string).matches(string) -> bool", Search, |a| {
-        let text = a.text(0)?;
-        with_pattern(a, |pattern| Value::Bool(pattern.is_match(text)))
-    }),
-    ("matches(string, string) -> bool", Search, |a| {
-        let text = a.text(0)?;
-        with_pattern(a, |pattern| Value::Bool(pattern.is_match(text)))
-    }),
+    ("(string).matches(string) -> bool", Search, |a| Ok(Value::Bool(pattern(a)?.is_match(a.text(0)?)))),
+    ("matches(string, string) -> bool", Search, |a| Ok(Value::Bool(pattern(a)?.is_match(a.text(0)?)))),
     ("(string).find(string) -> string", Search, |a| {
-        let text = a.text(0)?;
-        with_pattern(a, |pattern| Value::text(pattern.find_all(text).next().unwrap_or_default()))
+        Ok(Value::text(pattern(a)?.find_all(a.text(0)?).next().unwrap_or_default()))
     }),
-    ("(string).findAll(string) -> list<string>", Search, |a| {
-        let text = a.text(0)?;
-        with_pattern(a, |pattern| Value::list(pattern.find_all(text).map(Value::text).collect()))
-    }),
-    ("(string).findAll(string, int) -> list<string>", Search, |a| {
-        let (text, limit) = (a.text(0)?, limit(a.int(2)?));
-        with_pattern(a, |pattern| Value::list(pattern.find_all(text).take(limit).map(Value::text).collect()))
-    }),
+    ("(string).findAll(string) -> list<string>", Search, |a| find_all(a, usize::MAX)),
+    ("(string).findAll(string, int) -> list<string>", Search, |a| find_all(a, limit(a.int(2)?))),
 ];
 
-/// Uses the pattern that the compiler prepared, or reads the one that the rule made.
-fn with_pattern<'a>(
-    a: &Arguments<'a, '_>,
-    apply: impl Fn(&crate::Pattern) -> Value<'a>,
-) -> Result<Value<'a>, EvaluationError> {
+/// The pattern that the compiler prepared, or the one that the rule made.
+fn pattern<'b>(a: &Arguments<'_, 'b>) -> Result<Cow<'b, Pattern>, EvaluationError> {
     match a.pattern {
-        Some(pattern) => Ok(apply(pattern)),
-        None => {
-            let pattern =
-                a.text(1)?.parse().map_err(|error: crate::PatternError| EvaluationError::invalid(error.to_string()))?;
-            Ok(apply(&pattern))
-        }
+        Some(pattern) => Ok(Cow::Borrowed(pattern)),
+        None => a.text(1)?.parse::<Pattern>().map(Cow::Owned).map_err(|e| EvaluationError::invalid(e.to_string())),
     }
+}
+
+fn find_all<'a>(a: &Arguments<'a, '_>, limit: usize) -> Result<Value<'a>, EvaluationError> {
+    Ok(Value::list(pattern(a)?.find_all(a.text(0)?).take(limit).map(Value::text).collect()))
 }
 
 fn length<'a>(text: &str) -> Result<Value<'a>, EvaluationError> {

@@ -12,10 +12,7 @@ const BINARY: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
 
 impl Quantity {
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (negative, number) = match text.strip_prefix('-') {
-            Some(number) => (true, number),
-            None => (false, text.strip_prefix('+').unwrap_or(text)),
-        };
+        let (negative, number) = (text.starts_with('-'), text.strip_prefix(['-', '+']).unwrap_or(text));
         let end = number.find(|next: char| !next.is_ascii_digit() && next != '.').unwrap_or(number.len());
         let (digits, suffix) = number.split_at(end);
         let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
@@ -113,11 +110,10 @@ fn scaled(digits: &str, base: i128, exponent: i32, places: usize) -> i128 {
         base => (base.pow(exponent.unsigned_abs()), 9_i32.saturating_add(cut).saturating_sub(places)),
     };
     let product = number.saturating_mul(factor);
+    let power = 10_i128.checked_pow(decimal.unsigned_abs()).unwrap_or(i128::MAX);
     if decimal >= 0 {
-        let power = 10_i128.checked_pow(decimal.unsigned_abs()).unwrap_or(i128::MAX);
         return product.saturating_mul(power);
     }
-    let power = 10_i128.checked_pow(decimal.unsigned_abs()).unwrap_or(i128::MAX);
     product / power + i128::from(product % power != 0 || rest)
 }
 

@@ -142,10 +142,7 @@ const UNITS: [(&str, i64); 8] = [
 impl Duration {
     /// Reads `1h30m`, `-1.5s` or `0`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (negative, mut rest) = match text.strip_prefix('-') {
-            Some(rest) => (true, rest),
-            None => (false, text.strip_prefix('+').unwrap_or(text)),
-        };
+        let (negative, mut rest) = (text.starts_with('-'), text.strip_prefix(['-', '+']).unwrap_or(text));
         if rest == "0" {
             return Some(Self(0));
         }

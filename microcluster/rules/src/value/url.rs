@@ -33,22 +33,18 @@ impl Url {
             text: text.into(),
             scheme: scheme.to_ascii_lowercase(),
             host: host.into(),
-            path: path.chars().map(|next| if next == ' ' { "%20".into() } else { String::from(next) }).collect(),
+            path: path.replace(' ', "%20"),
             query: query.into(),
         })
     }
 
     pub(crate) fn hostname(&self) -> &str {
-        let host = self.split_port().0;
+        let host = split_port(&self.host).0;
         host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
     }
 
     pub(crate) fn port(&self) -> &str {
-        self.split_port().1
-    }
-
-    fn split_port(&self) -> (&str, &str) {
-        split_port(&self.host)
+        split_port(&self.host).1
     }
 
     /// Names and values, decoded, in the order of the URL. Pairs that are badly encoded are left out.
