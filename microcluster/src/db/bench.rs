@@ -39,7 +39,7 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// If the disk rejects.
+    /// If the disk fails.
     pub async fn append(&mut self, count: u64) -> io::Result<()> {
         let entries: Vec<Entry> =
             (self.next..self.next + count).map(|index| entry(index, self.command.clone())).collect();
@@ -91,7 +91,7 @@ impl State {
     ///
     /// # Errors
     ///
-    /// If SQLite rejects.
+    /// If SQLite fails.
     pub fn apply(&mut self, entries: &Entries) -> io::Result<()> {
         self.applier.apply(&entries.0).map_err(io::Error::other).map(|_| ())
     }

@@ -23,7 +23,7 @@ const MARK_VERSION: u8 = 2;
 /// The version of an entry with a [`Body::Restore`].
 const RESTORE_VERSION: u8 = 3;
 
-/// The rejection of a write by a member without room. Version 8040838 compares with this text.
+/// The rejection of a write by a member with a full disk. Version 0.1.1 compares with this text.
 pub(crate) const NO_SPACE: &str = "the disk of a member is full: make room on it, or delete rows; until then it takes no writes except DELETE and DROP";
 
 /// One SQL statement with its bound parameters, for [`Database::batch`](crate::db::Database::batch).
@@ -166,7 +166,7 @@ pub(crate) enum Body {
     /// [`Rules::Sqlite`]: crate::db::state::Rules::Sqlite
     Parts {
         parts: Vec<Statement>,
-        /// The parts are a piece of a longer text. A transaction may end in another piece, and foreign keys that were
+        /// The parts are a chunk of a longer text. A transaction may end in another chunk, and foreign keys that were
         /// off are not checked at the end of this chunk.
         is_piece: bool,
     },

@@ -166,7 +166,7 @@ impl Elections {
         !leads && self.vote.lock().is_free() && self.lease_ends() <= now && last >= self.log.ends().1
     }
 
-    /// Raft's answer to a candidate. This member rejects its vote while it is a candidate with a greater one.
+    /// Raft's answer to a candidate. This member denies its vote while it is a candidate with a greater one.
     ///
     /// # Errors
     /// Raft's, when it has stopped.

@@ -118,7 +118,7 @@ impl Applier {
             self.executor.hold_back(true)?;
         }
         // SQLite accepts an index whose condition changes its value later, for example with a new column. Such an index
-        // is wrong on every member. REINDEX also repairs an index that a disk has corrupt.
+        // is wrong on every member. REINDEX also repairs an index that a disk has corrupted.
         if is_index_corrupt(error) {
             tracing::warn!(%error, "an index does not match its table; rebuilding all indexes");
             match self.executor.engine_execute("REINDEX", []) {
