@@ -42,7 +42,7 @@ use super::rpc_server::{self, Service};
 use super::sql::prepare_one;
 use super::state::activity::Kind;
 use super::state::operation::Operation;
-use super::state::{Digest, DiskSpace, Level, ReadScheduler, Reader, Readers, Shared, Watch, Writer, level};
+use super::state::{DiskSpace, Level, ReadScheduler, Reader, Readers, Shared, Watch, Writer, level};
 use super::write::{Caller, Fence, Forwarder, Transactions, client};
 use crate::tasks;
 
@@ -185,7 +185,7 @@ impl Database {
     /// # Errors
     /// Any [`Error`]. Only after [`Error::OutcomeUnknown`] is it unknown whether the statement was committed.
     pub async fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
-        let statement = Statement { sql: sql.to_owned(), parameters: parameters.into_values(sql)? };
+        let statement = Statement::with(sql, parameters)?;
         match self.batch(vec![statement]).await?.pop() {
             Some(QueryResult::Changed { rows_affected }) => Ok(rows_affected),
             Some(QueryResult::Rows { rows, .. }) => Ok(rows.len() as u64),
@@ -373,17 +373,14 @@ impl Database {
     /// Marks this member for a rebuild: persists the reason and disables elections.
     pub(crate) async fn condemn_own(&self, reason: String) {
         let inner = Arc::clone(&self.inner);
-        let _ = tokio::task::spawn_blocking(move || inner.condemn(&reason)).await;
+        let _ = tokio::task::spawn_blocking(move || inner.service.condemn(&reason)).await;
     }
 
     /// Serves the calls of another member until its connection closes or the database shuts down. The caller must have
     /// authenticated the member.
     pub(crate) async fn serve_peer(&self, stream: PeerStream) {
-        let served = tokio::select! {
-            () = self.inner.cancelled.cancelled() => return,
-            served = rpc_server::serve(&self.inner.service, stream) => served,
-        };
-        if let Err(error) = served {
+        let served = rpc_server::serve(&self.inner.service, stream);
+        if let Some(Err(error)) = self.inner.cancelled.run_until_cancelled(served).await {
             tracing::debug!(%error, "a peer connection closed");
         }
     }
@@ -522,20 +519,6 @@ impl Database {
                 Err(Error::NoQuorum { detail: format!("this member did not receive the log up to {index} in time") })
             }
         }
-    }
-}
-
-impl Inner {
-    pub(super) fn node_id(&self) -> NodeId {
-        self.service.node_id
-    }
-
-    pub(super) fn digest(&self, index: u64) -> Digest {
-        self.shared.digest(index)
-    }
-
-    pub(super) fn condemn(&self, reason: &str) {
-        self.service.condemn(reason);
     }
 }
 

@@ -69,20 +69,14 @@ impl OfflineError {
 
     /// Whether the disk is full.
     pub fn is_disk_full(&self) -> bool {
-        let mut next: Option<&(dyn std::error::Error + 'static)> = Some(self);
-        while let Some(error) = next {
-            let by_system =
-                |e: &io::Error| matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-            let by_sqlite = |e: &rusqlite::Error| e.sqlite_error_code() == Some(rusqlite::ErrorCode::DiskFull);
-            if error.downcast_ref().is_some_and(by_system)
+        let by_system = |e: &io::Error| matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        let by_sqlite = |e: &rusqlite::Error| e.sqlite_error_code() == Some(rusqlite::ErrorCode::DiskFull);
+        let first: &(dyn std::error::Error + 'static) = self;
+        std::iter::successors(Some(first), |error| (*error).source()).any(|error| {
+            error.downcast_ref().is_some_and(by_system)
                 || error.downcast_ref().is_some_and(by_sqlite)
                 || matches!(error.downcast_ref(), Some(SnapshotError::DiskFull { .. }))
-            {
-                return true;
-            }
-            next = error.source();
-        }
-        false
+        })
     }
 }
 
@@ -311,12 +305,8 @@ fn outline(dir: &Path, log: &LogView, position: &Position) -> Result<Outline, Of
         }
     }
     let nodes = membership.nodes().map(|(id, peer)| (*id, peer.clone())).collect();
-    Ok(Outline {
-        last: last.max(position.last_applied),
-        vote: log.vote(),
-        voters: membership.voter_ids().collect(),
-        nodes,
-    })
+    let voters = membership.voter_ids().collect();
+    Ok(Outline { last: last.max(position.last_applied), vote: log.vote(), voters, nodes })
 }
 
 fn open_log(dir: &Path) -> Result<LogView, OfflineError> {
@@ -326,12 +316,9 @@ fn open_log(dir: &Path) -> Result<LogView, OfflineError> {
 /// The present state file. Does not create one.
 fn current(dir: &Path) -> Result<PathBuf, OfflineError> {
     let state_dir = dir.join("state");
-    let existing = state_file::existing(&state_dir).map_err(file_error("find the state file in", &state_dir))?;
-    existing.filter(|path| path.exists()).ok_or_else(|| OfflineError::File {
-        action: "find the state file in",
-        path: state_dir,
-        source: io::ErrorKind::NotFound.into(),
-    })
+    let failed = file_error("find the state file in", &state_dir);
+    let existing = state_file::existing(&state_dir).map_err(&failed)?;
+    existing.filter(|path| path.exists()).ok_or_else(|| failed(io::ErrorKind::NotFound.into()))
 }
 
 fn log_error(dir: &Path) -> impl Fn(LogError) -> OfflineError {

@@ -36,12 +36,8 @@ impl Database {
 
     /// Cancels a statement or transaction on any member. Returns whether it was found.
     pub(crate) async fn cancel(&self, id: u32) -> bool {
-        self.inner.shared.activity.cancel(id)
-            || self
-                .ask_others(|| Call::Cancel(id))
-                .await
-                .iter()
-                .any(|(_, reply)| matches!(reply, Reply::Cancelled(true)))
+        let is_found = |(_, reply): &(String, Reply)| matches!(reply, Reply::Cancelled(true));
+        self.inner.shared.activity.cancel(id) || self.ask_others(|| Call::Cancel(id)).await.iter().any(is_found)
     }
 
     /// Cancels the writes of one request to this member, whether they wait for the write lock or hold it.
@@ -69,12 +65,11 @@ impl Database {
             return Vec::new();
         }
         let (status, peers) = (self.status(), &self.inner.consensus.peers);
-        let others = status
-            .nodes
-            .iter()
-            .filter(|(id, peer)| **id != status.node_id && !self.is_unresponsive(**id, &peer.address, TIMEOUT));
         let mut replies = Vec::new();
-        for (id, peer) in others {
+        for (id, peer) in &status.nodes {
+            if *id == status.node_id || self.is_unresponsive(*id, &peer.address, TIMEOUT) {
+                continue;
+            }
             let reply = tokio::time::timeout(TIMEOUT, peers.call(*id, &peer.address, call()));
             replies.push(async move { Some((peer.name.clone(), reply.await.ok()?.ok()?)) });
         }

@@ -63,7 +63,7 @@ impl Database {
         address: &str,
         patience: ResponseTimeout,
     ) -> Option<ClockOffset> {
-        if id == self.inner.node_id() {
+        if id == self.inner.service.node_id {
             return Some(ClockOffset::default());
         }
         if !self.has_version(Level::STATEMENTS) {

@@ -178,14 +178,7 @@ impl<'a> RowReader<'a> {
                 Ok(Column { name, value: row.get_ref(index).map_err(unreadable)? })
             }
             RowReader::Returned { names, values } => {
-                let value = match &values[index] {
-                    Value::Null => ValueRef::Null,
-                    Value::Integer(number) => ValueRef::Integer(*number),
-                    Value::Real(number) => ValueRef::Real(*number),
-                    Value::Text(text) => ValueRef::Text(text.as_bytes()),
-                    Value::Blob(bytes) => ValueRef::Blob(bytes),
-                };
-                Ok(Column { name: &names[index], value })
+                Ok(Column { name: &names[index], value: values[index].borrowed() })
             }
         }
     }
@@ -204,8 +197,7 @@ macro_rules! single_column {
     ($($method:ident)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
             let column = self.single()?;
-            let name = column.name;
-            column.$method(visitor).map_err(|e| e.in_column(name))
+            column.$method(visitor).map_err(|e| e.in_column(column.name))
         }
     )*};
 }
@@ -255,8 +247,7 @@ impl<'de> de::Deserializer<'de> for RowReader<'_> {
         visitor: V,
     ) -> Result<V::Value, RowError> {
         let column = self.single()?;
-        let column_name = column.name;
-        column.deserialize_enum(name, variants, visitor).map_err(|e| e.in_column(column_name))
+        column.deserialize_enum(name, variants, visitor).map_err(|e| e.in_column(column.name))
     }
 
     forward_to_deserialize_any! { unit unit_struct map struct ignored_any }
@@ -269,13 +260,6 @@ struct Columns<'a> {
 }
 
 impl Columns<'_> {
-    fn value<'de, S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, RowError> {
-        let column = self.row.column(self.next)?;
-        self.next += 1;
-        let name = column.name;
-        seed.deserialize(column).map_err(|e| e.in_column(name))
-    }
-
     fn is_at_end(&self) -> bool {
         self.next >= self.row.column_count()
     }
@@ -293,7 +277,9 @@ impl<'de> MapAccess<'de> for Columns<'_> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, RowError> {
-        self.value(seed)
+        let column = self.row.column(self.next)?;
+        self.next += 1;
+        seed.deserialize(column).map_err(|e| e.in_column(column.name))
     }
 }
 
@@ -301,11 +287,12 @@ impl<'de> SeqAccess<'de> for Columns<'_> {
     type Error = RowError;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, RowError> {
-        if self.is_at_end() { Ok(None) } else { self.value(seed).map(Some) }
+        if self.is_at_end() { Ok(None) } else { self.next_value_seed(seed).map(Some) }
     }
 }
 
 /// One value of a row.
+#[derive(Clone, Copy)]
 struct Column<'a> {
     name: &'a str,
     value: ValueRef<'a>,

@@ -163,12 +163,9 @@ impl Database {
 
     async fn upgrade_at_once(&self, upgrade: Upgrade<'_>) -> Result<bool, Error> {
         let updates = upgrade.updates();
-        let texts = updates.iter().map(|update| match update {
-            Update::Sql(text) => Some(text.as_str()),
-            Update::Function(_) => None,
-        });
         // Texts are applied as they are, for as long as that takes. The writes of a function are recorded first.
-        match texts.collect::<Option<Vec<&str>>>() {
+        let texts: Option<Vec<&str>> = updates.iter().map(SchemaUpdate::text).collect();
+        match texts {
             Some(texts) => match self.upgrader(&upgrade).script(script(&upgrade, &texts)).await {
                 Ok(_) => Ok(true),
                 Err(Error::Constraint { message, .. }) if message.ends_with(GUARDED) => Ok(false),
@@ -178,7 +175,7 @@ impl Database {
         }
     }
 
-    async fn upgrade_by_functions(&self, upgrade: &Upgrade<'_>, updates: Vec<Update>) -> Result<bool, Error> {
+    async fn upgrade_by_functions(&self, upgrade: &Upgrade<'_>, updates: Vec<SchemaUpdate>) -> Result<bool, Error> {
         let (from, to) = (upgrade.from.clone(), upgrade.to.clone());
         let unless = format!("SELECT {}", upgrade.unless);
         let core = self.upgrader(upgrade);
@@ -186,7 +183,7 @@ impl Database {
             if level_in(tx)? != from || tx.query_row(&unless, (), |row| row.get::<_, bool>(0))? {
                 return Ok(false);
             }
-            for update in &updates {
+            for SchemaUpdate(update) in &updates {
                 match update {
                     Update::Sql(text) => tx.execute_batch(text)?,
                     Update::Function(update) => update(tx)?,
@@ -208,28 +205,26 @@ impl Upgrade<'_> {
     /// The SQL that migrates the application's tables, excluding function migrations.
     pub fn application_texts(&self) -> Vec<String> {
         let updates = Upgrade { internal: &[], finally: "", ..self.clone() }.updates();
-        let updates: Vec<SchemaUpdate> = updates.into_iter().map(SchemaUpdate).collect();
         // As in the log entry, because SQLite stores the text of an index up to its semicolon.
         let end = if updates.iter().all(|update| update.text().is_some()) { UPDATE_END } else { "" };
         updates.iter().filter_map(SchemaUpdate::text).map(|text| format!("{text}{end}")).collect()
     }
 
     /// The updates between the two levels, in their order.
-    fn updates(&self) -> Vec<Update> {
+    fn updates(&self) -> Vec<SchemaUpdate> {
         let between = |from: u64, to: u64| {
             let index = |version| usize::try_from(version).unwrap_or(usize::MAX);
             index(from)..index(to)
         };
         let internal = self.internal.get(between(self.from.internal, self.to.internal)).unwrap_or_default();
         let external = self.external.get(between(self.from.external, self.to.external)).unwrap_or_default();
-        let internal = internal.iter().map(|text| Update::Sql((*text).to_owned()));
+        let internal = internal.iter().map(|text| SchemaUpdate::sql(*text));
         let modules = self.to.modules.versions().flat_map(|(module, to)| {
             let updates = self.modules.get(module).map_or(&[][..], Vec::as_slice);
             updates.get(between(self.from.modules.version(module), to)).unwrap_or_default()
         });
-        let [first, finally] =
-            [self.first, self.finally].map(|sql| (!sql.is_empty()).then(|| Update::Sql(sql.to_owned())));
-        let of_application = external.iter().chain(modules).map(|update| update.0.clone());
+        let [first, finally] = [self.first, self.finally].map(|sql| (!sql.is_empty()).then(|| SchemaUpdate::sql(sql)));
+        let of_application = external.iter().chain(modules).cloned();
         first.into_iter().chain(internal).chain(of_application).chain(finally).collect()
     }
 }
@@ -296,19 +291,12 @@ mod tests {
             finally: "",
         };
         let updates = upgrade.updates();
-        let texts: Vec<&str> = updates.iter().map(text_of).collect();
+        let texts: Vec<&str> = updates.iter().map(|update| update.text().unwrap()).collect();
         // As on the writer thread: all or nothing.
         db.execute_batch("SAVEPOINT s")?;
         let run = db.execute_batch(&script(&upgrade, &texts));
         db.execute_batch(if run.is_ok() { "RELEASE s" } else { "ROLLBACK TO s; RELEASE s" })?;
         run
-    }
-
-    fn text_of(update: &Update) -> &str {
-        match update {
-            Update::Sql(text) => text,
-            Update::Function(_) => unreachable!("all updates are texts"),
-        }
     }
 
     #[test]

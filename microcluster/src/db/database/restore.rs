@@ -78,7 +78,7 @@ impl Database {
     }
 
     /// Replaces the application's tables on all members by those of the file. First each member gets the file, then one
-    /// log entry names it. `restoration.file` is set here.
+    /// log entry names it. `restore_parameters.file` is set here.
     pub(crate) async fn restore(
         &self,
         mut file: RestoreFile,
@@ -139,12 +139,8 @@ impl Database {
         let (mut having, mut without) = (BTreeSet::from([node_id]), BTreeMap::new());
         for (id, name, sent) in sent.await {
             match sent {
-                Ok(()) => {
-                    having.insert(id);
-                }
-                Err(error) => {
-                    without.insert(name, error.to_string());
-                }
+                Ok(()) => _ = having.insert(id),
+                Err(error) => _ = without.insert(name, error.to_string()),
             }
         }
         let has_leader = status.leader.is_some_and(|leader| having.contains(&leader));
@@ -184,11 +180,7 @@ impl Database {
 fn measure(path: &Path) -> io::Result<(u64, [u8; 32])> {
     let mut file = File::open(path)?;
     let (mut chunk, mut size, mut digest) = (vec![0; 256 << 10], 0, Sha256::new());
-    loop {
-        let length = file.read(&mut chunk)?;
-        if length == 0 {
-            break;
-        }
+    while let length @ 1.. = file.read(&mut chunk)? {
         size += length as u64;
         digest.update(&chunk[..length]);
     }

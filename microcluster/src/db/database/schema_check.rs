@@ -21,11 +21,9 @@ impl Database {
     pub(crate) async fn check_schema_change(&self, parts: &[Statement]) -> Result<(), Error> {
         let is_definition =
             |(_, token): (usize, &str)| ["CREATE", "DROP", "ALTER"].iter().any(|word| token.eq_ignore_ascii_case(word));
-        let check = self.inner.schema_check.get();
-        let Some(check) = check.filter(|_| parts.iter().any(|part| tokens(&part.sql).any(is_definition))).cloned()
-        else {
-            return Ok(());
-        };
+        let defines = |part: &Statement| tokens(&part.sql).any(is_definition);
+        let check = self.inner.schema_check.get().filter(|_| parts.iter().any(defines));
+        let Some(check) = check.cloned() else { return Ok(()) };
         let violation = self.try_on_schema(parts.to_vec(), move |connection| check(connection)).await?;
         self.reject_if_new(violation.flatten()).await
     }

@@ -38,11 +38,10 @@ impl Database {
     ) -> Result<Vec<QueryResult>, Error> {
         let sql = without_end(sql)?;
         check_effect(std::iter::once(sql))?;
-        // Writes are boxed, so that the future of a read stays small.
         if !parameters.is_empty()
             && let Some(parts) = parts(sql, &parameters)?
         {
-            return Box::pin(self.write(parts, WriteForm::Parts.into())).await;
+            return self.write(parts, WriteForm::Parts.into()).await;
         }
         if !Verb::of(sql).writes() {
             self.reach(consistency).await?;
@@ -57,6 +56,7 @@ impl Database {
                 return Ok(results);
             }
         }
+        // Boxed, so that the future of a read stays small.
         if parameters.is_empty() {
             Box::pin(self.script(sql.to_owned())).await
         } else {
@@ -126,17 +126,13 @@ impl Database {
 /// after it.
 pub(super) fn without_end(sql: &str) -> Result<&str, Error> {
     let sql = sql.trim_end_matches('\0');
-    match sql.find('\0') {
-        None => Ok(sql),
-        Some(at) => {
-            let line = 1 + sql[..at].matches('\n').count();
-            let message = format!(
-                "line {line}: the text contains a NUL character, which would truncate the SQL; write char(0) \
-                     instead, or remove it"
-            );
-            Err(Error::Sql { message })
-        }
-    }
+    let Some(at) = sql.find('\0') else { return Ok(sql) };
+    let line = 1 + sql[..at].matches('\n').count();
+    let message = format!(
+        "line {line}: the text contains a NUL character, which would truncate the SQL; write char(0) instead, or \
+         remove it"
+    );
+    Err(Error::Sql { message })
 }
 
 /// For each statement of these texts, whether it writes. Empty if no statement returns rows that it has written.
@@ -163,18 +159,13 @@ pub(super) fn parts(sql: &str, values: &[Value]) -> Result<Option<Vec<Statement>
         let bound = values.get(first..first + count).unwrap_or_default();
         parts.push(Statement { sql: text.to_owned(), parameters: bound.to_vec() });
     }
-    match parts.len() {
-        0 | 1 => Ok(None),
-        _ if highest == values.len() => Ok(Some(parts)),
-        count => {
-            let given = values.len();
-            Err(Error::Sql {
-                message: format!(
-                    "the {count} statements have {highest} parameters in total, but {given} values were given"
-                ),
-            })
-        }
+    let (count, given) = (parts.len(), values.len());
+    if count > 1 && highest != given {
+        let message =
+            format!("the {count} statements have {highest} parameters in total, but {given} values were given");
+        return Err(Error::Sql { message });
     }
+    Ok((count > 1).then_some(parts))
 }
 
 #[cfg(test)]

@@ -98,24 +98,19 @@ impl Digests {
                 _ => None,
             }),
         };
-        let members = digests
-            .iter()
-            .map(|(id, peer, reported)| {
-                let verdict = match reported {
-                    Ok(Digest::Done(reported)) if Some(reported) == digest.as_ref() => Verdict::Same,
-                    // All states that could be read are the same.
-                    Ok(Digest::Done(_)) if counts.len() == 1 => Verdict::Same,
-                    Ok(Digest::Done(_)) => Verdict::Different,
-                    Ok(Digest::Damaged(reason)) => Verdict::Damaged(reason.clone()),
-                    Ok(Digest::Pending) => Verdict::Unknown(format!("it has no digest after {TIMEOUT:?}")),
-                    Ok(Digest::Unknown) => Verdict::Unknown(
-                        "it was down, has installed a snapshot since, or cannot read a table".to_owned(),
-                    ),
-                    Err(reason) => Verdict::Unknown(reason.clone()),
-                };
-                (*id, peer.clone(), verdict)
-            })
-            .collect();
+        let verdict = |reported: &Result<Digest, String>| match reported {
+            Ok(Digest::Done(reported)) if Some(reported) == digest.as_ref() => Verdict::Same,
+            // All states that could be read are the same.
+            Ok(Digest::Done(_)) if counts.len() == 1 => Verdict::Same,
+            Ok(Digest::Done(_)) => Verdict::Different,
+            Ok(Digest::Damaged(reason)) => Verdict::Damaged(reason.clone()),
+            Ok(Digest::Pending) => Verdict::Unknown(format!("it has no digest after {TIMEOUT:?}")),
+            Ok(Digest::Unknown) => {
+                Verdict::Unknown("it was down, has installed a snapshot since, or cannot read a table".to_owned())
+            }
+            Err(reason) => Verdict::Unknown(reason.clone()),
+        };
+        let members = digests.iter().map(|(id, peer, reported)| (*id, peer.clone(), verdict(reported))).collect();
         Verification { index: self.index, digest, members }
     }
 }
@@ -146,7 +141,7 @@ impl Database {
     }
 
     async fn digests(&self) -> Result<Digests, Error> {
-        let index = self.mark().await?;
+        let (index, _) = self.submit(Body::Mark, None).await?;
         let deadline = Instant::now() + TIMEOUT;
         let nodes = self.status().nodes;
         let questions = nodes.into_iter().map(|(id, peer)| async move {
@@ -172,23 +167,19 @@ impl Database {
     /// Tells one member to move its database aside and rebuild it from the others.
     pub(crate) async fn condemn_member(&self, id: NodeId, peer: &Peer, reason: String) {
         tracing::error!(member = %peer, reason, "a member's database is wrong; rebuilding it from the others");
-        if id == self.inner.node_id() {
-            return self.inner.condemn(&reason);
+        if id == self.inner.service.node_id {
+            return self.inner.service.condemn(&reason);
         }
         if let Err(error) = self.inner.consensus.peers.ask(id, &peer.address, Call::Condemn(reason), PATIENCE).await {
             tracing::warn!(member = %peer, %error, "cannot tell the member that its database is wrong");
         }
     }
 
-    async fn mark(&self) -> Result<u64, Error> {
-        Ok(self.submit(Body::Mark, None).await?.0)
-    }
-
     /// Asks a member until it has the digest, stops responding, or the deadline passes.
     async fn digest_of(&self, id: NodeId, peer: &Peer, index: u64, deadline: Instant) -> Result<Digest, String> {
         loop {
-            let digest = if id == self.inner.node_id() {
-                self.inner.digest(index)
+            let digest = if id == self.inner.service.node_id {
+                self.inner.shared.digest(index)
             } else {
                 match self.inner.consensus.peers.ask(id, &peer.address, Call::Digest(index), PATIENCE).await {
                     Ok(Reply::Digest(digest)) => digest,

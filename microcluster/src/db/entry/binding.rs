@@ -31,10 +31,4 @@ macro_rules! to_sql {
 
 to_sql!(Borrowed<'_>, |borrowed| borrowed.0);
 to_sql!(RawText, |text| ValueRef::Text(&text.0));
-to_sql!(Value, |value| match value {
-    Value::Null => ValueRef::Null,
-    Value::Integer(value) => ValueRef::Integer(*value),
-    Value::Real(value) => ValueRef::Real(*value),
-    Value::Text(value) => ValueRef::Text(value.as_bytes()),
-    Value::Blob(value) => ValueRef::Blob(value),
-});
+to_sql!(Value, |value| value.borrowed());

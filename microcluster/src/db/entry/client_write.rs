@@ -1,7 +1,5 @@
 //! What a client's write carries besides its SQL: the client's permissions and its idempotency key.
 
-use std::fmt::Write;
-
 use microcluster_client::{SqlPermissions, TablePattern};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -74,11 +72,8 @@ impl Permissions {
             digest.update(pattern.as_bytes());
             digest.update([0, access as u8]);
         }
-        let mut tag = "/*".to_owned();
-        for byte in digest.finalize().iter().take(16) {
-            let _ = write!(tag, "{byte:02x}");
-        }
-        tag.push_str("*/");
+        let digest = digest.finalize();
+        let tag = format!("/*{:032x}*/", u128::from_be_bytes(std::array::from_fn(|index| digest[index])));
         Permissions { granted, private, tag }
     }
 

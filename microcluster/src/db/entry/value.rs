@@ -1,5 +1,6 @@
 //! An owned SQLite value.
 
+use rusqlite::types::ValueRef;
 use serde::{Deserialize, Serialize};
 
 /// The size limit of a value and of a row: twice the limit of a request and of its results. A few bytes of SQL can
@@ -78,9 +79,8 @@ impl<T: Into<Value>> From<Option<T>> for Value {
     }
 }
 
-impl From<rusqlite::types::ValueRef<'_>> for Value {
-    fn from(value: rusqlite::types::ValueRef<'_>) -> Self {
-        use rusqlite::types::ValueRef;
+impl From<ValueRef<'_>> for Value {
+    fn from(value: ValueRef<'_>) -> Self {
         match value {
             ValueRef::Null => Value::Null,
             ValueRef::Integer(value) => Value::Integer(value),
@@ -96,6 +96,16 @@ impl From<rusqlite::types::ValueRef<'_>> for Value {
 }
 
 impl Value {
+    pub(crate) fn borrowed(&self) -> ValueRef<'_> {
+        match self {
+            Value::Null => ValueRef::Null,
+            Value::Integer(value) => ValueRef::Integer(*value),
+            Value::Real(value) => ValueRef::Real(*value),
+            Value::Text(value) => ValueRef::Text(value.as_bytes()),
+            Value::Blob(value) => ValueRef::Blob(value),
+        }
+    }
+
     pub(crate) fn size(&self) -> usize {
         match self {
             Value::Null | Value::Integer(_) | Value::Real(_) => VALUE_BYTES,

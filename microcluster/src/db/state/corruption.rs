@@ -29,19 +29,17 @@ impl Standing {
     /// vote, and its log and its state must fit together. A crash does not break these rules.
     pub fn check(&self) -> Result<(), String> {
         let index = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index);
-        let applied = index(self.applied);
+        let (applied, purged, last) = (index(self.applied), index(self.purged), index(self.last));
         if self.vote.is_none() {
             return Err("the Raft log contains no vote, so it is not this member's original log".to_owned());
         }
-        if applied < index(self.purged) {
-            let purged = index(self.purged);
+        if applied < purged {
             return Err(format!(
                 "the state file ends at log entry {applied}, but the log begins behind entry {purged}"
             ));
         }
         // A crash may come after the installation of a snapshot, but before the purge of the log.
-        if index(self.last) < applied && applied != self.snapshot {
-            let last = index(self.last);
+        if last < applied && applied != self.snapshot {
             return Err(format!("the log ends at entry {last}, but entry {applied} was applied already"));
         }
         Ok(())

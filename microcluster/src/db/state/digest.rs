@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use tokio::sync::Semaphore;
 
 use super::corruption::means_corruption;
 use super::dump::columns;
@@ -39,21 +39,23 @@ pub enum Digest {
 }
 
 /// The digests of this member, by log index.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Digests {
     digests: Arc<Mutex<BTreeMap<u64, Digest>>>,
-    running: Arc<AtomicUsize>,
+    running: Arc<Semaphore>,
+}
+
+impl Default for Digests {
+    fn default() -> Digests {
+        Digests { digests: Arc::default(), running: Arc::new(Semaphore::new(RUNNING_MAX)) }
+    }
 }
 
 impl Digests {
     /// Pins the present state, which is that of `index`, and computes its digest on a separate thread.
     pub fn start(&self, index: u64, readers: &Readers) {
         // A member that catches up passes many old marks, whose digests are not needed.
-        if self.running.fetch_add(1, Ordering::AcqRel) >= RUNNING_MAX {
-            self.running.fetch_sub(1, Ordering::AcqRel);
-            return;
-        }
-        let running = Running(Arc::clone(&self.running));
+        let Ok(running) = Arc::clone(&self.running).try_acquire_owned() else { return };
         self.set(index, Digest::Pending);
         let pinned = match PinnedSnapshot::take(readers) {
             Ok(pinned) => pinned,
@@ -97,15 +99,6 @@ fn unreadable(error: &(dyn std::error::Error + 'static)) -> Digest {
     Digest::Unknown
 }
 
-/// Counts the digests that are being computed.
-struct Running(Arc<AtomicUsize>);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::AcqRel);
-    }
-}
-
 /// The digest of the state that `connection` sees. Reads the tables in the order of their names, and the rows in the
 /// order of their keys, so the digest does not depend on their places in the file.
 fn digest(connection: &Connection) -> rusqlite::Result<String> {
@@ -146,11 +139,8 @@ fn feed_table(connection: &Connection, table: &str, hash: &mut Sha256) -> rusqli
 }
 
 fn feed_rows(connection: &Connection, table: &str, columns: &str, hash: &mut Sha256) -> rusqlite::Result<()> {
-    let without_rowid: bool = connection.query_row(
-        "SELECT wr FROM pragma_table_list WHERE schema = 'main' AND name = ?1",
-        [table],
-        |row| row.get(0),
-    )?;
+    let has_no_rowid = "SELECT wr FROM pragma_table_list WHERE schema = 'main' AND name = ?1";
+    let without_rowid: bool = connection.query_row(has_no_rowid, [table], |row| row.get(0))?;
     let name = identifier(table);
     // NOT INDEXED reads the table itself instead of an index. Tables without a rowid are in the order of their key.
     let sql = if without_rowid {

@@ -6,8 +6,8 @@
 use std::collections::HashSet;
 use std::fmt::Write;
 
+use rusqlite::Connection;
 use rusqlite::types::ValueRef;
-use rusqlite::{Connection, Statement};
 
 use super::authorizer::{BOOKKEEPING_PREFIX, feed_of, is_cluster_table, readable_tables};
 use crate::db::entry::{Error, Permissions};
@@ -218,38 +218,22 @@ fn write_rows(connection: &Connection, table: &str, text: &mut String, sink: Sin
     let chosen = if names.len() == columns.len() { String::new() } else { format!("({names_joined})") };
     let rowid = rowid_name(connection, table, &columns)?;
     // NOT INDEXED, because in the order of an index the rows would get other rowids.
-    let mut statement = match rowid {
-        Some(rowid) => {
-            connection.prepare(&format!("SELECT {names_joined},{rowid} FROM {name} NOT INDEXED ORDER BY {rowid}"))?
-        }
-        None => connection.prepare(&format!("SELECT {names_joined} FROM {name} NOT INDEXED"))?,
+    let sql = match rowid {
+        Some(rowid) => format!("SELECT {names_joined},{rowid} FROM {name} NOT INDEXED ORDER BY {rowid}"),
+        None => format!("SELECT {names_joined} FROM {name} NOT INDEXED"),
     };
-    write_each(&mut statement, names.len(), text, sink, |text, number| match (rowid, number) {
-        (Some(rowid), Some(number)) => {
-            let _ = write!(text, "INSERT INTO {name}({rowid},{names_joined}) VALUES({number},");
-        }
-        _ => {
-            let _ = write!(text, "INSERT INTO {name}{chosen} VALUES(");
-        }
-    })
-}
-
-/// Writes an INSERT for each row. `begin` gets the rowid if SQLite itself would choose another one.
-fn write_each(
-    statement: &mut Statement<'_>,
-    width: usize,
-    text: &mut String,
-    sink: Sink<'_>,
-    begin: impl Fn(&mut String, Option<i64>),
-) -> Result<(), Error> {
-    let has_rowid = statement.column_count() > width;
+    let mut statement = connection.prepare(&sql)?;
     let mut next = 1_i64;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
-        let rowid = if has_rowid { row.get::<_, i64>(width)? } else { next };
-        begin(text, (rowid != next).then_some(rowid));
-        next = rowid.wrapping_add(1);
-        for index in 0..width {
+        let number = if rowid.is_some() { row.get::<_, i64>(names.len())? } else { next };
+        // The rowid is written only if SQLite itself would choose another one.
+        let _ = match rowid.filter(|_| number != next) {
+            Some(rowid) => write!(text, "INSERT INTO {name}({rowid},{names_joined}) VALUES({number},"),
+            None => write!(text, "INSERT INTO {name}{chosen} VALUES("),
+        };
+        next = number.wrapping_add(1);
+        for index in 0..names.len() {
             if index > 0 {
                 text.push(',');
             }

@@ -108,7 +108,7 @@ fn read_statement(reader: &Reader, sql: &str, parameters: &[Value]) -> Result<Re
         statement.discard();
         return Err(no_last_write());
     }
-    Ok(Read::Results(vec![rows(query(&mut statement, parameters, RESULT_BYTES_MAX, usize::MAX)?)?]))
+    Ok(Read::Results(vec![read_rows(&mut statement, parameters, 0)?]))
 }
 
 fn read_script(reader: &Reader, sql: &str) -> Result<Read, Error> {
@@ -120,7 +120,7 @@ fn read_script(reader: &Reader, sql: &str) -> Result<Read, Error> {
                 return Err(no_last_write());
             }
             Ok(mut statement) if !writes(&statement) && statement.column_count() > 0 => {
-                return Ok(Read::Results(vec![rows(query(&mut statement, &[], RESULT_BYTES_MAX, usize::MAX)?)?]));
+                return Ok(Read::Results(vec![read_rows(&mut statement, &[], 0)?]));
             }
             Ok(statement) if writes(&statement) => return Ok(Read::Writes),
             // A directive shows only when it is compiled, so a cached statement does not help.
@@ -192,8 +192,7 @@ fn read_each(
             Some(Directive::Answered(by)) => statement = connection.prepare(by).map_err(Unread::Compiled)?,
             _ => {}
         }
-        let queried = query(&mut statement, &[], RESULT_BYTES_MAX.saturating_sub(size), usize::MAX);
-        let result = queried.map_err(Error::from).and_then(rows).map_err(Unread::Ran)?;
+        let result = read_rows(&mut statement, &[], size).map_err(Unread::Ran)?;
         size += result.size();
         results.push(result);
     }
@@ -206,8 +205,13 @@ fn asks_for_setting(sql: &str) -> bool {
     pragma.and_then(|pragma| Directive::of_pragma(&pragma.name, Some("on"))).is_some_and(Directive::changes_statements)
 }
 
-fn rows(queried: Queried) -> Result<QueryResult, Error> {
-    match queried {
+/// Runs one statement of a request whose earlier results have `size` bytes.
+pub(super) fn read_rows(
+    statement: &mut rusqlite::Statement<'_>,
+    parameters: &[Value],
+    size: usize,
+) -> Result<QueryResult, Error> {
+    match query(statement, parameters, RESULT_BYTES_MAX.saturating_sub(size), usize::MAX)? {
         Queried::Rows { columns, rows } => Ok(QueryResult::Rows { columns, rows }),
         Queried::None => Ok(QueryResult::Changed { rows_affected: 0 }),
         Queried::TooLarge { size } => Err(Error::TooLarge { what: "the result", size, limit: RESULT_BYTES_MAX }),

@@ -80,11 +80,8 @@ impl Session {
     /// it later on any member.
     pub fn suspend(&self) -> Option<[i64; 3]> {
         let Counters { last_insert_rowid, changes, total_changes } = self.counters;
-        (self.is_autocommit() && self.settings.are_default()).then_some([
-            last_insert_rowid,
-            changes.cast_signed(),
-            total_changes.cast_signed(),
-        ])
+        let values = [last_insert_rowid, changes.cast_signed(), total_changes.cast_signed()];
+        (self.is_autocommit() && self.settings.are_default()).then_some(values)
     }
 
     /// Sets the values that [`Session::suspend`] has returned.

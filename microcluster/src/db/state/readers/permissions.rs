@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Reader;
 use crate::db::entry::{Error, Permissions, QueryResult, Scope, Statement};
 use crate::db::sql::Script;
-use crate::db::state::executor::{Queried, RESULT_BYTES_MAX, query};
+use crate::db::state::query::read_rows;
 
 impl Reader {
     /// Calls `read` with the text to compile for `sql`, under `permissions` if there are any.
@@ -38,14 +38,7 @@ impl Reader {
                     if !statement.readonly() {
                         return Err(Permissions::read_only());
                     }
-                    let result =
-                        match query(&mut statement, parameters, RESULT_BYTES_MAX.saturating_sub(size), usize::MAX)? {
-                            Queried::Rows { columns, rows } => QueryResult::Rows { columns, rows },
-                            Queried::None => QueryResult::Changed { rows_affected: 0 },
-                            Queried::TooLarge { size } => {
-                                return Err(Error::TooLarge { what: "the result", size, limit: RESULT_BYTES_MAX });
-                            }
-                        };
+                    let result = read_rows(&mut statement, parameters, size)?;
                     size += result.size();
                     results.push(result);
                 }

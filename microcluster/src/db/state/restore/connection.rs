@@ -68,19 +68,13 @@ pub(super) fn tables(connection: &Connection) -> rusqlite::Result<Vec<Table>> {
 }
 
 /// Separates errors that the schema or the rows cause (the inner result) from a failed disk or a corrupt file.
+/// An inconsistent full-text index is of the first kind, because ordinary SQL can cause it.
 pub(super) fn outcome<T>(result: rusqlite::Result<T>) -> rusqlite::Result<Result<T, String>> {
-    let error = match result {
-        Ok(value) => return Ok(Ok(value)),
-        Err(error) => error,
-    };
-    // Ordinary SQL can leave a full-text index inconsistent.
-    let is_full_text = error.sqlite_extended_error_code() == Some(rusqlite::ffi::SQLITE_CORRUPT_VTAB);
-    if is_of_machine(&error) || (is_corruption(&error) && !is_full_text) {
-        return Err(error);
-    }
-    Ok(Err(match error {
+    match result {
+        Ok(value) => Ok(Ok(value)),
+        Err(error) if is_of_machine(&error) || is_corruption(&error) => Err(error),
         // The statement is ours, so quoting it would not help.
-        rusqlite::Error::SqlInputError { msg, .. } => msg,
-        error => error.to_string(),
-    }))
+        Err(rusqlite::Error::SqlInputError { msg, .. }) => Ok(Err(msg)),
+        Err(error) => Ok(Err(error.to_string())),
+    }
 }

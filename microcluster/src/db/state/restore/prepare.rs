@@ -198,10 +198,7 @@ fn check_names(connection: &Connection) -> Result<(), ApplicationFileError> {
             return Err(ApplicationFileError::ReservedName { kind, name });
         }
     }
-    match rejected_key(connection, Rules::Bounded)? {
-        Some(reason) => Err(ApplicationFileError::ForeignKey { reason }),
-        None => Ok(()),
-    }
+    rejected_key(connection, Rules::Bounded)?.map_or(Ok(()), |reason| Err(ApplicationFileError::ForeignKey { reason }))
 }
 
 /// Statements that write the rows of a table. They name the columns, because a later version may have more.

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use parking_lot::Mutex;
 use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
 
@@ -81,8 +80,7 @@ impl fmt::Debug for OwnState {
 /// A view of the state at one log index, held by an open read transaction.
 #[derive(Debug)]
 pub(crate) struct PinnedSnapshot {
-    /// In a mutex, because only one thread at a time may use a connection.
-    connection: Mutex<Connection>,
+    connection: Connection,
     position: Position,
 }
 
@@ -92,7 +90,7 @@ impl PinnedSnapshot {
         let connection = open_read_only(&readers.path())?;
         connection.execute_batch("BEGIN")?;
         let position = read_position(&connection)?;
-        Ok(PinnedSnapshot { connection: Mutex::new(connection), position })
+        Ok(PinnedSnapshot { connection, position })
     }
 
     /// openraft's description of the snapshot.
@@ -106,16 +104,15 @@ impl PinnedSnapshot {
 
     /// Reads from the view.
     pub fn read<T>(&self, read: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, SnapshotError> {
-        Ok(read(&self.connection.lock())?)
+        Ok(read(&self.connection)?)
     }
 
     /// Copies the view into a new file in `dir`. Writes go on meanwhile.
     pub fn copy_to(&self, dir: &Path) -> Result<IncomingSnapshot, SnapshotError> {
         let copy = IncomingSnapshot::create(dir)?;
-        let source = self.connection.lock();
         let mut target = Connection::open(copy.path())?;
         target.execute_batch("PRAGMA synchronous = OFF; PRAGMA journal_mode = OFF")?;
-        let backup = Backup::new(&source, &mut target)?;
+        let backup = Backup::new(&self.connection, &mut target)?;
         let file = std::fs::File::open(copy.path())?;
         for step in 1.. {
             if backup.step(PAGES_PER_STEP)? != StepResult::More {
