@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use http::Method;
 use microcluster_client::{self as client, Address, CertificateExpiry, CertificateName, Client, Secret, Timestamp};
-use rusqlite::{Connection, Row};
+use rusqlite::Connection;
 use tokio::sync::Notify;
 
 pub(crate) use self::install::keep_certificates;
 pub(crate) use self::renewal::{RenewalError, SERVER, keep_own_certificate};
 use crate::cluster::local::LocalMember;
-use crate::cluster::members;
 use crate::cluster::trust::TrustRefresher;
+use crate::cluster::{members, schema};
 use crate::db::{self, Consistency, Database, Transaction};
 use crate::state_dir::{FileError, StateDir, read_file};
 use crate::tasks::{TaskLost, blocking};
@@ -46,7 +46,7 @@ pub(crate) struct Certificates {
     pub next_due: Notify,
     /// The rows of the table that are installed here.
     installed: tokio::sync::Mutex<Vec<CertificateRow>>,
-    /// Wakes the keeper after another certificate was installed.
+    /// Wakes `keep_certificates` after another certificate was installed.
     changed: Notify,
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct CertificateRow {
     pub authority: String,
 }
 
-/// Why a certificate of the table was not installed here. The certificate keeper retries.
+/// Why a certificate of the table was not installed here. `keep_certificates` retries.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InstallError {
     #[error("cannot read the cluster-wide certificates")]
@@ -136,12 +136,15 @@ impl CertificateRow {
 
 /// All rows. The list is empty while this replica lacks the table.
 pub(crate) fn all(db: &Connection) -> rusqlite::Result<Vec<CertificateRow>> {
-    let has_table = "SELECT count(*) FROM sqlite_schema WHERE name = 'core_certificates'";
-    if db.query_row(has_table, (), |row| row.get::<_, i64>(0))? == 0 {
+    if !schema::has_table(db, "core_certificates")? {
         return Ok(Vec::new());
     }
     let mut statement = db.prepare_cached("SELECT name, certificate, key, authority FROM core_certificates")?;
-    statement.query_map((), from_row)?.collect()
+    let rows = statement.query_map((), |row| {
+        let key = Secret::new(row.get::<_, String>(2)?);
+        Ok(CertificateRow { name: row.get(0)?, certificate: row.get(1)?, key, authority: row.get(3)? })
+    })?;
+    rows.collect()
 }
 
 /// Inserts a row, or replaces the row with the same name.
@@ -237,12 +240,8 @@ impl Certificates {
     pub async fn validities(&self) -> Vec<Validity> {
         let own = [(CLUSTER, &self.local.cluster_certificate), (SERVER, &self.server)];
         let mut all = Vec::from(own.map(|(name, cell)| Validity::of(name, &cell.current().certificate)));
-        {
-            let installed = self.installed.lock().await;
-            let additional = installed.iter().filter(|row| row.name != CLUSTER);
-            all.extend(
-                additional.filter_map(|row| Some(Validity::of(&row.name, &Certificate::parse(&row.certificate).ok()?))),
-            );
+        for row in self.installed.lock().await.iter().filter(|row| row.name != CLUSTER) {
+            all.extend(Certificate::parse(&row.certificate).ok().map(|parsed| Validity::of(&row.name, &parsed)));
         }
         let dir = self.local.dir.clone();
         // Without unreadable files, whose errors the additional servers report.
@@ -298,12 +297,3 @@ fn local_validities(dir: &StateDir) -> Vec<Validity> {
 const PUT: &str = "INSERT INTO core_certificates (name, certificate, key, authority) VALUES (?1, ?2, ?3, ?4) \
                    ON CONFLICT (name) DO UPDATE SET certificate = excluded.certificate, key = excluded.key, \
                    authority = excluded.authority";
-
-fn from_row(row: &Row<'_>) -> rusqlite::Result<CertificateRow> {
-    Ok(CertificateRow {
-        name: row.get(0)?,
-        certificate: row.get(1)?,
-        key: Secret::new(row.get::<_, String>(2)?),
-        authority: row.get(3)?,
-    })
-}

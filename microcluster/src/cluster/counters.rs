@@ -46,9 +46,8 @@ async fn record(system_db: &Database, counters: &BTreeSet<String>) -> Result<(),
     let counters = counters.clone();
     let note = move |tx: &Transaction<'_>| {
         tx.execute("DELETE FROM core_cluster_counters", ())?;
-        counters.iter().try_for_each(|counter| {
-            tx.execute("INSERT INTO core_cluster_counters VALUES (?1)", [counter.as_str()]).map(drop)
-        })
+        let insert = "INSERT INTO core_cluster_counters VALUES (?1)";
+        counters.iter().try_for_each(|counter| tx.execute(insert, [counter.as_str()]).map(drop))
     };
     system_db.transaction(note).await
 }
@@ -57,11 +56,7 @@ const SELECT: &str = "SELECT counter FROM core_cluster_counters";
 
 /// Advances all recorded counters of a recovered state, and AUTOINCREMENT in the application's tables.
 pub(crate) fn jump_ahead(db: &Connection) -> rusqlite::Result<()> {
-    let exists = |name: &str| {
-        let sql = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?1)";
-        db.query_row(sql, [name], |row| row.get::<_, bool>(0))
-    };
-    if exists("core_cluster_counters")? {
+    if schema::has_table(db, "core_cluster_counters")? {
         let noted = db.prepare(SELECT)?.query_map((), |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
         for counter in noted.iter().filter_map(|text| serde_json::from_str::<Counter>(text).ok()) {
             for Statement { sql, parameters } in counter.jump_far(db)? {
@@ -69,7 +64,7 @@ pub(crate) fn jump_ahead(db: &Connection) -> rusqlite::Result<()> {
             }
         }
     }
-    if exists("sqlite_sequence")? {
+    if schema::has_table(db, "sqlite_sequence")? {
         let sql = "UPDATE sqlite_sequence SET seq = seq + ?1 WHERE name NOT LIKE 'core\\_%' ESCAPE '\\' AND seq < ?2";
         db.execute(sql, [ROWS, i64::MAX - ROWS])?;
     }

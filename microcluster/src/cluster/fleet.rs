@@ -30,12 +30,7 @@ pub(crate) struct Fleet {
 
 impl Fleet {
     pub fn new(local: Arc<LocalMember>, tokens: Arc<JoinTokens>) -> Fleet {
-        Fleet {
-            system_db: local.system_db.clone(),
-            local,
-            tokens,
-            heard: Polls::default(),
-            ticket_key: TicketKey::default(),
-        }
+        let system_db = local.system_db.clone();
+        Fleet { local, system_db, tokens, heard: Polls::default(), ticket_key: TicketKey::default() }
     }
 }

@@ -9,6 +9,7 @@ use rusqlite::types::{FromSql, FromSqlError, Type};
 use rusqlite::{Connection, Row};
 
 use crate::cluster::fleet::Marks;
+use crate::cluster::schema;
 use crate::cluster::upgrade::Versions;
 use crate::db::{Error, Level, ModuleVersions, NodeId, Peer, Status, Transaction};
 use crate::trust_store::{TrustSet, TrustedMember};
@@ -65,7 +66,7 @@ pub(crate) struct NewMember {
 
 /// `*` is for the columns that [`new_column`] reads by name: the table may not have them yet.
 const SELECT: &str = "SELECT id, name, address, certificate, role, schema_internal, schema_external, \
-                      extensions, last_heartbeat, token_id, failure_domain, * FROM core_cluster_members";
+                      extensions, last_heartbeat, token_id, failure_domain, * FROM core_cluster_members ORDER BY name";
 
 impl RowRole {
     pub fn as_str(self) -> &'static str {
@@ -149,17 +150,15 @@ impl MemberRow {
 
 /// All rows, by name. The list is empty while this replica lacks the table.
 pub(crate) fn all(db: &Connection) -> rusqlite::Result<Vec<MemberRow>> {
-    let has_table = "SELECT count(*) FROM sqlite_schema WHERE name = 'core_cluster_members'";
-    if db.query_row(has_table, (), |row| row.get::<_, i64>(0))? == 0 {
+    if !schema::has_table(db, "core_cluster_members")? {
         return Ok(Vec::new());
     }
-    let mut statement = db.prepare_cached(&format!("{SELECT} ORDER BY name"))?;
-    statement.query_map((), from_row)?.collect()
+    db.prepare_cached(SELECT)?.query_map((), from_row)?.collect()
 }
 
 /// All rows, by name.
 pub(crate) fn all_in(tx: &Transaction<'_>) -> Result<Vec<MemberRow>, Error> {
-    tx.query(&format!("{SELECT} ORDER BY name"), (), from_row)
+    tx.query(SELECT, (), from_row)
 }
 
 /// Adds a row and returns its id.
@@ -194,11 +193,8 @@ pub(crate) fn insert(tx: &Transaction<'_>, member: &NewMember) -> Result<NodeId,
 
 /// Changes a member's role if it is `from`; returns whether it was.
 pub(crate) fn change_role(tx: &Transaction<'_>, id: NodeId, from: RowRole, to: RowRole) -> Result<bool, Error> {
-    let changed = tx.execute(
-        "UPDATE core_cluster_members SET role = ?3 WHERE id = ?1 AND role = ?2",
-        (id.cast_signed(), from.as_str(), to.as_str()),
-    )?;
-    Ok(changed == 1)
+    let sql = "UPDATE core_cluster_members SET role = ?3 WHERE id = ?1 AND role = ?2";
+    Ok(tx.execute(sql, (id.cast_signed(), from.as_str(), to.as_str()))? == 1)
 }
 
 /// Decides the removal of a member, whatever its role, because a former leader may just have changed that. Returns
@@ -239,11 +235,9 @@ pub(crate) fn set_certificates(
 /// Records the versions of a member, except those of its SQLite and its modules; returns whether it has a row.
 pub(crate) fn set_versions(tx: &Transaction<'_>, id: NodeId, versions: &Versions) -> Result<bool, Error> {
     let (internal, external) = (versions.schema_internal.cast_signed(), versions.schema_external.cast_signed());
-    let changed = tx.execute(
-        "UPDATE core_cluster_members SET schema_internal = ?2, schema_external = ?3, extensions = ?4 WHERE id = ?1",
-        (id.cast_signed(), internal, external, extensions_json(versions)),
-    )?;
-    Ok(changed == 1)
+    let sql =
+        "UPDATE core_cluster_members SET schema_internal = ?2, schema_external = ?3, extensions = ?4 WHERE id = ?1";
+    Ok(tx.execute(sql, (id.cast_signed(), internal, external, extensions_json(versions)))? == 1)
 }
 
 fn extensions_json(versions: &Versions) -> String {
@@ -288,9 +282,8 @@ pub(crate) fn any_behind(level: &Level, absent: impl Iterator<Item = NodeId>) ->
 
 /// Removes a row if its role is `role`; returns whether it was.
 pub(crate) fn delete(tx: &Transaction<'_>, id: NodeId, role: RowRole) -> Result<bool, Error> {
-    let deleted =
-        tx.execute("DELETE FROM core_cluster_members WHERE id = ?1 AND role = ?2", (id.cast_signed(), role.as_str()))?;
-    Ok(deleted == 1)
+    let sql = "DELETE FROM core_cluster_members WHERE id = ?1 AND role = ?2";
+    Ok(tx.execute(sql, (id.cast_signed(), role.as_str()))? == 1)
 }
 
 /// Removes the row of a member if it is still joining; returns whether it was.
@@ -316,6 +309,7 @@ pub(crate) fn trust_set(rows: &[MemberRow], voters: &BTreeSet<NodeId>) -> TrustS
 }
 
 fn from_row(row: &Row<'_>) -> rusqlite::Result<MemberRow> {
+    let modules = new_parsed(row, "modules", |text| serde_json::from_str::<ModuleVersions>(text))?;
     Ok(MemberRow {
         id: row.get::<_, i64>(0)?.cast_unsigned(),
         identity: MemberLocal { name: parsed(row, 1)?, address: parsed(row, 2)?, certificate: row.get(3)? },
@@ -326,10 +320,10 @@ fn from_row(row: &Row<'_>) -> rusqlite::Result<MemberRow> {
             schema_internal: row.get::<_, i64>(5)?.cast_unsigned(),
             schema_external: row.get::<_, i64>(6)?.cast_unsigned(),
             extensions: serde_json::from_str(&row.get::<_, String>(7)?).map_err(|e| bad_text(7, e))?,
-            sqlite: number(row, "sqlite_version")?.unwrap_or(Level::FIRST_SQLITE),
-            modules: modules(row)?,
+            sqlite: new_column::<i64>(row, "sqlite_version")?.map_or(Level::FIRST_SQLITE, i64::cast_unsigned),
+            modules: modules.unwrap_or_default(),
         },
-        sqlite_since: number(row, "sqlite_since")?.unwrap_or_default(),
+        sqlite_since: new_column::<i64>(row, "sqlite_since")?.map_or(0, i64::cast_unsigned),
         last_heartbeat: parsed(row, 8)?,
         token_id: row.get(9)?,
         failure_domain: row.get::<_, i64>(10)?.cast_unsigned(),
@@ -345,13 +339,17 @@ pub(super) fn new_column<T: FromSql>(row: &Row<'_>, name: &str) -> rusqlite::Res
     }
 }
 
-fn number(row: &Row<'_>, name: &str) -> rusqlite::Result<Option<u64>> {
-    Ok(new_column::<i64>(row, name)?.map(i64::cast_unsigned))
-}
-
-fn modules(row: &Row<'_>) -> rusqlite::Result<ModuleVersions> {
-    let Some(text) = new_column::<String>(row, "modules")? else { return Ok(ModuleVersions::default()) };
-    serde_json::from_str(&text).map_err(|e| bad_text(row.as_ref().column_index("modules").unwrap_or_default(), e))
+/// A [`new_column`] with text, read with `parse`.
+pub(super) fn new_parsed<T, E>(
+    row: &Row<'_>,
+    name: &str,
+    parse: fn(&str) -> Result<T, E>,
+) -> rusqlite::Result<Option<T>>
+where
+    E: std::error::Error + Send + Sync + 'static,
+{
+    let parsed = new_column::<String>(row, name)?.as_deref().map(parse).transpose();
+    parsed.map_err(|e| bad_text(row.as_ref().column_index(name).unwrap_or_default(), e))
 }
 
 /// A text column, read with the parser of its type.
@@ -428,7 +426,7 @@ pub(crate) mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_member_of_any_role_can_be_marked_as_leaving() {
-        let (_cluster, db) = crate::cluster::schema::database().await;
+        let (_cluster, db) = schema::database().await;
         let roles =
             [RowRole::Pending, RowRole::Rebuilding, RowRole::Voter, RowRole::StandBy, RowRole::Spare, RowRole::Leaving];
         for (number, role) in (2..).zip(roles) {

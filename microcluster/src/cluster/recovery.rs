@@ -107,23 +107,16 @@ fn role<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Role, D::Error> {
 
 /// The members in Raft's log on this disk, by name, with the data from their rows. Joiners are left out.
 pub(crate) fn listed(rows: &[MemberRow], outline: &Outline) -> Vec<RaftMember> {
-    let mut members: Vec<RaftMember> = outline
-        .nodes
-        .iter()
-        .filter_map(|(id, peer)| match rows.iter().find(|row| row.id == *id) {
-            Some(row) => {
-                let role = row.role(&outline.voters);
-                let member =
-                    RaftMember { id: *id, name: row.identity.name.clone(), address: row.identity.address, role };
-                (role != Role::Pending).then_some(member)
-            }
+    let member = |(&id, peer): (&NodeId, &Peer)| {
+        let Some(row) = rows.iter().find(|row| row.id == id) else {
             // The row is in log entries that are not applied yet.
-            None => {
-                let role = if outline.voters.contains(id) { Role::Voter } else { Role::Spare };
-                Some(RaftMember { id: *id, name: peer.name.parse().ok()?, address: peer.address.parse().ok()?, role })
-            }
-        })
-        .collect();
+            let role = if outline.voters.contains(&id) { Role::Voter } else { Role::Spare };
+            return Some(RaftMember { id, name: peer.name.parse().ok()?, address: peer.address.parse().ok()?, role });
+        };
+        let (name, address, role) = (row.identity.name.clone(), row.identity.address, row.role(&outline.voters));
+        (role != Role::Pending).then_some(RaftMember { id, name, address, role })
+    };
+    let mut members: Vec<RaftMember> = outline.nodes.iter().filter_map(member).collect();
     members.sort_by(|one, other| one.name.cmp(&other.name));
     members
 }

@@ -359,6 +359,11 @@ pub(crate) fn events_version() -> u64 {
     version_of(EVENTS)
 }
 
+/// Whether this replica has a table.
+pub(super) fn has_table(db: &rusqlite::Connection, name: &str) -> rusqlite::Result<bool> {
+    db.query_row("SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?1)", [name], |row| row.get(0))
+}
+
 fn version_of(update: &str) -> u64 {
     INTERNAL.iter().position(|known| *known == update).map_or(u64::MAX, |index| index as u64 + 1)
 }

@@ -15,7 +15,7 @@ use microcluster_client::{ClusterName, ClusterSettings, ClusterSettingsUpdate};
 use rusqlite::Connection;
 
 use crate::cluster::local::LocalMember;
-use crate::cluster::members;
+use crate::cluster::{members, schema};
 use crate::config::{RoleCounts, RoleFlags};
 use crate::db::{self, Consistency, Database, Level, Transaction};
 
@@ -58,15 +58,9 @@ struct Stored {
 impl Stored {
     /// Parses the rows. Ignores values that are not numbers.
     fn from_rows(rows: impl IntoIterator<Item = (String, String)>) -> Stored {
-        let mut stored = Stored::default();
-        for (name, value) in rows {
-            match name.as_str() {
-                VOTERS => stored.voters = value.parse().ok(),
-                STAND_BYS => stored.stand_bys = value.parse().ok(),
-                _ => {}
-            }
-        }
-        stored
+        let rows: BTreeMap<String, String> = rows.into_iter().collect();
+        let number = |name: &str| rows.get(name)?.parse::<usize>().ok();
+        Stored { voters: number(VOTERS), stand_bys: number(STAND_BYS) }
     }
 
     fn or(self, flags: RoleFlags) -> RoleCounts {
@@ -86,8 +80,7 @@ fn stored(db: &Connection) -> rusqlite::Result<Option<Stored>> {
 
 /// All rows by name; `None` while the cluster lacks the table.
 pub(super) fn all(db: &Connection) -> rusqlite::Result<Option<BTreeMap<String, String>>> {
-    let has_table = "SELECT count(*) FROM sqlite_schema WHERE name = 'core_cluster_settings'";
-    if db.query_row(has_table, (), |row| row.get::<_, i64>(0))? == 0 {
+    if !schema::has_table(db, "core_cluster_settings")? {
         return Ok(None);
     }
     let mut statement = db.prepare_cached(SELECT)?;
@@ -174,11 +167,10 @@ impl SettingsStore {
         let flags = self.role_flags;
         let changed = self.system_db.transaction(move |tx| {
             set_first(tx, flags.counts())?;
-            let seconds = update.upgrade_without_after_seconds;
             for (name, value) in [
                 (VOTERS, update.voters),
                 (STAND_BYS, update.stand_bys),
-                (UPGRADE_WITHOUT_AFTER, seconds),
+                (UPGRADE_WITHOUT_AFTER, update.upgrade_without_after_seconds),
                 (LEADER_DOMAIN, update.leader_domain),
             ] {
                 if let Some(value) = value {
@@ -205,9 +197,7 @@ impl SettingsStore {
     /// only one member votes.
     pub(super) async fn check(&self, remarks: &mut Remarks) -> Result<(), db::Error> {
         let read = self.system_db.read(Consistency::Local, |db| Ok((stored(db)?, members::all(db)?))).await?;
-        let (Some(stored), rows) = read else {
-            return Ok(());
-        };
+        let (Some(stored), rows) = read else { return Ok(()) };
         if !rows.iter().any(|row| row.id == self.local.id) {
             return Ok(());
         }
@@ -216,11 +206,8 @@ impl SettingsStore {
             if leads {
                 let counts = flags.counts();
                 self.system_db.transaction(move |tx| set_first(tx, counts)).await?;
-                tracing::info!(
-                    voters = counts.voters,
-                    stand_bys = counts.stand_bys,
-                    "initialised the cluster settings from the leader's flags"
-                );
+                let RoleCounts { voters, stand_bys } = counts;
+                tracing::info!(voters, stand_bys, "initialised the cluster settings from the leader's flags");
             }
             return Ok(());
         }

@@ -120,12 +120,8 @@ impl Owner {
         // Both are valid names.
         let (Ok(name), Ok(group)) = (OWNER.parse::<Name>(), ADMINS.parse::<Name>()) else { return Ok(()) };
         let now = Timestamp::now();
-        let grant = Grant {
-            user: name,
-            groups: vec![group],
-            credential: CredentialRow::new(CredentialKind::Certificate, self.fingerprint, now, self.expires_at),
-        };
-        table::grant(tx, &grant, now)
+        let credential = CredentialRow::new(CredentialKind::Certificate, self.fingerprint, now, self.expires_at);
+        table::grant(tx, &Grant { user: name, groups: vec![group], credential }, now)
     }
 }
 
@@ -247,10 +243,8 @@ impl Users {
         let secret = join_token::new_secret();
         let now = self.local.now();
         let expires_at = until(now, SESSION_TIME)?.min(token.expires_at);
-        let session = CredentialRow {
-            made_from: Some(token.fingerprint),
-            ..CredentialRow::new(CredentialKind::Session, hash(&secret), now, expires_at)
-        };
+        let mut session = CredentialRow::new(CredentialKind::Session, hash(&secret), now, expires_at);
+        session.made_from = Some(token.fingerprint);
         let grant = Grant { user: token.user.name.clone(), groups: Vec::new(), credential: session };
         self.system_db.transaction(move |tx| table::begin_session(tx, &grant, now)).await?;
         self.notify_members().await;
@@ -282,7 +276,7 @@ impl Users {
     /// Reads the users again. Another member has told of a change, or the log has.
     pub async fn refresh(&self) -> Result<(), db::Error> {
         // One at a time, so that an older result does not overwrite a newer one.
-        let _reading = self.cache.reading().await;
+        let _reading = self.cache.reading.lock().await;
         self.refresh_sql_grants().await?;
         if self.is_enabled() {
             let (users, credentials) = self.system_db.read(Consistency::Local, table::all).await?;

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use microcluster_client::{CertificateExpiry, Timestamp};
 
-use super::Validity;
-use crate::cluster::certificates::Certificates;
+use super::{Certificates, Validity};
 use crate::error::Chain;
 
 /// Pause after a change, so that a busy database does not cause a read for every write.

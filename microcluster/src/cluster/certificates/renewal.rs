@@ -155,11 +155,8 @@ impl Certificates {
 
         let in_use = self.server.current().certificate.pem;
         self.record(certificate.pem.clone(), Some(in_use)).await?;
-        let identity = MemberLocal {
-            name: self.local.name.clone(),
-            address: self.local.address,
-            certificate: certificate.pem.clone(),
-        };
+        let (name, address) = (self.local.name.clone(), self.local.address);
+        let identity = MemberLocal { name, address, certificate: certificate.pem.clone() };
         self.trust_refresher.accept_introduction(identity.clone()).await?;
         self.trust_refresher.introduce_within(&identity, TELL_TIMEOUT).await;
         self.local.reached("certificate recorded");
@@ -184,9 +181,8 @@ impl Certificates {
             return Err(RenewalError::OtherName { name: self.local.name.clone(), names });
         }
         let rows = self.local.member_rows().await?;
-        if let Some(other) =
-            rows.iter().find(|row| row.id != self.local.id && row.has_certificate(certificate.fingerprint))
-        {
+        let mut others = rows.iter().filter(|row| row.id != self.local.id);
+        if let Some(other) = others.find(|row| row.has_certificate(certificate.fingerprint)) {
             return Err(RenewalError::Taken { member: other.identity.name.clone() });
         }
         if self.system_db.has_version(schema::renewals_version()) { Ok(()) } else { Err(RenewalError::Upgrading) }

@@ -4,7 +4,7 @@ use microcluster_client::{Fingerprint, Labels, MemberUpdate, Name, RoleWish};
 use rusqlite::Row;
 
 use crate::cluster::fleet::Fleet;
-use crate::cluster::members::{self, MemberRow, bad_text, new_column};
+use crate::cluster::members::{self, MemberRow, new_column, new_parsed};
 use crate::cluster::schema;
 use crate::db::{self, NodeId, Transaction};
 
@@ -43,15 +43,10 @@ impl From<db::Error> for MarkError {
 impl Marks {
     /// Reads the columns, which are missing until the cluster has its newest tables.
     pub fn of_row(row: &Row<'_>) -> rusqlite::Result<Marks> {
-        let index = |name: &str| row.as_ref().column_index(name).unwrap_or_default();
-        let labels = new_column::<String>(row, "labels")?;
-        let labels = labels.map(|text| serde_json::from_str(&text).map_err(|e| bad_text(index("labels"), e)));
-        let machine = new_column::<String>(row, "machine")?;
-        let machine = machine.map(|text| text.parse().map_err(|e| bad_text(index("machine"), e)));
         Ok(Marks {
-            labels: labels.transpose()?.unwrap_or_default(),
+            labels: new_parsed(row, "labels", |text| serde_json::from_str::<Labels>(text))?.unwrap_or_default(),
             never_votes: new_column::<bool>(row, "never_votes")?.unwrap_or_default(),
-            machine: machine.transpose()?,
+            machine: new_parsed(row, "machine", str::parse::<Fingerprint>)?,
         })
     }
 

@@ -161,7 +161,7 @@ impl Situation {
     /// Rejects a machine, or returns the record that the table is to have.
     fn decide(
         &self,
-        cluster_fingerprint: Fingerprint,
+        fingerprint: Fingerprint,
         request: &RegistrationRequest,
     ) -> Result<RegistrationRecord, RegisterError> {
         if let Some(member) = &self.member {
@@ -169,7 +169,7 @@ impl Situation {
         }
         match &self.machine {
             Some(machine) if machine.state == RegistrationState::Refused => {
-                return Err(RegisterError::Rejected { machine: cluster_fingerprint });
+                return Err(RegisterError::Rejected { machine: fingerprint });
             }
             Some(machine) if machine.state == RegistrationState::Approved => return Ok(machine.clone()),
             _ => {}
@@ -185,12 +185,8 @@ impl Situation {
                 return Err(RegisterError::TooMany);
             }
         }
-        let mut record = RegistrationRecord::new(
-            cluster_fingerprint,
-            request.name.clone(),
-            request.address,
-            ticket.record.name.clone(),
-        );
+        let (name, ticket_name) = (request.name.clone(), ticket.record.name.clone());
+        let mut record = RegistrationRecord::new(fingerprint, name, request.address, ticket_name);
         // Enough for any version, and a machine cannot fill the table with it.
         record.version = request.version.chars().filter(|c| !c.is_control()).take(64).collect();
         record.since = before.map_or(self.now, |before| before.since);

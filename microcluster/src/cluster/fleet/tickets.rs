@@ -89,12 +89,8 @@ impl Fleet {
             return Err(TicketError::TooMany { what: "labels", count, max });
         }
         // The table has it as an integer with a sign.
-        let uses_max = i64::try_from(request.uses);
-        let uses_max = uses_max.map_err(|_| TicketError::TooMany {
-            what: "uses",
-            count: request.uses,
-            max: i64::MAX.unsigned_abs(),
-        })?;
+        let too_many = TicketError::TooMany { what: "uses", count: request.uses, max: i64::MAX.unsigned_abs() };
+        let uses_max = i64::try_from(request.uses).map_err(|_| too_many)?;
         let now = self.local.now();
         let expires_at = match request.expire_after {
             None => Timestamp::ZERO,
@@ -114,11 +110,8 @@ impl Fleet {
                 let (count, max) = (names.len() as u64 + 1, TICKETS_MAX as u64);
                 return Err(db::Error::other(TicketError::TooMany { what: "tickets", count, max }));
             }
-            let present = tx.query(SELECT_KEY, (), |row| Ok((row.get::<_, String>(0)?, row.get::<_, String>(1)?)))?;
-            let (certificate, key) = present
-                .into_iter()
-                .next()
-                .unwrap_or_else(|| (fresh.certificate.pem.clone(), fresh.key_pem().expose().to_owned()));
+            let fresh_pair = || (fresh.certificate.pem.clone(), fresh.key_pem().expose().to_owned());
+            let (certificate, key) = tx.query_optional(SELECT_KEY, (), key_pair)?.unwrap_or_else(fresh_pair);
             let expiry = if expires_at.is_zero() { 0 } else { expires_at.unix_seconds() };
             tx.execute(
                 "INSERT INTO core_cluster_tickets \
@@ -141,15 +134,13 @@ impl Fleet {
         let certificate = self.system_db.transaction(add).await?;
         self.refresh_ticket_key().await?;
         let fingerprint = Fingerprint::of_pem(&certificate).map_err(db::Error::other)?;
-        let addresses = match request.addresses.is_empty() {
-            true => {
-                let trusted = self.local.trust.current();
-                let by_name = |address| trusted.at(address).and_then(|member| member.host.clone());
-                let stable = |address| by_name(address).unwrap_or_else(|| HostAddress::from(address));
-                self.local.member_addresses().await?.into_iter().map(stable).collect()
-            }
-            false => request.addresses,
-        };
+        let mut addresses = request.addresses;
+        if addresses.is_empty() {
+            let trusted = self.local.trust.current();
+            let by_name = |address| trusted.at(address).and_then(|member| member.host.clone());
+            let stable = |address| by_name(address).unwrap_or_else(|| HostAddress::from(address));
+            addresses = self.local.member_addresses().await?.into_iter().map(stable).collect();
+        }
         tracing::info!(ticket = %request.name, approve = request.approve, "a ticket was created");
         Ok(Ticket::new(request.name, secret, fingerprint, addresses).encode())
     }
@@ -174,13 +165,8 @@ impl Fleet {
         if !self.is_enabled() {
             return Ok(());
         }
-        let read = |db: &Connection| {
-            let mut statement = db.prepare_cached(SELECT_KEY)?;
-            let mut rows = statement.query_map((), |row| Ok((row.get(0)?, Secret::new(row.get::<_, String>(1)?))))?;
-            rows.next().transpose()
-        };
-        let pair: Option<(String, Secret)> = self.system_db.read(Consistency::Local, read).await?;
-        let pair = pair.map(|(certificate, key)| KeyPair::parse(&certificate, &key)).transpose();
+        let pair = self.system_db.query_row(Consistency::Local, SELECT_KEY, (), key_pair).await?;
+        let pair = pair.map(|(certificate, key)| KeyPair::parse(&certificate, &Secret::new(key))).transpose();
         self.ticket_key.set(pair.map_err(db::Error::other)?);
         Ok(())
     }
@@ -192,8 +178,7 @@ const SELECT: &str = "SELECT name, secret, created_at, expires_at, uses_max, use
 
 /// All tickets, by name.
 pub fn all(db: &Connection) -> rusqlite::Result<Vec<TicketRow>> {
-    let mut statement = db.prepare_cached(SELECT)?;
-    statement.query_map((), from_row)?.collect()
+    db.prepare_cached(SELECT)?.query_map((), from_row)?.collect()
 }
 
 /// All tickets, by name.
@@ -204,6 +189,11 @@ pub fn all_in(tx: &Transaction<'_>) -> Result<Vec<TicketRow>, db::Error> {
 /// Counts the approval of a machine.
 pub fn note_use(tx: &Transaction<'_>, name: &Name) -> Result<(), db::Error> {
     tx.execute("UPDATE core_cluster_tickets SET uses = uses + 1 WHERE name = ?1", [name.as_str()]).map(drop)
+}
+
+/// The certificate and the key, as PEM.
+fn key_pair(row: &Row<'_>) -> rusqlite::Result<(String, String)> {
+    Ok((row.get(0)?, row.get(1)?))
 }
 
 fn from_row(row: &Row<'_>) -> rusqlite::Result<TicketRow> {

@@ -61,8 +61,7 @@ impl TokenRow {
 
 /// All rows, by name.
 pub(crate) fn all(db: &Connection) -> rusqlite::Result<Vec<TokenRow>> {
-    let mut statement = db.prepare_cached(SELECT)?;
-    statement.query_map((), from_row)?.collect()
+    db.prepare_cached(SELECT)?.query_map((), from_row)?.collect()
 }
 
 /// All rows, by name.
@@ -91,17 +90,13 @@ pub fn add(
         }
         delete(tx, present.id)?;
     }
-    let values = (name.as_str(), secret.expose(), expires_at.to_string());
-    tx.execute("INSERT INTO core_token_records (name, secret, expires_at) VALUES (?1, ?2, ?3)", values).map(|_| ())
+    tx.execute(INSERT, (name.as_str(), secret.expose(), expires_at.to_string())).map(drop)
 }
 
 /// Adds a token that never expires, replaces any other for that name, and returns its id.
 pub(crate) fn replace(tx: &Transaction<'_>, name: &Name, secret: &Secret) -> Result<i64, db::Error> {
     tx.execute("DELETE FROM core_token_records WHERE name = ?1", [name.as_str()])?;
-    tx.execute(
-        "INSERT INTO core_token_records (name, secret, expires_at) VALUES (?1, ?2, ?3)",
-        (name.as_str(), secret.expose(), Timestamp::ZERO.to_string()),
-    )?;
+    tx.execute(INSERT, (name.as_str(), secret.expose(), Timestamp::ZERO.to_string()))?;
     Ok(tx.last_insert_rowid())
 }
 
@@ -162,16 +157,12 @@ impl JoinTokens {
         let mut rows = self.system_db.read(Consistency::Linearizable, unused).await?;
         let now = Timestamp::now();
         rows.retain(|row| !row.is_expired(now));
-        let Some(first) = rows.first() else {
-            return Ok(Vec::new());
-        };
-        let mut token = self.with_secret(first.secret.clone()).await?;
-        let mut records = Vec::with_capacity(rows.len());
-        for row in rows {
+        let mut token = self.with_secret(Secret::default()).await?;
+        let record = |row: TokenRow| {
             token.secret = row.secret;
-            records.push(TokenRecord { name: row.name, token: token.encode(), expires_at: row.expires_at });
-        }
-        Ok(records)
+            TokenRecord { name: row.name, token: token.encode(), expires_at: row.expires_at }
+        };
+        Ok(rows.into_iter().map(record).collect())
     }
 
     /// Revokes a token.
@@ -200,19 +191,15 @@ const IS_UNUSED: &str = "NOT EXISTS (SELECT 1 FROM core_cluster_members m \
 /// The tokens that no member has joined with, by name.
 fn unused(db: &Connection) -> rusqlite::Result<Vec<TokenRow>> {
     let sql = format!("SELECT id, name, secret, expires_at FROM core_token_records WHERE {IS_UNUSED} ORDER BY name");
-    let mut statement = db.prepare_cached(&sql)?;
-    statement.query_map((), from_row)?.collect()
+    db.prepare_cached(&sql)?.query_map((), from_row)?.collect()
 }
 
+const INSERT: &str = "INSERT INTO core_token_records (name, secret, expires_at) VALUES (?1, ?2, ?3)";
 const SELECT: &str = "SELECT id, name, secret, expires_at FROM core_token_records ORDER BY name";
 
 fn from_row(row: &Row<'_>) -> rusqlite::Result<TokenRow> {
-    Ok(TokenRow {
-        id: row.get(0)?,
-        name: parsed(row, 1)?,
-        secret: Secret::new(row.get::<_, String>(2)?),
-        expires_at: parsed(row, 3)?,
-    })
+    let secret = Secret::new(row.get::<_, String>(2)?);
+    Ok(TokenRow { id: row.get(0)?, name: parsed(row, 1)?, secret, expires_at: parsed(row, 3)? })
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use microcluster_client::{CredentialKind, Fingerprint, Name, Timestamp};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -64,7 +64,7 @@ pub(crate) struct CredentialCache {
     /// `None` until the table has been read.
     pub(super) sql_grants: RwLock<Option<Arc<Grants>>>,
     /// Held while the tables are read.
-    reading: Mutex<()>,
+    pub(super) reading: Mutex<()>,
 }
 
 impl User {
@@ -111,33 +111,27 @@ impl User {
 }
 
 impl Credential {
+    fn new(user: User, kind: CredentialKind, fingerprint: Fingerprint, expires_at: Timestamp) -> Self {
+        Self { user, kind, fingerprint, expires_at, warning: None, ended: CancellationToken::new(), ends_at: None }
+    }
+
     /// The credential that a valid token of an issuer is.
     pub fn issued(user: Verified, token: &str, now: Timestamp) -> Credential {
         let Verified { name, claimed_groups, groups, ends_at, warning } = user;
         let (substitute, issued) = (substitute(&name), Issued { name, groups: claimed_groups });
-        Credential {
-            user: User { name: substitute, groups, issued: Some(Box::new(issued)) },
-            kind: CredentialKind::Token,
-            fingerprint: Fingerprint::of_der(token.as_bytes()),
-            expires_at: ends_at,
-            warning,
-            ended: CancellationToken::new(),
-            ends_at: Instant::now().checked_add(ends_at.since(now).unwrap_or_default()),
-        }
+        let user = User { name: substitute, groups, issued: Some(Box::new(issued)) };
+        let credential = Credential::new(user, CredentialKind::Token, Fingerprint::of_der(token.as_bytes()), ends_at);
+        let ends_at = Instant::now().checked_add(ends_at.since(now).unwrap_or_default());
+        Credential { warning, ends_at, ..credential }
     }
 
     /// The credential of one request whose user the application has authenticated.
     pub fn of_application(user: User, now: Timestamp) -> Credential {
-        Credential {
-            // Not a token, which could be exchanged for a session that the application cannot revoke.
-            kind: CredentialKind::Certificate,
-            fingerprint: Fingerprint::of_der(user.full_name().as_bytes()),
-            user,
-            expires_at: now.checked_add(EXTERNAL_LIFETIME).unwrap_or(now),
-            warning: None,
-            ended: CancellationToken::new(),
-            ends_at: Instant::now().checked_add(EXTERNAL_LIFETIME),
-        }
+        let fingerprint = Fingerprint::of_der(user.full_name().as_bytes());
+        let expires_at = now.checked_add(EXTERNAL_LIFETIME).unwrap_or(now);
+        // Not a token, which could be exchanged for a session that the application cannot revoke.
+        let credential = Credential::new(user, CredentialKind::Certificate, fingerprint, expires_at);
+        Credential { ends_at: Instant::now().checked_add(EXTERNAL_LIFETIME), ..credential }
     }
 
     /// Completes when the credential expires or is revoked.
@@ -179,11 +173,6 @@ impl CredentialCache {
         self.credentials.read().values().map(|credential| credential.expires_at).min()
     }
 
-    /// Waits until no other task reads the tables.
-    pub(super) async fn reading(&self) -> MutexGuard<'_, ()> {
-        self.reading.lock().await
-    }
-
     /// Uses these rows from now on, and ends the credentials that are not valid any more.
     pub(super) fn replace(&self, users: &[(Name, Vec<Name>)], rows: Vec<(Name, CredentialRow)>, now: Timestamp) {
         let groups: HashMap<&Name, &Vec<Name>> = users.iter().map(|(name, groups)| (name, groups)).collect();
@@ -196,19 +185,8 @@ impl CredentialCache {
             }
             let user = User::new(name, (*groups).clone());
             let known = current.get(&row.fingerprint).filter(|known| known.user == user);
-            let credential = known.cloned().unwrap_or_else(|| {
-                let CredentialRow { kind, fingerprint, expires_at, .. } = row;
-                Arc::new(Credential {
-                    user,
-                    kind,
-                    fingerprint,
-                    expires_at,
-                    warning: None,
-                    ended: CancellationToken::new(),
-                    ends_at: None,
-                })
-            });
-            valid.insert(row.fingerprint, credential);
+            let new = || Arc::new(Credential::new(user, row.kind, row.fingerprint, row.expires_at));
+            valid.insert(row.fingerprint, known.cloned().unwrap_or_else(new));
         }
         for (fingerprint, credential) in current.iter() {
             if !valid.get(fingerprint).is_some_and(|valid| Arc::ptr_eq(valid, credential)) {

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use microcluster_client::{Name, SqlGrant, SqlPermissions, TablePattern};
 use rusqlite::Connection;
-use rusqlite::types::Type;
 
-use super::{ADMINS, User};
+use super::{ADMINS, User, Users};
+use crate::cluster::members::bad_text;
 use crate::cluster::schema;
-use crate::cluster::users::Users;
 use crate::db::{self, Consistency, ModuleSchemas, Permissions, Transaction, created_tables, is_reserved};
 
 const GRANTS_MAX: i64 = 1_000;
@@ -113,9 +112,8 @@ impl Users {
     /// Removes the SQL permissions of a group.
     pub async fn revoke_sql(&self, group: String) -> Result<(), GrantError> {
         check_group(&group)?;
-        if self.system_db.execute("DELETE FROM core_cluster_sql_grants WHERE group_name = ?1", [group.as_str()]).await?
-            == 0
-        {
+        let sql = "DELETE FROM core_cluster_sql_grants WHERE group_name = ?1";
+        if self.system_db.execute(sql, [group.as_str()]).await? == 0 {
             return Err(GrantError::NotFound { group });
         }
         tracing::info!(group, "the SQL permissions of a group were revoked");
@@ -146,10 +144,8 @@ fn check(SqlGrant { group, permissions, .. }: &SqlGrant, modules: &ModuleTables)
     }
     let restricted = modules.restrict(permissions);
     let is_futile = |pattern: &&TablePattern| is_reserved(&restricted, &pattern.as_str().to_ascii_lowercase());
-    permissions
-        .patterns()
-        .find(is_futile)
-        .map_or(Ok(()), |pattern| Err(GrantError::Reserved { pattern: pattern.clone() }))
+    let futile = permissions.patterns().find(is_futile);
+    futile.map_or(Ok(()), |pattern| Err(GrantError::Reserved { pattern: pattern.clone() }))
 }
 
 fn check_group(group: &str) -> Result<(), GrantError> {
@@ -171,8 +167,7 @@ fn put(tx: &Transaction<'_>, group: &str, json: &str) -> Result<(), db::Error> {
 
 fn all(db: &Connection) -> rusqlite::Result<Grants> {
     let grant = |row: &rusqlite::Row<'_>| {
-        let permissions = serde_json::from_str(&row.get::<_, String>(1)?)
-            .map_err(|error| rusqlite::Error::FromSqlConversionFailure(1, Type::Text, error.into()))?;
+        let permissions = serde_json::from_str(&row.get::<_, String>(1)?).map_err(|e| bad_text(1, e))?;
         Ok((row.get(0)?, permissions))
     };
     db.prepare_cached("SELECT group_name, permissions FROM core_cluster_sql_grants")?.query_map((), grant)?.collect()

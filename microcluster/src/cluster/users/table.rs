@@ -1,11 +1,10 @@
 //! The tables of users and credentials.
 
 use microcluster_client::{CredentialKind, CredentialRecord, Fingerprint, Name, SignedIn, Timestamp};
-use rusqlite::types::Type;
 use rusqlite::{Connection, Row};
 
 use super::UserError;
-use crate::cluster::members::parsed;
+use crate::cluster::members::{bad_text, parsed};
 use crate::db::{self, Transaction};
 
 pub(super) const TABLES: [&str; 3] = ["core_cluster_users", "core_cluster_credentials", "core_cluster_sql_grants"];
@@ -43,12 +42,7 @@ pub(super) struct Grant {
 }
 
 impl CredentialRow {
-    pub fn new(
-        kind: CredentialKind,
-        fingerprint: Fingerprint,
-        created_at: Timestamp,
-        expires_at: Timestamp,
-    ) -> CredentialRow {
+    pub fn new(kind: CredentialKind, fingerprint: Fingerprint, created_at: Timestamp, expires_at: Timestamp) -> Self {
         CredentialRow { kind, fingerprint, created_at, expires_at, access_until: None, made_from: None }
     }
 
@@ -87,7 +81,8 @@ pub(super) fn grant(tx: &Transaction<'_>, grant: &Grant, now: Timestamp) -> Resu
             return Err(db::Error::other(UserError::TooManyGroups { count: wanted.len(), max: GROUPS_MAX }));
         }
         None => {
-            check_count(count(tx, "core_cluster_users")?, USERS_MAX, "users")?;
+            let users = tx.query_row("SELECT count(*) FROM core_cluster_users", (), |row| row.get(0))?;
+            check_count(users, USERS_MAX, "users")?;
             let values = (grant.user.as_str(), joined(&wanted));
             tx.execute("INSERT INTO core_cluster_users (name, member_of) VALUES (?1, ?2)", values)?;
         }
@@ -169,17 +164,16 @@ pub(super) fn accept(
         let sql = "SELECT user, kind, fingerprint, created_at, expires_at, access_until, made_from \
                    FROM core_cluster_credentials WHERE fingerprint = ?1 AND expires_at > ?2";
         let values = (fingerprint.to_string(), now.unix_seconds());
-        let rows = tx.query(sql, values, |row| Ok((parsed::<Name>(row, 0)?, credential(row)?)));
-        Ok::<_, db::Error>(rows?.pop())
+        tx.query_optional(sql, values, |row| Ok((parsed::<Name>(row, 0)?, credential(row)?)))
     };
     let refused = || db::Error::other(UserError::Invitation);
     let (user, expires_at) = match find(certificate)? {
         Some((user, accepted)) if accepted.made_from == Some(invitation) => (user, accepted.expires_at),
         Some(_) => return Err(refused()),
         None => {
-            let rows = find(invitation)?.filter(|(_, rows)| rows.kind == CredentialKind::Invitation);
+            let found = find(invitation)?.filter(|(_, row)| row.kind == CredentialKind::Invitation);
             let (user, expires_at) =
-                rows.and_then(|(user, row)| Some((user, row.access_until?))).ok_or_else(refused)?;
+                found.and_then(|(user, row)| Some((user, row.access_until?))).ok_or_else(refused)?;
             revoke(tx, &user, invitation)?;
             let row = CredentialRow::new(CredentialKind::Certificate, certificate, now, expires_at);
             insert(tx, &user, &CredentialRow { made_from: Some(invitation), ..row })?;
@@ -219,10 +213,6 @@ fn groups_of(tx: &Transaction<'_>, user: &Name) -> Result<Option<Vec<Name>>, db:
     Ok(tx.query(sql, [user.as_str()], |row| groups(row, 0))?.pop())
 }
 
-fn count(tx: &Transaction<'_>, table: &str) -> Result<i64, db::Error> {
-    tx.query_row(&format!("SELECT count(*) FROM {table}"), (), |row| row.get(0))
-}
-
 fn check_count(count: i64, max: i64, what: &'static str) -> Result<(), db::Error> {
     if count < max { Ok(()) } else { Err(db::Error::other(UserError::TooMany { what, max })) }
 }
@@ -235,7 +225,7 @@ fn joined(groups: &[Name]) -> String {
 fn groups(row: &Row<'_>, index: usize) -> rusqlite::Result<Vec<Name>> {
     let text: String = row.get(index)?;
     let names = text.split(',').filter(|name| !name.is_empty()).map(str::parse::<Name>);
-    names.collect::<Result<_, _>>().map_err(|e| unreadable(index, Type::Text, e))
+    names.collect::<Result<_, _>>().map_err(|e| bad_text(index, e))
 }
 
 /// The columns after the name of the user.
@@ -248,14 +238,11 @@ fn credential(row: &Row<'_>) -> rusqlite::Result<CredentialRow> {
         _ => CredentialKind::Invitation,
     };
     let time = |index: usize| {
-        let seconds: Option<i64> = row.get(index)?;
-        let time = seconds.map(|seconds| {
-            Timestamp::from_unix_seconds(seconds).ok_or(rusqlite::Error::IntegralValueOutOfRange(index, seconds))
-        });
-        time.transpose()
+        let convert = |at| Timestamp::from_unix_seconds(at).ok_or(rusqlite::Error::IntegralValueOutOfRange(index, at));
+        row.get::<_, Option<i64>>(index)?.map(convert).transpose()
     };
     let made_from: Option<String> = row.get(6)?;
-    let made_from = made_from.map(|text| text.parse::<Fingerprint>().map_err(|e| unreadable(6, Type::Text, e)));
+    let made_from = made_from.map(|text| text.parse::<Fingerprint>().map_err(|e| bad_text(6, e)));
     Ok(CredentialRow {
         kind,
         fingerprint: parsed(row, 2)?,
@@ -264,10 +251,6 @@ fn credential(row: &Row<'_>) -> rusqlite::Result<CredentialRow> {
         access_until: time(5)?,
         made_from: made_from.transpose()?,
     })
-}
-
-fn unreadable(index: usize, kind: Type, error: impl std::error::Error + Send + Sync + 'static) -> rusqlite::Error {
-    rusqlite::Error::FromSqlConversionFailure(index, kind, Box::new(error))
 }
 
 #[cfg(test)]

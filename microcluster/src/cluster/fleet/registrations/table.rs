@@ -32,8 +32,7 @@ FROM core_cluster_registrations r LEFT JOIN core_token_records t ON t.id = r.tok
 
 /// All registrations, oldest first.
 pub(in crate::cluster) fn all(db: &Connection, now: Timestamp) -> rusqlite::Result<Vec<MachineRow>> {
-    let mut statement = db.prepare_cached(SELECT)?;
-    statement.query_map((), |row| from_row(row, now))?.collect()
+    db.prepare_cached(SELECT)?.query_map((), |row| from_row(row, now))?.collect()
 }
 
 pub(super) fn all_in(tx: &Transaction<'_>, now: Timestamp) -> Result<Vec<MachineRow>, db::Error> {
