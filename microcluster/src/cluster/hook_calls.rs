@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::liveness::Liveness;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow};
-use crate::db::{Database, ResponseTimeout};
+use crate::db::{Consistency, Database, ResponseTimeout};
 use crate::error::Error;
 
 /// Timeouts for a member that stops answering while it runs a hook.
@@ -122,8 +122,7 @@ impl HookCalls {
             // A joiner was never a member.
             return Ok(HookCall::Ran);
         }
-        let outcome = self.run_on(row, &Hook::PreRemove(RemovalHook { force })).await;
-        match outcome {
+        match self.run_on(row, &Hook::PreRemove(RemovalHook { force })).await {
             Err(e) if force => {
                 tracing::warn!(member = %row.identity.name, error = %e, "removing a member although its hook failed");
                 Ok(HookCall::Ran)
@@ -135,14 +134,14 @@ impl HookCalls {
     /// Runs `post_remove` on all remaining members at the same time.
     pub(super) async fn post_remove(&self, force: bool) -> Result<(), HookError> {
         let hook = Hook::PostRemove(RemovalHook { force });
-        let rows = self.system_db.read(crate::db::Consistency::Local, members::all).await.unwrap_or_default();
+        let rows = self.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
         let members = rows.iter().filter(|row| row.role.is_full());
         first_failure(join_all(members.map(|row| self.run_on(row, &hook))).await)
     }
 
     /// Runs a hook on all other members at the same time. Failures are only logged.
     pub(super) async fn run_on_others(&self, hook: &Hook) {
-        let rows = self.system_db.read(crate::db::Consistency::Local, members::all).await.unwrap_or_default();
+        let rows = self.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
         let others = rows.iter().filter(|row| row.role.is_full() && row.id != self.local.id);
         first_failure(join_all(others.map(|row| self.run_on(row, hook))).await).ok();
     }
@@ -205,12 +204,7 @@ async fn is_up(client: &Client) -> bool {
 
 /// Logs all failures, and returns the first.
 fn first_failure(ended: Vec<Result<HookCall, HookError>>) -> Result<(), HookError> {
-    let mut first = Ok(());
-    for failed in ended.into_iter().filter_map(Result::err) {
-        tracing::warn!(error = %failed, "a hook failed");
-        if first.is_ok() {
-            first = Err(failed);
-        }
-    }
-    first
+    let failures = ended.into_iter().filter_map(Result::err);
+    let logged = failures.inspect(|failed| tracing::warn!(error = %failed, "a hook failed"));
+    logged.reduce(|first, _| first).map_or(Ok(()), Err)
 }

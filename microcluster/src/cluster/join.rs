@@ -189,15 +189,8 @@ pub(crate) struct Joiner {
 impl Joiner {
     pub fn new(request: JoinRequest, fingerprint: Fingerprint, sqlite: u64, further: JoinerVersions) -> Self {
         let JoinerVersions { modules, serves_since } = further;
-        let JoinRequest {
-            name,
-            address,
-            certificate,
-            schema_internal_version: schema_internal,
-            schema_external_version: schema_external,
-            extensions,
-            secret,
-        } = request;
+        let (schema_internal, schema_external) = (request.schema_internal_version, request.schema_external_version);
+        let JoinRequest { name, address, certificate, extensions, secret, .. } = request;
         let identity = MemberLocal { name, address, certificate };
         let versions = Versions { schema_internal, schema_external, extensions, sqlite, modules };
         Joiner { identity, fingerprint, versions, serves_since, secret }

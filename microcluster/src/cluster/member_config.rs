@@ -85,12 +85,11 @@ pub(crate) enum ConfigError {
 
 impl CurrentConfig {
     pub fn new(dir: StateDir, config: MemberConfig, listens_on: Address) -> Self {
-        let (current, opened) = (watch::Sender::new(config), watch::Sender::new(None));
         CurrentConfig {
             dir,
             listens_on,
-            current,
-            opened,
+            current: watch::Sender::new(config),
+            opened: watch::Sender::new(None),
             address: watch::Sender::new(None),
             changing: Mutex::new(()),
             is_over: Mutex::new(false),
@@ -134,11 +133,7 @@ impl CurrentConfig {
     /// Records why the cluster does not have this member's address; returns whether the reason is new.
     pub fn address_not_told(&self, not_told: &AnnounceError) -> bool {
         let now = Some(Err(not_told.clone()));
-        self.address.send_if_modified(|before| {
-            let is_new = *before != now;
-            before.clone_from(&now);
-            is_new
-        })
+        self.address.send_replace(now.clone()) != now
     }
 
     /// Why the last announcement of this member's address failed, if it did.
@@ -149,13 +144,10 @@ impl CurrentConfig {
     /// Waits for up to `limit` until the cluster has this member's address or rejects it. The error is the reason.
     pub async fn has_told_address(&self, limit: Duration) -> Result<(), String> {
         let mut address = self.address.subscribe();
-        let is_decided = |outcome: &Option<Result<(), AnnounceError>>| match outcome {
-            Some(Err(not_told)) => not_told.is_rejected,
-            Some(Ok(())) => true,
-            None => false,
+        let is_decided = |outcome: &Option<Result<(), AnnounceError>>| {
+            matches!(outcome, Some(Ok(()) | Err(AnnounceError { is_rejected: true, .. })))
         };
-        let decided = tokio::time::timeout(limit, address.wait_for(is_decided)).await;
-        drop(decided);
+        drop(tokio::time::timeout(limit, address.wait_for(is_decided)).await);
         match &*self.address.borrow() {
             Some(Ok(())) => Ok(()),
             Some(Err(not_told)) => Err(not_told.reason.clone()),
@@ -172,20 +164,12 @@ impl CurrentConfig {
     ) -> Result<(), ConfigError> {
         let mut opened = self.opened.subscribe();
         let result = opened.wait_for(|opened| opened.as_ref().is_some_and(|(of, _)| of == servers));
-        let result = tokio::select! {
-            () = self.ended.cancelled() => return Err(ConfigError::Over),
-            result = tokio::time::timeout(OPEN_TIMEOUT, result) => result,
+        let result = self.ended.run_until_cancelled(tokio::time::timeout(OPEN_TIMEOUT, result)).await;
+        let Some((_, failed)) = result.ok_or(ConfigError::Over)?.ok().and_then(|result| result.ok()?.clone()) else {
+            return Err(ConfigError::NotOpened { reason: format!("the servers did not open within {OPEN_TIMEOUT:?}") });
         };
-        match result.ok().and_then(|result| result.ok().and_then(|result| result.clone())) {
-            Some((_, failed)) => {
-                let reasons: Vec<_> = moved.iter().filter_map(|name| failed.get(name)).map(String::as_str).collect();
-                match reasons.is_empty() {
-                    true => Ok(()),
-                    false => Err(ConfigError::NotOpened { reason: reasons.join("; ") }),
-                }
-            }
-            None => Err(ConfigError::NotOpened { reason: format!("the servers did not open within {OPEN_TIMEOUT:?}") }),
-        }
+        let reasons: Vec<_> = moved.iter().filter_map(|name| failed.get(name)).map(String::as_str).collect();
+        if reasons.is_empty() { Ok(()) } else { Err(ConfigError::NotOpened { reason: reasons.join("; ") }) }
     }
 
     /// Writes `daemon.yaml`. The file makes this the state directory of a member.
@@ -241,20 +225,14 @@ impl CurrentConfig {
         self.opened.send_replace(None);
         self.current.send_replace(changed.clone());
         // Still with the lock, so that undoing this change does not undo a later one.
-        let opened = match changed.servers == present.servers {
-            true => Ok(()),
-            false => self.wait_for_servers(&changed.servers, &moved(&present, &changed, known)).await,
+        let in_force = async {
+            if changed.servers != present.servers {
+                self.wait_for_servers(&changed.servers, &moved(&present, &changed, known)).await?;
+            }
+            let outcome = self.ended.run_until_cancelled(agreed(changed.public())).await;
+            outcome.ok_or(ConfigError::Over)?.map_err(ConfigError::Hook)
         };
-        let in_force = match opened {
-            Ok(()) => tokio::select! {
-                () = self.ended.cancelled() => Err(ConfigError::Over),
-                agreed = agreed(changed.public()) => agreed.map_err(ConfigError::Hook),
-            },
-            Err(e) => Err(e),
-        };
-        let Err(rejected) = in_force else {
-            return Ok(());
-        };
+        let Err(rejected) = in_force.await else { return Ok(()) };
         tracing::warn!(error = %rejected, "undoing the change of the configuration");
         self.current.send_replace(present.clone());
         self.write(present).await?;
@@ -321,19 +299,14 @@ fn changed(
         return Err(fixed("Address", present.address.to_string(), address.to_string()));
     }
     let mut changed = present.clone();
-    match (update.servers, missing) {
-        (Some(servers), _) => {
-            check_servers(&servers, listens_on, known)?;
-            changed.servers = servers;
-        }
-        (None, Missing::Clear) => changed.servers = BTreeMap::new(),
-        (None, Missing::Keep) => {}
+    if missing == Missing::Clear {
+        (changed.servers, changed.failure_domain) = (BTreeMap::new(), 0);
     }
-    match (update.failure_domain, missing) {
-        (Some(domain), _) => changed.failure_domain = domain,
-        (None, Missing::Clear) => changed.failure_domain = 0,
-        (None, Missing::Keep) => {}
+    if let Some(servers) = update.servers {
+        check_servers(&servers, listens_on, known)?;
+        changed.servers = servers;
     }
+    changed.failure_domain = update.failure_domain.unwrap_or(changed.failure_domain);
     Ok(changed)
 }
 
@@ -344,8 +317,7 @@ fn check_servers(
 ) -> Result<(), ConfigError> {
     let unmoved = known.iter().filter(|(name, _)| !servers.contains_key(*name));
     let mut taken: Vec<(&Name, Address)> = unmoved.filter_map(|(name, address)| Some((name, (*address)?))).collect();
-    for (name, ServerConfig { address }) in servers {
-        let address = *address;
+    for (name, &ServerConfig { address }) in servers {
         if !known.contains_key(name) {
             return Err(ConfigError::UnknownServer { name: name.clone(), known: known.keys().cloned().collect() });
         }
@@ -385,7 +357,7 @@ async fn try_to_listen(
     let addresses: Vec<Address> = known.values().copied().flatten().chain(present).collect();
     let mut failed = Vec::new();
     for (name, ServerConfig { address }) in &changed.servers {
-        if !addresses.iter().any(|addresses| addresses.overlaps(*address))
+        if !addresses.iter().any(|used| used.overlaps(*address))
             && let Err(source) = TcpListener::bind(address.socket_addr()).await
         {
             failed.push((name.clone(), *address, source));

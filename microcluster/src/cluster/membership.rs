@@ -101,19 +101,18 @@ impl MembershipChanges {
         let (id, from) = (row.id, row.role);
         // A joiner spends its token itself, after `post_join`. The token of a member that is rebuilt is spent here.
         let (token_id, spends_token) = (row.token_id, from == RowRole::Rebuilding);
-        self.system_db
-            .transaction(move |tx| {
-                if !members::change_role(tx, id, from, role)? {
-                    return Err(db::Error::Busy { detail: "the row of the joining member has changed" });
-                }
-                // A voter is a member even if its token was revoked.
-                let has_token = tokens::all_in(tx)?.iter().any(|token| Some(token.id) == token_id);
-                if !has_token && role != RowRole::Voter && !spends_token {
-                    return Err(db::Error::Busy { detail: "the token of the joining member was revoked" });
-                }
-                token_id.filter(|_| spends_token).map_or(Ok(()), |token| tokens::spend(tx, token))
-            })
-            .await?;
+        let changed = self.system_db.transaction(move |tx| {
+            if !members::change_role(tx, id, from, role)? {
+                return Err(db::Error::Busy { detail: "the row of the joining member has changed" });
+            }
+            // A voter is a member even if its token was revoked.
+            let has_token = tokens::all_in(tx)?.iter().any(|token| Some(token.id) == token_id);
+            if !has_token && role != RowRole::Voter && !spends_token {
+                return Err(db::Error::Busy { detail: "the token of the joining member was revoked" });
+            }
+            token_id.filter(|_| spends_token).map_or(Ok(()), |token| tokens::spend(tx, token))
+        });
+        changed.await?;
         self.local.reached("taken in");
         self.trust_refresher.refresh().await?;
         self.local.wake_reconciler();

@@ -28,27 +28,18 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     let gauge = |name: &str, help: &str, value: u64| into.gauge(name, help).set(number(value));
     gauge("microcluster_raft_term", "Current Raft term, which increases with each election", status.term);
     gauge("microcluster_raft_is_leader", "1 if this member is the leader", status.is_leader().into());
-    gauge(
-        "microcluster_raft_has_quorum",
-        "1 if this member knows a leader that has a quorum",
-        status.has_quorum.into(),
-    );
+    let help = "1 if this member knows a leader that has a quorum";
+    gauge("microcluster_raft_has_quorum", help, status.has_quorum.into());
     gauge("microcluster_raft_last_log_index", "Index of the last log entry", status.last_log_index);
-    gauge(
-        "microcluster_raft_applied_index",
-        "Index of the last log entry applied to the database",
-        status.applied_index,
-    );
+    let help = "Index of the last log entry applied to the database";
+    gauge("microcluster_raft_applied_index", help, status.applied_index);
     if let Some(index) = stats.commit_index {
         gauge("microcluster_raft_commit_index", "Index of the last log entry known to be committed", index);
     }
     for (id, lag) in &stats.lag {
         if let Some(peer) = status.nodes.get(id) {
-            let lags = into.gauge(
-                "microcluster_raft_follower_lag_entries",
-                "Log entries by which a follower lags behind this leader",
-            );
-            lags.with("member", &peer.name).set(number(*lag));
+            let help = "Log entries by which a follower lags behind this leader";
+            into.gauge("microcluster_raft_follower_lag_entries", help).with("member", &peer.name).set(number(*lag));
         }
     }
     let elections = into.counter("microcluster_raft_elections_total", "Elections started by this member");
@@ -57,11 +48,8 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     into.gauge("microcluster_write_running_seconds", help).set(system_db.running_write().as_secs_f64());
     let help = "Writes and transactions on this member that ran for more than two seconds";
     into.counter("microcluster_slow_writes_total", help).add(number(system_db.slow_writes()));
-    into.show_histogram(
-        "microcluster_log_sync_seconds",
-        "Time to sync log entries to stable storage",
-        &stats.sync_times,
-    );
+    let help = "Time to sync log entries to stable storage";
+    into.show_histogram("microcluster_log_sync_seconds", help, &stats.sync_times);
     gauge("microcluster_log_bytes", "Size of the Raft log", stats.log_bytes);
     gauge("microcluster_state_bytes", "Size of the database file and its write-ahead log", stats.disk.state_bytes);
     gauge("microcluster_disk_free_bytes", "Free disk space available to the daemon", stats.disk.free_bytes);

@@ -30,7 +30,7 @@ pub(crate) struct TrustRefresher {
     /// Members that are trusted although this replica may not have their rows yet: from the last run, from the answer
     /// to a joiner, and from other members.
     learned: Mutex<Arc<TrustSet>>,
-    /// Wakes the keeper after a client has shown an unknown certificate.
+    /// Wakes `keep_trust` after a client has shown an unknown certificate.
     unauthenticated: Notify,
     /// Held while the cache on disk is written.
     storing: tokio::sync::Mutex<()>,
@@ -38,15 +38,9 @@ pub(crate) struct TrustRefresher {
 
 impl TrustRefresher {
     pub fn new(local: Arc<LocalMember>, liveness: Arc<Liveness>) -> TrustRefresher {
-        let learned = Mutex::new(local.trust.current());
-        TrustRefresher {
-            system_db: local.system_db.clone(),
-            local,
-            liveness,
-            learned,
-            unauthenticated: Notify::new(),
-            storing: tokio::sync::Mutex::new(()),
-        }
+        let (system_db, learned) = (local.system_db.clone(), Mutex::new(local.trust.current()));
+        let storing = tokio::sync::Mutex::new(());
+        TrustRefresher { local, system_db, liveness, learned, unauthenticated: Notify::new(), storing }
     }
 
     /// A client has shown an unknown certificate. It may belong to a new member.

@@ -56,7 +56,7 @@ pub(crate) struct Upgrades {
     cluster: Mutex<Level>,
     /// Held while `standing` is updated.
     looking: tokio::sync::Mutex<()>,
-    /// Wakes the upgrade keeper after another member was upgraded.
+    /// Wakes the upgrade coordinator after another member was upgraded.
     upgraded: Notify,
     /// The last log entry that was applied when this process began.
     applied_at_start: u64,
@@ -155,6 +155,7 @@ impl Upgrades {
             announcer,
             app_db: parts.app_db.clone(),
             feeds: parts.feeds.clone(),
+            // Until the versions are compared.
             standing: watch::Sender::new(Standing::Waits(WaitsForUpgrade::default())),
             cluster: Mutex::default(),
             looking: tokio::sync::Mutex::new(()),

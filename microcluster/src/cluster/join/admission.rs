@@ -15,7 +15,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow, NewMember, RowRole};
 use crate::cluster::membership::MembershipChanges;
 use crate::cluster::trust::TrustRefresher;
-use crate::db::{self, Database, Level, NodeId};
+use crate::db::{self, Consistency, Database, Level, NodeId};
 use crate::tls::{Certificate, CertificateError};
 
 /// Why a joiner was not admitted.
@@ -125,12 +125,9 @@ impl Joins {
         };
         let own_ms = self.local.now().unix_seconds().saturating_mul(1_000);
         let clock_ms = clock_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
-        Err(match clock_ms.and_then(|clock_ms| ClockDifference::between(clock_ms, own_ms)) {
-            Some(difference) => {
-                AdmitError::Clock { refused: Box::new(refused), leader: self.local.name.clone(), difference }
-            }
-            None => refused,
-        })
+        let difference = clock_ms.and_then(|clock_ms| ClockDifference::between(clock_ms, own_ms));
+        let Some(difference) = difference else { return Err(refused) };
+        Err(AdmitError::Clock { refused: Box::new(refused), leader: self.local.name.clone(), difference })
     }
 
     async fn admit_now(&self, request: JoinRequest, state: JoinerState) -> Result<JoinResponse, AdmitError> {
@@ -182,16 +179,10 @@ impl Joins {
             registrations::mark_member(tx, token_id, id)?;
             Ok(id)
         });
-        let id = match admitted.await {
-            Ok(id) => id,
-            Err(e) => {
-                let admit_error = e.downcast::<AdmitError>();
-                return Err(admit_error.unwrap_or_else(|source| AdmitError::Database { name, source }));
-            }
-        };
+        let database = |source| AdmitError::Database { name: name.clone(), source };
+        let id = admitted.await.map_err(|e| e.downcast::<AdmitError>().unwrap_or_else(&database))?;
         self.local.reached("admitted");
         self.local.wake_reconciler();
-        let database = |source| AdmitError::Database { name: name.clone(), source };
         // Before the answer, because the joiner's next request is authenticated by its certificate.
         self.trust_refresher.refresh().await.map_err(&database)?;
         let rows = self.local.member_rows().await.map_err(&database)?;
@@ -204,11 +195,10 @@ impl Joins {
 
     /// Checks whether a joiner would be admitted, without a change.
     async fn check_admission(&self, joiner: &Joiner) -> Result<(), AdmitError> {
-        let read = self
-            .system_db
-            .read(db::Consistency::Linearizable, |db| Ok((tokens::all(db)?, members::all(db)?, db::level(db)?)));
-        let read = read.await.map_err(|source| AdmitError::Database { name: joiner.identity.name.clone(), source });
-        let (tokens, members, cluster) = read?;
+        let database = |source| AdmitError::Database { name: joiner.identity.name.clone(), source };
+        let read = |db: &rusqlite::Connection| Ok((tokens::all(db)?, members::all(db)?, db::level(db)?));
+        let (tokens, members, cluster) =
+            self.system_db.read(Consistency::Linearizable, read).await.map_err(database)?;
         let (leader, now) = (&self.local.versions, self.local.now());
         join::admit(&Situation { tokens: &tokens, members: &members, leader, cluster, now }, joiner)?;
         Ok(())
@@ -298,10 +288,8 @@ impl Joins {
         let membership = self.membership.turn.lock().await;
         let (leader_id, joiner) = (self.local.id, name.clone());
         let marked = self.system_db.transaction(move |tx| {
-            let Some(row) = members::all_in(tx)?.into_iter().find(|row| row.id == id && row.identity.name == joiner)
-            else {
-                return Ok(None);
-            };
+            let row = members::all_in(tx)?.into_iter().find(|row| row.id == id && row.identity.name == joiner);
+            let Some(row) = row else { return Ok(None) };
             let token = tokens::find(&tokens::all_in(tx)?, &secret).map(|token| token.id);
             let is_joining = token.is_some() && row.token_id == token;
             if row.id == leader_id || !(is_joining || row.role == RowRole::Leaving) {
@@ -328,13 +316,11 @@ impl Joins {
         let id = self.local.id;
         // A closure that finds no row on an old replica writes nothing, and succeeds.
         self.system_db.linearize().await?;
-        self.system_db
-            .transaction(move |tx| {
-                let rows = members::all_in(tx)?;
-                let token_id = rows.iter().find(|row| row.id == id).and_then(|row| row.token_id);
-                token_id.map_or(Ok(()), |token| tokens::spend(tx, token))
-            })
-            .await
+        let spent = self.system_db.transaction(move |tx| {
+            let token_id = members::all_in(tx)?.iter().find(|row| row.id == id).and_then(|row| row.token_id);
+            token_id.map_or(Ok(()), |token| tokens::spend(tx, token))
+        });
+        spent.await
     }
 
     /// The row of a joiner, or `None` if it is a member already.
@@ -345,7 +331,7 @@ impl Joins {
             true => ConfirmError::InProgress { name: name.clone() },
             false => ConfirmError::Gone { name: name.clone() },
         };
-        let read = self.system_db.read(db::Consistency::Linearizable, |db| Ok((members::all(db)?, tokens::all(db)?)));
+        let read = self.system_db.read(Consistency::Linearizable, |db| Ok((members::all(db)?, tokens::all(db)?)));
         let (rows, tokens) = read.await.map_err(|source| ConfirmError::Database { name: name.clone(), source })?;
         let row = rows.into_iter().find(|row| row.id == id && row.identity.name == *name).ok_or_else(gone)?;
         match row.role {
@@ -353,11 +339,8 @@ impl Joins {
             RowRole::Pending | RowRole::Rebuilding => {}
             RowRole::Voter | RowRole::StandBy | RowRole::Spare => return Ok(None),
         }
-        let token = tokens::find(&tokens, secret).ok_or_else(gone)?;
-        if row.token_id != Some(token.id) {
-            return Err(gone());
-        }
-        Ok(Some(row))
+        let has_token = tokens::find(&tokens, secret).is_some_and(|token| row.token_id == Some(token.id));
+        if has_token { Ok(Some(row)) } else { Err(gone()) }
     }
 
     /// The answer to an admitted joiner.

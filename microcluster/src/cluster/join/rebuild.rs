@@ -72,8 +72,8 @@ pub(crate) async fn keep_verified(local: Arc<LocalMember>, upgrades: Arc<Upgrade
             Ok(found) if found.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same) => {
                 tracing::info!(index = found.index, "all members hold the same data");
             }
-            Ok(verification) => {
-                tracing::warn!(index = verification.index, members = ?verification.members, "members differ or could not be compared")
+            Ok(found) => {
+                tracing::warn!(index = found.index, members = ?found.members, "members differ or could not be compared")
             }
             Err(e) => tracing::warn!(error = %e, "cannot compare the members"),
         }
@@ -123,14 +123,8 @@ impl Joins {
             }
             Ok((gone, new, new_secret.clone()))
         });
-        let (gone, new, secret) = match replaced.await {
-            Ok(ids) => ids,
-            Err(e) => {
-                return Err(e
-                    .downcast::<ReadmitError>()
-                    .unwrap_or_else(|source| ReadmitError::Database { name, source }));
-            }
-        };
+        let rejection = |e: db::Error| e.downcast::<ReadmitError>().unwrap_or_else(&database);
+        let (gone, new, secret) = replaced.await.map_err(rejection)?;
         // The old id must not count for a majority any more, because its votes are lost.
         for id in &gone {
             self.membership.leave_raft(*id).await.map_err(&database)?;

@@ -8,8 +8,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster_client::MemberLocal;
-
 use crate::aligned_timers::due;
 use crate::cluster::fan_out;
 use crate::cluster::liveness::{ALIVE, Liveness};
@@ -67,12 +65,9 @@ fn cluster_ahead_ms(offsets: &BTreeMap<NodeId, ClockOffset>, voters: usize) -> O
 /// The members whose clocks differ from the median. With two medians, the one that is closer to this member's own
 /// clock, the offset 0, counts.
 pub fn differences(offsets: &BTreeMap<NodeId, ClockOffset>) -> BTreeMap<NodeId, ClockDifference> {
-    let Some(usual) = medians(offsets).and_then(|medians| medians.into_iter().min_by_key(|ms| ms.saturating_abs()))
-    else {
-        return BTreeMap::new();
-    };
+    let usual = medians(offsets).and_then(|medians| medians.into_iter().min_by_key(|ms| ms.saturating_abs()));
     let difference = |offset: &ClockOffset| {
-        let difference = ClockDifference::between(offset.ahead_ms, usual)?;
+        let difference = ClockDifference::between(offset.ahead_ms, usual?)?;
         // The time that the request took may explain the difference.
         (difference.ahead_ms.saturating_abs() - offset.error_ms > DIFFERENCE_MAX).then_some(difference)
     };
@@ -111,9 +106,8 @@ impl Liveness {
         let offsets = self.clock_offsets(rows, patience).await;
         let differing = differences(&offsets);
         let mut known = self.wrong_clocks.lock();
-        for MemberRow { id, identity: MemberLocal { name, .. }, .. } in
-            rows.iter().filter(|row| offsets.contains_key(&row.id))
-        {
+        for row in rows.iter().filter(|row| offsets.contains_key(&row.id)) {
+            let (id, name) = (&row.id, &row.identity.name);
             match differing.get(id) {
                 Some(difference) if known.insert(*id) => tracing::warn!(
                     ahead_ms = difference.ahead_ms,

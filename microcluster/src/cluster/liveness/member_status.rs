@@ -82,16 +82,9 @@ impl Liveness {
             // Another daemon may have the address now.
             Ok(peer) if peer.node_id != row.id => MemberStatus::NotFound,
             Ok(_) => MemberStatus::Online,
-            Err(e) => not_online(&e),
+            Err(PingError::NotTrusted { .. }) => MemberStatus::NotTrusted,
+            Err(PingError::OtherNode { .. }) => MemberStatus::NotFound,
+            Err(_) => MemberStatus::Unreachable,
         }
-    }
-}
-
-/// The status of a member that does not answer, or whose address another daemon has.
-fn not_online(error: &PingError) -> MemberStatus {
-    match error {
-        PingError::OtherNode { .. } => MemberStatus::NotFound,
-        PingError::NotTrusted { .. } => MemberStatus::NotTrusted,
-        _ => MemberStatus::Unreachable,
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster_client::{Name, ProbeResult};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::cluster::fan_out;
@@ -40,18 +41,12 @@ pub(crate) struct HealthProbe {
     system_db: Database,
     app_db: Database,
     upgrades: Arc<Upgrades>,
-    latest_write: tokio::sync::Mutex<TestWrite>,
+    latest_write: Mutex<TestWrite>,
 }
 
 impl HealthProbe {
     pub fn new(local: Arc<LocalMember>, app_db: Database, upgrades: Arc<Upgrades>) -> HealthProbe {
-        HealthProbe {
-            system_db: local.system_db.clone(),
-            local,
-            app_db,
-            upgrades,
-            latest_write: tokio::sync::Mutex::default(),
-        }
+        HealthProbe { system_db: local.system_db.clone(), local, app_db, upgrades, latest_write: Mutex::default() }
     }
 
     /// Confirms that a client's write through this member succeeds. Concurrent callers share one attempt.

@@ -162,9 +162,8 @@ impl Announcer {
     /// Completes when this member's row has another address, as after an exchange that it was not asked about.
     async fn loses_address(&self) {
         tokio::time::sleep(PAUSE.0).await;
-        let is_lost = |trusted: &Arc<TrustSet>| {
-            trusted.named(&self.local.name).is_some_and(|own| own.address != self.local.address)
-        };
+        let LocalMember { name, address, .. } = &*self.local;
+        let is_lost = |trusted: &Arc<TrustSet>| trusted.named(name).is_some_and(|own| own.address != *address);
         // The sender lives as long as this does.
         drop(self.local.trust.watch().wait_for(is_lost).await);
     }
@@ -208,16 +207,13 @@ impl Announcer {
 
     /// Records the address of this member while it leads.
     async fn move_leader(&self) -> Result<(), AnnounceError> {
-        let is_contested =
-            self.local.trust.current().at(self.local.address).is_some_and(|member| member.name != self.local.name);
+        let LocalMember { name, address, trust, peers, .. } = &*self.local;
+        let is_contested = trust.current().at(*address).is_some_and(|member| member.name != *name);
         if is_contested
-            && let Ok(owner) = self.local.peers.identify(self.local.address, QUIET).await
-            && owner != self.local.name
+            && let Ok(owner) = peers.identify(*address, QUIET).await
+            && owner != *name
         {
-            return Err(AnnounceError {
-                reason: format!("{owner} is listening at {}", self.local.address),
-                is_rejected: true,
-            });
+            return Err(AnnounceError { reason: format!("{owner} is listening at {address}"), is_rejected: true });
         }
         let moved = self.membership.move_member(self.local.id, self.local.address).await;
         moved.map_err(|e| AnnounceError { reason: Chain(&e).to_string(), is_rejected: false })
@@ -241,10 +237,8 @@ impl Announcer {
             match &mut response {
                 Ok(Moved { members, .. }) => {
                     for (other, address) in std::mem::take(members) {
-                        if trusted
-                            .named(&other)
-                            .is_some_and(|known| locations.address(&other, known.address) != address)
-                        {
+                        let used = trusted.named(&other).map(|known| locations.address(&other, known.address));
+                        if used.is_some_and(|used| used != address) {
                             locations.suspect(&other, Some(address));
                         }
                     }

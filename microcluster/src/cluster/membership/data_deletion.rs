@@ -4,10 +4,10 @@
 use rusqlite::Connection;
 
 use crate::cluster::membership::MembershipChanges;
+use crate::cluster::settings;
 use crate::db::{self, Consistency, Level, NodeId, Transaction};
 
 const NOTE: &str = "INSERT INTO core_cluster_settings (name, value) VALUES (?1, '1') ON CONFLICT (name) DO NOTHING";
-const FORGET: &str = "DELETE FROM core_cluster_settings WHERE name = ?1";
 const IS_NOTED: &str = "SELECT count(*) FROM core_cluster_settings WHERE name = ?1";
 
 impl MembershipChanges {
@@ -31,7 +31,7 @@ pub fn note(tx: &Transaction<'_>, id: NodeId) -> Result<(), db::Error> {
 }
 
 pub fn forget(tx: &Transaction<'_>, id: NodeId) -> Result<(), db::Error> {
-    tx.execute(FORGET, [setting(id)]).map(drop)
+    tx.execute(settings::DELETE, [setting(id)]).map(drop)
 }
 
 /// The name of the setting. The id is never used again.

@@ -107,14 +107,12 @@ pub(crate) async fn keep_reconciled(membership: Arc<MembershipChanges>, tasks: T
 impl MembershipChanges {
     async fn reconcile(&self, pending_since: &mut HashMap<NodeId, Instant>) -> Result<Vec<Action>, db::Error> {
         let flags = self.settings.role_flags;
-        let (rows, token_rows, counts) = self
-            .system_db
-            .read(Consistency::Local, move |db| {
-                let rows = members::all(db)?;
-                let tokens = if rows.is_empty() { Vec::new() } else { tokens::all(db)? };
-                Ok((rows, tokens, settings::role_counts(db, flags)?))
-            })
-            .await?;
+        let read = move |db: &rusqlite::Connection| {
+            let rows = members::all(db)?;
+            let tokens = if rows.is_empty() { Vec::new() } else { tokens::all(db)? };
+            Ok((rows, tokens, settings::role_counts(db, flags)?))
+        };
+        let (rows, token_rows, counts) = self.system_db.read(Consistency::Local, read).await?;
         if !rows.iter().any(|row| row.id == self.local.id) {
             // The cluster is being bootstrapped.
             return Ok(Vec::new());
@@ -130,12 +128,7 @@ impl MembershipChanges {
         }
         // Decide again with all committed entries, and with the lock.
         let _membership = self.turn.lock().await;
-        let (rows, token_rows, counts) = self
-            .system_db
-            .read(Consistency::Linearizable, move |db| {
-                Ok((members::all(db)?, tokens::all(db)?, settings::role_counts(db, flags)?))
-            })
-            .await?;
+        let (rows, token_rows, counts) = self.system_db.read(Consistency::Linearizable, read).await?;
         let actions = self.actions(&rows, &token_rows, &overdue, counts);
         for action in &actions {
             if let Action::SetVoters(voters) = action
@@ -205,10 +198,7 @@ impl MembershipChanges {
             Action::SetVoters(voters) => self.ensure_voters(voters).await,
             Action::SetRoles(changes) => {
                 let change = move |tx: &db::Transaction<'_>| {
-                    for (id, (from, to)) in &changes {
-                        members::change_role(tx, *id, *from, *to)?;
-                    }
-                    Ok(())
+                    changes.iter().try_for_each(|(id, (from, to))| members::change_role(tx, *id, *from, *to).map(drop))
                 };
                 self.system_db.transaction(change).await
             }
@@ -273,26 +263,19 @@ fn plan_roles(view: &View<'_>) -> Vec<Action> {
     if is_leaving && !view.is_joint && view.rows.iter().any(takes_over) {
         return vec![Action::TransferLeadership];
     }
-    let members: Candidates = view
-        .rows
-        .iter()
-        .filter(is_candidate)
-        .map(|row| (row.id, row.candidate(view.voters, view.unreachable)))
-        .collect();
+    let candidate = |row: &MemberRow| (row.id, row.candidate(view.voters, view.unreachable));
+    let members: Candidates = view.rows.iter().filter(is_candidate).map(candidate).collect();
     let assigned = roles::assign(view.role_counts, view.leader, &members);
     let voters = roles::voters(&assigned);
     let mut actions = Vec::new();
     if !voters.is_empty() && (voters != *view.voters || view.is_joint) {
         actions.push(Action::SetVoters(roles::next_voters(view.voters, &voters, &members)));
     }
-    let changes: BTreeMap<NodeId, (RowRole, RowRole)> = view
-        .rows
-        .iter()
-        .filter_map(|row| {
-            let to = RowRole::from(*assigned.get(&row.id)?);
-            (row.role != to).then_some((row.id, (row.role, to)))
-        })
-        .collect();
+    let change = |row: &MemberRow| {
+        let to = RowRole::from(*assigned.get(&row.id)?);
+        (row.role != to).then_some((row.id, (row.role, to)))
+    };
+    let changes: BTreeMap<_, _> = view.rows.iter().filter_map(change).collect();
     if !changes.is_empty() {
         actions.push(Action::SetRoles(changes));
     }

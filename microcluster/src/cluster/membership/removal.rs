@@ -18,7 +18,7 @@ use crate::cluster::membership::roles::{self, Candidate, Candidates, FullRole};
 use crate::cluster::membership::{MembershipChanges, data_deletion};
 use crate::db::{self, Consistency, NodeId, PingError};
 
-/// Timeout for telling a removed member. A member that was not told finds out by asking (`membership.rs`).
+/// Timeout for telling a removed member. A member that was not told finds out by asking (`removal_detection.rs`).
 const TELL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long this member may take to notice that it has no quorum without the only other voter.
 const LOSS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -266,12 +266,8 @@ impl MembershipChanges {
         let path = format!("/core/internal/cluster/{name}?force={}&id={}{delete_data}", u8::from(force), row.id);
         match self.local.while_responsive(row, NEWS, client.query::<Empty>(Method::PUT, &path, ())).await {
             Some(Ok(Empty {})) => {}
-            Some(Err(e)) => {
-                tracing::warn!(member = %name, error = %e, "cannot tell a removed member to reset")
-            }
-            None => {
-                tracing::warn!(member = %name, "a removed member is unresponsive and was not notified")
-            }
+            Some(Err(e)) => tracing::warn!(member = %name, error = %e, "cannot tell a removed member to reset"),
+            None => tracing::warn!(member = %name, "a removed member is unresponsive and was not notified"),
         }
     }
 }
@@ -293,8 +289,7 @@ fn removable<'a>(
 ) -> Result<&'a MemberRow, RemoveError> {
     let row = rows.iter().find(|row| row.identity.name == *name && id.is_none_or(|id| id == row.id));
     let row = row.ok_or_else(|| RemoveError::NotFound { name: name.clone() })?;
-    let others = rows.iter().filter(|other| other.id != row.id && other.role.is_full()).count();
-    if row.role.is_full() && others == 0 {
+    if row.role.is_full() && !rows.iter().any(|other| other.id != row.id && other.role.is_full()) {
         return Err(RemoveError::Last { name: name.clone() });
     }
     if row.id == leader && !rows.iter().any(|other| other.id != row.id && other.may_vote()) {

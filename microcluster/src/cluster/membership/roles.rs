@@ -123,13 +123,11 @@ impl Choice {
             let before = neighbours(pool, chosen, crowded);
             chosen.remove(&crowded);
             let best = self.best(pool, chosen).filter(|best| pool[best].is_reachable);
-            match best.filter(|best| neighbours(pool, chosen, *best) < before) {
-                Some(best) => chosen.insert(best),
-                None => {
-                    chosen.insert(crowded);
-                    return;
-                }
-            };
+            let better = best.filter(|best| neighbours(pool, chosen, *best) < before);
+            chosen.insert(better.unwrap_or(crowded));
+            if better.is_none() {
+                return;
+            }
         }
     }
 

@@ -11,10 +11,9 @@ use std::time::Duration;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use microcluster_client::{Address, Name};
 
-use super::Peers;
+use super::{Peers, TrustRefresher};
 use crate::cluster::dns;
 use crate::cluster::local::LocalMember;
-use crate::cluster::trust::TrustRefresher;
 
 /// Pause between two rounds, which limits the DNS queries for a member that is down.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -27,7 +26,7 @@ const SEARCHES_MAX: usize = 16;
 
 /// Runs the requested searches until the tasks are stopped.
 pub(crate) async fn keep_searching(keeper: Arc<TrustRefresher>) {
-    // The cached members lack their ids, and have outdated addresses after a recovery. The trust keeper retries.
+    // The cached members lack their ids, and have outdated addresses after a recovery. `keep_trust` retries.
     keeper.refresh().await.ok();
     loop {
         let suspects = keeper.local.peers.locations.next_suspects().await;

@@ -4,12 +4,11 @@
 //! has found it elsewhere.
 
 use std::collections::{HashMap, HashSet};
-use std::future::Future;
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use http::header::{CONNECTION, HOST, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode};
 use http_body_util::Empty;
@@ -208,15 +207,11 @@ impl Peers {
 }
 
 impl PeerConnector for Peers {
-    fn connect(&self, address: String) -> Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send>> {
+    fn connect(&self, address: String) -> BoxFuture<'static, io::Result<PeerStream>> {
         Box::pin(self.clone().open_for_raft(None, address))
     }
 
-    fn connect_node(
-        &self,
-        id: NodeId,
-        address: String,
-    ) -> Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send>> {
+    fn connect_node(&self, id: NodeId, address: String) -> BoxFuture<'static, io::Result<PeerStream>> {
         let member = self.trust.current().iter().find(|member| member.id == Some(id)).map(|member| member.name.clone());
         Box::pin(self.clone().open_for_raft(member, address))
     }

@@ -187,8 +187,7 @@ async fn store(keeper: &TrustRefresher) {
     let members = keeper.local.trust.current();
     keeper.local.peers.retain(&members);
     let path = keeper.local.dir.truststore();
-    let stored = blocking("trust store", move || members.store(&path)).await;
-    match stored {
+    match blocking("trust store", move || members.store(&path)).await {
         Ok(Ok(())) => {}
         Ok(Err(e)) => tracing::warn!(error = %Chain(&e), "cannot write the trust store"),
         Err(e) => tracing::warn!(error = %e, "cannot write the trust store"),

@@ -130,13 +130,11 @@ pub(crate) async fn was_removed(
 async fn ask(peers: &Peers, cluster: Fingerprint, address: Address) -> PeerResponse {
     let ask = |client: Option<Client>| async move {
         let client = client?.timeout(ASK_TIMEOUT);
-        match client.query::<Membership>(Method::GET, PATH, ()).await {
-            Ok(membership) => Some(membership),
-            Err(e) => {
-                tracing::debug!(%address, error = %Chain(&e), "cannot check whether this daemon is still a member");
-                None
-            }
+        let response = client.query::<Membership>(Method::GET, PATH, ()).await;
+        if let Err(e) = &response {
+            tracing::debug!(%address, error = %Chain(e), "cannot check whether this daemon is still a member");
         }
+        response.ok()
     };
     let (by_member, by_cluster) =
         tokio::join!(ask(Some(peers.client(address))), ask(peers.pinned_client(address, cluster).ok()));
@@ -145,7 +143,7 @@ async fn ask(peers: &Peers, cluster: Fingerprint, address: Address) -> PeerRespo
 }
 
 /// Interprets the two responses from one address: one under a member certificate, and one under the
-/// cluster certificate. `own` is the recovery that this member's database comes from, which may be
+/// cluster certificate. `local` is the recovery that this member's database comes from, which may be
 /// unknown if the database is lost.
 fn finding(local: Option<RecoveryId>, by_member: Option<Membership>, by_cluster: Option<Membership>) -> Finding {
     let answers: Vec<Membership> = by_member.into_iter().chain(by_cluster).collect();
@@ -217,10 +215,8 @@ impl TrustRefresher {
     /// Whether a server with this cluster's certificate answers at an address.
     pub async fn is_of_this_cluster(&self, address: Address) -> bool {
         let cluster = self.local.cluster_certificate.current().fingerprint();
-        match self.local.peers.pinned_client(address, cluster) {
-            Ok(client) => client.timeout(ASK_TIMEOUT).status().await.is_ok(),
-            Err(_) => false,
-        }
+        let Ok(client) = self.local.peers.pinned_client(address, cluster) else { return false };
+        client.timeout(ASK_TIMEOUT).status().await.is_ok()
     }
 }
 

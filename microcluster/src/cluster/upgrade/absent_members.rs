@@ -8,9 +8,8 @@ use std::time::Duration;
 use microcluster_client::{Name, Timestamp};
 use rusqlite::Connection;
 
-use super::{View, highest};
+use super::{Upgrades, View, highest};
 use crate::cluster::members::MemberRow;
-use crate::cluster::upgrade::Upgrades;
 use crate::cluster::{schema, settings};
 use crate::db::{self, Level, NodeId, Statement};
 

@@ -8,10 +8,9 @@ use std::time::{Duration, Instant};
 use microcluster_client::Backoff;
 
 use super::sqlite::LEFT_OUT;
-use super::{Standing, TooOld, Versions, View};
+use super::{Standing, TooOld, Upgrades, Versions, View};
 use crate::cluster::fan_out;
 use crate::cluster::members::{self, MemberRow};
-use crate::cluster::upgrade::Upgrades;
 use crate::db::{self, Consistency, Level, NodeId, Upgrade, Watch, level, level_in};
 use crate::tasks::Tasks;
 

@@ -40,7 +40,7 @@ impl View {
         self.rows.iter().filter(move |row| self.absent.get(&row.id) == Some(&absence))
     }
 
-    /// The standing of the member `id`, which has the level `daemon` and serves in clusters from `serves_since` on.
+    /// The standing of the member `id`, which has `level` and serves in clusters from `serves_since` on.
     pub fn standing(&self, id: NodeId, level: &Level, serves_since: &Level) -> Standing {
         let cluster = &self.cluster;
         if level.is_behind(cluster) {

@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use super::{Standing, WaitsForUpgrade};
+use super::{Standing, Upgrades, WaitsForUpgrade};
 use crate::changes::removal_of_triggers;
-use crate::cluster::upgrade::Upgrades;
 use crate::db::{self, Consistency, Level, Upgrade, level};
 
 /// Reads the feeds for this member's subscribers. On the leader, also trims the feeds and recreates
@@ -80,11 +79,11 @@ impl Upgrades {
                 let triggers = self.feeds.triggers_after(&self.app_db, texts, reached.updates()).await?;
                 finally.extend(triggers.map(|triggers| format!(";\n{triggers}")));
             }
-            let error =
-                match self.system_db.upgrade(Upgrade { first: &first, finally: &finally, ..upgrade.clone() }).await {
-                    Ok(is_applied) => return Ok(is_applied),
-                    Err(error) => error,
-                };
+            let attempt = Upgrade { first: &first, finally: &finally, ..upgrade.clone() };
+            let error = match self.system_db.upgrade(attempt).await {
+                Ok(is_applied) => return Ok(is_applied),
+                Err(error) => error,
+            };
             match removal_of_triggers(&self.app_db, &error).await? {
                 Some(removal) if !first.contains(&removal) => first.push_str(&removal),
                 // An update that is a function may have changed the tables. Then the members make the triggers later.

@@ -6,11 +6,10 @@ use std::time::Duration;
 use microcluster_client::{MemberStatus, ServerStatus, UpgradeMember, UpgradeReport};
 
 use super::absent_members::Absence;
-use super::{Standing, View, highest};
+use super::{Standing, Upgrades, View, highest};
 use crate::cluster::fan_out;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{MemberRow, RowRole};
-use crate::cluster::upgrade::Upgrades;
 use crate::db::{self, Level};
 
 /// Timeout of the question to a member whether it serves.

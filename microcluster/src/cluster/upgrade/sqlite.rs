@@ -8,9 +8,8 @@
 
 use std::collections::BTreeSet;
 
-use super::View;
+use super::{Upgrades, View};
 use crate::cluster::members::MemberRow;
-use crate::cluster::upgrade::Upgrades;
 use crate::db::{self, Level, NodeId, Verdict};
 
 /// Applied with the change of the version, because the order and the expressions of an index depend on SQLite too.
