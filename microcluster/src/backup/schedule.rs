@@ -13,8 +13,8 @@ use super::Shipping;
 use super::atomic_file::NewFile;
 use super::create::{CreateError, take};
 use super::disk_space::Bounded;
+use super::file_retention::{BackupFiles, FolderError, Lineage};
 use super::identity::{Identity, first_term};
-use super::retention::{BackupFiles, FolderError, Lineage};
 use super::schedule_lock::{Phase, ScheduleLock};
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
@@ -284,7 +284,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::backup::retention::tests::{own, write};
+    use crate::backup::file_retention::tests::{own, write};
 
     #[test]
     fn old_backups_and_missing_ones_are_late() {

@@ -8,6 +8,7 @@ mod full_backup;
 mod ledger;
 mod log;
 mod ownership_check;
+mod retention;
 mod settings_check;
 mod status;
 mod takeover;

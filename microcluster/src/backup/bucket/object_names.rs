@@ -250,7 +250,7 @@ fn next_second(time: Timestamp) -> String {
 }
 
 fn parse_time(text: &str) -> Option<i64> {
-    crate::backup::retention::time_in_name(text).map(milliseconds)
+    crate::backup::file_retention::time_in_name(text).map(milliseconds)
 }
 
 /// Parses an index that has a successor.

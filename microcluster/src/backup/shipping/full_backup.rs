@@ -1,18 +1,16 @@
-//! Uploads a full backup when one is due, and deletes what retention no longer keeps.
+//! Uploads a full backup when one is due.
 
 use std::time::Duration;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
 use microcluster_client::{Backoff, BackupGap, EventKind};
 
 use super::ownership_check::Expectation;
+use super::retention::expired;
 use super::status::Work;
 use super::{RETRY_DELAY, ShipError, Shipper, object_format, sleep_unless_requested};
-use crate::backup::bucket::{Full, Part, timestamp};
+use crate::backup::bucket::{Full, timestamp};
 use crate::backup::create::{CreateError, take};
-use crate::config::BackupSchedule;
 use crate::db::{self, Consistency, level};
-use crate::s3::{Rejection, S3Error};
 
 /// The longest time between two listings of the log.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(3600);
@@ -20,9 +18,6 @@ const AUDIT_INTERVAL: Duration = Duration::from_secs(3600);
 const BACKOFF: Backoff = Backoff::new(RETRY_DELAY, Duration::from_secs(600));
 /// A backup that is dated further in the future comes from a wrong clock, and does not count.
 const AHEAD_MAX_MS: i64 = 3_600_000;
-/// How many log segments are listed for deletion at a time, and how many are deleted concurrently.
-const DELETE_BATCH: usize = 1000;
-const DELETES_MAX: usize = 4;
 
 impl Shipper<'_> {
     /// Makes the full backups of the run until it ends. A running upload finishes first, so that a bucket that is
@@ -134,78 +129,5 @@ impl Shipper<'_> {
             }
         });
         self.has_full.cancel();
-    }
-
-    /// Deletes what is too old. Credentials or a lock that forbid this are no failure: all backups remain restorable.
-    async fn apply_retention(&self, old: &[Full], kept: &[Full]) -> Result<(), ShipError> {
-        let is_disputed = self.shipping.known.borrow().is_retention_disputed;
-        let obstacle = match is_disputed {
-            true => Some("the members differ in --backup-every or --backup-keep".to_owned()),
-            false => match self.delete(old, kept).await {
-                Ok(()) => None,
-                Err(error) if error.is(Rejection::Forbidden) => Some(error.to_string()),
-                Err(error) => return Err(error.into()),
-            },
-        };
-        if let Some(reason) = obstacle.as_ref().filter(|_| self.shipping.known.borrow().shared.deletion_error.is_none())
-        {
-            tracing::info!(reason, "old backups stay in the bucket");
-        }
-        self.shipping.known.send_modify(|known| known.shared.deletion_error = obstacle);
-        Ok(())
-    }
-
-    /// Deletes the old full backups, and the log before the oldest one that is kept.
-    async fn delete(&self, old: &[Full], kept: &[Full]) -> Result<(), S3Error> {
-        let bucket = &self.shipping.bucket;
-        let Some(Full { run: Some(run), index, .. }) = kept.first() else { return Ok(()) };
-        for full in old {
-            bucket.s3.delete(&full.object.name).await?;
-        }
-        let mut previous = None;
-        loop {
-            let parts = bucket.parts_before(*run, *index, DELETE_BATCH).await?;
-            // A server may acknowledge a deletion without carrying it out.
-            let first = parts.first().map(|part| part.object.name.clone());
-            let is_last = parts.len() < DELETE_BATCH || first == previous;
-            let delete = |part: Part| async move { bucket.s3.delete(&part.object.name).await };
-            stream::iter(parts).map(Ok).try_for_each_concurrent(DELETES_MAX, delete).await?;
-            if is_last {
-                return Ok(());
-            }
-            previous = first;
-        }
-    }
-}
-
-/// How many of the oldest full backups have expired.
-pub(super) fn expired(fulls: &[Full], schedule: &BackupSchedule, now_ms: i64) -> usize {
-    too_old(&fulls.iter().map(|full| full.made_at_ms).collect::<Vec<_>>(), schedule, now_ms)
-}
-
-/// Retention keeps the number of backups in the schedule, and also the time that this number covers: restores, upgrades
-/// and gaps cause extra backups, which must not shorten that time.
-fn too_old(times_ms: &[i64], schedule: &BackupSchedule, now_ms: i64) -> usize {
-    let covered = schedule.interval.saturating_mul(u32::try_from(schedule.kept - 1).unwrap_or(u32::MAX));
-    let since_ms = now_ms.saturating_sub(i64::try_from(covered.as_millis()).unwrap_or(i64::MAX));
-    let replaced = times_ms.iter().rposition(|time_ms| *time_ms <= since_ms).unwrap_or(0);
-    replaced.min(times_ms.len().saturating_sub(schedule.kept))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retention_keeps_both_the_number_and_the_time() {
-        let schedule = BackupSchedule::every(Duration::from_secs(10)).kept(3);
-        let too_old = |seconds: &[i64], now: i64| {
-            too_old(&seconds.iter().map(|second| second * 1000).collect::<Vec<_>>(), &schedule, now * 1000)
-        };
-        assert_eq!(too_old(&[], 30), 0);
-        assert_eq!(too_old(&[0, 10, 20, 30], 30), 1);
-        assert_eq!(too_old(&[0, 10, 20, 27, 28, 29, 30], 30), 1, "extra backups");
-        assert_eq!(too_old(&[0, 10, 20, 30], 9999), 1, "a clock that is far ahead");
-        assert_eq!(too_old(&[0, 9999, 20, 30, 40, 50], 50), 3, "a backup by such a clock");
     }
 }

@@ -2,8 +2,8 @@
 
 use microcluster_client::{BackupIncident, BackupRange, Timestamp};
 
-use super::full_backup::expired;
 use super::ledger::Ledger;
+use super::retention::expired;
 use super::{ShipError, Shipper, Shipping, sleep_unless_requested};
 use crate::backup::bucket::{Coverage, Full, Owner, timestamp};
 use crate::backup::identity::{Identity, random_id};

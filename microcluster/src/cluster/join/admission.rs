@@ -7,9 +7,10 @@ use microcluster_client::{Address, JoinRequest, JoinResponse, MemberLocal, Name,
 use crate::cluster::certificates::Certificates;
 use crate::cluster::fleet::registrations;
 use crate::cluster::hook_calls::{HookCalls, HookError};
+use crate::cluster::join::JoinerVersions;
+use crate::cluster::join::eligibility::{self, Admission, Earlier, Joiner, Rejection, Situation};
 use crate::cluster::join::reachability::{ReachabilityError, check_reachability};
 use crate::cluster::join::tokens;
-use crate::cluster::join::{self, Admission, Earlier, Joiner, JoinerVersions, Rejection, Situation};
 use crate::cluster::liveness::ClockDifference;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow, NewMember, RowRole};
@@ -159,8 +160,8 @@ impl Joins {
         let admitted = self.system_db.transaction(move |tx| {
             let (tokens, members, cluster) = (tokens::all_in(tx)?, members::all_in(tx)?, db::level_in(tx)?);
             let situation = Situation { tokens: &tokens, members: &members, leader: &local, cluster, now };
-            let Admission { token_id, earlier } =
-                join::admit(&situation, &joiner).map_err(|rejection| db::Error::other(AdmitError::from(rejection)))?;
+            let Admission { token_id, earlier } = eligibility::admit(&situation, &joiner)
+                .map_err(|rejection| db::Error::other(AdmitError::from(rejection)))?;
             let name = || joiner.identity.name.clone();
             match earlier {
                 Some(Earlier::Same(id) | Earlier::Other(id)) if raft.voters.contains(&id) => {
@@ -200,7 +201,7 @@ impl Joins {
         let (tokens, members, cluster) =
             self.system_db.read(Consistency::Linearizable, read).await.map_err(database)?;
         let (leader, now) = (&self.local.versions, self.local.now());
-        join::admit(&Situation { tokens: &tokens, members: &members, leader, cluster, now }, joiner)?;
+        eligibility::admit(&Situation { tokens: &tokens, members: &members, leader, cluster, now }, joiner)?;
         Ok(())
     }
 

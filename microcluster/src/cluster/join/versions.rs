@@ -1,6 +1,6 @@
 //! The versions that a joiner may have: those of the cluster, or during an upgrade those of upgraded members.
 
-use super::{Joiner, Rejection, Situation};
+use super::eligibility::{Joiner, Rejection, Situation};
 use crate::cluster::upgrade::highest;
 use crate::db::{Level, ModuleVersions};
 
