@@ -185,6 +185,6 @@ mod tests {
         }
         assert!(address_gone(&before, None, Path::new("/x")).contains("readdress IP:9000`"));
         let local = Address::from(SocketAddr::from(([127, 0, 0, 1], 9)));
-        assert_eq!(own_ip_towards(local), Some(Ipv4Addr::LOCALHOST.into()));
+        assert_eq!(own_ip_towards(local).ok(), Some(Ipv4Addr::LOCALHOST.into()));
     }
 }
