@@ -1,4 +1,4 @@
-//! The daemon's handle, main loop and shutdown.
+//! The daemon's handle and main loop.
 
 mod address_change;
 mod application;
@@ -7,6 +7,7 @@ mod auto_init;
 mod bootstrap;
 mod bootstrap_guard;
 mod certificates;
+mod crash_recovery;
 mod dns_refresh;
 mod error;
 mod hedged_calls;
@@ -20,6 +21,7 @@ mod rebuild;
 mod registration;
 mod reset;
 mod servers;
+mod shutdown;
 mod signals;
 mod start;
 mod systemd;
@@ -28,7 +30,6 @@ mod upgrade_needed;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -39,23 +40,17 @@ use self::bootstrap_guard::PreviousCluster;
 use self::member::Running;
 use self::servers::Servers;
 use self::signals::{SecondSignal, Signal, Signals};
-use crate::backup::Shipping;
-use crate::cluster::{HookError, Node, TooOld};
+use crate::cluster::{HookError, TooOld};
 use crate::error::{Chain, Fatal};
 use crate::hooks::Event;
-use crate::jobs::Progress;
 use crate::listener::Listener;
 use crate::runtimes::ReservedThreads;
 use crate::state::{Command, InitError, InitRequest, Lifecycle, State};
-use crate::tasks::{Tasks, blocking};
+use crate::tasks::Tasks;
 
 pub(crate) use application::Application;
 pub use error::{RunError, StartError};
 
-/// How long a leader tries to hand over before it stops.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a stop waits for a bootstrap or a join to reach a step at which it can be interrupted.
-const INIT_STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Most commands that wait for the main loop.
 const COMMANDS_MAX: usize = 16;
 
@@ -251,71 +246,6 @@ impl Core {
         let initialise = async move { shared.initialise(request, response).await };
         self.shared.changes.spawn("initialise", initialise.instrument(span));
     }
-
-    /// Hands over the leadership, drains the requests, and stops each part before those that it needs.
-    async fn stop(self) {
-        let shared = self.shared;
-        // Later commands are answered that the daemon stops.
-        drop(self.commands);
-        let drain = shared.state.settings().drain_timeout;
-        // Ends running hooks, and so the tasks that wait for them.
-        shared.state.stopping().cancel();
-        if let Ok(node) = shared.state.joined_node() {
-            node.system_db.cancel_slow_writes();
-        }
-        shared.changes.shutdown(INIT_STOP_TIMEOUT).await;
-        // The next member begins the jobs when these have ended.
-        tokio::join!(shared.on_stop(drain), shared.has_ended_jobs(drain));
-        let (shipping, mut has_led) = (shared.state.shared::<Shipping>(), false);
-        if let Ok(node) = shared.state.node() {
-            has_led = node.system_db.status().is_leader();
-            if let Some(shipping) = &shipping {
-                shipping.flush_before_stop(&node).await;
-            }
-            transfer_leadership(&node).await;
-        }
-        // The drain time counts once for all listeners, not once for each.
-        let deadline = Instant::now() + drain;
-        tokio::join!(
-            shared.requests.shutdown(drain),
-            self.control_socket.close(drain),
-            shared.close_pre_init(),
-            shared.servers.stop()
-        );
-        let running = shared.running.lock().await.take();
-        if let Some(running) = running {
-            let node = running.node.clone();
-            let flush = async {
-                if let Some(shipping) = &shipping {
-                    shipping.flush_after_stop(&node, has_led).await;
-                }
-            };
-            running.stop(deadline.saturating_duration_since(Instant::now()), flush).await;
-        }
-        // Only now, because the cluster address answers its last requests while the member stops.
-        shared.state.set_lifecycle(Lifecycle::ShuttingDown);
-        // Last, because until now it tells load balancers that the daemon stops.
-        if let Some(health) = self.health {
-            health.close(Duration::ZERO).await;
-        }
-        if let Some(audit) = shared.state.audit().cloned() {
-            blocking("closing the audit log", move || audit.close()).await.ok();
-        }
-    }
-}
-
-/// If this member leads, lets another voter take over before it stops.
-async fn transfer_leadership(node: &Node) {
-    let status = node.system_db.status();
-    if !status.is_leader() || status.voters.len() < 2 {
-        return;
-    }
-    let timeout = node.system_db.extend_timeout(TRANSFER_TIMEOUT);
-    match tokio::time::timeout(timeout, node.upgrades.transfer_leadership()).await {
-        Ok(Ok(())) => {}
-        Ok(Err(e)) => tracing::warn!(error = %e, "cannot transfer leadership"),
-        Err(_) => tracing::warn!("the leadership transfer timed out"),
-    }
 }
 
 impl CoreShared {
@@ -333,22 +263,6 @@ impl CoreShared {
                 Err(e) => shared.give_up(Fatal::new("the application's hook on_start failed").caused_by(e)).await,
             }
         });
-    }
-
-    /// Waits for the jobs that run on this member, which end by themselves when the daemon stops.
-    async fn has_ended_jobs(&self, limit: Duration) {
-        if let Some(progress) = self.state.shared::<Progress>() {
-            tokio::time::timeout(limit, progress.has_ended()).await.ok();
-        }
-    }
-
-    async fn on_stop(&self, limit: Duration) {
-        if !self.state.is_started() {
-            return;
-        }
-        if let Err(e) = self.application.hooks.run_within(&self.state, None, Event::OnStop, limit).await {
-            tracing::error!(error = %Chain(&e), "a hook failed during shutdown");
-        }
     }
 
     /// Stops the daemon because of an error.

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tracing::{Instrument, Span};
 
 use super::rebuild::CorruptMember;
-use super::start::StoredMember;
+use super::crash_recovery::StoredMember;
 use super::{Core, CoreShared, StartError, transfer_leadership};
 use crate::cluster::dns::Advertised;
 use crate::cluster::{Node, was_removed};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::StartError;
-use super::start::StoredMember;
+use super::crash_recovery::StoredMember;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::{Peers, already_running, dns};
 use crate::db::recovery::look;

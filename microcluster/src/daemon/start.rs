@@ -1,7 +1,7 @@
-//! Starts the daemon. The state directory determines whether it is a member, a joiner or uninitialised.
+//! Starts the daemon. Validates its configuration, opens its listeners, and starts the member if there is one.
 
 use std::fmt::Display;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::application_parts::ApplicationParts;
 use super::bootstrap_guard::PreviousCluster;
-use super::certificates::load_or_make_server;
+use super::crash_recovery::{Stored, StoredMember, load};
 use super::member::Identity;
 use super::rebuild::CorruptMember;
 use super::servers::{Servers, check_plain_http, keep_certificates};
@@ -23,7 +23,6 @@ use crate::api::{Api, Description, ListenerKind};
 use crate::audit::AuditLog;
 use crate::backup::{Backups, Restores};
 use crate::changes::Feeds;
-use crate::cluster::join::JoinRecord;
 use crate::cluster::{ModuleTables, Peers, Standing};
 use crate::config::{MemberConfig, Settings};
 use crate::db;
@@ -35,28 +34,11 @@ use crate::jobs::{self, Job, Progress};
 use crate::listener::{self, Listener, Proxies, group_id, raise_files_max};
 use crate::memory_release::give_back_after_work;
 use crate::presence::Memory;
-use crate::recovery::{self, ImportError, RegenerateError};
 use crate::runtimes::Runtimes;
-use crate::state::{InitError, Lifecycle, Measurements, State, machine_name};
-use crate::state_dir::{FileError, StateDir, read_file};
+use crate::state::{InitError, Lifecycle, Measurements, State};
 use crate::tasks::{Tasks, blocking};
-use crate::tls::{self, CertificateCell, KeyPair};
-use crate::trust_store::{Trust, TrustSet};
-use crate::yaml;
-
-/// What this daemon is, by its state directory.
-enum Stored {
-    Nothing,
-    Joiner(Box<JoinRecord>),
-    Member(Box<StoredMember>),
-}
-
-/// What the state directory of a member holds.
-pub(super) struct StoredMember {
-    pub config: MemberConfig,
-    pub cluster: KeyPair,
-    pub trusted: TrustSet,
-}
+use crate::tls::CertificateCell;
+use crate::trust_store::Trust;
 
 /// Starts a daemon, and returns when it is up.
 pub(super) async fn start(application: Application) -> Result<Handle, StartError> {
@@ -277,231 +259,5 @@ impl CoreShared {
         self.changes.spawn_until_stop("unattended join", registration::keep_member(self.state.clone()));
         self.changes.spawn("server certificates", keep_certificates(self.servers.clone()));
         self.changes.spawn_until_stop("memory", give_back_after_work());
-    }
-}
-
-/// Reads the state directory, and finishes or removes what a crash has left half done.
-fn load(path: &Path) -> Result<(StateDir, KeyPair, Stored), StartError> {
-    let dir = StateDir::open(path)?;
-    if dir.is_resetting() {
-        tracing::info!("finishing an interrupted reset");
-        dir.reset()?;
-    }
-    recovery::finish(&dir)?;
-    tls::finish_installs(&dir)?;
-    recovery::regenerate_missing_files(&dir).map_err(|e| match e {
-        RegenerateError::File(e) => e.into(),
-        other => StartError::Content { path: dir.daemon_config(), reason: other.to_string() },
-    })?;
-    let archive = dir.recovery_archive();
-    recovery::take(&dir).map_err(|e| match e {
-        ImportError::File(e) | ImportError::Unfinished(e) => e.into(),
-        other => StartError::Content { path: archive, reason: other.to_string() },
-    })?;
-    let stored = find(&dir)?;
-    let server = match &stored {
-        Stored::Member(member) => identity_check::load_certificate(&dir, member)?,
-        // Not generated again, because the other members know this one by its certificate.
-        Stored::Joiner(_) => load_required(&dir, "server")?,
-        Stored::Nothing => load_or_make_server(&dir, &machine_name())?,
-    };
-    match stored {
-        Stored::Nothing => remove_interrupted_bootstrap(&dir)?,
-        Stored::Joiner(_) => {}
-        Stored::Member(_) => {
-            if let Err(e) = dir.copy_daemon_config() {
-                tracing::warn!(error = %Chain(&e), "cannot copy daemon.yaml into the database directory");
-            }
-        }
-    }
-    Ok((dir, server, stored))
-}
-
-fn load_required(dir: &StateDir, name: &str) -> Result<KeyPair, StartError> {
-    let path = dir.key_pair(name).certificate;
-    tls::load(dir, name)?.ok_or_else(|| StartError::Content { path, reason: "it and its key are missing".into() })
-}
-
-/// Removes the files of a bootstrap that a crash interrupted. Its caller was not told that it succeeded.
-fn remove_interrupted_bootstrap(dir: &StateDir) -> Result<(), FileError> {
-    // Clients of the Go daemon make this folder. This fails unless the folder is there and empty.
-    std::fs::remove_dir(dir.database()).ok();
-    let cluster = dir.key_pair("cluster");
-    if dir.database().exists() || cluster.certificate.exists() || cluster.key.exists() {
-        tracing::warn!(
-            place = %dir.kept_database().display(),
-            "cleaning up after an interrupted bootstrap; its database, if any, is kept"
-        );
-        dir.mark_reset_keeping_database()?;
-        dir.reset()?;
-    }
-    Ok(())
-}
-
-/// Reads from the directory whether this is a member, a joiner, or neither.
-fn find(dir: &StateDir) -> Result<Stored, StartError> {
-    let record_path = dir.join_record();
-    let record = read_file(&record_path)?.map(|text| serde_json::from_str::<JoinRecord>(&text)).transpose();
-    let record = record.map_err(|e| StartError::Content { path: record_path, reason: e.to_string() })?;
-    let path = dir.daemon_config();
-    if let Some(text) = read_file(&path)? {
-        let config =
-            yaml::from_str::<MemberConfig>(&text).map_err(|e| StartError::Content { path, reason: e.to_string() })?;
-        // With another id, this member is being rebuilt. Otherwise the join was complete, and only its record was left.
-        if let Some(record) = record.filter(|record| record.id != config.id) {
-            return Ok(Stored::Joiner(Box::new(record)));
-        }
-        let cluster = load_required(dir, "cluster")?;
-        let trusted = TrustSet::load(&dir.truststore())?;
-        return Ok(Stored::Member(Box::new(StoredMember { config, cluster, trusted })));
-    }
-    Ok(record.map_or(Stored::Nothing, |record| Stored::Joiner(Box::new(record))))
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::fuzz::{PAIR, almost, cases};
-    use crate::state_dir::{MODE_PUBLIC, write_file};
-    use crate::tls::{Generate, SharedPair};
-
-    fn record() -> JoinRecord {
-        JoinRecord {
-            id: 2,
-            name: "c2".parse().unwrap(),
-            address: "127.0.0.1:9002".parse().unwrap(),
-            host: None,
-            config: Default::default(),
-            secret: "s".into(),
-            cluster_cert: "c".into(),
-            cluster_key: "k".into(),
-            members: vec![],
-            is_rebuild: false,
-            is_agreed: false,
-            failure_domain: 0,
-        }
-    }
-
-    #[test]
-    fn the_directory_says_what_the_daemon_is() {
-        let parent = tempfile::tempdir().unwrap();
-        let load_as = |expected: &str| {
-            let (dir, _, stored) = load(parent.path()).unwrap();
-            let name = match stored {
-                Stored::Nothing => "nothing",
-                Stored::Joiner(_) => "joiner",
-                Stored::Member(_) => "member",
-            };
-            assert_eq!(name, expected);
-            dir
-        };
-        let dir = load_as("nothing");
-        let pair = KeyPair::generate(&Generate { name: "x", addresses: &[] }).unwrap();
-        tls::install(&dir, "cluster", &SharedPair::own(pair.clone()), true).unwrap();
-        std::fs::create_dir(dir.database()).unwrap();
-        drop(dir);
-        let dir = load_as("nothing");
-        assert!(!dir.database().exists(), "the rest of a bootstrap is removed");
-        write_file(&dir.join_record(), &serde_json::to_vec(&record()).unwrap(), MODE_PUBLIC).unwrap();
-        std::fs::create_dir(dir.database()).unwrap();
-        drop(dir);
-        let dir = load_as("joiner");
-        assert!(dir.database().exists(), "a joiner goes on with its log");
-        tls::install(&dir, "cluster", &SharedPair::own(pair.clone()), true).unwrap();
-        let config = MemberConfig::new(2, "c2".parse().unwrap(), "127.0.0.1:9002".parse().unwrap());
-        let text = yaml::to_string(&config).unwrap();
-        write_file(&dir.daemon_config(), text.as_bytes(), MODE_PUBLIC).unwrap();
-        drop(dir);
-        let dir = load_as("member");
-        write_file(&dir.daemon_config(), b"id: x", MODE_PUBLIC).unwrap();
-        drop(dir);
-        let rejected = load(parent.path()).map(|_| ()).unwrap_err();
-        assert!(matches!(rejected, StartError::Content { .. }), "{rejected}");
-    }
-
-    #[test]
-    fn an_interrupted_reset_is_finished() {
-        let parent = tempfile::tempdir().unwrap();
-        let (dir, first, _) = load(parent.path()).unwrap();
-        write_file(&dir.path().join("resetting"), b"", MODE_PUBLIC).unwrap();
-        write_file(&dir.daemon_config(), b"id: 1", MODE_PUBLIC).unwrap();
-        drop(dir);
-        let (dir, second, stored) = load(parent.path()).unwrap();
-        assert!(matches!(stored, Stored::Nothing));
-        assert!(!dir.daemon_config().exists());
-        assert_eq!(first.fingerprint(), second.fingerprint(), "the identity stays");
-    }
-
-    /// The files of a member's directory, by name.
-    fn whole_member() -> [(&'static str, Vec<u8>); 6] {
-        static MADE: std::sync::LazyLock<[(&str, Vec<u8>); 6]> = std::sync::LazyLock::new(|| {
-            let [certificate, key] = [PAIR[0], PAIR[1]].map(str::to_owned);
-            let config = MemberConfig::new(2, "c2".parse().unwrap(), "127.0.0.1:9002".parse().unwrap());
-            let pending =
-                serde_json::json!({"certificate": certificate, "key": key, "authority": "", "is_shared": false});
-            [
-                ("daemon.yaml", yaml::to_string(&config).unwrap().into_bytes()),
-                ("joining.json", serde_json::to_vec(&record()).unwrap()),
-                ("server.crt", certificate.clone().into()),
-                ("server.key", key.clone().into()),
-                ("cluster.crt", certificate.into()),
-                ("cluster.pair", pending.to_string().into()),
-            ]
-        });
-        MADE.clone()
-    }
-
-    proptest! {
-        #![proptest_config(cases(150))]
-
-        /// Whatever a file contains, the daemon starts, or names the file that it cannot use and quotes no key.
-        #[test]
-        fn any_file_is_used_or_named(
-            (name, content) in (0_usize..6).prop_flat_map(|which| {
-                let (name, content) = whole_member()[which].clone();
-                let anything = proptest::collection::vec(any::<u8>(), 0..200);
-                (Just(name), prop_oneof![3 => almost(Just(content)), 1 => anything])
-            }),
-        ) {
-            let parent = tempfile::tempdir().unwrap();
-            for (file, content) in whole_member() {
-                std::fs::write(parent.path().join(file), content).unwrap();
-            }
-            std::fs::write(parent.path().join(name), content).unwrap();
-            if let Err(e) = load(parent.path()) {
-                let (message, stem) = (Chain(&e).to_string(), name.split('.').next().unwrap());
-                prop_assert!(message.contains(stem), "{} for {}", message, name);
-                let key = String::from_utf8(whole_member()[3].1.clone()).unwrap();
-                prop_assert!(!message.contains(&key.lines().nth(1).unwrap()[..20]), "{}", message);
-            }
-        }
-
-        #[test]
-        fn configurations_and_join_records_round_trip(
-            id in any::<u64>(), failure_domain in any::<u64>(),
-            secret in any::<String>(), certificate in any::<String>(),
-            settings in proptest::collection::btree_map(any::<String>(), any::<String>(), 0..4),
-            address in any::<(std::net::IpAddr, u16)>(),
-        ) {
-            let address = std::net::SocketAddr::from(address).into();
-            let mut config = MemberConfig::new(id, "c2".parse().unwrap(), address);
-            config.failure_domain = failure_domain;
-            config.servers.insert("metrics".parse().unwrap(), microcluster_client::ServerConfig { address });
-            let yaml = yaml::to_string(&config).unwrap();
-            prop_assert_eq!(yaml::from_str::<MemberConfig>(&yaml).unwrap(), config);
-            let record = JoinRecord {
-                id,
-                config: settings.into_iter().collect(),
-                secret: secret.into(),
-                cluster_cert: certificate.clone(),
-                members: vec![microcluster_client::MemberLocal { name: "c1".parse().unwrap(), address, certificate }],
-                ..record()
-            };
-            let json = serde_json::to_string(&record).unwrap();
-            prop_assert_eq!(serde_json::from_str::<JoinRecord>(&json).unwrap(), record);
-        }
     }
 }

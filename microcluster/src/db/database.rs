@@ -11,6 +11,8 @@ mod migrations;
 mod online_backup;
 mod open;
 mod permissions;
+mod ping;
+mod read_consistency;
 mod restore;
 mod restore_undo;
 mod schema_check;
@@ -26,23 +28,18 @@ use std::panic::resume_unwind;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::entry::{Error, NodeId, Parameters, QueryResult, RecoveryId, Scope, Statement};
+use super::entry::{Error, Parameters, QueryResult, RecoveryId, Scope, Statement};
 use super::log::LogStore;
-use super::raft::{
-    AtAddress, Call, CallError, Consensus, PeerStream, Pong, RecoveryGeneration, Reply, ResponseTimeout, Status,
-    Timings, WriteTimeouts,
-};
+use super::raft::{Consensus, PeerStream, RecoveryGeneration, Status, Timings, WriteTimeouts};
 use super::rpc_server::{self, Service};
 use super::sql::prepare_one;
 use super::state::activity::Kind;
 use super::state::operation::Operation;
-use super::state::{DiskSpace, Level, ReadScheduler, Reader, Readers, Shared, Watch, Writer, level};
+use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Shared, Watch, Writer, level};
 use super::write::{Caller, Fence, Forwarder, Transactions, client};
 use crate::tasks;
 
@@ -54,6 +51,8 @@ pub use migrations::SchemaUpdate;
 pub(crate) use migrations::{ModuleSchemas, Upgrade, level_in};
 pub(crate) use online_backup::{CopyError, DatabaseCopy};
 pub use open::OpenError;
+pub use ping::PingError;
+pub use read_consistency::Consistency;
 #[cfg(test)]
 pub(crate) use restore::RestoreFile;
 pub(crate) use restore::{RestoreError, Restored};
@@ -63,19 +62,6 @@ pub use session::{Session, SessionError};
 pub(crate) use submit::{SentKey, WriteForm, WriteOptions};
 pub(crate) use vacuum::StateSize;
 pub use verify::{Verdict, Verification};
-
-/// The consistency level of a read: how stale its result may be.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Consistency {
-    /// Reads the local replica as it is, so the result may be stale. Works without a network or a quorum.
-    Local,
-    /// Sees every write that was acknowledged on any member before the read started. Requires a quorum.
-    Linearizable,
-    /// Waits until the local replica has applied the log up to this index. The member must have been in contact with a
-    /// leader since it started. Pass the [`Database::seen_index`] of any member to get read-your-writes and monotonic
-    /// reads across members, without a round trip to the leader.
-    AtLeast(u64),
-}
 
 /// A handle to the replicated SQLite database. Get one from [`State::database`](crate::State::database); the daemon
 /// opens and closes the database. Cheap to clone.
@@ -110,36 +96,6 @@ pub(super) struct Inner {
     schema_check: OnceLock<SchemaCheck>,
     pub(super) tasks: TaskTracker,
     pub(super) cancelled: CancellationToken,
-}
-
-/// Why a ping to a member failed.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum PingError {
-    /// The member is unreachable or unresponsive.
-    #[error("{detail}")]
-    Silent {
-        /// What was tried.
-        detail: String,
-    },
-    /// A server responded, but one side does not trust the other's certificate.
-    #[error("{detail}")]
-    NotTrusted {
-        /// Which side does not trust the other.
-        detail: String,
-    },
-    /// A member with a different node id responded.
-    #[error("{detail}")]
-    OtherNode {
-        /// Which member responded.
-        detail: String,
-    },
-    /// The member's database belongs to a different recovery generation.
-    #[error("{detail}")]
-    OtherRecovery {
-        /// How to resolve the mismatch.
-        detail: String,
-    },
 }
 
 impl Database {
@@ -286,15 +242,6 @@ impl Database {
         .await
     }
 
-    /// A read barrier: waits until a quorum has confirmed the leader and this member has applied every write that was
-    /// acknowledged before the call.
-    ///
-    /// # Errors
-    /// [`Error::NoQuorum`] if that takes longer than the request timeout.
-    pub async fn linearize(&self) -> Result<(), Error> {
-        self.reach_index(None).await
-    }
-
     /// Whether the database accepts calls. This is true from member startup until the daemon shuts down or its storage
     /// fails. An open database may still lack a quorum: see [`Database::status`].
     pub fn is_open(&self) -> bool {
@@ -320,12 +267,6 @@ impl Database {
     /// not when only the log indices advance.
     pub fn status_watch(&self) -> watch::Receiver<Status> {
         self.inner.consensus.status_watch.clone()
-    }
-
-    /// Returns a log index that covers every write and read that this member has served. A later read with
-    /// [`Consistency::AtLeast`] and this index, on any member, sees a state that is at least as recent.
-    pub fn seen_index(&self) -> u64 {
-        self.inner.forwarder.answered_index().max(*self.inner.shared.applied.borrow())
     }
 
     /// Subscribes to the applied log index, which advances whenever a write becomes visible on the local replica.
@@ -385,44 +326,6 @@ impl Database {
         }
     }
 
-    /// Pings node `id` at `address`, and waits until it responds or is considered unresponsive.
-    ///
-    /// # Errors
-    /// If the member does not respond, or a different server does.
-    pub(crate) async fn is_there(
-        &self,
-        id: NodeId,
-        address: &str,
-        patience: ResponseTimeout,
-    ) -> Result<Pong, PingError> {
-        if id == self.inner.service.node_id {
-            return Ok(Pong { node_id: id, applied_index: *self.inner.shared.applied.borrow() });
-        }
-        let error = match self.inner.consensus.peers.ask(id, address, Call::Ping, patience).await {
-            Ok(Reply::Pong(pong)) => return Ok(pong),
-            Ok(_) => {
-                let detail = format!("the member at {address} sent an unexpected response");
-                return Err(PingError::Silent { detail });
-            }
-            Err(error) => error,
-        };
-        let detail = error.to_string();
-        Err(match error {
-            CallError::Unreachable { found: AtAddress::Untrusted, .. } => PingError::NotTrusted { detail },
-            CallError::Unreachable { found: AtAddress::OtherNode, .. } => PingError::OtherNode { detail },
-            CallError::Unreachable { found: AtAddress::OtherRecovery, .. } => PingError::OtherRecovery { detail },
-            _ => PingError::Silent { detail },
-        })
-    }
-
-    /// Whether node `id` responds within `timeout` and has disk space for writes. Members of earlier versions do not
-    /// report disk space, so for them a successful ping is enough.
-    pub(crate) async fn has_space(&self, id: NodeId, address: &str, timeout: Duration) -> bool {
-        let call = if self.has_version(Level::BOUNDED) { Call::Space } else { Call::Ping };
-        let reply = tokio::time::timeout(timeout, self.inner.consensus.peers.call(id, address, call)).await;
-        matches!(reply, Ok(Ok(Reply::HasRoom(true) | Reply::Pong(_))))
-    }
-
     /// A live view of this database's recovery generation.
     pub(crate) fn era(&self) -> Arc<RecoveryGeneration> {
         Arc::clone(&self.inner.consensus.generation)
@@ -433,19 +336,6 @@ impl Database {
     pub(crate) fn stems_from(&self, other: RecoveryId, is_member: bool) -> bool {
         let generation = &self.inner.consensus.generation;
         if is_member { generation.check(Some(other)).is_ok() } else { generation.is_same(Some(other)) }
-    }
-
-    /// Keeps pinging a member, and returns when it stops responding.
-    pub(crate) async fn gone(&self, id: NodeId, address: &str, patience: ResponseTimeout) {
-        if id == self.inner.service.node_id {
-            return std::future::pending().await;
-        }
-        self.inner.consensus.peers.gone(id, address, patience).await;
-    }
-
-    /// Whether a call to a member has been waiting for a response for at least `limit`.
-    pub(crate) fn is_unresponsive(&self, id: NodeId, address: &str, limit: Duration) -> bool {
-        id != self.inner.service.node_id && self.inner.consensus.peers.is_unresponsive(id, address, limit)
     }
 
     /// The index of the last entry that log compaction has purged.
@@ -482,43 +372,6 @@ impl Database {
             read(&shared.readers, &listing.operation)
         };
         reads.blocking(limit, read).await
-    }
-
-    pub(super) async fn reach(&self, consistency: Consistency) -> Result<(), Error> {
-        match consistency {
-            Consistency::Local => Ok(()),
-            Consistency::Linearizable => self.reach_index(None).await,
-            Consistency::AtLeast(index) => self.reach_index(Some(index)).await,
-        }
-    }
-
-    /// Waits until this member has applied `index`, or the leader's read index for `None`. Boxed, so that the future of
-    /// a local read stays small.
-    fn reach_index(&self, index: Option<u64>) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move {
-            let deadline = Instant::now() + self.inner.timings.request;
-            let index = match index {
-                Some(index) => self.inner.forwarder.compared().await.map(|()| index)?,
-                None => self.inner.forwarder.read_index().await?,
-            };
-            self.applied(index, deadline).await
-        })
-    }
-
-    async fn applied(&self, index: u64, deadline: Instant) -> Result<(), Error> {
-        let mut applied = self.inner.shared.applied.subscribe();
-        let reached = applied.wait_for(|applied| *applied >= index);
-        match tokio::time::timeout_at(deadline, reached).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(Error::ShuttingDown),
-            Err(_) => {
-                let received = self.status().last_log_index;
-                if received > *self.inner.shared.applied.borrow() {
-                    return Err(Error::Busy { detail: "this member is still applying earlier writes" });
-                }
-                Err(Error::NoQuorum { detail: format!("this member did not receive the log up to {index} in time") })
-            }
-        }
     }
 }
 

@@ -1,0 +1,102 @@
+//! Graceful shutdown: the order in which the parts of the daemon stop, and how long each may take.
+
+use std::time::{Duration, Instant};
+
+use super::{Core, CoreShared};
+use crate::backup::Shipping;
+use crate::cluster::Node;
+use crate::error::Chain;
+use crate::hooks::Event;
+use crate::jobs::Progress;
+use crate::state::Lifecycle;
+use crate::tasks::blocking;
+
+/// How long a leader tries to hand over before it stops.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a stop waits for a bootstrap or a join to reach a step at which it can be interrupted.
+const INIT_STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Core {
+    /// Hands over the leadership, drains the requests, and stops each part before those that it needs.
+    pub(super) async fn stop(self) {
+        let shared = self.shared;
+        // Later commands are answered that the daemon stops.
+        drop(self.commands);
+        let drain = shared.state.settings().drain_timeout;
+        // Ends running hooks, and so the tasks that wait for them.
+        shared.state.stopping().cancel();
+        if let Ok(node) = shared.state.joined_node() {
+            node.system_db.cancel_slow_writes();
+        }
+        shared.changes.shutdown(INIT_STOP_TIMEOUT).await;
+        // The next member begins the jobs when these have ended.
+        tokio::join!(shared.on_stop(drain), shared.has_ended_jobs(drain));
+        let (shipping, mut has_led) = (shared.state.shared::<Shipping>(), false);
+        if let Ok(node) = shared.state.node() {
+            has_led = node.system_db.status().is_leader();
+            if let Some(shipping) = &shipping {
+                shipping.flush_before_stop(&node).await;
+            }
+            transfer_leadership(&node).await;
+        }
+        // The drain time counts once for all listeners, not once for each.
+        let deadline = Instant::now() + drain;
+        tokio::join!(
+            shared.requests.shutdown(drain),
+            self.control_socket.close(drain),
+            shared.close_pre_init(),
+            shared.servers.stop()
+        );
+        let running = shared.running.lock().await.take();
+        if let Some(running) = running {
+            let node = running.node.clone();
+            let flush = async {
+                if let Some(shipping) = &shipping {
+                    shipping.flush_after_stop(&node, has_led).await;
+                }
+            };
+            running.stop(deadline.saturating_duration_since(Instant::now()), flush).await;
+        }
+        // Only now, because the cluster address answers its last requests while the member stops.
+        shared.state.set_lifecycle(Lifecycle::ShuttingDown);
+        // Last, because until now it tells load balancers that the daemon stops.
+        if let Some(health) = self.health {
+            health.close(Duration::ZERO).await;
+        }
+        if let Some(audit) = shared.state.audit().cloned() {
+            blocking("closing the audit log", move || audit.close()).await.ok();
+        }
+    }
+}
+
+impl CoreShared {
+    /// Waits for the jobs that run on this member, which end by themselves when the daemon stops.
+    async fn has_ended_jobs(&self, limit: Duration) {
+        if let Some(progress) = self.state.shared::<Progress>() {
+            tokio::time::timeout(limit, progress.has_ended()).await.ok();
+        }
+    }
+
+    async fn on_stop(&self, limit: Duration) {
+        if !self.state.is_started() {
+            return;
+        }
+        if let Err(e) = self.application.hooks.run_within(&self.state, None, Event::OnStop, limit).await {
+            tracing::error!(error = %Chain(&e), "a hook failed during shutdown");
+        }
+    }
+}
+
+/// If this member leads, lets another voter take over before it stops.
+async fn transfer_leadership(node: &Node) {
+    let status = node.system_db.status();
+    if !status.is_leader() || status.voters.len() < 2 {
+        return;
+    }
+    let timeout = node.system_db.extend_timeout(TRANSFER_TIMEOUT);
+    match tokio::time::timeout(timeout, node.upgrades.transfer_leadership()).await {
+        Ok(Ok(())) => {}
+        Ok(Err(e)) => tracing::warn!(error = %e, "cannot transfer leadership"),
+        Err(_) => tracing::warn!("the leadership transfer timed out"),
+    }
+}
