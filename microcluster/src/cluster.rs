@@ -1,7 +1,6 @@
 //! A member's view of its cluster and the operations on it: member rows, Raft membership and trust.
 
 pub(crate) mod certificates;
-mod counters;
 pub(crate) mod dns;
 mod events;
 pub(crate) mod fan_out;
@@ -16,7 +15,8 @@ pub(crate) mod members;
 mod membership;
 mod metrics;
 mod node;
-pub(crate) mod recovery;
+mod recovery_counters;
+pub(crate) mod recovery_members;
 pub(crate) mod schema;
 pub(crate) mod settings;
 mod trust;
@@ -25,7 +25,6 @@ mod users;
 mod vacuum;
 
 pub(crate) use certificates::{InstallError, RenewalError, keep_certificates, keep_own_certificate};
-pub(crate) use counters::{jump_ahead, keep_counters};
 pub(crate) use events::keep_events;
 pub(crate) use fleet::{MarkError, RegisterError, TicketError, keep_fleet};
 pub use hook_calls::RoleStatus;
@@ -40,7 +39,8 @@ pub(crate) use membership::{
 };
 pub(crate) use metrics::{measure, measure_certificate};
 pub(crate) use node::{Node, NodeParts};
-pub use recovery::{MembersError, RaftMember};
+pub(crate) use recovery_counters::{jump_ahead, keep_counters};
+pub use recovery_members::{MembersError, RaftMember};
 pub(crate) use trust::{Membership, Peers, keep_searching, keep_trust, removal_found, was_removed};
 pub(crate) use upgrade::{LeaveOutError, Standing, TooOld, Versions, WaitsForUpgrade, keep_feeds, keep_upgraded};
 pub use users::User;

@@ -5,14 +5,14 @@
 //! local replica. A linearizable read first asks the leader which log index the replica must have applied.
 //!
 //! The submodules are layered, and each uses only those before it: `sql`, `entry`, `log`, `state`, `raft`, `write`,
-//! `rpc_server`, and then `database`, `recovery` and `replay`.
+//! `rpc_server`, and then `database`, `offline_recovery` and `point_in_time_replay`.
 
 mod database;
 mod entry;
 mod log;
+pub(crate) mod offline_recovery;
+mod point_in_time_replay;
 mod raft;
-pub(crate) mod recovery;
-mod replay;
 mod rpc_server;
 mod sql;
 mod state;
@@ -37,12 +37,12 @@ pub use entry::{
     StatementResult, Value,
 };
 pub(crate) use entry::{KeyReused, Permissions, RestoreParameters};
+pub(crate) use point_in_time_replay::{Replay, ReplayError};
 pub(crate) use raft::{
     Attempt, LeaderCall, LogHold, NoResponse, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
     RecoveryGeneration, ResponseTimeout, Timings, Unfit, call_leader,
 };
 pub use raft::{RaftState, Status, WriteTimeouts};
-pub(crate) use replay::{Replay, ReplayError};
 pub use rusqlite;
 pub use rusqlite::{TransactionBehavior, params_from_iter};
 pub use sql::TransactionControl;

@@ -18,10 +18,10 @@ use std::path::{Path, PathBuf};
 use microcluster_client::{Fingerprint, Name, Role, Timestamp};
 
 use crate::cluster::members::{self, MemberRow};
-use crate::cluster::recovery::{check, listed, membership, rewrite};
+use crate::cluster::recovery_members::{check, listed, membership, rewrite};
 use crate::cluster::{MembersError, RaftMember, jump_ahead};
 use crate::config::MemberConfig;
-use crate::db::recovery::{Draft, Outline, look};
+use crate::db::offline_recovery::{Draft, Outline, look};
 use crate::state_dir::{FileError, StateDir, read_file};
 use crate::tasks::blocking;
 
@@ -257,7 +257,7 @@ fn own_fingerprint(dir: &StateDir) -> Result<Fingerprint, RecoverError> {
 mod tests {
     use super::*;
     use crate::db::Peer;
-    use crate::db::recovery::RecoveryId;
+    use crate::db::offline_recovery::RecoveryId;
 
     /// The warnings of member 1 whose log ends in term 3, at entry 20, with this vote.
     fn warned(voted: Option<(u64, u64, bool)>) -> Vec<String> {

@@ -40,7 +40,7 @@ const DATABASE_MODULES: &[&[&str]] = &[
     &["raft"],
     &["write"],
     &["rpc_server"],
-    &["database", "recovery", "replay"],
+    &["database", "offline_recovery", "point_in_time_replay"],
     &["bench", "tests"],
 ];
 
@@ -162,8 +162,8 @@ fn openraft_stays_in_its_modules() {
     collect(&source, &mut files);
     files.retain(|file| !names_after("openraft::", &fs::read_to_string(file).expect("a source file")).is_empty());
     assert!(!files.is_empty(), "the source was found");
-    let modules =
-        ["raft", "entry", "log", "state", "recovery", "bench", "tests"].map(|module| source.join("db").join(module));
+    let modules = ["raft", "entry", "log", "state", "offline_recovery", "bench", "tests"]
+        .map(|module| source.join("db").join(module));
     files.retain(|file| !modules.iter().any(|module| file.with_extension("").starts_with(module)));
     assert!(files.is_empty(), "use `Consensus` instead of openraft in {files:?}");
 }

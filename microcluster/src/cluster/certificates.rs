@@ -2,7 +2,7 @@
 //! table is authoritative; each member installs its rows as files.
 
 mod install;
-mod renewal;
+mod member_rotation;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use rusqlite::Connection;
 use tokio::sync::Notify;
 
 pub(crate) use self::install::keep_certificates;
-pub(crate) use self::renewal::{RenewalError, SERVER, keep_own_certificate};
+pub(crate) use self::member_rotation::{RenewalError, SERVER, keep_own_certificate};
 use crate::cluster::local::LocalMember;
 use crate::cluster::trust::TrustRefresher;
 use crate::cluster::{members, schema};

@@ -2,13 +2,13 @@
 //! operators set.
 
 pub mod filter;
-mod labels;
+mod labels_and_voting;
 pub mod registrations;
 mod tickets;
 
 use std::sync::Arc;
 
-pub(crate) use self::labels::{MarkError, Marks};
+pub(crate) use self::labels_and_voting::{MarkError, Marks};
 use self::registrations::Polls;
 pub(crate) use self::registrations::{RegisterError, keep_fleet};
 pub(crate) use self::tickets::TicketError;

@@ -28,12 +28,12 @@
 //! because the joiner spends it last.
 
 pub(super) mod admission;
+pub mod corruption_check;
+pub(crate) mod divergence_repair;
 pub(crate) mod eligibility;
 mod reachability;
-pub mod rebuild;
-pub(crate) mod repair;
 pub mod tokens;
-mod versions;
+mod version_check;
 
 use microcluster_client::{Address, InitConfig, MemberLocal, Name, Secret};
 use serde::{Deserialize, Serialize};

@@ -6,7 +6,7 @@ mod announce;
 mod data_deletion;
 mod reconcile;
 mod removal;
-pub mod roles;
+pub mod role_assignment;
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::cluster::join::tokens;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow, RowRole};
-use crate::cluster::membership::roles::{Candidate, Candidates, FullRole};
+use crate::cluster::membership::role_assignment::{Candidate, Candidates, FullRole};
 use crate::cluster::settings::SettingsStore;
 use crate::cluster::trust::TrustRefresher;
 use crate::db::{self, Database, NodeId};
@@ -87,13 +87,14 @@ impl MembershipChanges {
         // The joiner has just caught up, so it is reachable.
         let joiner = Candidate { is_reachable: true, ..row.candidate(&raft.voters, &unreachable) };
         members.insert(row.id, Candidate { role: is_voter.then_some(FullRole::Voter), ..joiner });
-        let assigned = roles::assign(self.settings.role_counts().await, self.local.id, &members);
+        let assigned = role_assignment::assign(self.settings.role_counts().await, self.local.id, &members);
         let role = assigned.get(&row.id).copied().unwrap_or(FullRole::Spare);
         if role == FullRole::Voter {
-            let mut wanted = roles::voters(&assigned);
+            let mut wanted = role_assignment::voters(&assigned);
             // The reconciler adds other voters, after it has checked whether they answer.
             wanted.retain(|id| *id == row.id || raft.voters.contains(id));
-            let next = if is_voter { raft.voters } else { roles::next_voters(&raft.voters, &wanted, &members) };
+            let next =
+                if is_voter { raft.voters } else { role_assignment::next_voters(&raft.voters, &wanted, &members) };
             self.ensure_voters(next).await?;
             self.local.reached("voter");
         }

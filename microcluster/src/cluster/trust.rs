@@ -1,8 +1,8 @@
 //! Decides which certificates this member trusts, and queries the other members about unknown ones.
 
 mod peer_addresses;
+mod peer_connections;
 mod peer_discovery;
-mod peers;
 mod refresh;
 mod removal_detection;
 
@@ -12,8 +12,8 @@ use microcluster_client::Fingerprint;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+pub(crate) use self::peer_connections::Peers;
 pub(crate) use self::peer_discovery::keep_searching;
-pub(crate) use self::peers::Peers;
 pub(crate) use self::refresh::keep_trust;
 pub(crate) use self::removal_detection::{Membership, removal_found, was_removed};
 use super::local::{LINEARIZE_TIMEOUT, LocalMember};

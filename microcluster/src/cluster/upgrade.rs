@@ -8,10 +8,10 @@
 
 mod absent_members;
 mod coordinator;
-mod decisions;
-mod feeds;
+mod feed_triggers;
 mod report;
-mod sqlite;
+mod sqlite_switchover;
+mod version_compatibility;
 mod versions;
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use microcluster_client::{Name, UpgradeStatus};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use self::decisions::View;
+use self::version_compatibility::View;
 use crate::changes::Feeds;
 use crate::cluster::NodeParts;
 use crate::cluster::liveness::Liveness;
@@ -32,8 +32,8 @@ use crate::db::{self, Consistency, Database, Level, ModuleSchemas, SchemaUpdate,
 
 pub(crate) use absent_members::LeaveOutError;
 pub(crate) use coordinator::keep_upgraded;
-pub(super) use decisions::{highest, shown};
-pub(crate) use feeds::keep_feeds;
+pub(crate) use feed_triggers::keep_feeds;
+pub(super) use version_compatibility::{highest, shown};
 pub(crate) use versions::Versions;
 
 /// Pause before a starting member asks its leader again how far the cluster is.
@@ -187,7 +187,7 @@ impl Upgrades {
         let _looking = self.looking.lock().await;
         let (view, level) = (self.view().await?, self.local.versions.level());
         let mut standing = view.standing(self.local.id, &level, &self.serves_since);
-        if standing.serves() && sqlite::has_unchecked_rows(&view, self.local.id, &level) {
+        if standing.serves() && sqlite_switchover::has_unchecked_rows(&view, self.local.id, &level) {
             standing = Standing::Waits(WaitsForUpgrade::default());
         }
         if standing.serves()

@@ -3,7 +3,7 @@
 //! The replicated tables are authoritative, and each member caches the valid credentials in memory.
 //! When a credential is revoked or expires, the member closes everything that was opened with it.
 
-mod credentials;
+mod credential_cache;
 mod sql_grants;
 mod table;
 
@@ -23,9 +23,9 @@ use crate::error::Chain;
 use crate::join_token;
 use crate::tls::{Certificate, CertificateError, DateError};
 
-pub(crate) use credentials::Credential;
-use credentials::CredentialCache;
-pub use credentials::User;
+pub(crate) use credential_cache::Credential;
+use credential_cache::CredentialCache;
+pub use credential_cache::User;
 pub(crate) use sql_grants::{GrantError, ModuleTables};
 use table::{CredentialRow, Grant};
 

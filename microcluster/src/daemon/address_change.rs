@@ -12,9 +12,10 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tracing::{Instrument, Span};
 
-use super::rebuild::CorruptMember;
 use super::crash_recovery::StoredMember;
-use super::{Core, CoreShared, StartError, transfer_leadership};
+use super::rebuild::CorruptMember;
+use super::shutdown::transfer_leadership;
+use super::{Core, CoreShared, StartError};
 use crate::cluster::dns::Advertised;
 use crate::cluster::{Node, was_removed};
 use crate::config::MemberConfig;

@@ -10,8 +10,8 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
 use super::CoreShared;
-use super::certificates::{check_server_can_carry, ensure_server_carries};
-use super::member::{Identity, versions};
+use super::member_tasks::{Identity, versions};
+use super::server_certificate::{check_server_can_carry, ensure_server_carries};
 use super::servers::NotOpened;
 use crate::cluster::certificates::{self, CLUSTER, CertificateRow, cluster_pair};
 use crate::cluster::members::{self, NewMember, RowRole};

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use super::certificates::load_or_make_server;
+use super::server_certificate::load_or_make_server;
 use super::{StartError, identity_check};
 use crate::cluster::join::JoinRecord;
 use crate::config::MemberConfig;

@@ -6,7 +6,7 @@ use super::StartError;
 use super::crash_recovery::StoredMember;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::{Peers, already_running, dns};
-use crate::db::recovery::look;
+use crate::db::offline_recovery::look;
 use crate::state::State;
 use crate::state_dir::{SERVER_TRUSTED, StateDir};
 use crate::tasks::blocking;

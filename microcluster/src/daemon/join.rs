@@ -1,6 +1,6 @@
 //! Joins a cluster by executing the steps that `cluster::join` decides on.
 
-mod reachability;
+mod handshake_responder;
 mod request_admission;
 mod request_confirmation;
 
@@ -11,13 +11,13 @@ use http::Method;
 use microcluster_client::{Empty, JoinRequest, MemberLocal};
 use tokio::net::TcpListener;
 
-use self::reachability::answering;
+use self::handshake_responder::answering;
 use self::request_admission::{Presented, request_admission};
 use self::request_confirmation::request_confirmation;
 use super::CoreShared;
 use super::bootstrap::is_passing;
 use super::hedged_calls::HedgedCalls;
-use super::member::{Identity, versions};
+use super::member_tasks::{Identity, versions};
 use crate::cluster::certificates::CLUSTER;
 use crate::cluster::join::{Claim, JoinRecord, JoinerVersions, Outcome, Step};
 use crate::cluster::members;
@@ -95,7 +95,7 @@ impl CoreShared {
             extensions,
             secret: token.secret.clone(),
         };
-        let further = JoinerVersions { modules, serves_since: Some(super::member::serves_since(&self.state)) };
+        let further = JoinerVersions { modules, serves_since: Some(super::member_tasks::serves_since(&self.state)) };
         let joiner = Presented { request: joiner, further };
         let response = request_admission(token, &server.identity(), &joiner, sqlite).await?;
         Ok(JoinRecord {

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::upgrade_needed::while_left_behind;
+use super::upgrade_hook::while_left_behind;
 use super::{Core, CoreShared};
 use crate::cluster::{Node, TooOld};
 use crate::error::Fatal;

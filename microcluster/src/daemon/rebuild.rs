@@ -14,10 +14,10 @@ use microcluster_client::{Address, Backoff, Error, Fingerprint, Name};
 
 use super::hedged_calls::HedgedCalls;
 use super::{Core, CoreShared};
-use crate::cluster::join::rebuild::{Readmission, RebuildRequest};
+use crate::cluster::join::corruption_check::{Readmission, RebuildRequest};
 use crate::cluster::join::{JoinRecord, Step};
 use crate::cluster::{Node, Peers, was_removed};
-use crate::db::recovery::RecoveryId;
+use crate::db::offline_recovery::RecoveryId;
 use crate::db::{NodeId, RecoveryGeneration};
 use crate::error::{Chain, Fatal};
 use crate::state::{InitError, Lifecycle, LifecycleError};

@@ -1,6 +1,6 @@
 //! Opens, closes and moves the application's additional servers.
 
-mod certificate;
+mod certificate_selection;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,7 +24,7 @@ use crate::state_dir::FileError;
 use crate::tasks::{TaskLost, Tasks};
 use crate::tls::{self, KeyPairError, LoadError};
 
-use certificate::{Resolver, ServerCertificate};
+use certificate_selection::{Resolver, ServerCertificate};
 
 /// How often the daemon looks for new key pairs in `certificates/`, and how soon it retries to open a server. Further
 /// retries have growing pauses.

@@ -88,7 +88,7 @@ impl CoreShared {
 }
 
 /// If this member leads, lets another voter take over before it stops.
-async fn transfer_leadership(node: &Node) {
+pub(super) async fn transfer_leadership(node: &Node) {
     let status = node.system_db.status();
     if !status.is_leader() || status.voters.len() < 2 {
         return;

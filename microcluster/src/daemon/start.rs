@@ -10,10 +10,10 @@ use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::application_parts::ApplicationParts;
-use super::bootstrap_guard::PreviousCluster;
 use super::crash_recovery::{Stored, StoredMember, load};
-use super::member::Identity;
+use super::member_tasks::Identity;
 use super::rebuild::CorruptMember;
+use super::second_cluster_guard::PreviousCluster;
 use super::servers::{Servers, check_plain_http, keep_certificates};
 use super::{
     Application, COMMANDS_MAX, Core, CoreShared, Handle, StartError, auto_init, dns_refresh, identity_check,

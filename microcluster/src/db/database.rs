@@ -10,11 +10,12 @@ mod membership;
 mod migrations;
 mod online_backup;
 mod open;
-mod permissions;
 mod ping;
 mod read_consistency;
+mod replica_comparison;
 mod restore;
 mod restore_undo;
+mod restricted_handle;
 mod schema_check;
 mod scripts;
 mod session;
@@ -22,7 +23,6 @@ mod stats;
 mod submit;
 mod transactions;
 mod vacuum;
-mod verify;
 
 use std::panic::resume_unwind;
 use std::sync::{Arc, OnceLock};
@@ -53,6 +53,7 @@ pub(crate) use online_backup::{CopyError, DatabaseCopy};
 pub use open::OpenError;
 pub use ping::PingError;
 pub use read_consistency::Consistency;
+pub use replica_comparison::{Verdict, Verification};
 #[cfg(test)]
 pub(crate) use restore::RestoreFile;
 pub(crate) use restore::{RestoreError, Restored};
@@ -61,7 +62,6 @@ pub(crate) use scripts::written_rows;
 pub use session::{Session, SessionError};
 pub(crate) use submit::{SentKey, WriteForm, WriteOptions};
 pub(crate) use vacuum::StateSize;
-pub use verify::{Verdict, Verification};
 
 /// A handle to the replicated SQLite database. Get one from [`State::database`](crate::State::database); the daemon
 /// opens and closes the database. Cheap to clone.

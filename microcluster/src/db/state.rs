@@ -14,19 +14,19 @@ mod file_lock;
 mod idempotency;
 mod module_versions;
 pub(crate) mod operation;
-pub(crate) mod query;
+pub(crate) mod read_only_scripts;
 mod read_scheduler;
-mod readers;
+mod reader_pool;
 pub(crate) mod recovery_history;
 pub(crate) mod restore;
 mod schema_copy;
 pub(crate) mod state_file;
 mod state_machine;
 pub(crate) mod step_limits;
+mod table_watch;
 pub(crate) mod vacuum;
 mod waiters;
 mod wal_checkpoint;
-mod watch;
 mod writer;
 mod written_tables;
 
@@ -43,13 +43,13 @@ pub(crate) use executor::{Analysis, ConnectionState, Executor, Queried, query as
 pub(crate) use feature_level::{Level, level};
 pub(crate) use file_lock::Preemptible;
 pub(crate) use module_versions::ModuleVersions;
-pub(crate) use query::Read;
+pub(crate) use read_only_scripts::Read;
 pub(crate) use read_scheduler::ReadScheduler;
-pub(crate) use readers::{ReadTransaction, Reader, Readers, open_read_only};
+pub(crate) use reader_pool::{ReadTransaction, Reader, Readers, open_read_only};
 pub(crate) use schema_copy::SchemaCopy;
 pub(crate) use state_machine::{
     DiskSpace, OwnState, PinnedSnapshot, SnapshotError, StateMachine, check_space, free_bytes, watch_space,
 };
+pub use table_watch::Watch;
 pub(crate) use waiters::ResponseSender;
-pub use watch::Watch;
 pub(crate) use writer::{Shared, Writer, WriterError};

@@ -3,7 +3,7 @@
 mod caller;
 mod disk_reserve;
 mod fencing;
-mod forward;
+mod leader_forwarding;
 mod optimistic;
 mod revocation;
 mod sequencer;
@@ -11,7 +11,7 @@ mod transaction;
 
 pub(crate) use caller::{Caller, client, with_client};
 pub(crate) use fencing::Fence;
-pub(crate) use forward::{Forwarder, IN_FLIGHT_MAX};
+pub(crate) use leader_forwarding::{Forwarder, IN_FLIGHT_MAX};
 pub(crate) use revocation::RevocableWrites;
 pub(crate) use sequencer::Sequencer;
 pub use transaction::{

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::LogPosition;
 use crate::cluster::RaftMember;
-use crate::db::recovery::RecoveryId;
+use crate::db::offline_recovery::RecoveryId;
 use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_SECRET, StateDir, failed, remove_file, sync_directory};
 use crate::tar_gz::{self, ArchiveError};

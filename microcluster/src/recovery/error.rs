@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use super::RegenerateError;
 use crate::cluster::MembersError;
-use crate::db::recovery::OfflineError;
+use crate::db::offline_recovery::OfflineError;
 use crate::state_dir::{FileError, OpenError};
 use crate::tasks::TaskLost;
 

@@ -12,7 +12,7 @@ use crate::cluster::RaftMember;
 use crate::cluster::join::JoinRecord;
 use crate::cluster::members::{self, MemberRow};
 use crate::config::MemberConfig;
-use crate::db::recovery::{Draft, OfflineError, Outline, RecoveryId, look, recoveries};
+use crate::db::offline_recovery::{Draft, OfflineError, Outline, RecoveryId, look, recoveries};
 use crate::error::Chain;
 use crate::state_dir::{FileError, StateDir, failed, read_file, remove_file, sync_directory};
 

@@ -4,7 +4,7 @@ use super::own_fingerprint;
 use crate::cluster::certificates::{self, CLUSTER};
 use crate::cluster::members;
 use crate::config::MemberConfig;
-use crate::db::recovery::look;
+use crate::db::offline_recovery::look;
 use crate::error::Chain;
 use crate::state_dir::{FileError, StateDir, read_file};
 use crate::tls::{KeyPair, SharedPair, install};

@@ -5,7 +5,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use crate::config::MemberConfig;
-use crate::db::recovery::RecoveryId;
+use crate::db::offline_recovery::RecoveryId;
 use crate::state_dir::{
     FileError, MODE_PUBLIC, StateDir, failed, remove_directory, remove_file, sync_directory, write_file,
 };

@@ -9,7 +9,7 @@ use microcluster_client::{
 };
 use rusqlite::{Connection, Row};
 
-use crate::cluster::fleet::labels::{LABELS_MAX, labels_json};
+use crate::cluster::fleet::labels_and_voting::{LABELS_MAX, labels_json};
 use crate::cluster::fleet::{Fleet, registrations};
 use crate::cluster::members::{bad_text, parsed};
 use crate::db::{self, Consistency, Transaction};

@@ -3,7 +3,7 @@
 use microcluster_client::{Address, Fingerprint, JoinRequest, MemberLocal, Name, Secret, Timestamp};
 
 use super::tokens::{self, TokenRow};
-use super::{JoinerVersions, versions};
+use super::{JoinerVersions, version_check};
 use crate::cluster::members::{MemberRow, RowRole};
 use crate::cluster::upgrade::Versions;
 use crate::db::{Level, NodeId};
@@ -124,7 +124,7 @@ pub(crate) fn admit(situation: &Situation<'_>, joiner: &Joiner) -> Result<Admiss
             return Err(Rejection::CertificateTaken { member: member.name.clone() });
         }
     }
-    versions::check(situation, joiner)?;
+    version_check::check(situation, joiner)?;
     let earlier = members.iter().find(is_earlier_try).map(|row| {
         let is_same = row.identity.address == *address && row.has_certificate(joiner.fingerprint);
         if is_same { Earlier::Same(row.id) } else { Earlier::Other(row.id) }

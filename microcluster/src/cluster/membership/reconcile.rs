@@ -12,7 +12,7 @@ use crate::cluster::join::tokens::{self, TokenRow};
 use crate::cluster::leader_preference;
 use crate::cluster::members::{self, MemberRow, RowRole};
 use crate::cluster::membership::MembershipChanges;
-use crate::cluster::membership::roles::{self, Candidates};
+use crate::cluster::membership::role_assignment::{self, Candidates};
 use crate::cluster::settings::{self, Remarks};
 use crate::config::RoleCounts;
 use crate::db::{self, Consistency, NodeId};
@@ -265,11 +265,11 @@ fn plan_roles(view: &View<'_>) -> Vec<Action> {
     }
     let candidate = |row: &MemberRow| (row.id, row.candidate(view.voters, view.unreachable));
     let members: Candidates = view.rows.iter().filter(is_candidate).map(candidate).collect();
-    let assigned = roles::assign(view.role_counts, view.leader, &members);
-    let voters = roles::voters(&assigned);
+    let assigned = role_assignment::assign(view.role_counts, view.leader, &members);
+    let voters = role_assignment::voters(&assigned);
     let mut actions = Vec::new();
     if !voters.is_empty() && (voters != *view.voters || view.is_joint) {
-        actions.push(Action::SetVoters(roles::next_voters(view.voters, &voters, &members)));
+        actions.push(Action::SetVoters(role_assignment::next_voters(view.voters, &voters, &members)));
     }
     let change = |row: &MemberRow| {
         let to = RowRole::from(*assigned.get(&row.id)?);

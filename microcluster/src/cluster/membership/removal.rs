@@ -14,7 +14,7 @@ use crate::cluster::hook_calls::{HookCall, HookError};
 use crate::cluster::join::tokens;
 use crate::cluster::liveness::NEWS;
 use crate::cluster::members::{self, MemberRow, RowRole};
-use crate::cluster::membership::roles::{self, Candidate, Candidates, FullRole};
+use crate::cluster::membership::role_assignment::{self, Candidate, Candidates, FullRole};
 use crate::cluster::membership::{MembershipChanges, data_deletion};
 use crate::db::{self, Consistency, NodeId, PingError};
 
@@ -212,7 +212,7 @@ impl MembershipChanges {
             .filter(|row| row.role.is_full() && row.id != id && raft.nodes.contains_key(&row.id))
             .map(|row| (row.id, row.candidate(&raft.voters, &unreachable)))
             .collect();
-        roles::voters(&roles::assign(self.settings.role_counts().await, self.local.id, &remaining))
+        role_assignment::voters(&role_assignment::assign(self.settings.role_counts().await, self.local.id, &remaining))
     }
 
     /// The members among `ids` that do not answer. Stops as soon as a majority has answered.

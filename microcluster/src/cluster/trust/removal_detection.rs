@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::liveness::NEWS;
 use crate::cluster::members;
 use crate::cluster::trust::{Peers, TrustRefresher};
-use crate::db::recovery::RecoveryId;
+use crate::db::offline_recovery::RecoveryId;
 use crate::db::{self, Consistency, PingError};
 use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};

@@ -156,7 +156,7 @@ impl Upgrades {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use super::super::decisions::tests::{level_of, view};
+    use super::super::version_compatibility::tests::{level_of, view};
     use super::*;
     use crate::cluster::members::RowRole;
 

@@ -97,7 +97,7 @@ fn pauses(changes_sqlite: bool, next: Option<&UpgradeMember>, members: &[Upgrade
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use super::super::decisions::tests::level_of;
+    use super::super::version_compatibility::tests::level_of;
     use super::*;
 
     /// Members by letters: **u**pgraded, **a**nswers, **s**erves, **v**otes, **l**eads, left **o**ut.

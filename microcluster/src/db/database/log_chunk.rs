@@ -1,4 +1,4 @@
-//! Reads committed log entries for shipping to S3. `db::replay` applies them to a backup.
+//! Reads committed log entries for shipping to S3. `db::point_in_time_replay` applies them to a backup.
 
 use sha2::{Digest, Sha256};
 

@@ -14,7 +14,7 @@ use super::Database;
 use crate::db::entry::{Body, Error, RestoreParameters};
 use crate::db::raft::is_majority;
 use crate::db::raft::network::message::RestoreFileStart;
-use crate::db::raft::network::restore::send_file;
+use crate::db::raft::network::restore_transfer::send_file;
 use crate::db::state::{Level, can_read_schema, restore, state_file};
 use crate::tasks::{TaskLost, blocking};
 

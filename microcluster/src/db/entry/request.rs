@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::client_write::{ClientWrite, KeyReused};
 use super::error::Error;
-use super::execution::{EXECUTED_VERSION, Execution};
+use super::execution_header::{EXECUTED_VERSION, Execution};
 use super::parameters::Parameters;
 use super::raft_types::{Command, Entry};
-use super::restore::RestoreParameters;
+use super::restore_parameters::RestoreParameters;
 use super::value::Value;
 
 /// The version of the encoding of [`Batch`].

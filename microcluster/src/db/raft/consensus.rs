@@ -17,7 +17,7 @@ use super::elections::Elections;
 use super::group_apply::GroupApply;
 use super::leader_log::LeaderLog;
 use super::leader_tracking::Leadership;
-use super::network::restore::fetch_state;
+use super::network::restore_transfer::fetch_state;
 use super::network::{
     Backlog, DirectReplication, NetworkFactory, OpenCall, PeerConnector, Peers, RecoveryGeneration, Reply,
     SnapshotTransfers,

@@ -11,8 +11,8 @@ mod peer_timeout;
 mod raft_network;
 pub(crate) mod receive_file;
 mod recovery_generation;
-pub(crate) mod restore;
-pub(crate) mod snapshot;
+pub(crate) mod restore_transfer;
+pub(crate) mod send_snapshot;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -34,7 +34,7 @@ pub(crate) use message::{Call, Follower, LinkReport, Reply};
 pub(crate) use peer_timeout::ResponseTimeout;
 pub(super) use raft_network::NetworkFactory;
 pub(crate) use recovery_generation::RecoveryGeneration;
-pub(crate) use snapshot::SnapshotTransfers;
+pub(crate) use send_snapshot::SnapshotTransfers;
 
 /// A byte stream to another member.
 pub trait PeerIo: AsyncRead + AsyncWrite + Send + Unpin + 'static {}

@@ -12,7 +12,7 @@ use crate::db::raft::PeerStream;
 use crate::db::raft::network::connection::Frames;
 use crate::db::raft::network::message::{self, Frame, Reply, RestoreFileStart, StateStart, kind};
 use crate::db::raft::network::receive_file::receive_file as receive;
-use crate::db::raft::network::snapshot::{CHUNK_BYTES, CHUNK_TIMEOUT, bounded, measure};
+use crate::db::raft::network::send_snapshot::{CHUNK_BYTES, CHUNK_TIMEOUT, bounded, measure};
 use crate::db::state::{OwnState, check_space, restore, state_file};
 use crate::tasks::blocking;
 

@@ -4,7 +4,7 @@
 mod check_constraints;
 pub(super) mod clock;
 mod dates;
-mod detection;
+mod hazard_detection;
 pub(crate) mod math;
 mod string_functions;
 #[cfg(test)]
@@ -25,8 +25,8 @@ use crate::db::sql::{Tokens, begins_with, tokens};
 
 pub(crate) use check_constraints::{mend_checks, with_clock_in_checks};
 pub(crate) use dates::can_read_schema;
-pub(crate) use detection::Hazard;
-pub(super) use detection::{LARGE_ROWID, Suspects, check_rowids};
+pub(crate) use hazard_detection::Hazard;
+pub(super) use hazard_detection::{LARGE_ROWID, Suspects, check_rowids};
 pub(super) use string_functions::{Bound, Deadline, install as install_texts};
 
 /// SQLite's date functions, which take modifiers.

@@ -15,7 +15,7 @@ use super::corruption::means_corruption;
 use super::dump::columns;
 use super::executor::is_of_machine;
 use super::operation::without_depth_limit;
-use super::readers::Readers;
+use super::reader_pool::Readers;
 use super::state_machine::PinnedSnapshot;
 use crate::db::sql::identifier;
 use crate::error::chain;

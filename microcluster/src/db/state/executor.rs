@@ -1,18 +1,18 @@
 //! Executes requests on a write connection. Separates deterministic outcomes, which are the same on every member, from
 //! local failures.
 
+mod autoincrement;
 mod closure;
 mod error_classification;
 mod foreign_keys;
-mod full_disk;
 mod hazards;
 mod permissions;
 mod progress_handler;
 mod request_state;
 mod reserved_names;
+mod resource_errors;
 mod rows;
 mod savepoints;
-mod sequences;
 mod statements;
 mod temporary;
 mod virtual_tables;
@@ -38,8 +38,8 @@ use request_state::RequestState;
 
 pub(crate) use closure::{Analysis, ConnectionState};
 pub(crate) use error_classification::{cut, is_of_machine};
-pub(crate) use full_disk::lacks_memory_or_disk;
 pub(crate) use reserved_names::rejected_key;
+pub(crate) use resource_errors::lacks_memory_or_disk;
 pub(crate) use rows::{Queried, fetch, query};
 
 /// The size limit of all results of a request.

@@ -29,7 +29,7 @@ use super::deduplication::Sessions;
 use super::determinism::math;
 use super::dump::{columns, rowid_name};
 use super::executor::{cut, is_of_machine};
-use super::readers::open_read_only;
+use super::reader_pool::open_read_only;
 use super::state_file;
 use crate::db::entry::{
     Batch, Body, CompletedWrite, Counter, DecodeError, Entry, Failure, LogId, Outcome, Request, RestoreParameters,

@@ -7,7 +7,7 @@ use super::count;
 use super::harness::{Cluster, peer, until};
 use crate::db::Consistency;
 use crate::db::entry::RecoveryId;
-use crate::db::recovery::{Draft, OfflineError, look, recoveries};
+use crate::db::offline_recovery::{Draft, OfflineError, look, recoveries};
 
 /// Makes member 1 the only voter, from its own disk.
 async fn recover(dir: PathBuf) -> Result<RecoveryId, OfflineError> {

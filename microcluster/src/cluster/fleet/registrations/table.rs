@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use microcluster_client::{Fingerprint, Name, RegistrationRecord, RegistrationState, Secret, Timestamp};
 use rusqlite::{Connection, Row};
 
-use crate::cluster::fleet::labels::{Marks, labels_json};
+use crate::cluster::fleet::labels_and_voting::{Marks, labels_json};
 use crate::cluster::fleet::tickets::{labels, time};
 use crate::cluster::members::{self, parsed};
 use crate::cluster::schema;

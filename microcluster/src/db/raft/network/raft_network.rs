@@ -20,7 +20,7 @@ use super::client::{CallError, Peers};
 use super::direct_replication::{DirectReplication, Joined, Lane};
 use super::link::Link;
 use super::message::{Call, Reply};
-use super::snapshot::{self, SendError, SnapshotTransfers};
+use super::send_snapshot::{self, SendError, SnapshotTransfers};
 use crate::db::entry::{LogId, NodeId, Peer, Snapshot, StorageError, StorageIOError, TypeConfig, Vote};
 
 /// How long openraft waits before it tries an unreachable member again.
@@ -207,7 +207,8 @@ impl RaftNetwork<TypeConfig> for Network {
         let transfer = async {
             let address = &self.peer.address;
             let sent =
-                snapshot::send(&self.peers, &self.transfers, self.target, address, &self.dir, vote, snapshot).await;
+                send_snapshot::send(&self.peers, &self.transfers, self.target, address, &self.dir, vote, snapshot)
+                    .await;
             if let Err(error @ (SendError::Broken(_) | SendError::Rejected(_))) = &sent {
                 let pause = backoff.next_delay();
                 tracing::warn!(peer = self.target, %address, %error, ?pause, "sending a snapshot failed");

@@ -7,7 +7,7 @@ use tokio::io::AsyncWriteExt;
 
 use super::connection::{Frames, next_frame};
 use super::message::{MessageError, kind};
-use super::snapshot::{CHUNK_TIMEOUT, bounded};
+use super::send_snapshot::{CHUNK_TIMEOUT, bounded};
 
 /// How many bytes are written between two syncs. With more, the disk would be busy for so long that the log has to
 /// wait.

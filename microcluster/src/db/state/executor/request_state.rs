@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use rusqlite::config::DbConfig;
 
+use super::autoincrement::Sequences;
 use super::foreign_keys::Orphans;
 use super::savepoints::Savepoint;
-use super::sequences::Sequences;
 use super::virtual_tables::VirtualTable;
 use super::{Executor, Stop};
 use crate::db::entry::{AccessedTables, Body, Failure, Scope};

@@ -10,7 +10,7 @@ use rusqlite::backup::{Backup, StepResult};
 use super::disk_space::check_space;
 use crate::db::entry::{IncomingSnapshot, LogId, SnapshotMeta, SnapshotSource};
 use crate::db::state::apply::{ApplyError, Position, read_position};
-use crate::db::state::readers::{Readers, open_read_only};
+use crate::db::state::reader_pool::{Readers, open_read_only};
 use crate::db::state::writer::Shared;
 
 /// The number of pages in one step of the copy: 1 MiB.

@@ -19,7 +19,7 @@ use crate::db::entry::{Error, Seen};
 use crate::db::state::Preemptible;
 use crate::db::state::activity::{Kind, Listing};
 use crate::db::state::operation::{Operation, Stopped};
-use crate::db::write::forward::Recorded;
+use crate::db::write::leader_forwarding::Recorded;
 use crate::db::write::{Caller, optimistic};
 use crate::tasks;
 

@@ -11,7 +11,7 @@ use crate::db::sql::{Script, TransactionControl, Verb, tokens};
 use crate::db::state::determinism::Hazard;
 use crate::db::state::operation::{Operation, Stopped};
 use crate::db::state::{Analysis, Queried, Shared, run_query};
-use crate::db::write::forward::Recorded;
+use crate::db::write::leader_forwarding::Recorded;
 
 /// The size limit of the rows of one query under the write lock.
 const ROWS_BYTES_MAX: usize = 1 << 30;

@@ -7,7 +7,7 @@ use rusqlite::Connection;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::cluster::members::{MemberRow, RowRole};
-use crate::db::recovery::Outline;
+use crate::db::offline_recovery::Outline;
 use crate::db::{NodeId, Peer};
 
 /// A member as recorded in the on-disk Raft log, or as

@@ -25,7 +25,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::peer_addresses::Locations;
-use crate::db::recovery::RecoveryId;
+use crate::db::offline_recovery::RecoveryId;
 use crate::db::{NodeId, NotTrusted, PROTOCOL, Peer, PeerConnector, PeerStream, RecoveryGeneration};
 use crate::tls::MEMBER_SERVER_NAME;
 use crate::trust_store::{Trust, TrustSet, TrustedMember};

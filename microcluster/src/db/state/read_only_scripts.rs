@@ -7,7 +7,7 @@ use rusqlite::Connection;
 use super::authorizer::{NO_LAST_WRITE, Rules};
 use super::executor::{Queried, RESULT_BYTES_MAX, fetch, query};
 use super::operation::Operation;
-use super::readers::{Reader, Readers};
+use super::reader_pool::{Reader, Readers};
 use crate::db::entry::{
     Column, Description, Error, Permissions, QueryResult, Scope, Statement, StatementResult, Value,
 };

@@ -11,7 +11,7 @@ use super::client::Peers;
 use super::connection::next_frame;
 use super::message::{self, Reply, RestoreFileStart, StateStart, kind};
 use super::receive_file::receive_file;
-use super::snapshot::{SendError, bounded, transmit};
+use super::send_snapshot::{SendError, bounded, transmit};
 use crate::db::entry::{IncomingSnapshot, NodeId, Peer};
 
 /// How long a member may take to copy its state.

@@ -7,15 +7,15 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
 
-use super::bootstrap_guard::WatchingResolver;
 use super::dns_refresh::follow_host;
+use super::second_cluster_guard::WatchingResolver;
 use super::servers::keep_servers;
-use super::upgrade_needed::watch_versions;
+use super::upgrade_hook::watch_versions;
 use super::{CoreShared, Internal};
 use crate::api::{Api, ListenerKind};
 use crate::backup::{Restores, keep_backups};
 use crate::changes::{Feeds, Histories};
-use crate::cluster::join::rebuild::keep_verified;
+use crate::cluster::join::corruption_check::keep_verified;
 use crate::cluster::{
     LocalMember, Node, NodeParts, Peers, Versions, keep_address, keep_certificates, keep_counters, keep_events,
     keep_feeds, keep_fleet, keep_heartbeat, keep_own_certificate, keep_own_row, keep_reconciled, keep_searching,
