@@ -1,23 +1,22 @@
 //! Client-side TLS 1.3, with certificate pinning or CA verification.
 
-mod chain;
+mod ca_verification;
 mod ecdsa;
+mod pinning;
 mod provider;
 
-use std::fmt;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, OtherError, PeerMisbehaved, RootCertStore, SignatureScheme,
-};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 use crate::{Fingerprint, FingerprintError, Secret};
 
-pub use chain::verify_server_certificate;
+pub use ca_verification::verify_server_certificate;
+pub use pinning::PinnedVerifier;
 pub use provider::{crypto_provider, install_crypto_provider};
 
 /// An error in the TLS handshake or configuration.
@@ -160,75 +159,6 @@ pub fn client_config_with_verifier(
         reason: "there is no private key in it that can be read without a password".into(),
     })?;
     builder.with_client_auth_cert(chain, key).map_err(TlsError::Rustls)
-}
-
-/// Verifies a server by its certificate fingerprint, and checks that it holds the private key.
-pub struct PinnedVerifier {
-    check: Box<dyn Fn(Fingerprint) -> Result<(), OtherError> + Send + Sync>,
-    provider: Arc<CryptoProvider>,
-}
-
-impl PinnedVerifier {
-    /// Pins this certificate.
-    #[must_use]
-    pub fn new(pinned: Fingerprint) -> Self {
-        PinnedVerifier::with_check(move |presented| {
-            if presented == pinned { Ok(()) } else { Err(TlsError::WrongCertificate { presented, pinned }) }
-        })
-    }
-
-    /// Calls `check` on each handshake. Use this when the set of trusted certificates changes.
-    pub fn with_check<E>(check: impl Fn(Fingerprint) -> Result<(), E> + Send + Sync + 'static) -> Self
-    where
-        E: std::error::Error + Send + Sync + 'static,
-    {
-        let check = Box::new(move |presented| check(presented).map_err(|e| OtherError(Arc::new(e))));
-        PinnedVerifier { check, provider: crypto_provider() }
-    }
-}
-
-impl fmt::Debug for PinnedVerifier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PinnedVerifier").finish_non_exhaustive()
-    }
-}
-
-impl ServerCertVerifier for PinnedVerifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        (self.check)(Fingerprint::of_der(end_entity)).map_err(CertificateError::Other)?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _message: &[u8],
-        _cert: &CertificateDer<'_>,
-        _dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        // Never reached: TLS 1.2 is not offered.
-        Err(PeerMisbehaved::SelectedUnofferedCipherSuite.into())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, cert, dss, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
 }
 
 /// Accepts certificates that an authority signed for one name, at any address.

@@ -2,8 +2,7 @@
 
 mod access_checks;
 mod admission_control;
-mod audit;
-mod authentication;
+mod audited_requests;
 mod body_limits;
 mod caller;
 mod context;
@@ -11,11 +10,13 @@ mod cors;
 mod custom_authenticator;
 mod dispatch;
 mod envelope;
-mod errors;
+mod error_status;
 mod extract;
 mod go_joiner;
 mod handlers;
 mod leader_forwarding;
+mod lifecycle_checks;
+mod member_authentication;
 mod mounted_service;
 mod openapi;
 mod permitted_routes;
@@ -26,14 +27,14 @@ mod route;
 mod route_table;
 mod server_sent_events;
 mod sql_access;
-mod streaming;
+mod stream_shutdown;
 mod target_proxy;
+mod user_authentication;
 mod websocket_close;
 mod websocket_frames;
 
 pub(crate) use admission_control::{Admission, ConnectionSlot, user_key};
-pub use audit::OwnAuditLine;
-pub(crate) use authentication::ConnectionUser;
+pub use audited_requests::OwnAuditLine;
 pub(crate) use body_limits::read_body;
 pub use caller::{Caller, ClientAddress, ClientCertificates, Notification};
 pub(crate) use context::RequestContext;
@@ -58,5 +59,6 @@ pub(crate) use route::{
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) use route_table::table;
 pub(crate) use server_sent_events::{ServerSent, begins_after, stream_events};
-pub(crate) use streaming::ENDLESS;
+pub(crate) use stream_shutdown::ENDLESS;
+pub(crate) use user_authentication::ConnectionUser;
 pub(crate) use websocket_close::{ByteStream, End, OwnedStream, StreamOwner};

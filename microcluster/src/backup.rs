@@ -8,10 +8,11 @@ mod archive;
 mod atomic_file;
 #[cfg(feature = "s3")]
 mod bucket;
+mod cluster_identity;
 mod create;
 mod disk_space;
 mod file_retention;
-mod identity;
+mod file_verification;
 mod import;
 mod restore;
 mod restore_source;
@@ -23,12 +24,12 @@ mod schema_version;
 mod shipping;
 #[cfg(not(feature = "s3"))]
 mod shipping_disabled;
-mod validation;
 
 pub use atomic_file::NewFile;
 #[cfg(feature = "s3")]
 pub use bucket::{BackupBucket, Restorable};
 pub(crate) use create::take;
+pub use file_verification::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};
 pub(crate) use import::Import;
 pub use import::copy_sqlite_file;
 pub(crate) use restore::{Credentials, Restores, restore, restore_replaced};
@@ -40,4 +41,3 @@ pub(crate) use schema_version::RestoredFileVersion;
 pub(crate) use shipping::Shipping;
 #[cfg(not(feature = "s3"))]
 pub(crate) use shipping_disabled::Shipping;
-pub use validation::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};

@@ -31,7 +31,6 @@
 //! [`History`] is the underlying mechanism. Use it directly for a change log table that you write yourself.
 
 mod feed;
-mod histories;
 mod history;
 mod retention;
 mod ring_buffer;
@@ -40,9 +39,10 @@ mod subscriber;
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests;
 mod topics;
+mod type_erased;
 
 pub use feed::{Feed, FeedChange, feed_table};
 pub(crate) use feed::{Feeds, removal_of_triggers, schema_alone};
-pub(crate) use histories::Histories;
 pub use history::{Columns, History, Kept};
 pub use subscriber::{FollowError, Follower};
+pub(crate) use type_erased::Histories;

@@ -5,23 +5,23 @@ mod action;
 mod extract;
 mod feed;
 mod layers;
-mod list;
 mod metrics;
 mod operation;
+mod pagination;
 mod resources;
 mod response;
 mod server;
-mod upgrades;
-mod validation;
+mod server_validation;
+mod version_gate;
 mod websocket;
 
 pub use access::{Access, RequestHead};
 pub use action::{Action, IntoAction, action, service};
 pub use extract::{Json, Path, Query, Shared};
 pub use feed::feed;
-pub use list::{List, Page};
 pub use metrics::metrics;
 pub use operation::operation;
+pub use pagination::{List, Page};
 pub use resources::{Endpoint, Resources};
 pub use response::Response;
 pub use server::{AdditionalServer, CoreApiServer, Server};
@@ -29,4 +29,4 @@ pub use websocket::{WebSocket, WebSocketUpgrade};
 
 pub use crate::api::{Describe, IntoOperation};
 
-pub(crate) use validation::{Additional, Described, check};
+pub(crate) use server_validation::{Additional, Described, check};

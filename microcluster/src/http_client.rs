@@ -1,7 +1,7 @@
 //! An HTTP client for external servers: S3, OpenID Connect issuers and webhooks.
 
+mod certificate_verification;
 mod proxy;
-mod verification;
 
 use std::error::Error;
 use std::io;
@@ -113,7 +113,8 @@ impl Web {
     }
 
     fn build(tls: WebTls, connector: Connector) -> Result<Web, String> {
-        let config = verification::client_config(tls.authorities, tls.identity).map_err(|error| error.to_string())?;
+        let config = certificate_verification::client_config(tls.authorities, tls.identity)
+            .map_err(|error| error.to_string())?;
         let https = match tls.server_name {
             Some(name) => {
                 HttpsConnector::new(connector.clone(), config, true, Arc::new(FixedServerNameResolver::new(name)))

@@ -5,12 +5,13 @@
 //! job's writes carry its generation as a fencing token, and every member rejects writes from an older generation when
 //! it applies them (`db::Fence`). A former runner that has not yet learned of its successor therefore cannot write.
 
-mod description;
+mod definition;
 mod progress;
+mod retry_backoff;
 mod runner_election;
+mod runner_failover;
 mod scheduler;
-mod supervisor;
 
-pub(crate) use description::{Job, Kind, check};
+pub(crate) use definition::{Job, Kind, check};
 pub(crate) use progress::{Progress, Running, report};
-pub(crate) use supervisor::keep_jobs;
+pub(crate) use runner_failover::keep_jobs;

@@ -2,10 +2,10 @@
 
 mod accept;
 mod busy_poll;
+mod connection_drain;
 mod connection_slots;
 mod control_socket;
-mod eviction;
-mod in_flight;
+mod idle_eviction;
 mod limits;
 mod movable_socket;
 #[cfg(feature = "test-util")]

@@ -5,13 +5,13 @@
 
 #[cfg(feature = "oidc")]
 mod discovery;
+mod issuers_file;
 mod jwks;
-mod jwt;
 #[cfg(feature = "oidc")]
 mod key_refresh;
 #[cfg(not(feature = "oidc"))]
 mod key_refresh_disabled;
-mod settings;
+mod token_validation;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,17 +22,17 @@ use microcluster_client::{Name, Timestamp};
 #[cfg(feature = "oidc")]
 use crate::http_client::Web;
 use crate::metrics::{Metrics, number};
-use jwt::Token;
+use issuers_file::IssuerSettings;
 #[cfg(feature = "oidc")]
 use key_refresh::KeyRefresher;
 #[cfg(not(feature = "oidc"))]
 use key_refresh_disabled::KeyRefresher;
-use settings::IssuerSettings;
+use token_validation::Token;
 
 #[cfg(feature = "oidc")]
 pub use discovery::{Discovery, DiscoveryError};
-pub(crate) use jwt::{TokenError, Verified, is_jwt};
-pub use settings::IssuersError;
+pub use issuers_file::IssuersError;
+pub(crate) use token_validation::{TokenError, Verified, is_jwt};
 
 /// The OpenID Connect (OIDC) issuers whose users may authenticate. The handbook's `doc/sign-in.md`
 /// describes the file format.
@@ -67,7 +67,7 @@ impl Issuers {
             let web = Web::with_proxies(settings.ca_file.as_deref()).map_err(|error| IssuersError::new(path, error))?;
             Ok(Issuer { keys: KeyRefresher::new(settings.name.clone(), settings.url.clone(), web), settings })
         };
-        settings::read(path)?.into_iter().map(issuer).collect::<Result<_, _>>().map(Issuers)
+        issuers_file::read(path)?.into_iter().map(issuer).collect::<Result<_, _>>().map(Issuers)
     }
 
     /// What a client needs to get a token.

@@ -1,14 +1,14 @@
 //! An S3 client for the objects under one prefix.
 //!
 //! `object_store` builds the requests, parses the responses, retries with backoff, and obtains role credentials.
-//! [`transport`] signs and sends each attempt through the daemon's own HTTP client.
+//! [`signing_and_retries`] signs and sends each attempt through the daemon's own HTTP client.
 
 mod address;
 mod clock_skew;
 mod credentials;
+mod endpoint_and_region;
 mod error;
-mod settings;
-mod transport;
+mod signing_and_retries;
 
 use std::ops::{ControlFlow, Range};
 use std::time::Duration;
@@ -20,12 +20,12 @@ use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 
-use settings::Settings;
-use transport::Transport;
+use endpoint_and_region::Settings;
+use signing_and_retries::Transport;
 
 pub(crate) use address::{AddressError, S3Address};
+pub(crate) use endpoint_and_region::SettingsError;
 pub(crate) use error::{Rejection, S3Error};
-pub(crate) use settings::SettingsError;
 
 /// How long a request is retried after transient errors.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);

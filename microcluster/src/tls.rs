@@ -1,15 +1,15 @@
 //! Key pairs and the server-side TLS configuration. The client side is in `microcluster_client`.
 
-mod files;
 mod key_pair;
+mod key_pair_files;
+mod key_pair_validation;
 mod server;
 mod sni;
-mod validation;
 
-pub(crate) use files::{LoadError, finish_installs, install, load};
 pub(crate) use key_pair::{Certificate, CertificateError, DateError, Generate, KeyPair, KeyPairError, SharedPair};
+pub(crate) use key_pair_files::{LoadError, finish_installs, install, load};
+pub(crate) use key_pair_validation::{PairError, check};
 pub(crate) use server::{
     CertificateCell, ClusterResolver, MEMBER_SERVER_NAME, TICKET_SERVER_NAME, TicketKey, server_config,
 };
 pub(crate) use sni::{PairFiles, PairFilesError, for_server_name};
-pub(crate) use validation::{PairError, check};

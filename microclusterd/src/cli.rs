@@ -9,7 +9,6 @@ mod certificates;
 mod cluster;
 mod completions;
 mod console;
-mod context;
 mod debug;
 mod demo;
 mod duration;
@@ -17,12 +16,12 @@ mod duration;
 mod envtest;
 mod events;
 mod exit_code;
+mod format_flag;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod handbook;
+mod handbook_tests;
 mod init;
 mod kubeconfig;
-mod leading_format;
 mod lifecycle;
 mod log;
 mod metrics_sample;
@@ -37,6 +36,7 @@ mod signals;
 mod sql;
 mod status;
 mod suggestions;
+mod target_selection;
 mod tickets;
 mod tokens;
 mod top;
@@ -53,13 +53,13 @@ use crate::daemon::DemoDaemon;
 pub use apiservice::Arguments as ApiService;
 pub use application_output::{Format, Output, print, print_escaped};
 pub use completions::{Completions, ShellCommand};
-pub use context::Context;
 pub use debug::Arguments as DebugArchive;
 pub use duration::{DurationError, parse_duration};
 pub use exit_code::{AlreadyMember, Usage, block_on};
 pub use kubeconfig::Arguments as Kubeconfig;
 pub use output::ClosedPipe;
 pub use suggestions::parse;
+pub use target_selection::Context;
 
 /// The command line of `microctl`.
 #[derive(Debug, Parser)]
@@ -224,7 +224,7 @@ impl Command {
 
 /// Runs `microctl` with the arguments of the process.
 pub fn main() -> ExitCode {
-    let Microctl { context, command } = suggestions::parse_from(leading_format::moved(std::env::args_os().collect()));
+    let Microctl { context, command } = suggestions::parse_from(format_flag::moved(std::env::args_os().collect()));
     match command {
         MicroctlCommand::DemoDaemon(daemon) => daemon.main(),
         MicroctlCommand::Daemon(command) => block_on(async { command.run(&context).await }),

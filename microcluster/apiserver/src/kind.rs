@@ -4,10 +4,10 @@
 pub(crate) mod conversion;
 pub(crate) mod crd;
 pub(crate) mod label_selector;
-pub(crate) mod metadata;
+pub(crate) mod metadata_validation;
 pub(crate) mod pod_warnings;
 pub(crate) mod schema;
 pub(crate) mod selector;
 pub(crate) mod selector_string;
-pub(crate) mod table;
+pub(crate) mod table_output;
 pub(crate) mod validation;

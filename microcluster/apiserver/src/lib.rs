@@ -27,7 +27,7 @@ mod fuzz;
 
 pub use auth::admission_rules::{Admit, Change};
 pub use auth::audit::{AuditPolicy, AuditPolicyError};
-pub use auth::authenticator::{Question, SignIn, Verdict};
+pub use auth::custom_auth::{Question, SignIn, Verdict};
 pub use auth::host_cluster::{HostCluster, HostClusterError};
 pub use auth::object_action::Invocation;
 pub use auth::requester::Requester;
@@ -39,7 +39,7 @@ pub use server::application_routes::by_roles;
 pub use server::builder::ApiServer;
 #[cfg(feature = "kube")]
 pub use server::kube_client::Kube;
-pub use server::permissions::Permissions;
+pub use server::route_permissions::Permissions;
 pub use server::settings::ServerVersion;
 #[cfg(feature = "test-server")]
 pub use server::test_server::{TestServer, TestServerBuilder, TestServerError};

@@ -13,11 +13,9 @@ use microcluster_client::{Fingerprint, NOTIFICATION_USER_AGENT, Name};
 
 use super::context::RequestContext;
 use super::openapi::Describe;
-use super::route::{Connection, ListenerKind, Peer};
+use super::route::Peer;
 use crate::cluster::User;
 use crate::error::Error;
-use crate::state::State;
-use crate::trust_store::TrustedAs;
 
 /// The client that sent a request. Handlers use it as an extractor, and custom access checks receive it as an argument.
 ///
@@ -140,20 +138,6 @@ impl Caller {
             Some(("certificate", text)) => text.parse().map_or(Caller::Anonymous, Caller::Certificate),
             _ => Caller::Anonymous,
         }
-    }
-
-    pub(super) fn of(state: &State, connection: &Connection) -> Caller {
-        if connection.listener == ListenerKind::Unix {
-            return Caller::Socket;
-        }
-        let Some(fingerprint) = connection.certificate else {
-            return Caller::Anonymous;
-        };
-        let Ok(node) = state.joined_node() else { return Caller::Certificate(fingerprint) };
-        let trusted = node.trust.current();
-        // A joiner counts as a member only after its join.
-        let member = trusted.get(&fingerprint).filter(|member| member.trusted_as == TrustedAs::Member);
-        member.map_or(Caller::Certificate(fingerprint), |member| Caller::Member(member.name.clone()))
     }
 }
 

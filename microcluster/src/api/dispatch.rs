@@ -22,22 +22,23 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower::Service;
 use tracing::{Instrument, Span, field};
 
-use super::access_checks::{check, find_caller, is_on_socket, repeat_check};
+use super::access_checks::{check, is_on_socket, repeat_check};
 use super::admission_control::{self, Admitted};
-use super::audit::Audited;
-use super::authentication::{self, Authentication};
+use super::audited_requests::Audited;
 use super::body_limits::{self, bound, drain_rejected};
 use super::context::{RequestContext, RequestId, SqlClient};
 use super::cors::{self, AllowedOrigin};
 use super::custom_authenticator::Authenticator;
 use super::envelope::log_error;
 use super::leader_forwarding::{self, Outcome};
+use super::member_authentication::find_caller;
 use super::request_metrics::Meter;
 use super::revocation::{Revocation, cut_off_request, while_valid};
 use super::route::{Access, AccessCheck, BODY_MAX, Connection, Head, ListenerKind, Route, WhileStopping};
 use super::route_table::{health_routes, table};
-use super::streaming::{end_when, is_endless};
+use super::stream_shutdown::{end_when, is_endless};
 use super::target_proxy;
+use super::user_authentication::{self, Authentication};
 use crate::cluster::Credential;
 use crate::db::with_client;
 use crate::error::Error;
@@ -251,11 +252,11 @@ impl PathRoutes {
 
     async fn check_and_run(&self, route: &Route, context: &mut RequestContext, request: &mut Request) -> Response {
         let mut unsure = None;
-        let mut signed_in = authentication::user_of(context, request);
+        let mut signed_in = user_authentication::user_of(context, request);
         if let Authentication::Issued(token) = signed_in {
-            signed_in = match Box::pin(authentication::verify(context, token)).await {
+            signed_in = match Box::pin(user_authentication::verify(context, token)).await {
                 Ok(Some(credential)) => Authentication::User(credential),
-                Ok(None) => authentication::user_of_cluster(context, request),
+                Ok(None) => user_authentication::user_of_cluster(context, request),
                 Err(e) => {
                     unsure = Some(e);
                     Authentication::NoUser
@@ -264,9 +265,9 @@ impl PathRoutes {
         }
         match signed_in {
             Authentication::User(credential) => context.user = Some(credential),
-            Authentication::Unknown(shown) if let Some(shown) = authentication::to_look_up(route, shown) => {
+            Authentication::Unknown(shown) if let Some(shown) = user_authentication::to_look_up(route, shown) => {
                 // Boxed, because few requests need it, and it would make the future of every request larger.
-                match Box::pin(authentication::look_up(context, shown)).await {
+                match Box::pin(user_authentication::look_up(context, shown)).await {
                     Ok(user) => context.user = user,
                     Err(e) => unsure = Some(e),
                 }
@@ -286,7 +287,7 @@ impl PathRoutes {
         let warning = context.user.as_ref().and_then(|credential| credential.warning);
         let mut response = self.check_and_respond(route, context, request, unsure, user_check).await;
         if let Some(warning) = warning {
-            authentication::add_warning(response.headers_mut(), warning);
+            user_authentication::add_warning(response.headers_mut(), warning);
         }
         if let Some(audited) = audited {
             audited.end(&response);

@@ -14,9 +14,9 @@ use microcluster_client::{CredentialKind, Fingerprint, SqlPermissions};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::authentication::invalid;
 use super::caller::{Caller, PASSED_ON};
 use super::context::RequestContext;
+use super::user_authentication::invalid;
 use super::websocket_close::End;
 use crate::cluster::Credential;
 use crate::db::RevocableWrites;

@@ -14,10 +14,10 @@ use http::{HeaderMap, Method, Uri};
 use microcluster_client::Fingerprint;
 
 use super::admission_control::ConnectionSlot;
-use super::authentication::ConnectionUser;
 use super::caller::{Caller, ClientCertificates};
 use super::openapi::Operation;
 use super::rbac::Users;
+use super::user_authentication::ConnectionUser;
 use super::websocket_close::StreamOwner;
 use crate::error::Error;
 use crate::state::State;

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use microcluster_client::Timestamp;
 
 use super::archive::ArchiveError;
+use super::file_verification::BackupError;
 use super::restore_source::SourceError;
-use super::validation::BackupError;
 use crate::db::ReplayError;
 use crate::error::chain;
 use crate::s3::{AddressError, S3, S3Address, S3Error, SettingsError};

@@ -10,7 +10,7 @@ use microcluster_client::BackupDescription;
 use tokio::sync::mpsc;
 
 use super::archive::{self, FORMAT};
-use super::identity::Identity;
+use super::cluster_identity::Identity;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
 use crate::db::{self, CopyError, DatabaseCopy, Level, SnapshotError, level};

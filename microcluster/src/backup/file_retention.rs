@@ -10,7 +10,7 @@ use microcluster_client::{BackupDescription, Fingerprint, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::atomic_file::{part_of, remove_left};
-use super::validation::describe_backup;
+use super::file_verification::describe_backup;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, sync_name, write_file};
 
 const SUFFIX: &str = ".tar.gz";

@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 
 use super::Shipping;
 use super::atomic_file::NewFile;
+use super::cluster_identity::{Identity, first_term};
 use super::create::{CreateError, take};
 use super::disk_space::Bounded;
 use super::file_retention::{BackupFiles, FolderError, Lineage};
-use super::identity::{Identity, first_term};
 use super::schedule_lock::{Phase, ScheduleLock};
 use crate::cluster::Node;
 use crate::config::BackupSchedule;

@@ -8,10 +8,10 @@ mod full_backup;
 mod ledger;
 mod log;
 mod ownership_check;
+mod prefix_takeover;
 mod retention;
 mod settings_check;
 mod status;
-mod takeover;
 
 use std::io;
 use std::time::Duration;

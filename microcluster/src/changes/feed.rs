@@ -1,10 +1,10 @@
 //! Change feeds: histories that triggers fill with every change to a set of application tables.
 
-mod plan;
 mod table;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
+mod trigger_repair;
 mod triggers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ use serde_json::value::RawValue;
 use super::history::{Columns, History, Kept};
 use crate::db::{self, Consistency, Counter, Database, SchemaCheck, SchemaUpdate, Statement};
 use crate::error::Error;
-use plan::{FeedError, plan};
+use trigger_repair::{FeedError, plan};
 
 /// The most bytes of a feed's name.
 const NAME_BYTES_MAX: usize = 40;
@@ -96,7 +96,7 @@ impl<S: Into<String>> From<Vec<S>> for Feed {
 /// ```
 #[must_use]
 pub fn feed_table(feed: &str) -> String {
-    plan::changes_table(feed)
+    trigger_repair::changes_table(feed)
 }
 
 /// A [`Change`] in a feed. One copy is shared by all subscribers.
@@ -296,7 +296,7 @@ impl Feeds {
         let feeds: Vec<_> = self.0.iter().map(|(name, feed)| (name.clone(), feed.tables.clone())).collect();
         move |connection| {
             let names: Vec<&str> = feeds.iter().map(|(name, _)| &**name).collect();
-            let ended = plan::end_others(connection, &names, schema)?;
+            let ended = trigger_repair::end_others(connection, &names, schema)?;
             let plans = feeds.iter().map(|(name, tables)| plan(connection, name, tables, schema));
             Ok(plans.chain([Ok(ended)]).filter_map(Result::transpose).collect())
         }

@@ -4,7 +4,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use super::action::Action;
 use super::extract::{Json, Path, Query, Shared};
-use super::list::List;
+use super::pagination::List;
 use super::response::Response;
 use super::websocket::WebSocketUpgrade;
 use crate::api::{Describe, IntoOperation, Success, Types};

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use microcluster_client::{Backoff, Timestamp};
+use microcluster_client::Timestamp;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::description::{Job, Kind};
+use super::definition::{Job, Kind};
 use super::progress::Progress;
+use super::retry_backoff::{PAUSE_MIN, pause};
 use super::runner_election::{fence_of_job, fence_of_part};
 use crate::aligned_timers::due;
 use crate::cluster::Node;
@@ -22,9 +23,6 @@ use crate::tasks::panic_message;
 
 /// How long a cancelled run may take to return before it is dropped. When the daemon stops, it has the drain timeout.
 pub(super) const GRACE: Duration = Duration::from_millis(500);
-/// The initial backoff, which doubles with each further failure, and its maximum.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// A job that is not periodic has recovered once it runs twice as long as its last failed run, within these bounds.
 const STABLE_AFTER_MIN: Duration = Duration::from_secs(5);
 const STABLE_AFTER_MAX: Duration = Duration::from_secs(60);
@@ -245,33 +243,9 @@ fn now() -> Timestamp {
     Timestamp::from_unix_seconds(Timestamp::now().unix_seconds()).unwrap_or_default()
 }
 
-/// The backoff after this many consecutive failures. Jitter does not shorten it below the first delay.
-fn pause(interval: Duration, failures: u32) -> Duration {
-    let first = interval.max(PAUSE_MIN);
-    let mut backoff = Backoff::new(first, PAUSE_MAX.max(interval));
-    (0..failures.min(16)).fold(first, |_, _| backoff.next_delay().max(first))
-}
-
 /// The error without what is over the limit.
 fn cut(mut error: String) -> String {
     let end = (0..=ERROR_BYTES_MAX.min(error.len())).rev().find(|end| error.is_char_boundary(*end));
     error.truncate(end.unwrap_or_default());
     error
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_failing_job_pauses_twice_as_long_each_time() {
-        let seconds = |interval, failures| pause(Duration::from_secs_f64(interval), failures).as_secs();
-        for (failures, range) in [(1, 1..=1), (2, 1..=2), (3, 2..=4), (6, 16..=32), (7, 30..=60), (100, 30..=60)] {
-            assert!(range.contains(&seconds(0.1, failures)), "{failures}");
-        }
-        for (failures, range) in [(1, 20..=20), (2, 20..=40), (3, 30..=60)] {
-            assert!(range.contains(&seconds(20.0, failures)), "{failures}");
-        }
-        assert_eq!([1, 2, 3].map(|failures| seconds(3_600.0, failures)), [3_600; 3], "never less than its interval");
-    }
 }

@@ -13,9 +13,9 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
 use super::busy_poll::BusyPoll;
+use super::connection_drain::Running;
 use super::connection_slots::{Class, ConnectionSlots, Slot};
-use super::eviction::EvictingPool;
-use super::in_flight::Running;
+use super::idle_eviction::EvictingPool;
 use super::movable_socket::Movable;
 use super::proxy_protocol::Proxies;
 use super::reserved_descriptors::SpareFiles;

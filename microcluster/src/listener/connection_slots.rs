@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::eviction::{EvictingPool, Lease};
-use super::in_flight::Running;
+use super::connection_drain::Running;
+use super::idle_eviction::{EvictingPool, Lease};
 use super::limits::Limits;
 use crate::api::{Admission, ConnectionSlot};
 use crate::fair_share::{ClientKey, FairShare, Share};

@@ -18,8 +18,8 @@ use hyper_util::server::conn::auto::Builder;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
+use super::connection_drain::QUIET_TIME;
 use super::connection_slots::Slot;
-use super::in_flight::QUIET_TIME;
 use super::limits::Limits;
 use super::stall_timeout::StallTimeout;
 use crate::api::{Api, ByteStream, Connection, OwnedStream};

@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
+use super::connection_drain::Running;
 use super::connection_slots::Slot;
-use super::in_flight::Running;
 
 /// The first bytes of an HTTP/2 client. Hyper has no timeout of its own until it can tell HTTP/2 from HTTP/1.1 by them.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::{Request, StatusCode};
 use serde::Deserialize;
 
-use super::settings::is_safe_url;
+use super::issuers_file::is_safe_url;
 use crate::http_client::{Web, WebError};
 
 /// The largest document of an issuer.

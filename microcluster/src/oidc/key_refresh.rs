@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::discovery::{self, Discovery, DiscoveryError};
 use super::jwks::{ALGORITHMS, Keys};
-use super::jwt::{Token, TokenError};
+use super::token_validation::{Token, TokenError};
 use crate::error::Chain;
 use crate::http_client::Web;
 use crate::state_dir::{MODE_PUBLIC, write_file};

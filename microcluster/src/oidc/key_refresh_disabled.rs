@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::jwt::{Token, TokenError};
+use super::token_validation::{Token, TokenError};
 
 /// Has no values, so the member behaves like any other that was started without issuers.
 #[derive(Debug)]

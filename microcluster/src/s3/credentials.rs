@@ -17,9 +17,9 @@ use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, Ht
 use object_store::{ClientOptions, CredentialProvider, StaticCredentialProvider};
 
 use super::FAIL_FAST;
+use super::endpoint_and_region::{SettingsError, Variable, amazon_domain, endpoint, is_set_to};
 use super::error::{Rejection, S3Error, element};
-use super::settings::{SettingsError, Variable, amazon_domain, endpoint, is_set_to};
-use super::transport::http_error;
+use super::signing_and_retries::http_error;
 use crate::error::{Chain, printable_path};
 use crate::http_client::Web;
 

@@ -29,9 +29,9 @@ use self::access_control::AccessControl;
 use self::credential::Credential;
 use self::failover::Contact;
 use self::live::Live;
-use super::context::Context;
 use super::output::{note, print, tell};
 use super::signals::Interruption;
+use super::target_selection::Context;
 
 /// Most bytes of a request of the page: its largest part is the text of a query.
 const BODY_MAX: usize = 1 << 20;

@@ -14,13 +14,13 @@ use serde::Serialize;
 use tempfile::NamedTempFile;
 use tokio::task::JoinSet;
 
-use super::context::Context;
 use super::duration::parse_duration;
 use super::exit_code::one_line;
 use super::output::{note, print, tell};
 use super::signals::Interruption;
 use super::status::evidence::Survey;
 use super::status::{problems, verdict};
+use super::target_selection::Context;
 use super::unresponsive;
 
 /// How long a member may take for one file.

@@ -13,9 +13,9 @@ use clap::Args;
 use clap::builder::RangedU64ValueParser;
 
 use super::console::Server;
-use super::context::Context;
 use super::output::{ClosedPipe, print};
 use super::signals::Interruption;
+use super::target_selection::Context;
 use cluster::Cluster;
 
 /// How often the demo looks for killed members.

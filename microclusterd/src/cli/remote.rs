@@ -7,7 +7,7 @@ mod endpoints;
 mod login;
 mod oauth;
 mod oidc;
-mod tokens;
+mod token_refresh;
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, IsTerminal, Write};
@@ -34,7 +34,7 @@ use super::restore::is_answered_yes;
 use super::secret_file;
 use endpoints::Endpoints;
 use login::LoginFlags;
-use tokens::{Account, Tokens};
+use token_refresh::{Account, Tokens};
 
 pub(super) use oidc::chosen_issuer;
 

@@ -1,7 +1,6 @@
 //! `microctl sql`: runs SQL statements and imports CSV files.
 
 mod activity;
-mod chunks;
 mod classify;
 mod export;
 mod go_daemon;
@@ -10,7 +9,8 @@ mod import;
 mod load;
 mod number;
 mod prompt;
-mod settings;
+mod prompt_pragmas;
+mod script_chunks;
 
 use std::io::{self, IsTerminal};
 use std::num::NonZeroUsize;

@@ -1,7 +1,7 @@
 //! `microctl users`: manages the people and services that access the cluster without being members.
 
 mod granted_access;
-mod groups;
+mod group_typos;
 mod sql;
 
 use std::time::Duration;
@@ -104,7 +104,7 @@ impl Add {
         let mut request = kind(self.name).groups(self.group);
         request.expire_after = self.expire_after;
         let secret = client.add_user(&request).await?;
-        groups::warn_of_typos(client, &request.name, &request.groups).await;
+        group_typos::warn_of_typos(client, &request.name, &request.groups).await;
         Ok(secret)
     }
 }

@@ -13,7 +13,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 
-use crate::auth::cache::{Cache, Key};
+use crate::auth::decision_cache::{Cache, Key};
 use crate::auth::requester::Requester;
 
 /// How long the verdict on a chain is reused, so that most requests verify no signature.

@@ -17,12 +17,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::auth::cache::{Cache, Key};
+use crate::auth::decision_cache::{Cache, Key};
 use crate::auth::requester::{MASTERS, Requester};
 use crate::kind::crd::Builtin;
 use crate::wire::api_error::{ApiError, Result, Subject};
+use crate::wire::name_syntax::is_dns_label;
 use crate::wire::object::is_deleting;
-use crate::wire::validation::is_dns_label;
 use authentication::{Authentication, CONFIG_MAP};
 use client::{Client, Purpose};
 use credentials::{Connection, Source};

@@ -3,12 +3,12 @@
 mod access_reviews;
 mod attributes;
 mod built_in_roles;
-mod cluster_roles;
 mod delegated;
 mod escalation;
 mod loader;
 mod node_authorizer;
-mod roles;
+mod role_aggregation;
+mod role_evaluation;
 mod rule;
 mod wildcard_roles;
 
@@ -21,7 +21,7 @@ use microcluster::db::{Consistency, Database};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::auth::authenticator::{Authorize, Verdict};
+use crate::auth::custom_auth::{Authorize, Verdict};
 use crate::auth::host_cluster::Host;
 use crate::auth::requester::Requester;
 use crate::kind::crd::Builtin;
@@ -31,9 +31,9 @@ use loader::Loader;
 pub(crate) use access_reviews::{REVIEWS, Review, ReviewKind, complete_review, user_info};
 pub(crate) use attributes::{Action, On};
 pub(crate) use built_in_roles::{BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, CustomKinds, KINDS, ROLES, built_in_roles};
-pub(crate) use cluster_roles::{Outdated, check_selectors, overwrite_warning};
 pub(crate) use escalation::check_grant;
-pub(crate) use roles::Roles;
+pub(crate) use role_aggregation::{Outdated, check_selectors, overwrite_warning};
+pub(crate) use role_evaluation::Roles;
 pub(crate) use rule::Rule;
 
 /// The version of the last change of a role, a binding or a CRD. After a restore, the roles can be others although none

@@ -2,7 +2,7 @@
 
 mod builtin;
 mod lazy_schema;
-mod names;
+mod name_conflicts;
 mod row;
 mod type_schema;
 mod validation;
@@ -20,7 +20,7 @@ use crate::wire::types::Type;
 use row::Row;
 
 pub(crate) use builtin::Builtin;
-pub(crate) use names::{accept, has_names, terminate};
+pub(crate) use name_conflicts::{accept, has_names, terminate};
 pub(crate) use row::Trait;
 pub(crate) use validation::{check, complete};
 pub(crate) use version::{Column, ColumnValue, KindVersion, Scale, Selectable};
@@ -133,7 +133,7 @@ impl Kind {
             is_namespaced: spec["scope"] == "Namespaced",
             versions,
             storage: storage.into(),
-            is_established: names::is_established(definition),
+            is_established: name_conflicts::is_established(definition),
             is_deleting: is_deleting(definition),
             builtin: None,
             row: None,

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::kind::crd::Selectable;
 use crate::wire::api_error::{ApiError, Result};
-use crate::wire::validation::{is_label_value, is_qualified_name};
+use crate::wire::name_syntax::{is_label_value, is_qualified_name};
 
 /// The conditions of one request on the objects of a kind. An object has to meet all of them.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -10,8 +10,8 @@ use microcluster::{Caller, ClientCertificates, State};
 use tokio::time::Instant;
 
 use crate::ApiServer;
-use crate::auth::authenticator::{Authenticate, SignIn};
 use crate::auth::client_ca::ClientCaFile;
+use crate::auth::custom_auth::{Authenticate, SignIn};
 use crate::auth::rbac::{Action, Rbac};
 use crate::auth::requester::Requester;
 use crate::kind::crd::Builtin;

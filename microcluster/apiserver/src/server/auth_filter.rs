@@ -15,15 +15,15 @@ use serde_json::Value;
 
 use crate::auth::admission_rules::Admission;
 use crate::auth::audit::{AuditPolicy, NotAllowed};
-use crate::auth::authenticator::{Authenticate, Authorize};
 use crate::auth::client_ca::ClientCaFile;
+use crate::auth::custom_auth::{Authenticate, Authorize};
 use crate::auth::host_cluster::Host;
 use crate::auth::non_resource_action::NonResourceAction;
 use crate::auth::rbac::{Action, Rbac, Review, Roles, complete_review};
 use crate::auth::requester::Requester;
 use crate::server::access::{Admitted, Checks, Identity, Proof};
 use crate::server::application_kinds::ApplicationKinds;
-use crate::server::handler::{self, Service};
+use crate::server::dispatch::{self, Service};
 use crate::server::health::health;
 use crate::server::websocket::Socket;
 use crate::store::objects::{NAMESPACES, Store};
@@ -124,7 +124,7 @@ impl AuthFilter {
             Err(failure)
                 if path == Path::Version && failure.code == StatusCode::FORBIDDEN && is_anonymous(caller, &parts) =>
             {
-                return handler::serve(&self.service, &state, path, parts, body).await;
+                return dispatch::serve(&self.service, &state, path, parts, body).await;
             }
             // The daemon writes the line into the audit log, and not too many of them.
             Err(failure) => return reject(failure, &parts),
@@ -186,15 +186,15 @@ impl AuthFilter {
         }
         if let Some(own_action) = own_action {
             parts.extensions.insert(user);
-            return handler::run(&self.service, &state, own_action, parts, body).await;
+            return dispatch::run(&self.service, &state, own_action, parts, body).await;
         }
         let Path::Resource(resource) = &path else {
             // Discovery depends on the user.
             parts.extensions.insert(user);
-            return handler::serve(&self.service, &state, path, parts, body).await;
+            return dispatch::serve(&self.service, &state, path, parts, body).await;
         };
         if let Some(reason) = self.service.exposure.hides(user.is_from_host, &resource.group, &resource.plural) {
-            let answer = handler::nothing(&format!("{}: {reason}", parts.uri.path()));
+            let answer = dispatch::nothing(&format!("{}: {reason}", parts.uri.path()));
             return respond(Ok(answer), Encoding::Json, &parts.headers);
         }
         if self.rbac.host.is_some()
@@ -222,7 +222,7 @@ impl AuthFilter {
             remarks: Arc::default(),
         });
         parts.extensions.insert(admission.clone());
-        let mut response = handler::serve(&self.service, &state, path, parts, body).await;
+        let mut response = dispatch::serve(&self.service, &state, path, parts, body).await;
         let Admission { action, remarks, .. } = &*admission;
         let remarks = std::mem::take(&mut *remarks.lock());
         add_warnings(response.headers_mut(), &remarks.warnings);

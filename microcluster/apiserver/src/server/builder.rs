@@ -22,7 +22,7 @@ use tower::{Layer, Service as TowerService};
 
 use crate::auth::admission_rules::Admit;
 use crate::auth::audit::AuditPolicy;
-use crate::auth::authenticator::{Authenticate, Authorize, Question, SignIn, Verdict};
+use crate::auth::custom_auth::{Authenticate, Authorize, Question, SignIn, Verdict};
 #[cfg(feature = "kube")]
 use crate::auth::object_action::Invocation;
 use crate::auth::requester;
@@ -30,11 +30,12 @@ use crate::auth::requester::Requester;
 use crate::kind::crd::Builtin;
 use crate::server::application_kinds::{self, Kinds};
 use crate::server::auth_filter::AuthFilter;
+use crate::server::dispatch::Service;
 use crate::server::endpoint;
-use crate::server::handler::Service;
 use crate::server::settings::{SERVER, Settings, listen_address};
 use crate::server::{
-    application_routes, daemon_errors, garbage_collector, member_tasks, role_controller, status_controller, user_access,
+    access_withdrawal, application_routes, daemon_errors, garbage_collector, member_tasks, role_controller,
+    status_controller,
 };
 use crate::store::kinds::{priority_classes, services};
 #[cfg(feature = "kube")]
@@ -311,7 +312,7 @@ impl From<ApiServer> for Module {
             .endpoint(Endpoint::new("address").get(action(address_show).proxy_target()))
             .endpoint(
                 Endpoint::new("certificates")
-                    .get(action(user_access::certificates_list).access(Access::group("admins"))),
+                    .get(action(access_withdrawal::certificates_list).access(Access::group("admins"))),
             )
             .endpoint(Endpoint::new("endpoint").get(action(endpoint::endpoint_show).proxy_target()))
             .endpoint(Endpoint::new("kinds").get(kinds_list))
@@ -330,7 +331,7 @@ impl From<ApiServer> for Module {
             .credential_table("apiserver_certificates")
             .access_query(objects::ACCESS)
             .access_query(objects::CERTIFICATE_ACCESS)
-            .on_user_removal(user_access::withdraw)
+            .on_user_removal(access_withdrawal::withdraw)
             .history(&auth_filter.service.history)
             .shared(auth_filter.clone())
             .part(Arc::new(api.kinds))

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::auth::authenticator::Check;
 use crate::auth::client_ca::ClientCaFile;
+use crate::auth::custom_auth::Check;
 use crate::auth::host_cluster::Host;
 use crate::server::auth_filter::AuthFilter;
 use crate::verb::paths::POST_START_CHECK;

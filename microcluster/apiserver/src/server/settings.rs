@@ -8,7 +8,7 @@ use microcluster::axum::http::uri::Authority;
 use microcluster::client::Address;
 use serde_json::{Value, json};
 
-use crate::auth::authenticator::Check;
+use crate::auth::custom_auth::Check;
 use crate::auth::host_cluster::HostCluster;
 
 /// The name of the server, for `microctl servers` and `microctl certificates`.

@@ -8,7 +8,7 @@ use microcluster::State;
 use serde_json::{Value, json};
 
 use crate::kind::crd::DEFINITIONS;
-use crate::server::handler::Service;
+use crate::server::dispatch::Service;
 use crate::store::kinds::quotas;
 use crate::store::kinds::signing_requests::{self, REQUESTS};
 use crate::store::objects::{QUOTAS, Store};

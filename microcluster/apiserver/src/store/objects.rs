@@ -1,7 +1,7 @@
 //! Stores objects in the replicated database. Each write is one conditional statement or a short batch, so that it does
 //! not contend with writes to other kinds as a closure transaction would.
 
-mod admission;
+mod admission_configuration;
 mod aggregation;
 mod certificates;
 mod changes;
@@ -9,9 +9,9 @@ mod computed;
 mod crds;
 mod list;
 mod owner_references;
-mod quotas;
+mod quota_enforcement;
 mod service_accounts;
-mod services;
+mod service_allocations;
 mod storage_versions;
 mod watch_source;
 
@@ -36,7 +36,7 @@ pub(crate) use changes::{ObjectEvent, TextKey, follow_topics, history, topic};
 pub(crate) use computed::{Computed, Writer};
 pub(crate) use list::{Key, Page, Query};
 pub(crate) use owner_references::{Collectable, Dependent, Found, Left};
-pub(crate) use quotas::{Charge, QUOTAS, Snapshot};
+pub(crate) use quota_enforcement::{Charge, QUOTAS, Snapshot};
 pub(crate) use service_accounts::{ACCOUNTS, AccountState};
 pub(crate) use watch_source::Changes;
 
@@ -164,7 +164,7 @@ impl Condition {
                  WHERE resource = '{DEFINITIONS}' AND namespace = '' AND name <> ?3 \
                  AND substr(name, instr(name, '.')) = substr(?3, instr(?3, '.')) AND version > {version})"
             ),
-            Condition::AddressesFree => services::ADDRESSES_FREE.to_owned(),
+            Condition::AddressesFree => service_allocations::ADDRESSES_FREE.to_owned(),
         }
     }
 }
@@ -234,7 +234,7 @@ impl Store {
         if let Some(computed) = self.computed(place.resource) {
             return computed.create(place, &body).await;
         }
-        let condition = condition.to_sql() + &quotas::condition(charge.as_ref(), 6);
+        let condition = condition.to_sql() + &quota_enforcement::condition(charge.as_ref(), 6);
         let sql = format!(
             "INSERT INTO apiserver_objects (resource, namespace, name, uid, version, deleting, body) \
              SELECT ?1, ?2, ?3, ?4, (SELECT max(version) FROM apiserver_changes) + 1, 0, ?5 WHERE {condition} \
@@ -243,7 +243,7 @@ impl Store {
              ON CONFLICT DO NOTHING RETURNING version"
         );
         let statement = at(&sql, place).bind(uid).bind(body);
-        Ok(version(self.database.batch(quotas::charged(statement, place, charge)).await?))
+        Ok(version(self.database.batch(quota_enforcement::charged(statement, place, charge)).await?))
     }
 
     /// Replaces an object that still has the version `from`, and returns its new version. `None` if it has changed.
@@ -269,10 +269,10 @@ impl Store {
             "UPDATE apiserver_objects \
              SET version = (SELECT max(version) FROM apiserver_changes) + 1, body = ?5, deleting = ?6 \
              WHERE resource = ?1 AND namespace = ?2 AND name = ?3 AND version = ?4 AND {} RETURNING version",
-            condition.to_sql() + &quotas::condition(charge.as_ref(), 7)
+            condition.to_sql() + &quota_enforcement::condition(charge.as_ref(), 7)
         );
         let statement = at(&sql, place).bind(from as i64).bind(body).bind(i64::from(deleting));
-        Ok(version(self.database.batch(quotas::charged(statement, place, charge)).await?))
+        Ok(version(self.database.batch(quota_enforcement::charged(statement, place, charge)).await?))
     }
 
     /// Deletes an object that still has the version `from`. `false` if it has changed. With the last object of a kind

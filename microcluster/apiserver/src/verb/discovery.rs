@@ -10,7 +10,7 @@ use crate::kind::crd::{CLUSTER_GROUP, Kind, KindVersion, Write};
 use crate::store::kinds::pods::PODS;
 use crate::store::kinds::signing_requests;
 use crate::store::objects::{ACCOUNTS, NAMESPACES};
-use crate::verb::catalog::Catalog;
+use crate::verb::kind_snapshot::Catalog;
 use crate::wire::object::api_version;
 
 const VERBS: [&str; 8] = ["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"];

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use crate::kind::crd::Column;
 use crate::kind::selector::Selector;
-use crate::kind::table;
+use crate::kind::table_output;
 use crate::store::objects::{Freshness, Key, Page, Query, Store, Stored};
 use crate::verb::served_version::Served;
 use crate::wire::api_error::{ApiError, Result};
@@ -142,7 +142,7 @@ fn items(served: &Served, form: Form, parameters: &Parameters) -> Result<Items> 
 /// The columns of a kind beside the name.
 pub(crate) fn columns(served: &Served) -> Vec<Column> {
     let declared = &served.version().columns;
-    if declared.is_empty() { vec![table::age()] } else { declared.clone() }
+    if declared.is_empty() { vec![table_output::age()] } else { declared.clone() }
 }
 
 fn token(version: u64, after: &Key) -> String {
@@ -189,9 +189,9 @@ impl Listing {
                     text.extend(self.served.text(object)?);
                     continue;
                 }
-                Items::Metadata(meta) => table::metadata_only(&self.served.show(object)?, meta),
+                Items::Metadata(meta) => table_output::metadata_only(&self.served.show(object)?, meta),
                 Items::Rows { meta, columns, include } => {
-                    table::row(self.served.show(object)?, columns, *include, meta)
+                    table_output::row(self.served.show(object)?, columns, *include, meta)
                 }
             };
             // Writes to memory do not fail.
@@ -214,7 +214,7 @@ impl Listing {
                 format!("{{\"kind\":\"{kind}\",\"apiVersion\":\"meta.k8s.io/{meta}\",\"items\":[")
             }
             Items::Rows { meta, columns, .. } => {
-                let header = table::header(columns);
+                let header = table_output::header(columns);
                 format!(
                     "{{\"kind\":\"Table\",\"apiVersion\":\"meta.k8s.io/{meta}\",\
                      \"columnDefinitions\":{header},\"rows\":["

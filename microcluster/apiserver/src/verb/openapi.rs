@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::kind::crd::{Kind, KindVersion, Write};
-use crate::verb::catalog::Catalog;
+use crate::verb::kind_snapshot::Catalog;
 use crate::wire::object::as_map;
 
 pub(crate) use v2::{Format, version_2};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use microcluster::State;
 
-use crate::verb::catalog::Catalog;
 use crate::verb::discovery::{all_groups, all_versions};
+use crate::verb::kind_snapshot::Catalog;
 
 /// How the name of a post-start hook's check begins in the daemon, whose names cannot contain a slash.
 pub(crate) const POST_START_CHECK: &str = "poststarthook.";

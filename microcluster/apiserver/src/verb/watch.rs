@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
 use crate::kind::selector::Selector;
-use crate::kind::table;
+use crate::kind::table_output;
 use crate::store::objects::{Changes, Freshness, Key, ObjectEvent, Query, Store, Stored};
 use crate::verb::list::columns;
 use crate::verb::served_version::Served;
@@ -253,10 +253,10 @@ impl Watching {
     fn shown(&mut self, object: Value, include: IncludeObject) -> Value {
         match self.form {
             Form::Object | Form::Groups(_) => object,
-            Form::Metadata(meta) => table::metadata_only(&object, meta),
+            Form::Metadata(meta) => table_output::metadata_only(&object, meta),
             Form::Table(meta) => {
                 let is_first = !std::mem::replace(&mut self.has_header, true);
-                table::single(object, &columns(&self.served), include, meta, is_first)
+                table_output::single(object, &columns(&self.served), include, meta, is_first)
             }
         }
     }

@@ -4,7 +4,7 @@ pub(crate) mod admission;
 mod admission_plugins;
 mod apply;
 mod binding_and_eviction;
-mod crds;
+mod crd_lifecycle;
 mod create;
 mod decode;
 mod delete;

@@ -4,7 +4,7 @@
 use microcluster_client::Empty;
 
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::errors::of_given_sql;
+use crate::api::error_status::of_given_sql;
 use crate::api::extract::Flags;
 use crate::error::{Error, Result};
 use crate::state::State;

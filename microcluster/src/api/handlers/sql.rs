@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use crate::api::envelope::{ApiResponse, json_response};
-use crate::api::errors::of_given_sql;
+use crate::api::error_status::of_given_sql;
 use crate::api::extract::{Body, Flags};
 use crate::api::sql_access::CallerDatabase;
 use crate::backup::Restores;

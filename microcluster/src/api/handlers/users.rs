@@ -10,11 +10,11 @@ use microcluster_client::{
     TablePattern, UserRecord, UserRemoval, UserRequest, WhoAmI,
 };
 
-use crate::api::authentication::{SESSION_COOKIE, issued_token};
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName};
+use crate::api::user_authentication::{SESSION_COOKIE, issued_token};
 use crate::cluster::{SESSION_TIME, UserError};
 use crate::error::{Error, Result};
 use crate::oidc::Issuers;

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::encryption::{Encryption, ID_END};
 use super::object_names::Full;
 use super::{BackupBucket, BucketError};
-use crate::backup::identity::Identity;
+use crate::backup::cluster_identity::Identity;
 use crate::s3::{Object, Rejection, S3Error};
 
 pub(super) const OWNER: &str = "cluster.json";

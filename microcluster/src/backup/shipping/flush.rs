@@ -7,11 +7,11 @@ use tokio::time::timeout;
 
 use super::ledger::Ledger;
 use super::log::{Next, Sent};
+use super::prefix_takeover::Fit;
 use super::status::Known;
-use super::takeover::Fit;
 use super::{RETRY_DELAY, ShipError, Shipping};
 use crate::backup::bucket::Encryption;
-use crate::backup::identity::Identity;
+use crate::backup::cluster_identity::Identity;
 use crate::cluster::Node;
 use crate::error::{Chain, Error};
 

@@ -7,7 +7,7 @@ use microcluster_client::BackupIncident;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::bucket::{BackupBucket, Run};
-use crate::backup::identity::{Identity, random_id};
+use crate::backup::cluster_identity::{Identity, random_id};
 use crate::cluster::Node;
 use crate::db::{self, Consistency};
 

@@ -6,7 +6,7 @@ use super::ledger::Ledger;
 use super::retention::expired;
 use super::{ShipError, Shipper, Shipping, sleep_unless_requested};
 use crate::backup::bucket::{Coverage, Full, Owner, timestamp};
-use crate::backup::identity::{Identity, random_id};
+use crate::backup::cluster_identity::{Identity, random_id};
 use crate::s3::Object;
 
 /// The leader lists the full backups once per this many checks of the owner.

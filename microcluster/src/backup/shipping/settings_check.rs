@@ -8,7 +8,7 @@ use microcluster_client::{BucketSettings, BucketStatus, Name};
 use tokio::time::Instant;
 
 use super::Shipping;
-use crate::backup::identity::Identity;
+use crate::backup::cluster_identity::Identity;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::{Node, fan_out};
 use crate::db::{Consistency, Status};

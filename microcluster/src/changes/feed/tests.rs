@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use rusqlite::Connection;
 
-use super::plan::{end_others, plan};
 use super::table::TableError;
+use super::trigger_repair::{end_others, plan};
 use crate::fuzz::cases;
 
 /// Tables of every kind, each with the columns `a`, `b` and `c`, which random statements write.

@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::oauth::{Flow, OAuthClient, OAuthError, Rejection, form};
-use super::tokens::{Account, Tokens};
+use super::token_refresh::{Account, Tokens};
 use crate::cli::console::has_desktop;
 use crate::cli::exit_code::one_line;
 use crate::cli::output::note;

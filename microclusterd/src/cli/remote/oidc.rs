@@ -8,7 +8,7 @@ use microcluster_client::{Client, Fingerprint, HostAddress, Issuer, Name, Secret
 use super::Remote;
 use super::endpoints::Endpoints;
 use super::login::LoginFlags;
-use super::tokens::Account;
+use super::token_refresh::Account;
 use crate::cli::exit_code::Usage;
 use crate::cli::output::note;
 

@@ -21,8 +21,8 @@ use clap::{Args, ValueEnum};
 use microcluster_client::{Client, SqlRequest, SqlResult, SqlResults};
 use serde_json::{Value, json};
 
-use super::chunks::REQUEST_BYTES_MAX;
 use super::load::{Load, place};
+use super::script_chunks::REQUEST_BYTES_MAX;
 use super::{Form, hints, print_results};
 use crate::cli::output::note;
 use crate::escape;

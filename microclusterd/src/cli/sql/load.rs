@@ -10,8 +10,8 @@ use microcluster_client::text::Reader;
 use microcluster_client::{Client, Error, SqlRequest, SqlResult, SqlResultType, SqlResults};
 use serde_json::Value;
 
-use super::chunks::{Chunk, Chunker, REQUEST_BYTES_MAX};
 use super::classify::reject_invalid_in;
+use super::script_chunks::{Chunk, Chunker, REQUEST_BYTES_MAX};
 use super::{Form, hints, print_results, run};
 use crate::cli::output::{note, tell};
 use crate::cli::progress::Progress;

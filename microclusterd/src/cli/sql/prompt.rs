@@ -11,7 +11,7 @@ use microcluster_client::{Client, ClusterName};
 use rustyline::error::ReadlineError;
 use rustyline::{Config, DefaultEditor};
 
-use super::settings::Settings;
+use super::prompt_pragmas::Settings;
 use super::{Form, unless_interrupted};
 use crate::cli::exit_code::one_line;
 use crate::cli::output::{ClosedPipe, note, tell};

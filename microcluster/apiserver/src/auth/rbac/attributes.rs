@@ -7,7 +7,7 @@ use microcluster::axum::http::Method;
 use microcluster::axum::http::request::Parts;
 use percent_encoding::percent_decode_str;
 
-use crate::auth::authenticator::Question;
+use crate::auth::custom_auth::Question;
 use crate::auth::requester::Requester;
 use crate::wire::api_error::{ApiError, Subject};
 use crate::wire::request::{Parameters, Path, ResourcePath};

@@ -5,8 +5,8 @@ use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::built_in_roles::GROUP;
-use super::cluster_roles::has_expressions;
-use super::roles::Binding;
+use super::role_aggregation::has_expressions;
+use super::role_evaluation::Binding;
 use super::{Action, Rbac, Rule};
 use crate::auth::requester::Requester;
 use crate::wire::api_error::{ApiError, Result, Subject};

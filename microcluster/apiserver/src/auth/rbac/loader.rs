@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::access_reviews::REVIEWS;
 use super::built_in_roles::CustomKinds;
 use super::built_in_roles::KINDS;
-use super::roles::{Roles, RolesBuilder};
+use super::role_evaluation::{Roles, RolesBuilder};
 use crate::kind::crd::{Builtin, DEFINITIONS};
 
 /// Read from the same snapshot as the roles, because a restore can bring back roles from before the migration.

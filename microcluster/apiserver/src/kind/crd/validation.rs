@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::{Builtin, Kind, Names};
 use crate::kind::conversion::ConversionWebhook;
+use crate::wire::name_syntax::{DNS_1035_LABEL, MIXED_CASE, dns_name_fault, is_dns_label, reject, supported_values};
 use crate::wire::object::{items, map, text};
-use crate::wire::validation::{DNS_1035_LABEL, MIXED_CASE, dns_name_fault, is_dns_label, reject, supported_values};
 use crate::{Cause, FieldError};
 
 /// Sets what a definition may leave out.
@@ -88,8 +88,8 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
         );
         report("spec.versions", Cause::Invalid, &message);
     }
-    if let Some(old) = old.filter(|old| super::names::is_established(old)) {
-        if super::names::has_usable_bundle(old) && !super::names::has_usable_bundle(definition) {
+    if let Some(old) = old.filter(|old| super::name_conflicts::is_established(old)) {
+        if super::name_conflicts::has_usable_bundle(old) && !super::name_conflicts::has_usable_bundle(definition) {
             let message = "unable to load root certificates: it must contain a PEM certificate";
             report("spec.conversion.webhookClientConfig.caBundle", Cause::Invalid, message);
         }

@@ -4,10 +4,10 @@ use serde_json::Value;
 
 use super::lazy_schema::LazySchema;
 use crate::wire::json_path::JsonPath;
+use crate::wire::name_syntax::reject;
 use crate::wire::nesting_limit::DEPTH_MAX;
 use crate::wire::object::{items, text};
 use crate::wire::template::Template;
-use crate::wire::validation::reject;
 use crate::{Cause, FieldError, Schema};
 
 /// One version of a kind.

@@ -11,7 +11,7 @@ use super::keywords::{Place, Reader, Source};
 use super::node::{Definition, Node};
 use crate::Cause;
 use crate::wire::field_path::Path;
-use crate::wire::validation::{reject, supported_values};
+use crate::wire::name_syntax::{reject, supported_values};
 
 pub(super) const KEYWORD: &str = "x-kubernetes-validations";
 

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::cel_rules::KEYWORD;
 use super::node::{Additional, Definition, FieldRule, Kind, Limits, List, Node};
 use crate::wire::field_path::Path;
+use crate::wire::name_syntax::reject;
 use crate::wire::object::map;
-use crate::wire::validation::reject;
 use crate::{Cause, FieldError};
 
 /// The largest request, in bytes.

@@ -7,7 +7,7 @@ use super::keywords::{Reader, Source};
 use super::node::{Limits, Node};
 use crate::Cause;
 use crate::wire::field_path::Path;
-use crate::wire::validation::reject;
+use crate::wire::name_syntax::reject;
 
 /// Keywords that belong to the schema around the alternatives, with Kubernetes' word for their absence.
 const OUTSIDE: [(&str, &str); 13] = [

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::node::{Additional, Node};
 use super::{cel_rules, list_types, prune, validation};
 use crate::wire::field_path::Path;
-use crate::wire::validation::reject;
+use crate::wire::name_syntax::reject;
 use crate::{Cause, FieldError};
 
 /// The most bytes that defaults add to an object. A default for the elements of a list counts for each of them, so a

@@ -6,7 +6,7 @@ use microcluster_rules::Pattern;
 use serde_json::{Map, Value};
 
 use crate::wire::field_path::Path;
-use crate::wire::validation::reject;
+use crate::wire::name_syntax::reject;
 use crate::{Cause, FieldError};
 
 /// One schema, and where it stands.

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::node::{List, Node};
-use crate::kind::metadata::{self, wrong_types};
+use crate::kind::metadata_validation::{self, wrong_types};
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::field_path::Path;
+use crate::wire::name_syntax::{DNS_1035_LABEL, DNS_LABEL, MIXED_CASE, is_dns_label, path_segment_fault, reject};
 use crate::wire::object::{name, text};
-use crate::wire::validation::{DNS_1035_LABEL, DNS_LABEL, MIXED_CASE, is_dns_label, path_segment_fault, reject};
 use crate::{Cause, FieldError};
 
 /// What is wrong with an object, unless its former state was wrong in such a way too: then a request may change other
@@ -118,7 +118,9 @@ pub(super) fn check_metadata(value: &Value, path: &Path<'_>, errors: &mut Vec<Fi
     if name(&object).is_empty() {
         object["metadata"]["name"] = "unnamed".into();
     }
-    let faults = metadata::check(&object, true).into_iter().chain(metadata::check_finalizers(&object, None));
+    let faults = metadata_validation::check(&object, true)
+        .into_iter()
+        .chain(metadata_validation::check_finalizers(&object, None));
     errors.extend(faults.map(|error| {
         let field = error.field.strip_prefix("metadata.").unwrap_or(&error.field);
         Path::Field(path, field).error(error.cause, error.message.as_str())

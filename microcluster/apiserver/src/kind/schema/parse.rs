@@ -8,7 +8,7 @@ use super::keywords::{Level, Place, Reader, Source};
 use super::node::{Additional, Definition, Kind, List, Node};
 use super::{cel_rules, combinators, constraints, structural};
 use crate::wire::field_path::Path;
-use crate::wire::validation::supported_values;
+use crate::wire::name_syntax::supported_values;
 use crate::{Cause, FieldError};
 
 /// What a value takes beside its text.

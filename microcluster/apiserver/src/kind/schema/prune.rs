@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::node::{Additional, Node};
-use crate::kind::metadata::is_field;
+use crate::kind::metadata_validation::is_field;
 use crate::wire::field_path::Path;
 
 pub(super) fn prune(root: &Node, object: &mut Value) -> Vec<String> {

@@ -8,7 +8,7 @@ use super::keywords::{Level, Place, Reader, Source};
 use super::node::{Additional, Kind, List, Node};
 use crate::Cause;
 use crate::wire::field_path::Path;
-use crate::wire::validation::{reject, supported_values};
+use crate::wire::name_syntax::{reject, supported_values};
 
 /// Keywords of JSON Schema and OpenAPI that definitions must not use.
 const UNSUPPORTED: [&str; 7] =

@@ -6,7 +6,7 @@ use super::node::{Bound, Kind, Limits, Node, Sizes, is_whole};
 use super::old_values::{OldItems, is_unchanged};
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::field_path::Path;
-use crate::wire::validation::{reject, supported_values};
+use crate::wire::name_syntax::{reject, supported_values};
 use crate::{Cause, FieldError};
 
 /// The most values that an error lists.

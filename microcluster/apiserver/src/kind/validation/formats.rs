@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use jiff::tz::TimeZone;
 
-use crate::wire::validation::{is_dns_label, is_dns_name, is_label_value, is_qualified_name};
+use crate::wire::name_syntax::{is_dns_label, is_dns_name, is_label_value, is_qualified_name};
 
 /// The fields of a cron schedule: the lowest value, the highest, and the names of the values from the lowest on.
 const CRON_FIELDS: [(u32, u32, &str); 5] = [

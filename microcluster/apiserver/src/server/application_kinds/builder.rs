@@ -17,8 +17,8 @@ use crate::store::source::AnySource;
 use crate::store::source::Source;
 #[cfg(feature = "kube")]
 use crate::wire::admission_error::Refused;
+use crate::wire::name_syntax::is_dns_label;
 use crate::wire::object::{map, name};
-use crate::wire::validation::is_dns_label;
 
 /// The kinds that a module adds to the daemon's API server, with their admission rules, conversions and actions.
 ///

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::Own;
 use crate::kind::crd::has_names;
-use crate::server::handler::{self, Service};
+use crate::server::dispatch::{self, Service};
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{map, name, text};
 use crate::wire::offload;
@@ -95,7 +95,7 @@ async fn call(
     let wrong = |error: &dyn std::fmt::Display| ApiError::internal(format!("cannot call the API server: {error}"));
     let request = Request::builder().method(method).uri(path).body(body).map_err(|error| wrong(&error))?;
     let (parts, body) = request.into_parts();
-    let response = offload::spare(handler::serve(service, state, Path::parse(path), parts, body)).await;
+    let response = offload::spare(dispatch::serve(service, state, Path::parse(path), parts, body)).await;
     let status = response.status();
     let body = to_bytes(response.into_body(), RESPONSE_MAX).await.map_err(|error| wrong(&error))?;
     Ok((status, serde_json::from_slice(&body).unwrap_or_default()))

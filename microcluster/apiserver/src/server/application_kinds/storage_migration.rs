@@ -2,7 +2,7 @@
 
 use microcluster::State;
 
-use crate::server::handler::Service;
+use crate::server::dispatch::Service;
 use crate::store::objects::{Key, Store};
 use crate::verb::served_version::Served;
 use crate::wire::api_error::Result;

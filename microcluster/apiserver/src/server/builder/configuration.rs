@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use microcluster::{Result, State};
 
 use super::ApiServer;
-use crate::auth::authenticator::Check;
+use crate::auth::custom_auth::Check;
 use crate::auth::host_cluster::HostCluster;
 use crate::server::settings::ServerVersion;
 

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use crate::kind::crd::Kind;
 use crate::store::objects::{Condition, Freshness, Left, NAMESPACES, Place, Store};
 use crate::wire::api_error::{ApiError, Result, Subject};
+use crate::wire::name_syntax::is_dns_label;
 use crate::wire::object::{is_deleting, map, name, now, uid};
-use crate::wire::validation::is_dns_label;
 use crate::{Cause, FieldError};
 
 /// Namespaces that clients rely on.

@@ -7,7 +7,7 @@ use microcluster::axum::body::Bytes;
 use serde_json::{Value, json};
 
 use super::{info, metadata_schemas, paths_of, schemas_of};
-use crate::verb::catalog::Catalog;
+use crate::verb::kind_snapshot::Catalog;
 use crate::wire::object::as_map;
 use crate::wire::protobuf::write_openapi;
 use crate::wire::response::compressed;

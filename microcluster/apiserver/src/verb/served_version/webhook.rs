@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::Served;
-use crate::kind::metadata;
+use crate::kind::metadata_validation;
 use crate::store::objects::Stored;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::text;
@@ -56,7 +56,7 @@ impl Served {
         for object in &mut converted {
             let wrong =
                 |failure| ApiError::internal(format!("the conversion webhook returned invalid metadata: {failure}"));
-            metadata::normalize(object).map_err(wrong)?;
+            metadata_validation::normalize(object).map_err(wrong)?;
             self.fit(object);
         }
         Ok(converted)

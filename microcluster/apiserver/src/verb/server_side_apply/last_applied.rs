@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::Conflicts;
 use super::compare::{compare, named};
-use crate::kind::metadata::has_long_annotations;
+use crate::kind::metadata_validation::has_long_annotations;
 use crate::verb::served_version::Served;
 use crate::wire::object::text;
 

@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use crate::auth::admission_rules::Admission;
 use crate::kind::crd::Kind;
-use crate::verb::registry::Registry;
+use crate::verb::kind_registry::Registry;
 use crate::wire::api_error::Result;
 use crate::wire::limits::without_place;
 use configuration::{Configuration, GROUP, Mutator};

@@ -9,7 +9,7 @@ use super::disruption_budgets::{self, Disruption};
 use super::pipeline::{Current, Origin, Pipeline};
 use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
-use crate::kind::metadata;
+use crate::kind::metadata_validation;
 use crate::store::kinds::pods;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{is_deleting, map, text};
@@ -51,7 +51,7 @@ pub(crate) async fn bind(
                 map(&mut new["metadata"], field).insert(key.clone(), value.clone());
             }
         }
-        metadata::normalize(&mut new)?;
+        metadata_validation::normalize(&mut new)?;
         let (part, origin) = (Subresource::Binding, &Origin::Sent);
         let steps = Pipeline { target, part, options: &options, current: Some(&current), origin };
         if steps.run(new).await?.written().is_some() {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::kind::metadata;
+use crate::kind::metadata_validation;
 use crate::kind::schema::Nulls;
 use crate::store::kinds;
 use crate::store::objects::Stored;
@@ -98,7 +98,7 @@ pub(super) fn drop_unknown(
 /// Checks the types of the metadata, drops unknown fields, and returns their paths.
 pub(super) fn prune(served: &Served, object: &mut Value) -> Result<Vec<String>> {
     kinds::check_input(&served.kind, object)?;
-    let mut unknown = metadata::normalize(object)?;
+    let mut unknown = metadata_validation::normalize(object)?;
     unknown.extend(served.version().schema.prune(object));
     Ok(unknown)
 }

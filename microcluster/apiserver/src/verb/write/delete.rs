@@ -6,14 +6,14 @@ use std::sync::Arc;
 use microcluster::axum::http::StatusCode;
 use serde_json::{Value, json};
 
-use super::crds;
+use super::crd_lifecycle;
 use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::crd::{self, Kind, Trait};
 use crate::kind::selector::Selector;
 use crate::store::kinds::pods::{self, PODS};
 use crate::store::kinds::{namespaces, priority_classes};
 use crate::store::objects::{CLEANUP, Freshness, NAMESPACES, Page, Place, Store, Stored};
-use crate::verb::registry::read_kind;
+use crate::verb::kind_registry::read_kind;
 use crate::verb::served_version::Served;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{finalizers, is_deleting, map, parse_time, text, timestamp};
@@ -199,7 +199,7 @@ pub(crate) async fn release(target: &Target, stored: &Stored, change: impl FnOnc
     let body = target.served.to_body(&object, Some(stored))?;
     let place = target.place(&stored.name);
     let is_replaced = target.store.replace(place, stored.version, is_deleting(&object), body).await?.is_some();
-    if is_replaced && crds::is_emptying(target, &object) {
+    if is_replaced && crd_lifecycle::is_emptying(target, &object) {
         delete_objects(&target.store, &stored.name).await?;
     }
     Ok(is_replaced)
@@ -209,7 +209,7 @@ pub(crate) async fn release(target: &Target, stored: &Stored, change: impl FnOnc
 pub(super) async fn remove(target: &Target, stored: &Stored) -> Result<bool> {
     let is_deleted = target.store.delete(target.place(&stored.name), stored.version).await?;
     if is_deleted && target.served.kind.is_deleting {
-        crds::accept_again(&target.store, &target.served.kind.group).await?;
+        crd_lifecycle::accept_again(&target.store, &target.served.kind.group).await?;
     }
     Ok(is_deleted)
 }
@@ -220,7 +220,7 @@ pub(super) async fn delete_objects(store: &Store, resource: &str) -> Result<()> 
     while store.clean_up(resource).await? > 0 {}
     match read_kind(store, resource).await? {
         Some(kind) => mark_all(store, kind).await,
-        None => crds::accept_again(store, resource.split_once('.').map_or("", |(_, group)| group)).await,
+        None => crd_lifecycle::accept_again(store, resource.split_once('.').map_or("", |(_, group)| group)).await,
     }
 }
 
@@ -305,7 +305,7 @@ pub(super) async fn delete_stored(target: &Target, stored: &Stored, options: &De
         map(&mut object, "metadata").insert("resourceVersion".into(), version.to_string().into());
     }
     // A repeated deletion continues after a crash.
-    if crds::is_emptying(target, &object) {
+    if crd_lifecycle::is_emptying(target, &object) {
         delete_objects(&target.store, name).await?;
     }
     Ok(Some(object))

@@ -8,7 +8,7 @@ use super::pipeline::{Current, Origin, Pipeline};
 use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::crd::Kind;
-use crate::kind::metadata;
+use crate::kind::metadata_validation;
 use crate::store::kinds;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::patch::{OPERATIONS_MAX, apply, merge};
@@ -56,7 +56,7 @@ pub(crate) async fn patch(
         set_namespace(&target.namespace, &mut new)?;
         let mut warnings: Vec<String> = target.served.deprecation().into_iter().collect();
         warnings.extend(unknown_of_patch(target, &mut new, edit, options.field_validation)?);
-        warnings.extend(metadata::unite_owners(&mut new));
+        warnings.extend(metadata_validation::unite_owners(&mut new));
         current.check_versions(target, &new)?;
         let steps = Pipeline { target, part, options: &options, current: Some(&current), origin: &origin };
         if let Some(changed) = steps.run(new).await?.written() {

@@ -8,19 +8,19 @@ use serde_json::Value;
 use super::decode::{apply_defaults, check_depth};
 use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
-use super::{admission, admission_plugins, crds, delete};
+use super::{admission, admission_plugins, crd_lifecycle, delete};
 use crate::kind::crd::{self, Trait};
-use crate::kind::metadata;
+use crate::kind::metadata_validation;
 use crate::kind::pod_warnings::pod_warnings;
 use crate::kind::schema::Nulls;
 use crate::store::kinds::{self, compute_resources, namespaces, server_fields, services, signing_requests};
 use crate::store::objects::{Condition, Freshness, Stored};
 use crate::verb::server_side_apply::{is_same, record};
 use crate::wire::api_error::{ApiError, Result, Subject};
+use crate::wire::name_syntax::reject;
 use crate::wire::object::{self, as_map, copy, finalizers, is_deleting, name, text, timestamp};
 use crate::wire::request::WriteParameters;
 use crate::wire::response::Written;
-use crate::wire::validation::reject;
 use crate::{Cause, FieldError};
 
 /// The fields of the metadata that only the server sets.
@@ -157,7 +157,7 @@ impl Pipeline<'_> {
                 None => {}
             }
             if kind.is_definition() {
-                crds::keep_finalizer(old, object);
+                crd_lifecycle::keep_finalizer(old, object);
             }
             return server_fields::update(kind, object, old, self.part.subresource());
         }
@@ -167,7 +167,7 @@ impl Pipeline<'_> {
         fields.insert("uid".into(), object::uid().into());
         fields.insert("creationTimestamp".into(), timestamp(now).into());
         fields.extend(kind.has_generation().then(|| ("generation".into(), 1.into())));
-        metadata::generate_name(object);
+        metadata_validation::generate_name(object);
         if version.has_status && !kind.has(Trait::CreatedWithStatus) {
             as_map(object).remove("status");
             let has_defaults = !matches!(self.origin, Origin::OtherKind(_));
@@ -227,9 +227,9 @@ impl Pipeline<'_> {
         if let Origin::OtherKind(error) = self.origin {
             errors.push(error.clone());
         }
-        errors.extend(metadata::check(new, kind.has_free_names));
+        errors.extend(metadata_validation::check(new, kind.has_free_names));
         if !kind.is_builtin() {
-            errors.extend(metadata::check_finalizers(new, old));
+            errors.extend(metadata_validation::check_finalizers(new, old));
         }
         match old {
             None => {
@@ -306,7 +306,7 @@ impl Pipeline<'_> {
         let is_taken = async || store.read(Freshness::Newest, place).await.map(|stored| stored.is_some());
         for attempt in 0..ATTEMPTS_MAX {
             if served.kind.is_definition() {
-                condition = Condition::DefinitionsAt(crds::accept(store, &mut object).await?);
+                condition = Condition::DefinitionsAt(crd_lifecycle::accept(store, &mut object).await?);
             }
             let charge = match self.target.charge(None, &object).await {
                 // A client that repeats a request has to learn that its object exists.
@@ -336,7 +336,7 @@ impl Pipeline<'_> {
     async fn replace(&self, current: &Current, mut new: Value, condition: Condition) -> Result<Outcome> {
         let (target, Current { stored, object: old }) = (self.target, current);
         if target.served.kind.is_definition() && self.part == Subresource::Object {
-            crds::accept(&target.store, &mut new).await?;
+            crd_lifecycle::accept(&target.store, &mut new).await?;
         }
         // The status says what a node has done already, so no quota rejects it.
         let is_charged = matches!(self.part, Subresource::Object | Subresource::Resize);
@@ -353,7 +353,7 @@ impl Pipeline<'_> {
         let replaced =
             target.store.replace_if(place, stored.version, is_deleting(&new), body.clone(), condition, charge);
         let Some(version) = replaced.await? else { return Ok(Outcome::Stale) };
-        if crds::is_emptying(target, &new) {
+        if crd_lifecycle::is_emptying(target, &new) {
             delete::delete_objects(&target.store, &stored.name).await?;
         }
         Ok(Outcome::Done(target.written(new, body, version).await))

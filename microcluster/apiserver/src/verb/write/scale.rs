@@ -9,7 +9,7 @@ use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::crd::{Column, ColumnValue, Scale};
 use crate::kind::selector_string::label_text;
-use crate::kind::table;
+use crate::kind::table_output;
 use crate::store::objects::{Freshness, Stored};
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{as_map, copy, name, provide, text};
@@ -52,9 +52,9 @@ pub(crate) fn scale_row(scale: Value, include: IncludeObject, meta: &str) -> Val
     let columns = [
         column("Desired", |scale| scale["spec"]["replicas"].clone()),
         column("Available", |scale| scale["status"]["replicas"].clone()),
-        table::age(),
+        table_output::age(),
     ];
-    table::single(scale, &columns, include, meta, true)
+    table_output::single(scale, &columns, include, meta, true)
 }
 
 async fn change(

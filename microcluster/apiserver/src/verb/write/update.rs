@@ -6,7 +6,7 @@ use super::pipeline::{Current, Origin, Pipeline};
 use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::crd::Trait;
-use crate::kind::metadata;
+use crate::kind::metadata_validation;
 use crate::store::kinds;
 use crate::store::objects::Freshness;
 use crate::wire::api_error::{ApiError, Result};
@@ -32,7 +32,7 @@ pub(crate) async fn replace(
     set_namespace(&target.namespace, &mut new)?;
     let mut warnings: Vec<String> = target.served.deprecation().into_iter().collect();
     warnings.extend(drop_unknown(&target.served, &mut new, &repeated, options.field_validation)?);
-    warnings.extend(metadata::unite_owners(&mut new));
+    warnings.extend(metadata_validation::unite_owners(&mut new));
     let (kind, subject) = (&target.served.kind, || target.subject(name));
     let [given, uid] = ["/metadata/resourceVersion", "/metadata/uid"].map(|field| text(&new, field).to_owned());
     for _ in 0..ATTEMPTS_MAX {

@@ -6,8 +6,8 @@ use std::io::{BufRead, Seek};
 use anyhow::bail;
 use microcluster_client::text::Reader;
 
-use crate::cli::sql::chunks::REQUEST_BYTES_MAX;
 use crate::cli::sql::export::is_blank;
+use crate::cli::sql::script_chunks::REQUEST_BYTES_MAX;
 
 /// The separators that are detected.
 pub(super) const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];

@@ -7,7 +7,7 @@ use crate::kind::schema::node::{FieldRule, Kind, Node};
 use crate::kind::schema::old_values::{OldItems, is_unchanged};
 use crate::wire::field_error::ERRORS_MAX;
 use crate::wire::field_path::Path;
-use crate::wire::validation::reject;
+use crate::wire::name_syntax::reject;
 use crate::{Cause, FieldError};
 
 /// What all rules of an object may cost together, and each of them.

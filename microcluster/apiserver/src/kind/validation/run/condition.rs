@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use crate::kind::validation::{Condition, Relation, Test};
 use crate::wire::field_path::Path;
+use crate::wire::name_syntax::{reject, supported_values};
 use crate::wire::object::items;
-use crate::wire::validation::{reject, supported_values};
 use crate::{Cause, FieldError};
 
 const NANOS: i128 = 1_000_000_000;

@@ -4,8 +4,8 @@ use serde_json::Value;
 
 use super::usage::{COMPUTE, PLAIN};
 use crate::store::kinds::compute_resources::{ONE, amounts};
+use crate::wire::name_syntax::is_qualified_name;
 use crate::wire::object::{items, text};
-use crate::wire::validation::is_qualified_name;
 use crate::{Cause, FieldError};
 
 const OF_PODS: &[&str] = &["cpu", "limits.cpu", "limits.memory", "memory", "pods", "requests.cpu", "requests.memory"];

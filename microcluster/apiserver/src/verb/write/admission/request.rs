@@ -8,7 +8,7 @@ use crate::auth::rbac::user_info;
 use crate::kind::schema::Nulls;
 use crate::store::kinds::namespaces;
 use crate::store::objects::{Freshness, NAMESPACES, Place, Store};
-use crate::verb::registry::Registry;
+use crate::verb::kind_registry::Registry;
 use crate::verb::served_version::Served;
 use crate::verb::server_side_apply::is_valid_record;
 use crate::verb::write::decode::{apply_defaults, check_depth, prune, set_namespace};

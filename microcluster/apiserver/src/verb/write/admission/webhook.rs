@@ -14,9 +14,9 @@ use super::matcher::Matcher;
 use super::request::{AdmissionRequest, View};
 use crate::Cause;
 use crate::wire::api_error::{ApiError, Result};
+use crate::wire::name_syntax::is_dns_name;
 use crate::wire::object::{items, name, text, uid};
 use crate::wire::patch::{self, OPERATIONS_MAX};
-use crate::wire::validation::is_dns_name;
 use crate::wire::webhook::{CallError, Endpoint};
 
 #[derive(Debug)]

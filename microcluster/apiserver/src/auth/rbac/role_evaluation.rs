@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::Rule;
 use super::attributes::Action;
 use super::built_in_roles::{CLUSTER_ROLES, CustomKinds, READ, ROLES};
-use super::cluster_roles::{ClusterRoles, Outdated};
+use super::role_aggregation::{ClusterRoles, Outdated};
 use crate::auth::requester::Requester;
 
 /// What every user may do: find out what there is, and what the user may do.

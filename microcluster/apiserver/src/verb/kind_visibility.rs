@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use crate::auth::host_cluster::is_delegated;
 use crate::auth::rbac::REVIEWS;
 use crate::kind::crd::Builtin;
-use crate::verb::catalog::Catalog;
+use crate::verb::kind_snapshot::Catalog;
 
 /// How a setting names the group without a name.
 const CORE: &str = "core";

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{Request, nothing};
 use crate::auth::requester::Requester;
 use crate::server::settings::reachable_address;
-use crate::verb::catalog::Catalog;
+use crate::verb::kind_snapshot::Catalog;
 use crate::verb::openapi::Format;
 use crate::verb::{discovery, openapi, paths};
 use crate::wire::api_error::Result;

@@ -19,16 +19,16 @@ use crate::auth::non_resource_action::NonResourceAction;
 use crate::auth::object_action::{Invocation, ObjectAction};
 use crate::auth::requester::Requester;
 use crate::kind::crd::{Builtin, Write};
-use crate::kind::table;
+use crate::kind::table_output;
 use crate::server::settings::Settings;
 use crate::store::kinds::pods::PODS;
 use crate::store::kinds::signing_requests;
 use crate::store::objects::{ACCOUNTS, ADMISSION_SINCE, Freshness, NAMESPACES, ObjectEvent, Store, history};
 use crate::store::service_accounts::create_token;
+use crate::verb::kind_registry::Registry;
+use crate::verb::kind_visibility::Exposure;
 use crate::verb::list::{columns, list};
-use crate::verb::registry::Registry;
 use crate::verb::served_version::Served;
-use crate::verb::visibility::Exposure;
 use crate::verb::watch::watch;
 use crate::verb::write::admission::{Admitter, Configurations};
 use crate::verb::write::{self, Features, Patch, Subresource, Target};
@@ -428,8 +428,10 @@ impl Request<'_> {
         };
         let shown = match self.accept.form {
             Form::Object | Form::Groups(_) => object,
-            Form::Metadata(meta) => table::metadata_only(&object, meta),
-            Form::Table(meta) => table::single(object, &columns(served), self.parameters.include_object()?, meta, true),
+            Form::Metadata(meta) => table_output::metadata_only(&object, meta),
+            Form::Table(meta) => {
+                table_output::single(object, &columns(served), self.parameters.include_object()?, meta, true)
+            }
         };
         Ok(ApiResponse { content: Content::Value(shown), ..answer })
     }

@@ -34,7 +34,7 @@ fn the_checked_in_reference_matches_the_code() {
     assert!(
         checked_in == generated,
         "doc/command-line.md differs from the code: {difference:?}; regenerate it with {UPDATE}=1 cargo test \
-         --workspace --lib handbook::reference, and review the changes"
+         --workspace --lib handbook_tests::reference, and review the changes"
     );
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::in_flight::Running;
+use super::connection_drain::Running;
 
 /// Clones share the pool.
 #[derive(Clone, Debug)]

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use crate::wire::api_error::{ApiError, Result};
+use crate::wire::name_syntax::{dns_name_fault, label_value_fault, path_segment_fault, qualified_name_fault, reject};
 use crate::wire::object::{finalizers, items, map, metadata, text};
-use crate::wire::validation::{dns_name_fault, label_value_fault, path_segment_fault, qualified_name_fault, reject};
 use crate::{Cause, FieldError};
 
 /// The largest sum of all keys and values of the annotations, in bytes.

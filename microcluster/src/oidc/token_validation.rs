@@ -8,8 +8,8 @@ use http::StatusCode;
 use microcluster_client::{Name, Timestamp};
 use serde_json::Value;
 
+use super::issuers_file::IssuerSettings;
 use super::jwks::Keys;
-use super::settings::IssuerSettings;
 use crate::error::Error;
 
 /// Half of the limit for the headers of a request.
@@ -226,7 +226,7 @@ mod tests {
 
     use super::*;
     use crate::fuzz::{almost, cases};
-    use crate::oidc::settings;
+    use crate::oidc::issuers_file;
 
     const NOW: i64 = 1_800_000_000;
     const FILE: &str = "[{name: corp, url: 'https://login.example', audience: db, name-claim: email, \
@@ -242,7 +242,7 @@ mod tests {
     fn user(claims: &[u8]) -> Option<Result<Verified, TokenError>> {
         let text = format!("e30.{}.", URL_SAFE_NO_PAD.encode(claims));
         let now = Timestamp::from_unix_seconds(NOW).unwrap();
-        Some(Token::parse(&text)?.user(&settings::parse(FILE).unwrap()[0], now))
+        Some(Token::parse(&text)?.user(&issuers_file::parse(FILE).unwrap()[0], now))
     }
 
     /// The groups of the cluster for the usual claims with these changes.

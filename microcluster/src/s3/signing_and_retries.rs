@@ -23,8 +23,8 @@ use object_store::client::{
 use super::address::S3Address;
 use super::clock_skew::ClockSkew;
 use super::credentials;
+use super::endpoint_and_region::Settings;
 use super::error::{Rejection, S3Error, element};
-use super::settings::Settings;
 use crate::error::Chain;
 use crate::tasks::blocking;
 

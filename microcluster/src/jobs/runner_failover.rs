@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::description::Job;
+use super::definition::Job;
 use super::progress::{Progress, ask};
 use super::runner_election::{RunnerLease, Step, TABLE, step};
 use super::scheduler::{GRACE, Runs};

@@ -8,7 +8,7 @@ use super::ledger::Ledger;
 use super::ownership_check::Expectation;
 use super::{ShipError, Shipper, Shipping};
 use crate::backup::bucket::{Encryption, Full, Owner, Part, Run, timestamp};
-use crate::backup::identity::{Identity, first_term, random_id};
+use crate::backup::cluster_identity::{Identity, first_term, random_id};
 use crate::cluster::Node;
 use crate::state::State;
 

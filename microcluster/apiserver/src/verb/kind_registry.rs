@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::kind::conversion::Conversions;
 use crate::kind::crd::{Builtin, DEFINITIONS, Kind};
 use crate::store::objects::{Computed, Freshness, Place, ReadPoint, Store, Stored};
-use crate::verb::catalog::Catalog;
+use crate::verb::kind_snapshot::Catalog;
 use crate::wire::api_error::Result;
 
 /// The kinds by the names of their definitions.
