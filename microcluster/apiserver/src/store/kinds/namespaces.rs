@@ -63,7 +63,7 @@ fn wrong_name(field: &str) -> FieldError {
     FieldError { field: field.into(), cause: Cause::Invalid, message }
 }
 
-/// Rejects to delete what clients rely on.
+/// Rejects the deletion of a namespace that clients rely on.
 pub(crate) fn check_deletion(kind: &Kind, name: &str) -> Result<()> {
     match kind.resource == NAMESPACES && KEPT.contains(&name) {
         true => Err(ApiError::forbidden(format!("the namespace {name} cannot be deleted, because clients rely on it"))),

@@ -183,7 +183,7 @@ impl Target {
             is_dry_run,
         };
         let admitted = admission.admit(candidate, kind.content(name(&object))).await;
-        if let Some(new) = new.as_deref_mut().filter(|new| **new != object) {
+        if let Some(new) = new.filter(|new| **new != object) {
             kinds::apply_defaults(kind, new);
         }
         admitted
