@@ -8,6 +8,7 @@ mod bench;
 mod certificates;
 mod cluster;
 mod completions;
+mod confirmation;
 mod console;
 mod debug;
 mod demo;

@@ -3,9 +3,11 @@
 //! `elections`, `check_quorum`, `leadership_transfer`, `leader_log` and `network::direct_replication` add what openraft
 //! 0.9 lacks: PreVote, CheckQuorum, leadership transfer, and replication in parallel with the leader's fsync.
 
+mod adaptive_timeouts;
 mod check_quorum;
 mod connectivity;
 mod consensus;
+mod default_timeouts;
 mod elections;
 mod group_apply;
 mod group_commit;
@@ -20,11 +22,14 @@ pub(crate) mod network;
 mod options;
 mod read_index;
 mod status;
-mod timeouts;
 
+#[cfg(test)]
+pub(crate) use adaptive_timeouts::Timeouts;
 #[cfg(test)]
 pub(crate) use consensus::APPEND_ENTRIES_MAX;
 pub(crate) use consensus::{Consensus, Start};
+pub(crate) use default_timeouts::Timings;
+pub use default_timeouts::WriteTimeouts;
 pub(crate) use group_commit::GroupCommit;
 pub(crate) use leader_call::{Attempt, LeaderCall, NoResponse, call_leader};
 pub(crate) use leadership_transfer::{Successor, Unfit};
@@ -37,12 +42,9 @@ pub(crate) use network::{
     AtAddress, Call, CallError, CallSlot, Follower, NotTrusted, PROTOCOL, PeerConnector, PeerStream, Peers, Pong,
     RecoveryGeneration, Reply, ResponseTimeout, Route,
 };
-pub use options::WriteTimeouts;
-pub(crate) use options::{Options, Timings};
+pub(crate) use options::Options;
 pub(crate) use read_index::{ReadIndex, is_majority};
 pub use status::{RaftState, Status};
-#[cfg(test)]
-pub(crate) use timeouts::Timeouts;
 
 use crate::db::entry::TypeConfig;
 

@@ -14,10 +14,11 @@ use clap::{Args, Subcommand};
 use microcluster::{BackupBucket, NewFile, check_backup, describe_backup, validate_backup};
 use microcluster_client::{BackupDescription, BucketStatus, Client};
 
+use super::confirmation::{confirm, is_asking};
 use super::exit_code::Usage;
 use super::output::{Listing, Output, note, print, print_bytes, tell, whole_seconds};
 use super::progress::Progress;
-use super::restore::{confirm, is_asking, show_warnings};
+use super::restore::show_warnings;
 use progress::Meter;
 
 pub(super) use bucket::{LocalFile, RestorePoint};

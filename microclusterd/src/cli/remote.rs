@@ -28,9 +28,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::certificates::read;
+use super::confirmation::is_answered_yes;
 use super::exit_code::Usage;
 use super::output::{Listing, Output, tell};
-use super::restore::is_answered_yes;
 use super::secret_file;
 use endpoints::Endpoints;
 use login::LoginFlags;

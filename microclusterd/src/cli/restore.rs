@@ -2,16 +2,15 @@
 
 mod source;
 
-use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, ensure};
 use clap::Args;
 use microcluster_client::{Address, BackupDescription, Client, Name, RestoreReport};
 
 use super::backup::{RestorePoint, validated};
+use super::confirmation::{confirm, is_asking};
 use super::exit_code::Usage;
-use super::output::{note, prompt, whole_seconds};
+use super::output::{note, whole_seconds};
 use crate::escape;
 
 pub(super) use source::{described, send};
@@ -151,25 +150,6 @@ pub(super) fn tell_rest(report: &RestoreReport) {
     for (member, reason) in &report.late_members {
         note(&format!("{member} did not receive the file and will copy the tables from another member: {reason}"));
     }
-}
-
-/// Whether a command asks before it replaces something: on a terminal, unless it has `--yes`.
-pub(super) fn is_asking(yes: bool) -> bool {
-    !yes && io::stdin().is_terminal()
-}
-
-/// Fails unless the user agrees. Signals are handled meanwhile.
-pub(super) async fn confirm(what: &str) -> anyhow::Result<()> {
-    prompt(&format!("{what} Continue? [y/N] "));
-    ensure!(tokio::task::spawn_blocking(is_answered_yes).await??, "nothing was changed");
-    Ok(())
-}
-
-/// Reads the answer to a question from standard input.
-pub(super) fn is_answered_yes() -> anyhow::Result<bool> {
-    let mut response = String::new();
-    io::stdin().read_line(&mut response).context("cannot read the answer")?;
-    Ok(matches!(response.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }
 
 #[cfg(test)]

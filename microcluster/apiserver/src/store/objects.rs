@@ -4,7 +4,6 @@
 mod admission_configuration;
 mod aggregation;
 mod certificates;
-mod changes;
 mod computed;
 mod crds;
 mod list;
@@ -13,6 +12,7 @@ mod quota_enforcement;
 mod service_accounts;
 mod service_allocations;
 mod storage_versions;
+mod watch_history;
 mod watch_source;
 
 use std::sync::Arc;
@@ -32,12 +32,12 @@ use crate::wire::nesting_limit::readable;
 use crate::wire::offload;
 
 pub(crate) use certificates::SignedCertificate;
-pub(crate) use changes::{ObjectEvent, TextKey, follow_topics, history, topic};
 pub(crate) use computed::{Computed, Writer};
 pub(crate) use list::{Key, Page, Query};
 pub(crate) use owner_references::{Collectable, Dependent, Found, Left};
 pub(crate) use quota_enforcement::{Charge, QUOTAS, Snapshot};
 pub(crate) use service_accounts::{ACCOUNTS, AccountState};
+pub(crate) use watch_history::{ObjectEvent, TextKey, follow_topics, history, topic};
 pub(crate) use watch_source::Changes;
 
 /// The schema updates of the tables, oldest first. Append only.

@@ -2,7 +2,7 @@
 //!
 //! Each voter probes the other voters, and a learner probes the leader. The response to a voter's probe is a
 //! [`LinkReport`], so a voter also learns who cannot connect to it, and the leader learns who would make a good leader.
-//! The probes measure the round-trip times for [`Timeouts`](super::timeouts::Timeouts), and keep open the connections
+//! The probes measure the round-trip times for [`Timeouts`](super::adaptive_timeouts::Timeouts), and keep open the connections
 //! that an election needs.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,7 +12,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::adaptive_timeouts::Timeouts;
 use super::connectivity::Connectivity;
+use super::default_timeouts::Timings;
 use super::elections::Elections;
 use super::group_apply::GroupApply;
 use super::leader_log::LeaderLog;
@@ -22,10 +24,8 @@ use super::network::{
     Backlog, DirectReplication, NetworkFactory, OpenCall, PeerConnector, Peers, RecoveryGeneration, Reply,
     SnapshotTransfers,
 };
-use super::options::Timings;
 use super::read_index::{Quorum, ReadIndex, is_majority};
 use super::status::{self, Status};
-use super::timeouts::Timeouts;
 use super::{AppendRequest, Raft, log_compaction};
 use crate::db::entry::{Command, Error, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, Vote};
 use crate::db::log::LogStore;

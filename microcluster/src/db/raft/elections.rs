@@ -31,12 +31,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, sleep_until, timeout};
 
+use super::adaptive_timeouts::Timeouts;
+use super::default_timeouts::Timings;
 use super::leader_tracking::Leadership;
 use super::network::{Call, Peers, Reply};
-use super::options::Timings;
 use super::read_index::{Quorum, is_majority};
 use super::status::quorum_age;
-use super::timeouts::Timeouts;
 use crate::db::entry::{LogId, NOBODY, NodeId, Peer, Vote};
 use crate::db::log::LogStore;
 use crate::db::raft::Raft;

@@ -20,9 +20,9 @@ use openraft::{RaftMetrics, ServerState};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
+use super::adaptive_timeouts::Timeouts;
 use super::leader_tracking::Leadership;
 use super::network::{Call, Follower, Peers, Reply};
-use super::timeouts::Timeouts;
 use crate::db::entry::{NodeId, Peer, SubmitError, Vote};
 use crate::db::log::LogStore;
 use crate::db::raft::Raft;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use microcluster::changes::History;
 
 use super::Store;
-use super::changes::{ObjectEvent, StoredChanges};
 use super::computed::ComputedChanges;
+use super::watch_history::{ObjectEvent, StoredChanges};
 use crate::kind::crd::Kind;
 use crate::wire::api_error::Result;
 

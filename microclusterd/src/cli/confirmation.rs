@@ -1,0 +1,26 @@
+//! Asks the user before a command replaces something.
+
+use std::io::{self, IsTerminal};
+
+use anyhow::{Context as _, ensure};
+
+use super::output::prompt;
+
+/// Whether a command asks before it replaces something: on a terminal, unless it has `--yes`.
+pub(super) fn is_asking(yes: bool) -> bool {
+    !yes && io::stdin().is_terminal()
+}
+
+/// Fails unless the user agrees. Signals are handled meanwhile.
+pub(super) async fn confirm(what: &str) -> anyhow::Result<()> {
+    prompt(&format!("{what} Continue? [y/N] "));
+    ensure!(tokio::task::spawn_blocking(is_answered_yes).await??, "nothing was changed");
+    Ok(())
+}
+
+/// Reads the answer to a question from standard input.
+pub(super) fn is_answered_yes() -> anyhow::Result<bool> {
+    let mut response = String::new();
+    io::stdin().read_line(&mut response).context("cannot read the answer")?;
+    Ok(matches!(response.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
+}
