@@ -1,6 +1,7 @@
 //! Benchmarks the write path on clusters of three processes. `doc/performance.md` has the command and the results.
 //!
-//! Each figure is the median of alternating rounds, so that changes in the machine's speed affect all alike.
+//! Each figure is the median of alternating rounds, so that changes in the machine's speed affect all alike. A
+//! ratio is the median of the rounds' ratios.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod distance;
@@ -42,12 +43,23 @@ struct Arguments {
     /// Number of rounds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Duration of each workload in a round, in seconds
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
-    seconds: u64,
+    /// Duration of each workload in a round, in seconds. The parts `tasks` and `sqlx` round it up
+    #[arg(long = "seconds", default_value = "2", value_parser = parse_seconds)]
+    duration: Duration,
     /// Run only these parts [default: all]
     #[arg(value_enum)]
     parts: Vec<Part>,
+}
+
+impl Arguments {
+    fn whole_seconds(&self) -> u64 {
+        self.duration.as_secs_f64().ceil() as u64
+    }
+}
+
+fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
+    let duration = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    duration.filter(|duration| !duration.is_zero()).ok_or("expected a positive number")
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -86,7 +98,7 @@ async fn main() {
     }
     if runs(Part::Sqlx) {
         let cluster = start(&binary("transaction-daemon"), three_daemons()).await;
-        sqlx::compare(&cluster, arguments.rounds, arguments.seconds).await;
+        sqlx::compare(&cluster, arguments.rounds, arguments.whole_seconds()).await;
     }
     if runs(Part::Kv) {
         throughput(&arguments, "kvd", &[(Workload::KvPut, 1), (Workload::KvPut, 64)]).await;
@@ -107,7 +119,7 @@ async fn main() {
         distance::latency_and_failover(arguments.rounds).await;
     }
     if runs(Part::Hrana) {
-        hrana::next_to_rest(arguments.rounds, Duration::from_secs(arguments.seconds)).await;
+        hrana::next_to_rest(arguments.rounds, arguments.duration).await;
     }
 }
 
@@ -138,7 +150,7 @@ async fn throughput(arguments: &Arguments, program: &str, workloads: &[(Workload
         clusters.push((version, start(&program, three_daemons()).await));
     }
     let etcd = OptionFuture::from(arguments.etcd.as_deref().map(Etcd::start)).await;
-    let (mut results, duration) = (Results::new(), Duration::from_secs(arguments.seconds));
+    let (mut results, duration) = (Results::new(), arguments.duration);
     for _ in 0..arguments.rounds {
         for &(workload, clients) in workloads {
             // Earlier versions lack the route of the read-modify-write transactions.
@@ -166,7 +178,7 @@ async fn tasks(arguments: &Arguments) {
     let workloads = [(Workload::Insert, 64), (Workload::OwnRow, 1), (Workload::OwnRow, 64), (Workload::SameRow, 64)];
     for _ in 0..arguments.rounds {
         for (workload, tasks) in workloads {
-            let measured = load::in_process(&cluster, workload, tasks, arguments.seconds).await;
+            let measured = load::in_process(&cluster, workload, tasks, arguments.whole_seconds()).await;
             results.entry((workload, tasks, "in-process")).or_default().push(measured);
         }
     }
@@ -174,14 +186,18 @@ async fn tasks(arguments: &Arguments) {
 }
 
 fn print(results: Results) {
-    println!("workload         clients version     per second   p99 ms  failed  smallest share of a member");
-    for ((workload, clients, version), rounds) in results {
+    println!("workload         clients version     per second   p99 ms  failed  smallest share  this build's ratio");
+    for (&(workload, clients, version), rounds) in &results {
         let (rate, p99) =
             (median(rounds.iter().map(|round| round.rate)), median(rounds.iter().map(|round| round.p99_ms)));
         let failed: u64 = rounds.iter().map(|round| round.failed).sum();
         let share = rounds.iter().map(|round| round.smallest_share).fold(f64::INFINITY, f64::min);
+        let own = results.get(&(workload, clients, "this build")).unwrap_or(rounds);
+        let ratio = median(own.iter().zip(rounds).map(|(own, other)| own.rate / other.rate));
         let workload = format!("{workload:?}");
-        println!("{workload:<16} {clients:>7} {version:<11} {rate:>10.0} {p99:>8.1} {failed:>7}  {share:.2}");
+        println!(
+            "{workload:<16} {clients:>7} {version:<11} {rate:>10.0} {p99:>8.1} {failed:>7} {share:>15.2} {ratio:>19.2}"
+        );
     }
 }
 
