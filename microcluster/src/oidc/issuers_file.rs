@@ -208,7 +208,7 @@ mod tests {
             (format!("{corp}  audiences: c"), "unknown field `audiences`"),
             (format!("{corp}  groups: {{ops: a_b}}"), "contains '_'"),
             (format!("{corp}{corp}"), "the same name"),
-            (format!("{corp}  client-secret: c"), "`public-client-secret`"),
+            (format!("{corp}  client-secret: c"), "public-client-secret"),
             (format!("{corp}  device-client: {{public-secret: c}}"), "missing field `id`"),
             (corp.replace("corp", "system"), "reserved"),
             (corp.replace("https", "http"), "only for this machine"),

@@ -10,6 +10,7 @@ use crate::db::{
 
 /// The file for a restore of the present tables.
 async fn taken(db: &Database) -> RestoreFile {
+    db.linearize().await.unwrap();
     let (copy, ()) = db.copy(|_| Ok(())).await.unwrap();
     let file = db.restore_file();
     std::fs::copy(copy.path(), file.path()).unwrap();
