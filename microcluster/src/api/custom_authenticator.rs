@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
+use super::access_checks::is_on_socket;
 use super::caller::Caller;
 use super::context::RequestContext;
 use super::route::{AccessCheck, Head, Route};
@@ -22,7 +23,7 @@ pub(crate) struct Authenticator(pub Box<Function>);
 impl Authenticator {
     /// The application's authenticator, if it decides about this request.
     pub(super) fn of(route: &Route, context: &RequestContext) -> Option<Arc<Authenticator>> {
-        if context.user.is_some() || !(route.is_for_users() || route.check.is_some()) {
+        if is_on_socket(context) || context.user.is_some() || !(route.is_for_users() || route.check.is_some()) {
             return None;
         }
         let (authenticator, node) = (context.state.shared::<Authenticator>()?, context.state.joined_node().ok()?);

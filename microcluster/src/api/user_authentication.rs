@@ -61,7 +61,8 @@ pub(super) enum Authentication {
 /// Finds the user of a request in memory.
 pub(super) fn user_of(context: &RequestContext, request: &Request) -> Authentication {
     let connection = &context.connection;
-    if let Some(token) = issued_token(request)
+    if connection.listener != ListenerKind::Unix
+        && let Some(token) = issued_token(request)
         && context.state.has_issuers()
         && matches!(Caller::of(&context.state, connection), Caller::Anonymous | Caller::Certificate(_))
     {

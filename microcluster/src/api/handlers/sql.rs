@@ -60,7 +60,7 @@ pub async fn statements_run(
             let parts = statements.into_iter().map(part).collect::<Result<Vec<_>, _>>()?;
             let node = state.node()?;
             if !piece || database.is_restricted() {
-                Box::pin(database.check_schema_change(&parts)).await.map_err(of_given_sql)?;
+                database.check_schema_change(&parts).await.map_err(of_given_sql)?;
             }
             let database = with_timeout(database, &flags)?;
             let form = if piece { WriteForm::Chunk } else { WriteForm::Parts };
@@ -96,7 +96,7 @@ pub async fn run(
     };
     let text = Statement { sql: request.query, parameters: values(request.parameters)? };
     let node = state.node()?;
-    Box::pin(database.check_schema_change(std::slice::from_ref(&text))).await.map_err(of_given_sql)?;
+    database.check_schema_change(std::slice::from_ref(&text)).await.map_err(of_given_sql)?;
     let database = with_timeout(database, flags)?;
     match key.filter(|_| !database.is_read_only()) {
         Some(key) => Box::pin(key.run(&node, &database, vec![text], WriteForm::Parts)).await,

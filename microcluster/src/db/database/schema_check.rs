@@ -24,8 +24,9 @@ impl Database {
         let defines = |part: &Statement| tokens(&part.sql).any(is_definition);
         let check = self.inner.schema_check.get().filter(|_| parts.iter().any(defines));
         let Some(check) = check.cloned() else { return Ok(()) };
-        let violation = self.try_on_schema(parts.to_vec(), move |connection| check(connection)).await?;
-        self.reject_if_new(violation.flatten()).await
+        // Boxed, so that all other requests have a small future and no allocation.
+        let violation = Box::pin(self.try_on_schema(parts.to_vec(), move |connection| check(connection))).await?;
+        Box::pin(self.reject_if_new(violation.flatten())).await
     }
 
     /// Fails with `violation`, unless the present schema violates the condition too: then the change may be a step of

@@ -42,7 +42,10 @@ pub(crate) fn words(sql: &str) -> Vec<Word> {
 
 /// Whether `sql` contains `part` in any case.
 pub(crate) fn contains(sql: &str, part: &str) -> bool {
-    sql.as_bytes().windows(part.len()).any(|window| window.eq_ignore_ascii_case(part.as_bytes()))
+    let (sql, part) = (sql.as_bytes(), part.as_bytes());
+    let Some(first) = part.first() else { return true };
+    memchr::memchr2_iter(first.to_ascii_lowercase(), first.to_ascii_uppercase(), sql)
+        .any(|at| sql.get(at..at + part.len()).is_some_and(|found| found.eq_ignore_ascii_case(part)))
 }
 
 /// Whether a statement asks for the last write before it. After `RETURNING`, it asks for its own.

@@ -1,8 +1,8 @@
 //! The `Idempotency-Key` header, which lets a client safely retry a write after losing the response.
 
 use axum::extract::OptionalFromRequestParts;
-use http::StatusCode;
 use http::request::Parts;
+use http::{HeaderName, StatusCode};
 
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
@@ -12,7 +12,7 @@ use crate::cluster::Node;
 use crate::db::{self, Database, KeyReused, Level, QueryResult, SentKey, Statement, WriteForm, WriteOptions};
 use crate::error::Error;
 
-const HEADER: &str = "idempotency-key";
+const HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 const NAME_BYTES_MAX: usize = 255;
 const UPGRADING: &str =
     "the cluster accepts this Idempotency-Key only after all members are upgraded; see `microctl status`";
