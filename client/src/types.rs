@@ -9,6 +9,7 @@ mod control;
 mod daemon;
 mod envelope;
 mod event;
+mod expiry_warnings;
 mod hook;
 mod init_config;
 mod jobs;

@@ -90,18 +90,6 @@ pub struct CertificateExpiry {
     pub expires_at: Timestamp,
 }
 
-impl CertificateExpiry {
-    /// Whether the certificate needs a replacement: it has expired, or has less than 30 days and less than a quarter of
-    /// its lifetime left. If `valid_from` is unknown, only the 30 days count.
-    #[must_use]
-    pub fn is_due(&self, valid_from: Option<Timestamp>, now: Timestamp) -> bool {
-        const NOTICE_MAX: std::time::Duration = std::time::Duration::from_secs(30 * 86_400);
-        let lifetime = valid_from.and_then(|start| self.expires_at.since(start));
-        let notice = lifetime.map_or(NOTICE_MAX, |lifetime| NOTICE_MAX.min(lifetime / 4));
-        self.expires_at.since(now).is_none_or(|left| left < notice)
-    }
-}
-
 /// The configuration of a daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -129,28 +129,6 @@ impl UserRecord {
     pub fn new(name: Name, groups: Vec<Name>, credentials: Vec<CredentialRecord>) -> Self {
         UserRecord { name, groups, credentials }
     }
-
-    /// Returns the certificates and tokens that expire soon or expired recently, and have no later
-    /// replacement of the same kind. "Soon" means the last quarter of the lifetime, up to 30 days.
-    /// Credentials with a lifetime under a week are short-lived by design and are not reported.
-    #[must_use]
-    #[doc(alias = "expiring")]
-    pub fn ending(&self, now: Timestamp) -> Vec<&CredentialRecord> {
-        const DAY: Duration = Duration::from_secs(24 * 3600);
-        let is_followed = |one: &CredentialRecord| {
-            self.credentials.iter().any(|other| other.kind == one.kind && other.expires_at > one.expires_at)
-        };
-        let is_ending = |credential: &&CredentialRecord| {
-            let time = credential.expires_at.since(credential.created_at).unwrap_or_default();
-            let is_soon = match credential.expires_at.since(now) {
-                Some(left) => left < (time / 4).min(30 * DAY),
-                None => now.since(credential.expires_at).is_some_and(|ago| ago < 30 * DAY),
-            };
-            let gives_access = matches!(credential.kind, CredentialKind::Certificate | CredentialKind::Token);
-            gives_access && time >= 7 * DAY && is_soon && !is_followed(credential)
-        };
-        self.credentials.iter().filter(is_ending).collect()
-    }
 }
 
 impl CredentialRecord {
