@@ -1,30 +1,26 @@
 //! `microctl init`: bootstraps or joins a cluster.
 
+mod from_backup;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
-use clap::{Args, ValueEnum};
+use anyhow::Context as _;
+use clap::Args;
 use microcluster_client::{
-    Address, BackupDescription, BootstrapOptions, CertificateName, Client, ClusterName, ClusterSettingsUpdate,
-    ControlRequest, Error, HostAddress, InitConfig, Name, Secret, ServerTrust, TokenRequest,
+    BootstrapOptions, CertificateName, Client, ClusterName, ClusterSettingsUpdate, ControlRequest, Error, HostAddress,
+    InitConfig, Name, Secret,
 };
 
-use tokio::task::JoinSet;
-
-use super::backup::{LocalFile, RestorePoint, checked};
+use super::backup::RestorePoint;
 use super::certificates::read;
 use super::exit_code::{AlreadyMember, Usage};
-use super::output::{advise, note, tell, whole_seconds};
-use super::restore::{described, send, tell_rest};
+use super::output::{note, tell};
 use super::secret_file;
+use from_backup::{Kept, Restored};
 
-/// How long a member of the old cluster may take to answer.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval of progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// The lifetime of the join tokens that `--keep members` prints, as for `tokens add`.
-const TOKEN_LIFETIME: Duration = Duration::from_secs(3 * 3600);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -90,13 +86,6 @@ pub struct Arguments {
 /// The settings of one `--config`.
 #[derive(Debug, Clone, PartialEq)]
 struct Settings(Vec<(String, String)>);
-
-/// What a new cluster keeps of the one in a backup.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Kept {
-    Users,
-    Members,
-}
 
 /// One of the two ways to become a member.
 #[derive(Debug, Args)]
@@ -190,76 +179,6 @@ async fn failure(client: &Client, (name, address): (Name, HostAddress), error: E
             (Err(_), _) => false,
         };
     if is_member { AlreadyMember(error).into() } else { error.into() }
-}
-
-/// A file whose tables a new cluster begins with.
-struct Restored {
-    file: LocalFile,
-    /// What `microctl restore` needs for the same tables.
-    arguments: String,
-    schema_version: Option<u64>,
-    keep: Vec<Kept>,
-    /// The old cluster may still run.
-    beside: bool,
-    /// The first member of the new cluster.
-    first: Name,
-}
-
-impl Restored {
-    /// Reads a backup to its end before the new cluster begins.
-    async fn check(&self) -> anyhow::Result<()> {
-        let Some(backup) = described(&self.file.path).await? else {
-            if self.keep.is_empty() {
-                return Ok(());
-            }
-            bail!(Usage::new("only a cluster backup contains users and members; omit --keep"));
-        };
-        if !self.keep.is_empty() && !self.beside {
-            self.check_old_cluster(&backup).await?;
-        }
-        checked(&self.file.path).await.map(drop)
-    }
-
-    /// Fails if the cluster of the backup still runs. Its users would not know which of the two they use.
-    async fn check_old_cluster(&self, backup: &BackupDescription) -> anyhow::Result<()> {
-        let mut calls = JoinSet::new();
-        for (name, address) in backup.members.clone() {
-            let client = Client::tls(address, None, &ServerTrust::Pinned(backup.cluster))?.timeout(RESPONSE_TIMEOUT);
-            calls.spawn(
-                async move { client.status().await.is_ok_and(|status| status.ready).then_some((name, address)) },
-            );
-        }
-        let mut running: Vec<(Name, Address)> = calls.join_all().await.into_iter().flatten().collect();
-        running.sort();
-        match running.first() {
-            Some((name, address)) if 2 * running.len() > backup.members.len() => bail!(
-                "the source cluster of this backup is still running: {name} responds at {address}. To join it, run \
-                 `microctl tokens add {first}` there. To bootstrap a second cluster with the same users, add --beside",
-                first = self.first
-            ),
-            _ => Ok(()),
-        }
-    }
-
-    async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let (arguments, keeps_users) = (&self.arguments, self.keep.contains(&Kept::Users));
-        let again =
-            || format!("the new cluster is running but has no data yet; try again with `microctl restore {arguments}`");
-        let report = send(client, &self.file.path, keeps_users, self.schema_version).await.with_context(again)?;
-        match &report.backup {
-            Some(backup) => note(&format!("restored the tables as of {}", whole_seconds(backup.made_at))),
-            None => note("restored the tables from the file"),
-        }
-        tell_rest(&report);
-        let members = report.backup.map(|backup| backup.members).unwrap_or_default();
-        let others = members.into_iter().filter(|(name, _)| *name != self.first);
-        for (name, address) in others.filter(|_| self.keep.contains(&Kept::Members)) {
-            let request = TokenRequest { name: name.clone(), expire_after: Some(TOKEN_LIFETIME) };
-            let token = client.add_token(&request).await?;
-            advise(&format!("microctl init {name} {address} --token {}\n", token.expose()))?;
-        }
-        Ok(())
-    }
 }
 
 fn secret(text: &str) -> Result<Secret, String> {

@@ -1,0 +1,95 @@
+//! `microctl init --restore`: fills a new cluster from a backup, and decides what it keeps of the old one.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use clap::ValueEnum;
+use microcluster_client::{Address, BackupDescription, Client, Name, ServerTrust, TokenRequest};
+use tokio::task::JoinSet;
+
+use crate::cli::backup::{LocalFile, checked};
+use crate::cli::exit_code::Usage;
+use crate::cli::output::{advise, note, whole_seconds};
+use crate::cli::restore::{described, send, tell_rest};
+
+/// How long a member of the old cluster may take to answer.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The lifetime of the join tokens that `--keep members` prints, as for `tokens add`.
+const TOKEN_LIFETIME: Duration = Duration::from_secs(3 * 3600);
+
+/// What a new cluster keeps of the one in a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Kept {
+    Users,
+    Members,
+}
+
+/// A file whose tables a new cluster begins with.
+pub(super) struct Restored {
+    pub file: LocalFile,
+    /// What `microctl restore` needs for the same tables.
+    pub arguments: String,
+    pub schema_version: Option<u64>,
+    pub keep: Vec<Kept>,
+    /// The old cluster may still run.
+    pub beside: bool,
+    /// The first member of the new cluster.
+    pub first: Name,
+}
+
+impl Restored {
+    /// Reads a backup to its end before the new cluster begins.
+    pub(super) async fn check(&self) -> anyhow::Result<()> {
+        let Some(backup) = described(&self.file.path).await? else {
+            if self.keep.is_empty() {
+                return Ok(());
+            }
+            bail!(Usage::new("only a cluster backup contains users and members; omit --keep"));
+        };
+        if !self.keep.is_empty() && !self.beside {
+            self.check_old_cluster(&backup).await?;
+        }
+        checked(&self.file.path).await.map(drop)
+    }
+
+    /// Fails if the cluster of the backup still runs. Its users would not know which of the two they use.
+    async fn check_old_cluster(&self, backup: &BackupDescription) -> anyhow::Result<()> {
+        let mut calls = JoinSet::new();
+        for (name, address) in backup.members.clone() {
+            let client = Client::tls(address, None, &ServerTrust::Pinned(backup.cluster))?.timeout(RESPONSE_TIMEOUT);
+            calls.spawn(
+                async move { client.status().await.is_ok_and(|status| status.ready).then_some((name, address)) },
+            );
+        }
+        let mut running: Vec<(Name, Address)> = calls.join_all().await.into_iter().flatten().collect();
+        running.sort();
+        match running.first() {
+            Some((name, address)) if 2 * running.len() > backup.members.len() => bail!(
+                "the source cluster of this backup is still running: {name} responds at {address}. To join it, run \
+                 `microctl tokens add {first}` there. To bootstrap a second cluster with the same users, add --beside",
+                first = self.first
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn run(self, client: &Client) -> anyhow::Result<()> {
+        let (arguments, keeps_users) = (&self.arguments, self.keep.contains(&Kept::Users));
+        let again =
+            || format!("the new cluster is running but has no data yet; try again with `microctl restore {arguments}`");
+        let report = send(client, &self.file.path, keeps_users, self.schema_version).await.with_context(again)?;
+        match &report.backup {
+            Some(backup) => note(&format!("restored the tables as of {}", whole_seconds(backup.made_at))),
+            None => note("restored the tables from the file"),
+        }
+        tell_rest(&report);
+        let members = report.backup.map(|backup| backup.members).unwrap_or_default();
+        let others = members.into_iter().filter(|(name, _)| *name != self.first);
+        for (name, address) in others.filter(|_| self.keep.contains(&Kept::Members)) {
+            let request = TokenRequest { name: name.clone(), expire_after: Some(TOKEN_LIFETIME) };
+            let token = client.add_token(&request).await?;
+            advise(&format!("microctl init {name} {address} --token {}\n", token.expose()))?;
+        }
+        Ok(())
+    }
+}
