@@ -26,6 +26,7 @@ mod revocation;
 mod route;
 mod route_table;
 mod server_sent_events;
+mod session_cookies;
 mod sql_access;
 mod stream_shutdown;
 mod target_proxy;
@@ -35,7 +36,7 @@ mod websocket_frames;
 
 pub(crate) use admission_control::{Admission, ConnectionSlot, user_key};
 pub use audited_requests::OwnAuditLine;
-pub(crate) use body_limits::read_body;
+pub(crate) use body_limits::{BODY_MAX, read_body};
 pub use caller::{Caller, ClientAddress, ClientCertificates, Notification};
 pub(crate) use context::RequestContext;
 pub(crate) use cors::{AllowedOrigin, OriginError};
@@ -53,8 +54,7 @@ pub(crate) use rbac::Users;
 pub use revocation::Revocation;
 pub(crate) use route::Access as CoreAccess;
 pub(crate) use route::{
-    AccessCheck, BODY_MAX, Connection, ErrorForm, Handler, Head, ListenerKind, Owner, Peer, Phase, Route,
-    WhileStopping, erase,
+    AccessCheck, Connection, ErrorForm, Handler, Head, ListenerKind, Owner, Peer, Phase, Route, WhileStopping, erase,
 };
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) use route_table::table;

@@ -43,6 +43,7 @@ mod type_erased;
 
 pub use feed::{Feed, FeedChange, feed_table};
 pub(crate) use feed::{Feeds, removal_of_triggers, schema_alone};
-pub use history::{Columns, History, Kept};
+pub use history::{Columns, History};
+pub use retention::Kept;
 pub use subscriber::{FollowError, Follower};
 pub(crate) use type_erased::Histories;

@@ -1,6 +1,7 @@
 //! A member's view of its cluster and the operations on it: member rows, Raft membership and trust.
 
 pub(crate) mod certificates;
+pub(crate) mod divergence_check;
 pub(crate) mod dns;
 mod events;
 pub(crate) mod fan_out;

@@ -1,5 +1,8 @@
 //! Typed daemon configuration: the application's settings and the contents of `daemon.yaml`.
 
+mod backup_schedule;
+mod defaults;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,6 +11,8 @@ use microcluster_client::{Address, DaemonConfig, HostAddress, Name, Secret, Serv
 use serde::{Deserialize, Serialize};
 
 use crate::yaml;
+
+pub use backup_schedule::BackupSchedule;
 
 /// API extensions of the daemon itself: features beyond the endpoints that clients may rely on.
 const EXTENSIONS_INTERNAL: [&str; 2] = ["internal:runtime_extension_v1", "internal:rename_core_endpoints"];
@@ -28,13 +33,6 @@ pub(crate) struct RoleCounts {
     pub stand_bys: usize,
 }
 
-impl Default for RoleCounts {
-    /// Three voters survive the loss of one; stand-bys have the log and replace a voter at once.
-    fn default() -> Self {
-        RoleCounts { voters: 3, stand_bys: 3 }
-    }
-}
-
 /// The role counts that the flags of a daemon set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RoleFlags {
@@ -47,57 +45,6 @@ impl RoleFlags {
     pub fn counts(self) -> RoleCounts {
         let usual = RoleCounts::default();
         RoleCounts { voters: self.voters.unwrap_or(usual.voters), stand_bys: self.stand_bys.unwrap_or(usual.stand_bys) }
-    }
-}
-
-/// The schedule and retention of automatic backups.
-///
-/// ```
-/// use std::time::Duration;
-///
-/// use microcluster::{BackupSchedule, Daemon};
-///
-/// let daily = BackupSchedule::every(Duration::from_secs(24 * 3600)).kept(7).dir("/backup/myapp");
-/// let daemon = Daemon::builder("/var/lib/myapp").backups(daily);
-/// # let _ = daemon;
-/// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use]
-pub struct BackupSchedule {
-    pub(crate) interval: Duration,
-    pub(crate) kept: usize,
-    /// `None`: the folder `backups` of the state directory.
-    pub(crate) dir: Option<PathBuf>,
-    pub(crate) log_interval: Duration,
-}
-
-impl BackupSchedule {
-    /// Takes a backup once per interval, which must be at least one second. Restarting the daemon does not change when
-    /// the next backup is due.
-    pub fn every(interval: Duration) -> Self {
-        let interval = interval.max(Duration::from_secs(1));
-        BackupSchedule { interval, kept: 7, dir: None, log_interval: Duration::from_secs(5) }
-    }
-
-    /// Sets how many of the newest backups are retained. Default: 7; minimum: 1.
-    #[doc(alias = "retention")]
-    pub fn kept(mut self, count: usize) -> Self {
-        self.kept = count.max(1);
-        self
-    }
-
-    /// Sets the backup directory. Default: `backups` in the state directory.
-    pub fn dir(mut self, dir: impl Into<PathBuf>) -> Self {
-        self.dir = Some(dir.into());
-        self
-    }
-
-    /// Sets how often new log entries are uploaded to the [bucket](crate::BackupBucket). Default: 5 s; range: 100 ms to
-    /// an hour. If all members are lost, you lose up to this interval of writes (the RPO).
-    #[doc(alias = "rpo")]
-    pub fn log_every(mut self, interval: Duration) -> Self {
-        self.log_interval = interval.clamp(Duration::from_millis(100), Duration::from_secs(3600));
-        self
     }
 }
 
@@ -176,21 +123,6 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub fn new(state_dir: PathBuf) -> Self {
-        Settings {
-            state_dir,
-            version: env!("CARGO_PKG_VERSION").into(),
-            heartbeat_interval: Duration::from_secs(10),
-            verify_interval: Duration::from_secs(24 * 3600),
-            requests_max: 4096,
-            drain_timeout: Duration::from_secs(5),
-            hook_timeout: Duration::from_secs(60),
-            pending_timeout: Duration::from_secs(60),
-            sqlite: u64::from(rusqlite::version_number().unsigned_abs()),
-            ..Settings::default()
-        }
-    }
-
     /// Where a member with this cluster address listens. The other members always connect to the cluster address.
     pub fn listens_on(&self, cluster: Address) -> Address {
         self.listen.unwrap_or(cluster)

@@ -11,28 +11,21 @@ mod error;
 mod signing_and_retries;
 
 use std::ops::{ControlFlow, Range};
-use std::time::Duration;
 
 use bytes::Bytes;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
-use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 
 use endpoint_and_region::Settings;
-use signing_and_retries::Transport;
+use signing_and_retries::{FAIL_FAST, PATIENT, Transport};
 
 pub(crate) use address::{AddressError, S3Address};
 pub(crate) use endpoint_and_region::SettingsError;
 pub(crate) use error::{Rejection, S3Error};
 
-/// How long a request is retried after transient errors.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
-const BACKOFF: BackoffConfig =
-    BackoffConfig { init_backoff: Duration::from_millis(100), max_backoff: Duration::from_secs(5), base: 3.0 };
-/// For callers that report failures and have a retry loop of their own.
-const FAIL_FAST: RetryConfig = RetryConfig { backoff: BACKOFF, max_retries: 2, retry_timeout: Duration::from_secs(5) };
 /// The most pages in one listing, in case a server never sends the last one.
 const PAGES_MAX: usize = 100_000;
 
@@ -80,8 +73,7 @@ impl S3 {
             .with_disable_bulk_delete(true);
         let server = settings.server.clone();
         let builder = builder.with_http_connector(Transport::new(&address, settings));
-        let patient = RetryConfig { backoff: BACKOFF, max_retries: usize::MAX, retry_timeout: RETRY_TIMEOUT };
-        let retrying = builder.clone().with_retry(patient).build()?;
+        let retrying = builder.clone().with_retry(PATIENT).build()?;
         let failing_fast = builder.with_retry(FAIL_FAST).build()?;
         Ok(S3 { address, server, store: retrying.clone(), retrying, failing_fast })
     }

@@ -16,7 +16,7 @@ use super::member_authentication::{check_member, check_recovery};
 use super::rbac::Users;
 use super::revocation::{RECHECK_INTERVAL, Revocation};
 use super::route::{Access, AccessCheck, Head, ListenerKind, Phase, Route};
-use super::{sql_access, user_authentication};
+use super::{rbac, sql_access};
 use crate::cluster::Peers;
 use crate::error::Error;
 use crate::state::State;
@@ -87,7 +87,7 @@ async fn check_access(route: &Route, context: &RequestContext, headers: &HeaderM
                 if route.users == Users::WithSql && !user.user.is_admin() {
                     return Box::pin(sql_access::granted(&context.state, &user.user)).await.map(drop);
                 }
-                return user_authentication::check(&route.users, user);
+                return rbac::check(&route.users, user);
             }
             check_member(route, context, headers).await
         }

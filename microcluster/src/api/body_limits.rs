@@ -18,6 +18,14 @@ use tokio::sync::oneshot;
 use super::context::RequestContext;
 use crate::error::Error;
 
+/// Most bytes of a body, unless a route says otherwise.
+pub(crate) const BODY_MAX: usize = 1 << 20;
+/// Enough for names, addresses and a token.
+pub(super) const CONTROL_BODY_MAX: usize = 64 << 10;
+/// Enough for chains of certificates and a key.
+pub(super) const CERTIFICATE_BODY_MAX: usize = 256 << 10;
+/// Enough for 16 MiB of SQL, because JSON writes a quote or a line end in two bytes.
+pub(super) const SQL_BODY_MAX: usize = 33 << 20;
 /// Most bytes that are read only to throw them away, and for how long.
 const DRAIN_BYTES_MAX: usize = 64 << 20;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,8 +8,8 @@ use microcluster_client as client;
 use crate::changes::FollowError;
 use crate::cluster::certificates::RenewError;
 use crate::cluster::fleet::filter::FilterError;
-use crate::cluster::join::corruption_check::ReadmitError;
 use crate::cluster::join::eligibility::Rejection;
+use crate::cluster::join::readmission::ReadmitError;
 use crate::cluster::join::tokens::{AddError, RevokeError};
 use crate::cluster::settings::SettingsError;
 use crate::cluster::{

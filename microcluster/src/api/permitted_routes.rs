@@ -7,7 +7,7 @@ use super::envelope::ApiResponse;
 use super::rbac::Users;
 use super::route::{Access, Route};
 use super::route_table::table;
-use super::{sql_access, user_authentication};
+use super::{rbac, sql_access};
 
 /// GET `/core/1.0/whoami/routes`
 pub(super) async fn routes_list(Extension(context): Extension<RequestContext>) -> ApiResponse<Vec<String>> {
@@ -18,7 +18,7 @@ pub(super) async fn routes_list(Extension(context): Extension<RequestContext>) -
     let is_permitted = |route: &Route| match (route.access, &context.user) {
         _ if !route.listeners.contains(&context.connection.listener) => false,
         _ if route.users == Users::WithSql => has_sql,
-        (Access::Member | Access::Joiner, Some(user)) => user_authentication::check(&route.users, user).is_ok(),
+        (Access::Member | Access::Joiner, Some(user)) => rbac::check(&route.users, user).is_ok(),
         // Any other caller of this route is a member, or uses the control socket.
         _ => true,
     };

@@ -1,5 +1,8 @@
 //! The built-in groups for role-based access control (RBAC) of the Core API. The route table assigns routes to them.
 
+use crate::cluster::Credential;
+use crate::error::Error;
+
 /// The users that may use a route, beside the callers that its [`Access`](super::route::Access) lets in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Users {
@@ -22,6 +25,30 @@ impl Users {
     /// Admins, and the users in `groups`.
     pub(super) fn admins_and(groups: &[&str]) -> Users {
         Users::In([ADMINS].iter().chain(groups).map(|group| (*group).to_owned()).collect())
+    }
+}
+
+/// Whether a user may use a route.
+pub(super) fn check(users: &Users, credential: &Credential) -> Result<(), Error> {
+    let user = &credential.user;
+    match users {
+        Users::None => Err(Error::forbidden(
+            "only members of the cluster may do this, not users: use a member's control socket; an application admits \
+             users with `Access::User` or `Access::group`",
+        )),
+        Users::All => Ok(()),
+        Users::WithSql if user.is_admin() => Ok(()),
+        // `check_access` looks up the SQL permissions of other users itself.
+        Users::WithSql => Err(Error::forbidden("this is for admins, and for users with SQL permissions")),
+        Users::In(groups) if groups.iter().any(|group| user.is_in(group)) => Ok(()),
+        Users::In(groups) => {
+            let own: Vec<_> = user.groups.iter().map(|group| group.as_str()).collect();
+            let own = if own.is_empty() { "no group".to_owned() } else { own.join(", ") };
+            // The log has this text, and must not have the claims of a token.
+            let name = if user.issued.is_some() { "the user of this token" } else { user.name.as_str() };
+            let message = format!("this is for users in {}; {name} is in {own}", groups.join(" or "));
+            Err(Error::forbidden(credential.warning.iter().fold(message, |all, warning| format!("{all}; {warning}"))))
+        }
     }
 }
 

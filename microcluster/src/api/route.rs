@@ -215,9 +215,6 @@ pub(super) const UNIX_AND_TLS: &[ListenerKind] = &[ListenerKind::Unix, ListenerK
 pub(super) const TLS: &[ListenerKind] = &[ListenerKind::Tls];
 pub(super) const UNIX: &[ListenerKind] = &[ListenerKind::Unix];
 
-/// Most bytes of a body, unless a route says otherwise.
-pub(crate) const BODY_MAX: usize = 1 << 20;
-
 impl Route {
     pub(super) fn is_core(&self) -> bool {
         self.owner == Owner::CoreApi

@@ -19,9 +19,6 @@ use http::Method;
 use super::handlers::health;
 use super::route::{Access, EVERYWHERE, Phase, Route};
 
-/// Enough for names, addresses and a token.
-const CONTROL_BODY_MAX: usize = 64 << 10;
-
 /// The errors of a list with `?filter=`.
 const FILTER_ERRORS: &[(u16, &str)] = &[
     (400, "The filter is invalid; the message lists the available fields."),

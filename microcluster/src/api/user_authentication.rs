@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::Request;
-use http::header::{AUTHORIZATION, COOKIE, HOST, ORIGIN, WARNING};
+use http::header::{AUTHORIZATION, WARNING};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use microcluster_client::{CredentialKind, Fingerprint, Secret};
 use tokio::sync::watch;
@@ -12,13 +12,11 @@ use super::caller::Caller;
 use super::context::RequestContext;
 use super::rbac::Users;
 use super::route::{ListenerKind, Route};
+use super::session_cookies::{is_same_origin, session_cookie};
 use crate::cluster::{Credential, TOKEN_PREFIX};
 use crate::error::Error;
 use crate::oidc::is_jwt;
 use crate::state::LifecycleError;
-
-/// The name of the cookie. The prefix has browsers accept it only from this host, over TLS, and for all paths.
-pub(super) const SESSION_COOKIE: &str = "__Host-microcluster";
 
 /// The first user on a connection. Clones share one state.
 #[derive(Clone, Default)]
@@ -149,30 +147,6 @@ fn shown(certificate: Option<Fingerprint>, request: &Request) -> Shown {
     [cookie, certificate.map(|certificate| (CredentialKind::Certificate, certificate))]
 }
 
-/// Whether a user may use a route.
-pub(super) fn check(users: &Users, credential: &Credential) -> Result<(), Error> {
-    let user = &credential.user;
-    match users {
-        Users::None => Err(Error::forbidden(
-            "only members of the cluster may do this, not users: use a member's control socket; an application admits \
-             users with `Access::User` or `Access::group`",
-        )),
-        Users::All => Ok(()),
-        Users::WithSql if user.is_admin() => Ok(()),
-        // `check_access` looks up the SQL permissions of other users itself.
-        Users::WithSql => Err(Error::forbidden("this is for admins, and for users with SQL permissions")),
-        Users::In(groups) if groups.iter().any(|group| user.is_in(group)) => Ok(()),
-        Users::In(groups) => {
-            let own: Vec<_> = user.groups.iter().map(|group| group.as_str()).collect();
-            let own = if own.is_empty() { "no group".to_owned() } else { own.join(", ") };
-            // The log has this text, and must not have the claims of a token.
-            let name = if user.issued.is_some() { "the user of this token" } else { user.name.as_str() };
-            let message = format!("this is for users in {}; {name} is in {own}", groups.join(" or "));
-            Err(Error::forbidden(credential.warning.iter().fold(message, |all, warning| format!("{all}; {warning}"))))
-        }
-    }
-}
-
 /// Adds a credential's warning to a response, in the form that kubectl prints.
 pub(super) fn add_warning(headers: &mut HeaderMap, warning: &str) {
     if let Ok(value) = HeaderValue::try_from(format!("299 - \"{warning}\"")) {
@@ -224,57 +198,19 @@ fn any_bearer_token(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
 }
 
-fn session_cookie(headers: &HeaderMap) -> Option<&str> {
-    let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-    let mut pairs = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    pairs.find(|(name, _)| *name == SESSION_COOKIE).map(|(_, value)| value)
-}
-
-/// Whether the page that sends the request comes from this server. Browsers send cookies also for pages of other ports.
-/// They name the origin in every request that changes something or opens a websocket.
-fn is_same_origin(request: &Request) -> bool {
-    let Some(origin) = request.headers().get(ORIGIN) else { return true };
-    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-    let host = host.or(request.uri().authority().map(|authority| authority.as_str()));
-    let origin = origin.to_str().ok().and_then(|origin| origin.strip_prefix("https://"));
-    origin.is_some() && origin == host
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use axum::body::Body;
-
     use super::*;
-
-    fn request(headers: &[(&str, &str)]) -> Request {
-        let request = headers.iter().fold(Request::get("/x"), |request, (name, value)| request.header(*name, *value));
-        request.body(Body::empty()).unwrap()
-    }
 
     #[test]
     fn tokens_of_a_product_are_left_to_the_product() {
-        let token = |value: &str| bearer_token(request(&[("authorization", value)]).headers()).map(str::to_owned);
+        let headers = |value: &str| HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::from_str(value).unwrap())]);
+        let token = |value: &str| bearer_token(&headers(value)).map(str::to_owned);
         assert_eq!(token("Bearer mcu_ab").as_deref(), Some("mcu_ab"));
         assert_eq!(token("bearer  mcu_ab ").as_deref(), Some("mcu_ab"));
         for other in ["Bearer ab", "Basic mcu_ab", "mcu_ab", ""] {
             assert_eq!(token(other), None, "{other}");
-        }
-    }
-
-    #[test]
-    fn the_cookie_is_found_among_others() {
-        let cookie = |value: &str| session_cookie(request(&[("cookie", value)]).headers()).map(str::to_owned);
-        assert_eq!(cookie("a=b; __Host-microcluster=ab12; c=d").as_deref(), Some("ab12"));
-        assert_eq!(cookie("a=__Host-microcluster; x__Host-microcluster=ab"), None);
-    }
-
-    #[test]
-    fn a_cookie_counts_only_for_pages_of_this_server() {
-        let is_same = |origin: &str| is_same_origin(&request(&[("host", "a.example:8443"), ("origin", origin)]));
-        assert!(is_same("https://a.example:8443") && is_same_origin(&request(&[("host", "a.example")])));
-        for other in ["https://a.example:9999", "http://a.example:8443", "https://b.example:8443", "null", ""] {
-            assert!(!is_same(other), "{other}");
         }
     }
 }

@@ -19,7 +19,8 @@ use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Row};
 use serde_json::value::RawValue;
 
-use super::history::{Columns, History, Kept};
+use super::history::{Columns, History};
+use super::retention::Kept;
 use crate::db::{self, Consistency, Counter, Database, SchemaCheck, SchemaUpdate, Statement};
 use crate::error::Error;
 use trigger_repair::{FeedError, plan};

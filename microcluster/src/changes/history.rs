@@ -9,7 +9,7 @@ use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Row};
 use tokio::sync::{Notify, Semaphore};
 
-use super::retention::shorten;
+use super::retention::{Kept, shorten};
 use super::ring_buffer::{CHANGES_MAX, Ring};
 use super::subscriber::{FollowError, Follower};
 use crate::db::{Consistency, Counter, Database, Error, Statement, identifier};
@@ -44,24 +44,6 @@ pub struct Columns<'a> {
     pub time: &'a str,
     /// The payload columns.
     pub carried: &'a [&'a str],
-}
-
-/// The retention limits of a history. The leader deletes the oldest changes as soon as any limit is exceeded.
-#[doc(alias = "Retention")]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Kept {
-    /// The maximum age of a change. Default: one day.
-    pub age: Duration,
-    /// The maximum number of changes. Default: 100,000.
-    pub changes: u64,
-    /// The maximum total size of the changes, in bytes. Default: 64 MiB.
-    pub bytes: u64,
-}
-
-impl Default for Kept {
-    fn default() -> Self {
-        Kept { age: Duration::from_secs(24 * 3600), changes: 100_000, bytes: 64 << 20 }
-    }
 }
 
 /// A table of numbered changes, and its subscribers on this member. Cheap to clone.

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::history::{Inner, Kept};
+use super::history::Inner;
 use crate::db::{Consistency, Database, Error};
 
 /// The maximum number of changes in a chunk.
@@ -21,6 +21,24 @@ const PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// The longest wait for the age of a change.
 const AGE_WAIT_MAX: Duration = Duration::from_secs(3600);
+
+/// The retention limits of a history. The leader deletes the oldest changes as soon as any limit is exceeded.
+#[doc(alias = "Retention")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Kept {
+    /// The maximum age of a change. Default: one day.
+    pub age: Duration,
+    /// The maximum number of changes. Default: 100,000.
+    pub changes: u64,
+    /// The maximum total size of the changes, in bytes. Default: 64 MiB.
+    pub bytes: u64,
+}
+
+impl Default for Kept {
+    fn default() -> Self {
+        Kept { age: Duration::from_secs(24 * 3600), changes: 100_000, bytes: 64 << 20 }
+    }
+}
 
 /// Shortens a history for as long as the database is open, and this member leads.
 pub(super) async fn shorten<T>(history: &Inner<T>, database: &Database) -> Result<(), Error> {

@@ -28,10 +28,10 @@
 //! because the joiner spends it last.
 
 pub(super) mod admission;
-pub mod corruption_check;
 pub(crate) mod divergence_repair;
 pub(crate) mod eligibility;
 mod reachability;
+pub mod readmission;
 pub mod tokens;
 mod version_check;
 

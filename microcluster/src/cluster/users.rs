@@ -4,15 +4,19 @@
 //! When a credential is revoked or expires, the member closes everything that was opened with it.
 
 mod credential_cache;
+mod credential_expiry;
+mod first_admin;
+mod limits;
 mod sql_grants;
 mod table;
+mod token_hashing;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
 use microcluster_client::{
-    Client, CredentialKind, Fingerprint, Invitation, Name, Secret, SignedIn, Timestamp, UserRecord, UserRequest,
+    Client, CredentialKind, Fingerprint, Invitation, Name, Secret, SignedIn, UserRecord, UserRequest,
 };
 
 use crate::cluster::liveness::Liveness;
@@ -21,30 +25,20 @@ use crate::cluster::schema;
 use crate::db::{self, Consistency, Database, Transaction};
 use crate::error::Chain;
 use crate::join_token;
-use crate::tls::{Certificate, CertificateError, DateError};
 
 pub(crate) use credential_cache::Credential;
 use credential_cache::CredentialCache;
 pub use credential_cache::User;
+pub(crate) use credential_expiry::SESSION_TIME;
+use credential_expiry::{CERTIFICATE_TIME, INVITATION_TIME, TOKEN_TIME, until};
+pub(crate) use first_admin::Owner;
 pub(crate) use sql_grants::{GrantError, ModuleTables};
 use table::{CredentialRow, Grant};
+pub(crate) use token_hashing::TOKEN_PREFIX;
+use token_hashing::hash;
 
-/// What every bearer token begins with, so that an application can have tokens of its own, and a leaked token can be
-/// found.
-pub(crate) const TOKEN_PREFIX: &str = "mcu_";
-/// How long an invitation can be accepted.
-const INVITATION_TIME: Duration = Duration::from_secs(24 * 3600);
-/// How long a user has access, unless the request says otherwise.
-const CERTIFICATE_TIME: Duration = Duration::from_secs(365 * 24 * 3600);
-const TOKEN_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
-/// The longest time that a request can ask for: ten years.
-const ACCESS_TIME_MAX: Duration = Duration::from_secs(3652 * 24 * 3600);
-/// How long a browser has access with one cookie.
-pub(crate) const SESSION_TIME: Duration = Duration::from_secs(3600);
 /// Last parts of the paths below `/core/1.0/users`, which cannot be names of users.
 const RESERVED: [&str; 2] = ["accept", "session"];
-/// The name and the group of the first admin, whose certificate the bootstrap gets.
-const OWNER: &str = "owner";
 const ADMINS: &str = "admins";
 /// Timeout for telling another member of a change. Without an answer it follows the log.
 const TELL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -83,45 +77,9 @@ pub(crate) enum UserError {
     Database(#[source] db::Error),
 }
 
-/// Why a certificate cannot be that of the first admin.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum OwnerError {
-    #[error("the certificate of the owner cannot be used: {0}")]
-    Certificate(#[from] CertificateError),
-    #[error("the certificate of the owner cannot be used: {0}")]
-    Dates(#[from] DateError),
-}
-
-/// The credential of the first admin, for a new cluster.
-#[derive(Clone, Debug)]
-pub(crate) struct Owner {
-    fingerprint: Fingerprint,
-    expires_at: Timestamp,
-}
-
 impl From<db::Error> for UserError {
     fn from(error: db::Error) -> UserError {
         error.downcast::<UserError>().unwrap_or_else(UserError::Database)
-    }
-}
-
-impl Owner {
-    /// The owner of a certificate. The access ends with the certificate, and after a year at the latest.
-    pub fn parse(pem: &str) -> Result<Owner, OwnerError> {
-        let certificate = Certificate::parse(pem)?;
-        let now = Timestamp::now();
-        certificate.check_dates(now)?;
-        let latest = now.checked_add(CERTIFICATE_TIME).unwrap_or(certificate.expires_at);
-        Ok(Owner { fingerprint: certificate.fingerprint, expires_at: certificate.expires_at.min(latest) })
-    }
-
-    /// Inserts the first admin.
-    pub fn insert(&self, tx: &Transaction<'_>) -> Result<(), db::Error> {
-        // Both are valid names.
-        let (Ok(name), Ok(group)) = (OWNER.parse::<Name>(), ADMINS.parse::<Name>()) else { return Ok(()) };
-        let now = Timestamp::now();
-        let credential = CredentialRow::new(CredentialKind::Certificate, self.fingerprint, now, self.expires_at);
-        table::grant(tx, &Grant { user: name, groups: vec![group], credential }, now)
     }
 }
 
@@ -324,29 +282,4 @@ pub(crate) async fn keep_users(users: Arc<Users>, liveness: Arc<Liveness>) {
             () = tokio::time::sleep(next.unwrap_or_default()), if next.is_some() || read.is_err() => {}
         }
     }
-}
-
-/// The time `duration` after `now`, in whole seconds.
-fn until(now: Timestamp, duration: Duration) -> Result<Timestamp, UserError> {
-    if duration > ACCESS_TIME_MAX {
-        return Err(UserError::TooLong);
-    }
-    let end = now.checked_add(duration).ok_or(UserError::TooLong)?;
-    Timestamp::from_unix_seconds(end.unix_seconds()).ok_or(UserError::TooLong)
-}
-
-impl Credential {
-    /// The kind and the fingerprint of the credential to which a bearer token or the cookie of a browser belongs.
-    pub fn of_secret(kind: CredentialKind, secret: &str) -> Option<(CredentialKind, Fingerprint)> {
-        let secret = match kind {
-            CredentialKind::Token => secret.strip_prefix(TOKEN_PREFIX)?,
-            _ => secret,
-        };
-        Some((kind, Fingerprint::of_der(secret.as_bytes())))
-    }
-}
-
-/// The hash under which the tables store a secret.
-fn hash(secret: &Secret) -> Fingerprint {
-    Fingerprint::of_der(secret.expose().as_bytes())
 }

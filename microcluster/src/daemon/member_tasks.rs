@@ -15,7 +15,7 @@ use super::{CoreShared, Internal};
 use crate::api::{Api, ListenerKind};
 use crate::backup::{Restores, keep_backups};
 use crate::changes::{Feeds, Histories};
-use crate::cluster::join::corruption_check::keep_verified;
+use crate::cluster::divergence_check::keep_verified;
 use crate::cluster::{
     LocalMember, Node, NodeParts, Peers, Versions, keep_address, keep_certificates, keep_counters, keep_events,
     keep_feeds, keep_fleet, keep_heartbeat, keep_own_certificate, keep_own_row, keep_reconciled, keep_searching,

@@ -14,7 +14,7 @@ use microcluster_client::{Address, Backoff, Error, Fingerprint, Name};
 
 use super::hedged_calls::HedgedCalls;
 use super::{Core, CoreShared};
-use crate::cluster::join::corruption_check::{Readmission, RebuildRequest};
+use crate::cluster::join::readmission::{Readmission, RebuildRequest};
 use crate::cluster::join::{JoinRecord, Step};
 use crate::cluster::{Node, Peers, was_removed};
 use crate::db::offline_recovery::RecoveryId;

@@ -16,10 +16,9 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential
 use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
 use object_store::{ClientOptions, CredentialProvider, StaticCredentialProvider};
 
-use super::FAIL_FAST;
 use super::endpoint_and_region::{SettingsError, Variable, amazon_domain, endpoint, is_set_to};
 use super::error::{Rejection, S3Error, element};
-use super::signing_and_retries::http_error;
+use super::signing_and_retries::{FAIL_FAST, http_error};
 use crate::error::{Chain, printable_path};
 use crate::http_client::Web;
 

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -14,11 +15,11 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use md5::{Digest, Md5};
-use object_store::ClientOptions;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
 };
+use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 
 use super::address::S3Address;
 use super::clock_skew::ClockSkew;
@@ -32,6 +33,14 @@ use crate::tasks::blocking;
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// The checksum of a larger body is computed on a blocking thread.
 const INLINE_HASH_BYTES_MAX: usize = 256 << 10;
+/// How long a request is retried after transient errors.
+pub(super) const PATIENT: RetryConfig =
+    RetryConfig { backoff: BACKOFF, max_retries: usize::MAX, retry_timeout: Duration::from_secs(120) };
+const BACKOFF: BackoffConfig =
+    BackoffConfig { init_backoff: Duration::from_millis(100), max_backoff: Duration::from_secs(5), base: 3.0 };
+/// For callers that report failures and have a retry loop of their own.
+pub(super) const FAIL_FAST: RetryConfig =
+    RetryConfig { backoff: BACKOFF, max_retries: 2, retry_timeout: Duration::from_secs(5) };
 /// Until the server has responded once, its address may be wrong, so only this many failures are retried.
 const FIRST_CONTACT_RETRIES: u32 = 1;
 

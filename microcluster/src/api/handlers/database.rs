@@ -11,8 +11,8 @@ use microcluster_client::{MemberVerdict, RepairProgress, Verdict, Verification};
 use crate::api::context::RequestContext;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::PathName;
-use crate::cluster::Node;
-use crate::cluster::join::{corruption_check, divergence_repair};
+use crate::cluster::join::divergence_repair;
+use crate::cluster::{Node, divergence_check};
 use crate::db::{self, PROTOCOL};
 use crate::error::{Error, Result};
 use crate::state::State;
@@ -67,7 +67,7 @@ async fn serve(node: &Node, upgrade: OnUpgrade) {
 /// POST `/core/1.0/database/verify`: compares the databases of the members. A member that differs from most is rebuilt.
 pub async fn database_verify(state: State) -> Result<ApiResponse<Verification>> {
     let node = state.node()?;
-    let verification = corruption_check::verify(&node, &node.upgrades).await?;
+    let verification = divergence_check::verify(&node, &node.upgrades).await?;
     let wrong: Vec<_> = verification.wrong().map(|(id, _, _)| *id).collect();
     let members = verification.members.into_iter().map(|(id, peer, verdict)| {
         let (verdict, mut detail) = match verdict {

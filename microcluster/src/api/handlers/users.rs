@@ -3,8 +3,6 @@
 use axum::Extension;
 use axum::extract::{Path, Request};
 use axum::response::{IntoResponse, Response};
-use http::HeaderValue;
-use http::header::{CACHE_CONTROL, SET_COOKIE};
 use microcluster_client::{
     CredentialKind, Empty, Fingerprint, InvitationRequest, Issuer, Name, Secret, SignedIn, SqlPermissions,
     TablePattern, UserRecord, UserRemoval, UserRequest, WhoAmI,
@@ -14,14 +12,12 @@ use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName};
-use crate::api::user_authentication::{SESSION_COOKIE, issued_token};
+use crate::api::session_cookies::{COOKIE_BYTES_MAX, with_cookie};
+use crate::api::user_authentication::issued_token;
 use crate::cluster::{SESSION_TIME, UserError};
 use crate::error::{Error, Result};
 use crate::oidc::Issuers;
 use crate::state::State;
-
-/// Browsers drop a cookie that has more than 4,096 bytes with its name.
-const COOKIE_BYTES_MAX: usize = 4000;
 
 /// GET `/core/1.0/issuers`
 pub async fn issuers_list(state: State) -> ApiResponse<Vec<Issuer>> {
@@ -124,16 +120,6 @@ pub async fn session_end(state: State, Extension(context): Extension<RequestCont
     let session = session.ok_or_else(|| Error::bad_request("the request has no session cookie"))?;
     state.node()?.users.revoke_credential(session.user.name.clone(), session.fingerprint).await?;
     Ok(with_cookie(EMPTY.into_response(), "", 0))
-}
-
-/// The answer with a cookie, which the browser keeps for that time.
-fn with_cookie(mut response: Response, secret: &str, seconds: u64) -> Response {
-    let cookie = format!("{SESSION_COOKIE}={secret}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Strict");
-    // The characters of a secret or a token, and these attributes are always valid in a header.
-    let cookie = HeaderValue::try_from(cookie).unwrap_or(HeaderValue::from_static(""));
-    response.headers_mut().insert(SET_COOKIE, cookie);
-    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    response
 }
 
 /// POST `/core/internal/users`: another member has changed the users. The tables decide.

@@ -1,11 +1,9 @@
 //! Certificate routes.
 
 use super::row::{get, post, put};
+use crate::api::body_limits::CERTIFICATE_BODY_MAX;
 use crate::api::handlers::certificates;
 use crate::api::route::{Phase, Route};
-
-/// Enough for chains of certificates and a key.
-const CERTIFICATE_BODY_MAX: usize = 256 << 10;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![

@@ -2,8 +2,9 @@
 
 use microcluster_client::Empty;
 
+use super::FILTER_ERRORS;
 use super::row::{delete, get, patch, post, put};
-use super::{CONTROL_BODY_MAX, FILTER_ERRORS};
+use crate::api::body_limits::CONTROL_BODY_MAX;
 use crate::api::handlers::{cluster, events};
 use crate::api::openapi::Success;
 use crate::api::rbac::{APPROVERS, VIEWERS};

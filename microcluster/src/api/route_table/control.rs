@@ -1,7 +1,7 @@
 //! Control socket routes: bootstrap, join, shutdown and repair.
 
-use super::CONTROL_BODY_MAX;
 use super::row::post;
+use crate::api::body_limits::CONTROL_BODY_MAX;
 use crate::api::handlers::{control, repair};
 use crate::api::route::{Phase, Route};
 

@@ -6,6 +6,7 @@ use microcluster_client::{SqlBatch, SqlDump, SqlRequest, SqlResults};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use super::row::{delete, get, post};
+use crate::api::body_limits::SQL_BODY_MAX;
 use crate::api::handlers::{activity, backup, bench, control_sql, database, sql};
 use crate::api::openapi::Success;
 use crate::api::route::{Phase, Route};
@@ -20,9 +21,6 @@ const SQL_ERRORS: &[(u16, &str)] = &[
     (503, "There is no quorum, or too many requests are queued. Nothing was changed."),
     (504, "The request timed out; whether the statements ran is unknown."),
 ];
-
-/// Enough for 16 MiB of SQL, because JSON writes a quote or a line end in two bytes.
-const SQL_BODY_MAX: usize = 33 << 20;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![

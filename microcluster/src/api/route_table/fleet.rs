@@ -1,7 +1,8 @@
 //! Routes for tickets and registered machines.
 
+use super::FILTER_ERRORS;
 use super::row::{delete, get, post};
-use super::{CONTROL_BODY_MAX, FILTER_ERRORS};
+use crate::api::body_limits::CONTROL_BODY_MAX;
 use crate::api::handlers::{registrations, tickets};
 use crate::api::rbac::{APPROVERS, VIEWERS};
 use crate::api::route::Route;

@@ -2,7 +2,7 @@
 
 use http::Method;
 
-use super::CONTROL_BODY_MAX;
+use crate::api::body_limits::CONTROL_BODY_MAX;
 use crate::api::handlers::{certificates, cluster, database, internal, registrations, repair, users};
 use crate::api::route::{Access, Phase, Route, TLS};
 use crate::cluster::schema;

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use http::Method;
 
+use crate::api::body_limits::BODY_MAX;
 use crate::api::openapi::{IntoOperation, Parameter, Success};
 use crate::api::rbac::Users;
-use crate::api::route::{
-    Access, BODY_MAX, Handler, ListenerKind, Owner, Phase, Route, UNIX, UNIX_AND_TLS, WhileStopping, erase,
-};
+use crate::api::route::{Access, Handler, ListenerKind, Owner, Phase, Route, UNIX, UNIX_AND_TLS, WhileStopping, erase};
 use crate::state::State;
 
 macro_rules! methods {

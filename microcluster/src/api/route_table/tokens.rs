@@ -1,7 +1,7 @@
 //! Join token routes.
 
-use super::CONTROL_BODY_MAX;
 use super::row::{delete, get, post};
+use crate::api::body_limits::CONTROL_BODY_MAX;
 use crate::api::handlers::tokens;
 use crate::api::route::Route;
 

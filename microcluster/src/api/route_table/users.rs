@@ -2,8 +2,8 @@
 
 use microcluster_client::{Empty, SignedIn};
 
-use super::CONTROL_BODY_MAX;
 use super::row::{delete, get, post, put};
+use crate::api::body_limits::CONTROL_BODY_MAX;
 use crate::api::handlers::{sql_grants, users};
 use crate::api::openapi::Success;
 use crate::api::permitted_routes;

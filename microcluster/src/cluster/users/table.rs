@@ -4,19 +4,11 @@ use microcluster_client::{CredentialKind, CredentialRecord, Fingerprint, Name, S
 use rusqlite::{Connection, Row};
 
 use super::UserError;
+use super::limits::{CREDENTIALS_MAX, GROUPS_MAX, OWN_CREDENTIALS_MAX, USERS_MAX, check_count};
 use crate::cluster::members::{bad_text, parsed};
 use crate::db::{self, Transaction};
 
 pub(super) const TABLES: [&str; 3] = ["core_cluster_users", "core_cluster_credentials", "core_cluster_sql_grants"];
-
-/// Most users, and most credentials of all users and of one.
-const USERS_MAX: i64 = 10_000;
-const CREDENTIALS_MAX: i64 = 20_000;
-/// Of the expired credentials of a user, as many stay as there can be valid ones. So a wrong clock, by which all have
-/// expired, deletes no valid one.
-const OWN_CREDENTIALS_MAX: i64 = 32;
-/// Most groups of one user.
-const GROUPS_MAX: usize = 32;
 
 /// One row of the table of credentials. Times are stored in whole seconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -211,10 +203,6 @@ fn delete_expired(tx: &Transaction<'_>, user: &Name, now: Timestamp) -> Result<(
 fn groups_of(tx: &Transaction<'_>, user: &Name) -> Result<Option<Vec<Name>>, db::Error> {
     let sql = "SELECT member_of FROM core_cluster_users WHERE name = ?1";
     Ok(tx.query(sql, [user.as_str()], |row| groups(row, 0))?.pop())
-}
-
-fn check_count(count: i64, max: i64, what: &'static str) -> Result<(), db::Error> {
-    if count < max { Ok(()) } else { Err(db::Error::other(UserError::TooMany { what, max })) }
 }
 
 /// Groups as the table has them. No name contains a comma.

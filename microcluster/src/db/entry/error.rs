@@ -4,7 +4,7 @@ use std::any::Any;
 use std::time::Duration;
 
 use super::raft_types::Peer;
-use super::value::VALUE_BYTES_MAX;
+use super::size_limits::VALUE_BYTES_MAX;
 
 /// Why a database operation failed.
 ///

@@ -3,10 +3,6 @@
 use rusqlite::types::ValueRef;
 use serde::{Deserialize, Serialize};
 
-/// The size limit of a value and of a row: twice the limit of a request and of its results. A few bytes of SQL can
-/// create a value of any size, and all members must apply it. All builds need the same limit, because it decides
-/// whether a statement fails.
-pub(crate) const VALUE_BYTES_MAX: i32 = 32 << 20;
 /// The memory of a value without its text or bytes.
 const VALUE_BYTES: usize = size_of::<Value>();
 

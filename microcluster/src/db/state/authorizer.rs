@@ -4,6 +4,7 @@
 mod catalog;
 mod permissions;
 mod pragmas;
+mod rejected_statements;
 mod schema_changes;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use permissions::Restriction;
 use pragmas::WRITTEN_PRAGMAS;
 
 pub(crate) use catalog::{feed_of, is_reserved, readable_tables};
+pub(super) use rejected_statements::SAME_MODULES;
 
 /// The names of the replication's own tables begin with this. SQL of requests cannot write to them.
 pub(crate) const BOOKKEEPING_PREFIX: &str = "microcluster_";
@@ -34,28 +36,9 @@ pub(crate) const CORE_PREFIX: &str = "core_";
 /// there.
 pub(crate) const SEQUENCES: &str = "sqlite_sequence";
 
-/// The supported modules of virtual tables. They keep their content in tables, and reading them needs no right to
-/// write. Of the others, some read this member's file or process; R*Tree compiles its writes at its first read; FTS3
-/// and FTS4 lose the index of a word if it exceeds the size limit of a value.
-pub(super) const SAME_MODULES: &[&str] = &["fts5", "fts5vocab"];
-/// Functions that no statement may use.
-const FORBIDDEN_FUNCTIONS: &[&str] = &["load_extension", "fts3_tokenizer"];
-/// Functions whose result depends on the connection, the machine or the version. Only reads may use them.
-const LOCAL_FUNCTIONS: &[&str] = &[
-    "sqlite_version",
-    "sqlite_source_id",
-    "total_changes",
-    "fts5_source_id",
-    "sqlite_compileoption_get",
-    "sqlite_compileoption_used",
-];
-
 /// The rejection of functions that ask for a write of an earlier request.
 pub(crate) const NO_LAST_WRITE: &str = "last_insert_rowid() and changes() know only the writes before them in the same \
      request: send them in one text with the write, or add RETURNING id to the INSERT";
-
-const TEMPORARY: &str =
-    "temporary tables, triggers and views are not allowed: they would be gone on a member that starts again";
 
 /// The source of the SQL that the connection compiles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -369,106 +352,6 @@ impl Inner {
                 );
             }
         }
-    }
-
-    fn rejection_of(&mut self, context: &AuthContext<'_>) -> Option<String> {
-        let rejects_temporary = self.rules() < Rules::Frameworks;
-        match context.action {
-            AuthAction::Transaction { .. } | AuthAction::Savepoint { .. } => {
-                Some(self.rules().transactions().to_owned())
-            }
-            AuthAction::Attach { .. } | AuthAction::Detach { .. } => {
-                Some("ATTACH, DETACH and VACUUM are not allowed: the database is one replicated file".to_owned())
-            }
-            // SQLite reports `CREATE TABLE temp.t` as an ordinary table in the schema `temp`.
-            AuthAction::Insert { .. } if rejects_temporary && context.database_name == Some("temp") => {
-                Some(TEMPORARY.to_owned())
-            }
-            AuthAction::CreateTempTable { .. }
-            | AuthAction::CreateTempIndex { .. }
-            | AuthAction::CreateTempTrigger { .. }
-            | AuthAction::CreateTempView { .. }
-                if rejects_temporary =>
-            {
-                Some(TEMPORARY.to_owned())
-            }
-            AuthAction::Pragma { pragma_name, pragma_value } => {
-                // SQLite itself runs `quick_check` to add a column to a strict table or one with checks.
-                let is_altering = self.touched.schema && pragma_value.is_some();
-                if is_altering && pragma_name.eq_ignore_ascii_case("quick_check") {
-                    return None;
-                }
-                if self.rules() >= Rules::Sqlite && self.mode != Mode::Read && is_in(WRITTEN_PRAGMAS, pragma_name) {
-                    return None;
-                }
-                pragmas::rejection(pragma_name, pragma_value, self.mode, self.rules())
-            }
-            AuthAction::Read { table_name, column_name } if matches!(self.mode, Mode::Write(_)) => {
-                let is_local = starts_with_ignoring_case(table_name, BOOKKEEPING_PREFIX)
-                    || table_name.eq_ignore_ascii_case("dbstat")
-                    || table_name.eq_ignore_ascii_case("pragma_data_version")
-                    || self.reads_root_page(&context.action);
-                is_local.then(|| {
-                    format!("{table_name}.{column_name} cannot be read in a write: it differs between members")
-                })
-            }
-            AuthAction::Function { function_name }
-                if is_in(FORBIDDEN_FUNCTIONS, function_name)
-                    || (matches!(self.mode, Mode::Write(_)) && is_in(LOCAL_FUNCTIONS, function_name)) =>
-            {
-                Some(format!("{function_name}() is not allowed: its result differs between members"))
-            }
-            // Not in a trigger, which would write again for each row.
-            AuthAction::Insert { table_name }
-            | AuthAction::Delete { table_name }
-            | AuthAction::Update { table_name, .. }
-                if table_name.eq_ignore_ascii_case(SEQUENCES)
-                    && self.rules() >= Rules::Sqlite
-                    && !self.is_definition
-                    && context.accessor.is_none() =>
-            {
-                self.writes_sequences = true;
-                None
-            }
-            AuthAction::Insert { table_name }
-            | AuthAction::Delete { table_name }
-            | AuthAction::Update { table_name, .. } => self.rejected_write(table_name),
-            AuthAction::CreateVtable { module_name, .. } if !is_in(SAME_MODULES, module_name) => Some(format!(
-                "virtual tables of {module_name} are not supported: those of {} are",
-                SAME_MODULES.join(", ")
-            )),
-            AuthAction::CreateTable { table_name }
-            | AuthAction::CreateVtable { table_name, .. }
-            | AuthAction::DropTable { table_name }
-            | AuthAction::DropVtable { table_name, .. }
-            | AuthAction::AlterTable { table_name, .. }
-            | AuthAction::CreateIndex { table_name, .. }
-            | AuthAction::CreateTrigger { table_name, .. } => self.rejected_write(table_name),
-            _ => None,
-        }
-    }
-
-    fn rejected_write(&self, table: &str) -> Option<String> {
-        let (Mode::Write(scope) | Mode::Look(scope)) = self.mode else {
-            return Some("this is a read: it may not write".to_owned());
-        };
-        if starts_with_ignoring_case(table, BOOKKEEPING_PREFIX) {
-            return Some(format!("table {table} belongs to the replication and cannot be changed by SQL"));
-        }
-        // At its largest number, AUTOINCREMENT reports a full disk. Dropping and renaming a table also writes here.
-        if table.eq_ignore_ascii_case(SEQUENCES) && !self.is_definition {
-            return Some("table sqlite_sequence is kept by SQLite and cannot be changed directly".to_owned());
-        }
-        let is_reserved = match self.rules() {
-            Rules::First => starts_with_ignoring_case(table, CORE_PREFIX),
-            _ => is_cluster_table(table),
-        };
-        if scope == Scope::User && is_reserved {
-            return Some(format!(
-                "table {table} belongs to the cluster: it changes through joins, removals and tokens alone"
-            ));
-        }
-        None
     }
 }
 

@@ -20,7 +20,7 @@ use rusqlite::{Connection, Error, Result, ffi};
 
 use super::authorizer::Rules;
 use super::step_limits::Work;
-use crate::db::entry::VALUE_BYTES_MAX;
+use crate::db::entry::{PATTERN_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::db::sql::{Tokens, begins_with, tokens};
 
 pub(crate) use check_constraints::{mend_checks, with_clock_in_checks};
@@ -31,10 +31,6 @@ pub(super) use string_functions::{Bound, Deadline, install as install_texts};
 
 /// SQLite's date functions, which take modifiers.
 const DATE_FUNCTIONS: &[&str] = &["date", "time", "datetime", "julianday", "unixepoch", "strftime"];
-
-/// The size limit of a pattern for `LIKE` and `GLOB`. SQLite recurses for each `%` in it, and more than 20,000 overflow
-/// the stack of a thread.
-const PATTERN_BYTES_MAX: i32 = 5_000;
 
 /// The time and the random numbers of a connection's functions.
 #[derive(Debug, Default)]

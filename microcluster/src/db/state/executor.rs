@@ -42,8 +42,6 @@ pub(crate) use reserved_names::rejected_key;
 pub(crate) use resource_errors::lacks_memory_or_disk;
 pub(crate) use rows::{Queried, fetch, query};
 
-/// The size limit of all results of a request.
-pub(crate) const RESULT_BYTES_MAX: usize = 16 << 20;
 /// The size of each connection's statement cache.
 pub(crate) const STATEMENTS_CACHED: usize = 128;
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use rusqlite::Connection;
 
 use super::authorizer::{NO_LAST_WRITE, Rules};
-use super::executor::{Queried, RESULT_BYTES_MAX, fetch, query};
+use super::executor::{Queried, fetch, query};
 use super::operation::Operation;
 use super::reader_pool::{Reader, Readers};
 use crate::db::entry::{
-    Column, Description, Error, Permissions, QueryResult, Scope, Statement, StatementResult, Value,
+    Column, Description, Error, Permissions, QueryResult, RESULT_BYTES_MAX, Scope, Statement, StatementResult, Value,
 };
 use crate::db::sql::{Directive, Pragma, Script, contains, names_last_write, prepare_one};
 

@@ -18,8 +18,8 @@ use super::caller::Caller;
 use super::disk_reserve::{NO_SPACE, may_use_reserve};
 use super::sequencer::Sequencer;
 use crate::db::entry::{
-    Body, Error, Grant, LockCall, LockReply, Outcome, QueryResult, Request, RequestId, Scope, Seen, Submission, Terms,
-    TransactionGroup,
+    Body, Error, Grant, LockCall, LockReply, Outcome, QueryResult, REQUEST_BYTES_MAX, Request, RequestId, Scope, Seen,
+    Submission, Terms, TransactionGroup,
 };
 use crate::db::raft::{Peers, ReadIndex, Status};
 use crate::db::state::{DiskSpace, Level, NumberedWrite, Shared};
@@ -29,8 +29,6 @@ use read_index_batch::ReadIndexBatch;
 
 /// How many requests of this member may be in flight. The sessions of the replicated state remember as many.
 pub(crate) const IN_FLIGHT_MAX: usize = 4_096;
-/// The largest request.
-pub(crate) const REQUEST_BYTES_MAX: usize = 16 << 20;
 
 /// Brings requests to the leader.
 pub(crate) struct Forwarder {

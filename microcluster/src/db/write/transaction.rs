@@ -5,7 +5,6 @@
 //! is abandoned, and the closure joins this member's `queue`. Whenever the member gets the lock (`task`), it runs the
 //! queued transactions as one `group`, which becomes one log entry.
 
-mod attempts;
 mod connection;
 mod group;
 mod handle;
@@ -16,6 +15,7 @@ mod rows;
 mod run;
 mod savepoint;
 mod task;
+mod thread_pool;
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -32,10 +32,10 @@ use super::leader_forwarding::Forwarder;
 use crate::db::entry::{Error, Scope};
 use crate::db::state::operation::{Operation, Stopped};
 use crate::db::state::{Level, Shared};
-use attempts::Attempts;
 use connection::{Connections, Session};
 use queue::Queue;
 use run::{Access, Run};
+use thread_pool::Attempts;
 
 pub use handle::Transaction;
 pub use interactive::{AsyncPrepared, AsyncSavepoint, AsyncTransaction};

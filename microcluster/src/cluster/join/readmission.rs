@@ -1,29 +1,19 @@
-//! Rebuilds members with corrupt files. The leader detects them by comparing all members, and readmits
-//! them under a new Raft id.
+//! The leader readmits a member with corrupt files under a new Raft id.
 //!
 //! A member that has lost log entries or votes must not vote again under its old id, because it could
 //! help to elect a leader that lacks entries it had acknowledged. It moves its files aside and rejoins
 //! instead. Its member certificate authenticates it, so it needs no token from an operator.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::Duration;
 
 use microcluster_client::{JoinResponse, Name, Secret, Timestamp};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::cluster::join::admission::Joins;
 use crate::cluster::join::tokens::{self, TokenRow};
-use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow, NewMember, RowRole};
-use crate::cluster::upgrade::Upgrades;
-use crate::db::{self, Level, NodeId, Verdict, Verification};
+use crate::db::{self, Level, NodeId};
 use crate::join_token;
-use crate::tasks::Tasks;
-
-/// The longest time from a start to the first comparison, so that a daemon that restarts every day compares too.
-const VERIFY_FIRST: Duration = Duration::from_secs(600);
 
 /// What a member with corrupt files sends.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -54,41 +44,6 @@ pub(crate) enum ReadmitError {
     Leads { name: Name },
     #[error("cannot let {name} join again")]
     Database { name: Name, source: db::Error },
-}
-
-/// Compares the members once per `interval` while this member leads, until the tasks are stopped.
-pub(crate) async fn keep_verified(local: Arc<LocalMember>, upgrades: Arc<Upgrades>, interval: Duration, tasks: Tasks) {
-    let mut times = tokio::time::interval_at(Instant::now() + interval.min(VERIFY_FIRST), interval);
-    times.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            () = tasks.stopping() => return,
-            _ = times.tick() => {}
-        }
-        if !local.system_db.status().is_leader() {
-            continue;
-        }
-        match verify(&local, &upgrades).await {
-            Ok(found) if found.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same) => {
-                tracing::info!(index = found.index, "all members hold the same data");
-            }
-            Ok(found) => {
-                tracing::warn!(index = found.index, members = ?found.members, "members differ or could not be compared")
-            }
-            Err(e) => tracing::warn!(error = %e, "cannot compare the members"),
-        }
-    }
-}
-
-/// Compares the data of all members, and has those rebuilt that differ from the majority.
-pub async fn verify(local: &LocalMember, upgrades: &Upgrades) -> Result<Verification, db::Error> {
-    let mut verification = local.system_db.verify().await?;
-    if upgrades.applies_differently().await? {
-        verification
-            .excuse("members may differ until the upgrade is complete, because their versions of SQLite differ");
-    }
-    local.system_db.condemn(&verification).await;
-    Ok(verification)
 }
 
 impl Joins {

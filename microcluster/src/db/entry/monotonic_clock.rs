@@ -1,4 +1,4 @@
-//! Cluster time, which tolerates one member with an incorrect clock.
+//! The monotonic clock that advances cluster time between two comparisons of the members' clocks.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 

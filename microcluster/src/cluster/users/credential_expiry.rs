@@ -1,0 +1,26 @@
+//! When invitations, certificates, tokens and browser sessions expire.
+
+use std::time::Duration;
+
+use microcluster_client::Timestamp;
+
+use super::UserError;
+
+/// How long an invitation can be accepted.
+pub(super) const INVITATION_TIME: Duration = Duration::from_secs(24 * 3600);
+/// How long a user has access, unless the request says otherwise.
+pub(super) const CERTIFICATE_TIME: Duration = Duration::from_secs(365 * 24 * 3600);
+pub(super) const TOKEN_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
+/// The longest time that a request can ask for: ten years.
+const ACCESS_TIME_MAX: Duration = Duration::from_secs(3652 * 24 * 3600);
+/// How long a browser has access with one cookie.
+pub(crate) const SESSION_TIME: Duration = Duration::from_secs(3600);
+
+/// The time `duration` after `now`, in whole seconds.
+pub(super) fn until(now: Timestamp, duration: Duration) -> Result<Timestamp, UserError> {
+    if duration > ACCESS_TIME_MAX {
+        return Err(UserError::TooLong);
+    }
+    let end = now.checked_add(duration).ok_or(UserError::TooLong)?;
+    Timestamp::from_unix_seconds(end.unix_seconds()).ok_or(UserError::TooLong)
+}

@@ -1,0 +1,48 @@
+//! The first admin of a cluster: the holder of the certificate that its bootstrap receives.
+
+use microcluster_client::{CredentialKind, Fingerprint, Name, Timestamp};
+
+use super::ADMINS;
+use super::credential_expiry::CERTIFICATE_TIME;
+use super::table::{self, CredentialRow, Grant};
+use crate::db::{self, Transaction};
+use crate::tls::{Certificate, CertificateError, DateError};
+
+/// The name of the first admin, whose certificate the bootstrap gets.
+const OWNER: &str = "owner";
+
+/// Why a certificate cannot be that of the first admin.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OwnerError {
+    #[error("the certificate of the owner cannot be used: {0}")]
+    Certificate(#[from] CertificateError),
+    #[error("the certificate of the owner cannot be used: {0}")]
+    Dates(#[from] DateError),
+}
+
+/// The credential of the first admin, for a new cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct Owner {
+    fingerprint: Fingerprint,
+    expires_at: Timestamp,
+}
+
+impl Owner {
+    /// The owner of a certificate. The access ends with the certificate, and after a year at the latest.
+    pub fn parse(pem: &str) -> Result<Owner, OwnerError> {
+        let certificate = Certificate::parse(pem)?;
+        let now = Timestamp::now();
+        certificate.check_dates(now)?;
+        let latest = now.checked_add(CERTIFICATE_TIME).unwrap_or(certificate.expires_at);
+        Ok(Owner { fingerprint: certificate.fingerprint, expires_at: certificate.expires_at.min(latest) })
+    }
+
+    /// Inserts the first admin.
+    pub fn insert(&self, tx: &Transaction<'_>) -> Result<(), db::Error> {
+        // Both are valid names.
+        let (Ok(name), Ok(group)) = (OWNER.parse::<Name>(), ADMINS.parse::<Name>()) else { return Ok(()) };
+        let now = Timestamp::now();
+        let credential = CredentialRow::new(CredentialKind::Certificate, self.fingerprint, now, self.expires_at);
+        table::grant(tx, &Grant { user: name, groups: vec![group], credential }, now)
+    }
+}

@@ -1,0 +1,55 @@
+//! The intervals and the retention of automatic backups, with their defaults and ranges.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The schedule and retention of automatic backups.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use microcluster::{BackupSchedule, Daemon};
+///
+/// let daily = BackupSchedule::every(Duration::from_secs(24 * 3600)).kept(7).dir("/backup/myapp");
+/// let daemon = Daemon::builder("/var/lib/myapp").backups(daily);
+/// # let _ = daemon;
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub struct BackupSchedule {
+    pub(crate) interval: Duration,
+    pub(crate) kept: usize,
+    /// `None`: the folder `backups` of the state directory.
+    pub(crate) dir: Option<PathBuf>,
+    pub(crate) log_interval: Duration,
+}
+
+impl BackupSchedule {
+    /// Takes a backup once per interval, which must be at least one second. Restarting the daemon does not change when
+    /// the next backup is due.
+    pub fn every(interval: Duration) -> Self {
+        let interval = interval.max(Duration::from_secs(1));
+        BackupSchedule { interval, kept: 7, dir: None, log_interval: Duration::from_secs(5) }
+    }
+
+    /// Sets how many of the newest backups are retained. Default: 7; minimum: 1.
+    #[doc(alias = "retention")]
+    pub fn kept(mut self, count: usize) -> Self {
+        self.kept = count.max(1);
+        self
+    }
+
+    /// Sets the backup directory. Default: `backups` in the state directory.
+    pub fn dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.dir = Some(dir.into());
+        self
+    }
+
+    /// Sets how often new log entries are uploaded to the [bucket](crate::BackupBucket). Default: 5 s; range: 100 ms to
+    /// an hour. If all members are lost, you lose up to this interval of writes (the RPO).
+    #[doc(alias = "rpo")]
+    pub fn log_every(mut self, interval: Duration) -> Self {
+        self.log_interval = interval.clamp(Duration::from_millis(100), Duration::from_secs(3600));
+        self
+    }
+}
