@@ -157,6 +157,10 @@ async fn wrong_workloads_are_refused_with_their_fields() {
         (json!({"template": {"metadata": {"labels": {"app": "other"}}}}), "spec.template.metadata.labels".into()),
         (pod(json!({"containers": null})), "spec.template.spec.containers".into()),
         (pod(json!({"restartPolicy": "Never"})), "spec.template.spec.restartPolicy".into()),
+        (
+            pod(json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": ""}}]})),
+            "spec.template.spec.volumes[0].persistentVolumeClaim.claimName".into(),
+        ),
         (container("image", Value::Null), format!("{first}.image")),
         (container("ports", json!([{"containerPort": "80"}])), format!("{first}.ports[0].containerPort")),
         (container("resources", json!({"limits": {"memory": "1 GB"}})), format!("{first}.resources.limits.memory")),

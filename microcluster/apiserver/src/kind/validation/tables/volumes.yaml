@@ -16,9 +16,7 @@ v1.Volume:
   name: dns-label
   persistentVolumeClaim.claimName:
     # A stateful set replaces a volume that has the name of one of its claim templates.
-    when: >-
-      !has(self.persistentVolumeClaim.claimName) && !object.?spec.?volumeClaimTemplates.orValue([])
-        .exists(claim, claim.?metadata.?name == self.?name)
+    when: "!object.?spec.?volumeClaimTemplates.orValue([]).exists(claim, claim.?metadata.?name == self.?name)"
     required: true
 
 v1.VolumeSource: {$: {atMostOne: all}}
