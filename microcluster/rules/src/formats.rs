@@ -121,7 +121,7 @@ pub fn is_subdomain(text: &str) -> bool {
 }
 
 /// The label of a DNS name that begins with a letter (RFC 1035).
-pub(crate) fn is_old_label(text: &str) -> bool {
+pub fn is_old_label(text: &str) -> bool {
     is_label(text) && text.starts_with(|first: char| first.is_ascii_lowercase())
 }
 

@@ -8,7 +8,8 @@ use crate::wire::field_path::shorten;
 use crate::{Cause, FieldError};
 
 pub(crate) use microcluster_rules::formats::{
-    is_label as is_dns_label, is_label_value, is_qualified_name, is_subdomain as is_dns_name,
+    is_label as is_dns_label, is_label_value, is_old_label as is_dns_1035_label, is_qualified_name,
+    is_subdomain as is_dns_name,
 };
 
 pub(crate) const DNS_LABEL: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or \

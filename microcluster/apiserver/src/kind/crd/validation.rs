@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 
 use super::{Builtin, Kind, Names};
 use crate::kind::conversion::ConversionWebhook;
-use crate::wire::name_syntax::{DNS_1035_LABEL, MIXED_CASE, dns_name_fault, is_dns_label, reject, supported_values};
+use crate::wire::name_syntax::{
+    DNS_1035_LABEL, MIXED_CASE, dns_name_fault, is_dns_1035_label, is_dns_label, reject, supported_values,
+};
 use crate::wire::object::{items, map, text};
 use crate::{Cause, FieldError};
 
@@ -25,8 +27,11 @@ pub(crate) fn complete(definition: &mut Value) {
     }
 }
 
-/// What is wrong with a complete definition, whose types are right.
-pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -> Vec<FieldError> {
+/// What is wrong with a complete definition, whose types are right. `is_own` says that it is the application's.
+pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin, is_own: bool) -> Vec<FieldError> {
+    // Earlier releases accepted a leading digit and any category. Stored CRDs and applications have to keep working.
+    let is_strict = old.is_none() && !is_own;
+    let is_label: fn(&str) -> bool = if is_strict { is_dns_1035_label } else { is_dns_label };
     let mut errors = Vec::new();
     let mut report = |field: &str, cause: Cause, detail: &str| {
         let pointer = format!("/{}", field.replace(['.', '['], "/").replace(']', ""));
@@ -46,20 +51,23 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
         report("spec.group", Cause::Invalid, fault);
     }
     for (field, name) in [("plural", &names.plural), ("singular", &names.singular)] {
-        if !is_dns_label(name) {
+        if !is_label(name) {
             report(&format!("spec.names.{field}"), Cause::Invalid, DNS_1035_LABEL);
         }
     }
     for (field, name) in [("kind", &names.kind), ("listKind", &names.list)] {
-        if !is_dns_label(&name.to_lowercase()) {
+        if !is_label(&name.to_lowercase()) {
             report(&format!("spec.names.{field}"), Cause::Invalid, &format!("{MIXED_CASE}{DNS_1035_LABEL}"));
         }
     }
     if names.kind == names.list {
         report("spec.names.listKind", Cause::Invalid, "kind and listKind may not be the same");
     }
-    for (index, _) in names.short.iter().enumerate().filter(|(_, short)| !is_dns_label(short)) {
+    for (index, _) in names.short.iter().enumerate().filter(|(_, short)| !is_label(short)) {
         report(&format!("spec.names.shortNames[{index}]"), Cause::Invalid, DNS_1035_LABEL);
+    }
+    for (index, _) in names.categories.iter().enumerate().filter(|(_, category)| is_strict && !is_label(category)) {
+        report(&format!("spec.names.categories[{index}]"), Cause::Invalid, DNS_1035_LABEL);
     }
     if spec["preserveUnknownFields"] == true {
         let detail = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema \
@@ -74,7 +82,7 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
         "None" | "Webhook" => {}
         _ => report("spec.conversion.strategy", Cause::NotSupported, &supported_values(["None", "Webhook"])),
     }
-    check_versions(items(&spec["versions"]), &mut report);
+    check_versions(items(&spec["versions"]), is_label, &mut report);
     // A version that an update drops, although objects can still be stored in it.
     let versions = |definition: &Value| -> BTreeSet<String> {
         items(&definition["spec"]["versions"]).iter().map(|version| text(version, "/name").to_owned()).collect()
@@ -111,14 +119,14 @@ pub(crate) fn check(definition: &Value, old: Option<&Value>, builtin: Builtin) -
     errors
 }
 
-fn check_versions(versions: &[Value], report: &mut impl FnMut(&str, Cause, &str)) {
+fn check_versions(versions: &[Value], is_label: fn(&str) -> bool, report: &mut impl FnMut(&str, Cause, &str)) {
     if versions.iter().filter(|version| version["storage"] == true).count() != 1 {
         report("spec.versions", Cause::Invalid, "must have exactly one version marked as storage version");
     }
     let mut names = BTreeSet::new();
     for (index, version) in versions.iter().enumerate() {
         let (name, field) = (text(version, "/name"), format!("spec.versions[{index}].name"));
-        if !is_dns_label(name) {
+        if !is_label(name) {
             report(&field, Cause::Invalid, DNS_1035_LABEL);
         }
         if !names.insert(name) {
@@ -142,10 +150,25 @@ mod tests {
             "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
         }});
         complete(&mut definition);
-        assert!(check(&definition, None, Builtin::default())[0].message.contains("exceeds budget"));
-        assert_eq!(check(&definition, Some(&definition), Builtin::default()), []);
+        assert!(check(&definition, None, Builtin::default(), false)[0].message.contains("exceeds budget"));
+        assert_eq!(check(&definition, Some(&definition), Builtin::default(), false), []);
         let kind = Kind::parse_stored(&definition).unwrap();
         let errors = |list: [u8; 2]| kind.versions[0].validate(&json!({"list": list}), None).len();
         assert_eq!([errors([1, 1]), errors([1, 2])], [0, 1]);
+    }
+
+    #[test]
+    fn only_stored_crds_and_those_of_the_application_may_have_a_leading_digit() {
+        let schema = json!({"openAPIV3Schema": {"type": "object"}});
+        let mut definition = json!({"metadata": {"name": "3ds.a.example"}, "spec": {
+            "group": "a.example", "scope": "Cluster",
+            "names": {"plural": "3ds", "kind": "3D", "shortNames": ["3"], "categories": ["3"]},
+            "versions": [{"name": "1", "served": true, "storage": true, "schema": schema}],
+        }});
+        complete(&mut definition);
+        // The plural, the singular, both kinds, the short name, the category and the version.
+        assert_eq!(check(&definition, None, Builtin::default(), false).len(), 7);
+        assert_eq!(check(&definition, Some(&definition), Builtin::default(), false), []);
+        assert_eq!(check(&definition, None, Builtin::default(), true), []);
     }
 }

@@ -114,7 +114,7 @@ fn check_below(node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
 fn check_metadata(node: &Node, path: &Path<'_>, fields: &[&str], errors: &mut Vec<FieldError>) {
     if let Some(default) = &node.default {
         let path = Path::Field(path, "default");
-        validation::check(node, default, None, &path, errors);
+        validate(node, default, &path, errors);
         let metadata = fields.iter().rev().fold(default.clone(), |inner, field| json!({*field: inner}));
         let mut faults = Vec::new();
         list_types::check_metadata(&metadata, &Path::Field(&Path::Root, "metadata"), &mut faults);
@@ -129,12 +129,21 @@ fn check_metadata(node: &Node, path: &Path<'_>, fields: &[&str], errors: &mut Ve
 
 fn check_default(node: &Node, default: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let before = errors.len();
-    validation::check(node, default, None, path, errors);
+    validate(node, default, path, errors);
     list_types::check(node, default, path, errors);
     if errors.len() == before {
         cel_rules::run_at(node, default, path, errors);
     }
     for field in prune::unknown_fields(node, default) {
         errors.push(reject(Path::Field(path, &field), Cause::Invalid, default, "must not have unknown fields"));
+    }
+}
+
+/// Validates a default like a value, except that every error names a field.
+fn validate(node: &Node, default: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    let before = errors.len();
+    validation::check(node, default, None, path, errors);
+    for error in errors[before..].iter_mut().filter(|error| error.field == validation::NO_FIELD) {
+        error.field = path.shown();
     }
 }

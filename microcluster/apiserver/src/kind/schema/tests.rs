@@ -43,6 +43,11 @@ fn refuses_schemas_that_are_not_structural() {
             Cause::TypeInvalid,
             "properties[spec].properties[a].default",
         ),
+        (
+            field(json!({"type": "integer", "default": 7, "not": {"minimum": 1}})),
+            Cause::Invalid,
+            "properties[spec].properties[a].default",
+        ),
         (field(json!({"type": "string", "pattern": "("})), Cause::Invalid, "properties[spec].properties[a].pattern"),
         (
             field(json!({"type": "string", "maxLength": "5"})),

@@ -9,6 +9,8 @@ use crate::wire::field_path::Path;
 use crate::wire::name_syntax::{reject, supported_values};
 use crate::{Cause, FieldError};
 
+/// The field of an error about `allOf`, `anyOf`, `oneOf` or `not`. Kubernetes names the field only in the message.
+pub(super) const NO_FIELD: &str = "<nil>";
 /// The most values that an error lists.
 const CHOICES_SHOWN_MAX: usize = 20;
 /// The most characters of a rejected value that an error repeats.
@@ -170,9 +172,8 @@ fn plural(count: i64) -> &'static str {
 }
 
 fn check_alternatives(limits: &Limits, value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    // Kubernetes names the field only in the message.
     let summary = |fault: &str| {
-        FieldError::new("<nil>", Cause::Invalid, format!("Invalid value: \"\": {:?} {fault}", path.shown()))
+        FieldError::new(NO_FIELD, Cause::Invalid, format!("Invalid value: \"\": {:?} {fault}", path.shown()))
     };
     let mut valid = 0;
     for node in &limits.all_of {

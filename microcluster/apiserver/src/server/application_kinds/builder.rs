@@ -351,7 +351,7 @@ pub(crate) fn check(all: &[(Arc<str>, Arc<Kinds>)], builtin: Builtin) -> Result<
             }
             let mut errors = crd_version().map(|version| version.schema.validate(definition, None)).unwrap_or_default();
             if errors.is_empty() {
-                errors = crd::check(definition, None, builtin);
+                errors = crd::check(definition, None, builtin, true);
             }
             if let Some(error) = errors.first() {
                 return Err(format!("the module {module} has an invalid CRD for {name:?}: {error}"));

@@ -23,7 +23,7 @@ pub(crate) fn creation(kind: &Kind, object: &mut Value, now: OffsetDateTime, is_
             select_pods_of_job(object, shares_labels);
         }
         "Namespace" => namespaces::complete(object, None),
-        "PersistentVolumeClaim" => object.get_mut("spec").into_iter().for_each(pair_data_sources),
+        "PersistentVolumeClaim" => pair_data_sources(object, &Value::Null),
         "Pod" => {
             let class = compute_resources::quality_of_service(&object["spec"]);
             provide(object, &["status", "qosClass"], class);
@@ -57,7 +57,7 @@ pub(crate) fn update(kind: &Kind, object: &mut Value, old: &Value, subresource: 
         ("PersistentVolumeClaim", "")
             if old["spec"]["dataSource"].is_null() == old["spec"]["dataSourceRef"].is_null() =>
         {
-            object.get_mut("spec").into_iter().for_each(pair_data_sources);
+            pair_data_sources(object, old);
         }
         ("Pod", "status") => provide(object, &["status", "qosClass"], old["status"]["qosClass"].clone()),
         ("Service", "") => services::carry_over(object, old),
@@ -98,7 +98,12 @@ fn select_pods_of_job(job: &mut Value, shares_labels: bool) {
 }
 
 /// `dataSourceRef` is the newer form of `dataSource`, which alone can name only a claim or a snapshot.
-fn pair_data_sources(spec: &mut Value) {
+fn pair_data_sources(claim: &mut Value, old: &Value) {
+    let Some(spec) = claim.get_mut("spec") else { return };
+    // Kubernetes drops a new reference with a namespace, because its feature gate is off.
+    if !text(spec, "/dataSourceRef/namespace").is_empty() && old["spec"]["dataSourceRef"].is_null() {
+        as_map(spec).remove("dataSourceRef");
+    }
     let (source, reference) = (spec["dataSource"].clone(), spec["dataSourceRef"].clone());
     let is_known = matches!(
         (text(&source, "/apiGroup"), text(&source, "/kind")),

@@ -248,7 +248,8 @@ impl Pipeline<'_> {
         }
         // These checks compile the object. What an earlier release has accepted must not block other changes.
         if errors.is_empty() && kind.is_definition() && old.is_none_or(|old| new["spec"] != old["spec"]) {
-            errors = crd::check(new, old, kind.builtin.unwrap_or_default());
+            let is_own = self.target.store.admission.is_none();
+            errors = crd::check(new, old, kind.builtin.unwrap_or_default(), is_own);
         }
         if errors.is_empty() && old.is_none_or(|old| admission::is_changed(kind, new, old)) {
             errors = admission::check(kind, new);
