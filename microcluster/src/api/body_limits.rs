@@ -3,7 +3,8 @@
 //! Many HTTP/1.1 clients send the whole request before they read the response. If the daemon closes the connection
 //! first, they see a broken pipe and lose the response. The daemon therefore reads and discards the rest of the body.
 
-use std::pin::Pin;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -72,7 +73,24 @@ fn bounds(context: &RequestContext) -> (Duration, usize) {
 }
 
 async fn read_within((timeout, bytes_max): (Duration, usize), body: Body) -> Result<Bytes, Error> {
-    match tokio::time::timeout(timeout, body.collect()).await {
+    // A short body usually arrives with the head, and hyper hands it over after the first poll. It needs no timer.
+    let (mut collected, mut polls) = (pin!(body.collect()), 0);
+    let arrived = poll_fn(|context| {
+        polls += 1;
+        match collected.as_mut().poll(context) {
+            Poll::Ready(body) => Poll::Ready(Some(body)),
+            Poll::Pending if polls > 1 => Poll::Ready(None),
+            Poll::Pending => {
+                context.waker().wake_by_ref();
+                Poll::Pending
+            }
+        }
+    });
+    let body = match arrived.await {
+        Some(body) => Ok(body),
+        None => Box::pin(tokio::time::timeout(timeout, collected)).await,
+    };
+    match body {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(e)) if is_over_limit(&e) => Err(too_large(bytes_max)),
         Ok(Err(e)) => Err(Error::bad_request("the request body is truncated").caused_by(e)),

@@ -14,6 +14,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use http::header::{ALLOW, UPGRADE};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use hyper::body::Incoming;
@@ -153,14 +154,20 @@ impl Api {
         route.is_some_and(|route| route.reserved && may_be_transport || is_reserved(route, &self.state, connection))
     }
 
-    /// Answers one request. Errors are answers too.
+    /// Answers one request once `ready` has completed, and passes the response through `finish`. Errors are responses
+    /// too. Both steps are parameters, because each combinator around this large future would copy it.
     pub fn call(
         self: Arc<Self>,
         request: http::Request<Incoming>,
         connection: Arc<Connection>,
+        ready: Option<BoxFuture<'static, ()>>,
+        finish: impl FnOnce(Response) -> Response + Send,
     ) -> impl Future<Output = Result<Response, Infallible>> + Send {
         let mut request = request.map(Body::new);
         async move {
+            if let Some(ready) = ready {
+                ready.await;
+            }
             let mut context = self.context(connection);
             let (id, peer) = (context.id, context.connection.peer);
             let (method, uri) = (request.method().clone(), request.uri().clone());
@@ -182,7 +189,7 @@ impl Api {
             for (name, value) in cors.iter().flat_map(|headers| headers.iter()) {
                 response.headers_mut().append(name, value.clone());
             }
-            Ok(response)
+            Ok(finish(response))
         }
     }
 

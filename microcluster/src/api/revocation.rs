@@ -63,7 +63,7 @@ tokio::task_local! {
 #[derive(Clone)]
 pub struct Revocation(Arc<Admitted>);
 
-/// What a request was admitted with.
+/// What a request was admitted with. `writes` and `over` are created on first use, which many requests never reach.
 struct Admitted {
     state: State,
     tasks: Tasks,
@@ -72,12 +72,12 @@ struct Admitted {
     members: [Option<Fingerprint>; 2],
     /// When the credential behind a forwarded request expires, if no table has it.
     expires_at: Option<tokio::time::Instant>,
-    writes: Arc<RevocableWrites>,
+    writes: OnceLock<Arc<RevocableWrites>>,
     /// The SQL permissions that the request has used, and that are therefore checked again.
     sql: Mutex<Vec<SqlPermissions>>,
     end: OnceLock<End>,
     /// Cancelled on revocation, and when the request is over.
-    over: CancellationToken,
+    over: OnceLock<CancellationToken>,
 }
 
 impl Revocation {
@@ -91,7 +91,7 @@ impl Revocation {
     /// A task polls the condition until the request, its response and all clones of this value are dropped, so the
     /// condition must not hold a clone.
     pub fn revoke_when(&self, condition: impl Future<Output = ()> + Send + 'static) {
-        let (admitted, over, tasks) = (Arc::downgrade(&self.0), self.0.over.clone(), self.0.tasks.clone());
+        let (admitted, over, tasks) = (Arc::downgrade(&self.0), self.0.over().clone(), self.0.tasks.clone());
         self.0.tasks.spawn("revocation", async move {
             tokio::select! {
                 biased;
@@ -159,7 +159,7 @@ impl Revocation {
     }
 
     fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
-        CURRENT.scope(self.clone(), self.0.writes.clone().scope(work))
+        CURRENT.scope(self.clone(), self.0.writes().clone().scope(work))
     }
 
     /// Notes that the current task's request uses these SQL permissions. Returns its revocation the first time.
@@ -186,7 +186,7 @@ impl Revocation {
         let credential = OptionFuture::from(admitted.credential.as_ref().map(|credential| credential.ended()));
         let end = tokio::select! {
             biased;
-            () = admitted.over.cancelled() => End::Forbidden,
+            () = admitted.over().cancelled() => End::Forbidden,
             Some(()) = credential => End::Revoked,
             Some(()) = OptionFuture::from(admitted.expires_at.map(tokio::time::sleep_until)) => End::Revoked,
             Some(()) = admitted.member_removed() => End::Removed,
@@ -196,6 +196,14 @@ impl Revocation {
 }
 
 impl Admitted {
+    fn writes(&self) -> &Arc<RevocableWrites> {
+        self.writes.get_or_init(Arc::default)
+    }
+
+    fn over(&self) -> &CancellationToken {
+        self.over.get_or_init(CancellationToken::new)
+    }
+
     /// `None` for a caller that is not a member.
     async fn member_removed(&self) -> Option<()> {
         self.members.iter().flatten().next()?;
@@ -210,7 +218,7 @@ impl Admitted {
         if self.end.set(end).is_err() {
             return self.end.get().copied().unwrap_or(end);
         }
-        if let (Some(tag), Ok(node)) = (self.writes.revoke(), self.state.joined_node()) {
+        if let (Some(tag), Ok(node)) = (self.writes().revoke(), self.state.joined_node()) {
             let database = node.system_db.clone();
             self.tasks.spawn("cancel revoked writes", async move {
                 for pause in CANCEL_PAUSES {
@@ -219,14 +227,16 @@ impl Admitted {
                 }
             });
         }
-        self.over.cancel();
+        self.over().cancel();
         end
     }
 }
 
 impl Drop for Admitted {
     fn drop(&mut self) {
-        self.over.cancel();
+        if let Some(over) = self.over.get() {
+            over.cancel();
+        }
     }
 }
 

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::future::{OptionFuture, poll_fn};
+use futures_util::future::poll_fn;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt, TryFutureExt};
+use futures_util::{FutureExt, StreamExt};
 use hyper::rt::Executor;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -94,13 +94,12 @@ impl Server {
             let counted = counting.begin();
             let stays = has_moved.load(Ordering::Relaxed) || api.is_reserved(&request, &connection);
             // Only the first request waits: by the time of the next one, the executor uses the application's runtime.
-            let moved = OptionFuture::from((!stays).then(|| {
+            let moved = (!stays).then(|| {
                 has_moved.store(true, Ordering::Relaxed);
                 placement.0.has_to_move.store(true, Ordering::Relaxed);
-                Box::pin(placement.0.moved.clone().cancelled_owned())
-            }));
-            let (api, connection) = (Arc::clone(&api), Arc::clone(&connection));
-            moved.then(|_| api.call(request, connection)).map_ok(|response| counted.answered(response))
+                placement.0.moved.clone().cancelled_owned().boxed()
+            });
+            Arc::clone(&api).call(request, Arc::clone(&connection), moved, |response| counted.answered(response))
         });
         let stream = StallTimeout::new(stream, limits.head, limits.stall, running.clone()).holding(Arc::clone(&slot));
         let mut serving = std::pin::pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));

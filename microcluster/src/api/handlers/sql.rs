@@ -57,18 +57,8 @@ pub async fn statements_run(
         }
         (None, Some(statements)) if !statements.is_empty() => {
             let written = written_rows(statements.iter().map(|statement| statement.query.as_str()));
-            let parts = statements.into_iter().map(part).collect::<Result<Vec<_>, _>>()?;
-            let node = state.node()?;
-            if !piece || database.is_restricted() {
-                database.check_schema_change(&parts).await.map_err(of_given_sql)?;
-            }
-            let database = with_timeout(database, &flags)?;
-            let form = if piece { WriteForm::Chunk } else { WriteForm::Parts };
-            let results = match key.filter(|_| !database.is_read_only()) {
-                Some(key) => Box::pin(key.run(&node, &database, parts, form)).await?,
-                None => Box::pin(database.write(parts, form.into())).await.map_err(of_given_sql)?,
-            };
-            (results, written)
+            // Boxed, so that the future of a single query stays small.
+            (Box::pin(run_batch(&state, database, key, &flags, statements, piece)).await?, written)
         }
         _ => {
             return Err(Error::bad_request("the body must have either a query or a list of one or more statements"));
@@ -78,7 +68,28 @@ pub async fn statements_run(
     Ok(json_response(StatusCode::OK, results(&answered, flags.has("tagged"), writes)))
 }
 
-/// Runs the statements of a request.
+/// Runs a list of statements. With `is_chunk`, they are a part of a longer script.
+async fn run_batch(
+    state: &State,
+    database: Database,
+    key: Option<IdempotencyKey>,
+    flags: &Flags,
+    statements: Vec<SqlStatement>,
+    is_chunk: bool,
+) -> Result<Vec<db::QueryResult>> {
+    let parts = statements.into_iter().map(part).collect::<Result<Vec<_>, _>>()?;
+    if !is_chunk || database.is_restricted() {
+        database.check_schema_change(&parts).await.map_err(of_given_sql)?;
+    }
+    let database = with_timeout(database, flags)?;
+    let form = if is_chunk { WriteForm::Chunk } else { WriteForm::Parts };
+    match key.filter(|_| !database.is_read_only()) {
+        Some(key) => key.run(&*state.node()?, &database, parts, form).await,
+        None => database.write(parts, form.into()).await.map_err(of_given_sql),
+    }
+}
+
+/// Runs the statements of a query.
 pub async fn run(
     state: &State,
     database: Database,
@@ -95,11 +106,10 @@ pub async fn run(
         Consistency::Local => db::Consistency::Local,
     };
     let text = Statement { sql: request.query, parameters: values(request.parameters)? };
-    let node = state.node()?;
     database.check_schema_change(std::slice::from_ref(&text)).await.map_err(of_given_sql)?;
     let database = with_timeout(database, flags)?;
     match key.filter(|_| !database.is_read_only()) {
-        Some(key) => Box::pin(key.run(&node, &database, vec![text], WriteForm::Parts)).await,
+        Some(key) => Box::pin(key.run(&*state.node()?, &database, vec![text], WriteForm::Parts)).await,
         None => database.sql(&text.sql, text.parameters, consistency).await.map_err(of_given_sql),
     }
 }
