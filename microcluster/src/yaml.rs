@@ -24,7 +24,8 @@ pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
         },
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
         merge_keys: MergeKeyPolicy::AsOrdinary,
-        non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
+        // Otherwise an ID such as `12e45678` becomes infinity, and then `null` in a JSON value.
+        non_finite_float_policy: NonFiniteFloatPolicy::Reject,
         strict_booleans: true,
         null_as_string: true,
         leading_zero_numbers_as_strings: true,
@@ -125,6 +126,8 @@ mod tests {
             assert!(error.message.contains(reason) && !error.message.contains("secret"), "{error}");
             assert!(error.line == Some(2) && error.message.contains("line 2"), "{error:?}");
         }
+        assert_eq!(from_str::<Value>("a: b\ntenant: 12e45678").unwrap_err().line, Some(2));
+        assert_eq!(from_str::<File>("name: 12e45678").unwrap().name, "12e45678");
         assert_eq!(from_str::<File>("name: a\nname: b").unwrap_err().message, "duplicate field `name`");
     }
 }
