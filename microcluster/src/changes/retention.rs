@@ -123,7 +123,11 @@ impl Chunks {
     fn add(&mut self, Change { number, time_ms, bytes }: Change) {
         let changes_max = (self.kept.changes / CHUNKS_MIN).clamp(1, CHUNK_CHANGES_MAX);
         let bytes_max = (self.kept.bytes / CHUNKS_MIN).min(CHUNK_BYTES_MAX);
-        let has_space = |chunk: &&mut Chunk| chunk.changes < changes_max && chunk.bytes + bytes <= bytes_max;
+        let period_ms = (age_ms(self.kept) / CHUNKS_MIN as i64).max(1);
+        // A chunk expires with its newest change, so it covers only one period. A placeholder has no time.
+        let is_current = |chunk: &Chunk| chunk.time_ms == 0 || time_ms / period_ms <= chunk.time_ms / period_ms;
+        let has_space =
+            |chunk: &&mut Chunk| is_current(chunk) && chunk.changes < changes_max && chunk.bytes + bytes <= bytes_max;
         match self.chunks.back_mut().filter(has_space) {
             Some(chunk) => {
                 (chunk.last, chunk.time_ms) = (number, chunk.time_ms.max(time_ms));
@@ -191,14 +195,14 @@ mod tests {
         assert_eq!(removed(&mut chunks(none, 5000, 1 << 20), 0), None);
         assert_eq!(removed(&mut chunks(Kept { changes: 100, ..none }, 1000, 1), 0), Some(900));
         assert_eq!(removed(&mut chunks(Kept { bytes: 1000, ..none }, 1000, 10), 0), Some(900));
-        let mut aged = chunks(Kept { age: Duration::from_secs(60), changes: 1000, ..none }, 1000, 1);
-        assert_eq!(removed(&mut aged, 500_000), Some(400), "a piece has 50 changes, and goes when all of them are old");
-        assert_eq!(aged.due_in(500_000), Duration::from_secs(10));
+        let mut aged = chunks(Kept { age: Duration::from_secs(60), ..none }, 500, 1);
+        assert_eq!(removed(&mut aged, 500_000), Some(440), "steady writes must not keep old changes");
+        assert_eq!(aged.due_in(500_000), Duration::from_secs(3));
     }
 
     #[test]
     fn the_newest_change_stays() {
-        let kept = Kept { age: Duration::from_secs(1), ..Kept::default() };
+        let kept = Kept::default();
         let mut all = chunks(kept, 10, 1);
         assert_eq!(removed(&mut all, i64::MAX), Some(9));
         assert_eq!(all.due_in(i64::MAX), Duration::MAX);
