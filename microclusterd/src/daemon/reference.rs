@@ -17,7 +17,6 @@ pub(crate) struct Microclusterd {
     #[arg(long, value_name = "DIR", env = "MICROCLUSTERD_STATE_DIR")]
     state_dir: PathBuf,
     /// Serve libSQL drivers on the cluster address, with the Hrana protocol over HTTP
-    #[cfg(feature = "hrana")]
     #[arg(long, env = "MICROCLUSTERD_HRANA", value_parser = clap::builder::FalseyValueParser::new())]
     hrana: bool,
     #[command(flatten)]
@@ -30,7 +29,6 @@ pub(crate) struct Microclusterd {
 pub fn main() -> ExitCode {
     let flags: Microclusterd = parse();
     flags.options.run(flags.state_dir, |builder| {
-        #[cfg(feature = "hrana")]
         let builder = if flags.hrana { builder.module(microcluster_hrana::Hrana::new()) } else { builder };
         flags.api_server.configure(builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since(3_054_001))
     })
