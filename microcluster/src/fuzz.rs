@@ -29,11 +29,15 @@ pub(crate) fn almost(valid: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Val
 /// the number itself.
 pub(crate) fn cases(default: u32) -> ProptestConfig {
     let config = ProptestConfig::default();
-    let times = std::env::var("FUZZ").ok().and_then(|times| times.parse().ok()).unwrap_or(1);
     match std::env::var_os("PROPTEST_CASES") {
         Some(_) => config,
-        None => ProptestConfig { cases: default.saturating_mul(times), ..config },
+        None => ProptestConfig { cases: scaled(default), ..config },
     }
+}
+
+/// `count` times the variable `FUZZ`.
+pub(crate) fn scaled(count: u32) -> u32 {
+    count.saturating_mul(std::env::var("FUZZ").ok().and_then(|times| times.parse().ok()).unwrap_or(1))
 }
 
 /// A certificate for `a.example`, its key and its authority, valid for a hundred years. They are fixed, so that a seed

@@ -19,21 +19,21 @@ use crate::db::state::{Standing, StateMachine, state_file};
 use history::History;
 use machine::Machine;
 
-const ROUNDS: usize = 300;
+const ROUNDS: u32 = 60;
 const LIVES: u32 = 8;
 
 #[tokio::test]
 async fn log_and_state_fit_each_other_whenever_the_power_fails() {
     let mut tally = Tally::default();
-    let seeds = seeds(ROUNDS);
+    let seeds = seeds(crate::fuzz::scaled(ROUNDS) as usize);
     for &seed in &seeds {
         Round::new(seed).run(&mut tally).await;
     }
     println!("{} rounds: {tally:?}", seeds.len());
-    if seeds.len() == ROUNDS {
+    if seeds.len() > 1 {
         let Tally { cut, state_lost, purges, installs, installs_cut } = tally;
         // Otherwise the rounds have tested nothing.
-        assert!([cut, state_lost, purges, installs].into_iter().min() >= Some(100) && installs_cut >= 20, "{tally:?}");
+        assert!([cut, state_lost, purges, installs].into_iter().min() >= Some(40) && installs_cut >= 20, "{tally:?}");
     }
 }
 

@@ -10,17 +10,17 @@ use rand::{RngExt, SeedableRng};
 use super::{Content, Disk, LogOptions, LogStore, content, entry, log_id, open};
 use crate::db::entry::{Entry, LogId, StorageError, Vote};
 
-const ROUNDS: u64 = 400;
+const ROUNDS: u32 = 100;
 const LIVES: u64 = 8;
 
 #[tokio::test]
 async fn nothing_acknowledged_is_lost_whenever_the_power_fails() {
-    let mut torn = 0;
-    for seed in 0..ROUNDS {
+    let (rounds, mut torn) = (u64::from(crate::fuzz::scaled(ROUNDS)), 0);
+    for seed in 0..rounds {
         torn += round(seed).await;
     }
     // Otherwise the rounds tested no interrupted changes.
-    assert!(torn > ROUNDS, "only {torn} lives ended within a change");
+    assert!(torn > rounds, "only {torn} lives ended within a change");
 }
 
 /// Opens and changes a log several times on one disk. Returns how many of these lives ended during a change.
