@@ -43,7 +43,9 @@ pub(crate) use node::{Node, NodeParts};
 pub(crate) use recovery_counters::{jump_ahead, keep_counters};
 pub use recovery_members::{MembersError, RaftMember};
 pub(crate) use trust::{Membership, Peers, keep_searching, keep_trust, removal_found, was_removed};
-pub(crate) use upgrade::{LeaveOutError, Standing, TooOld, Versions, WaitsForUpgrade, keep_feeds, keep_upgraded};
+pub(crate) use upgrade::{
+    LeaveOutError, Standing, TooOld, Versions, WaitsForUpgrade, keep_feeds, keep_upgraded, serves_since,
+};
 pub use users::User;
 pub(crate) use users::{
     Credential, GrantError, ModuleTables, Owner, SESSION_TIME, TOKEN_PREFIX, UserError, keep_users,

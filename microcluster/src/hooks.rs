@@ -1,7 +1,7 @@
 //! Lifecycle hooks: application code that runs when the daemon or its cluster changes.
 
+mod order_and_failures;
 mod runner;
-mod type_erased;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -13,8 +13,8 @@ pub use crate::cluster::RoleStatus;
 use crate::error::Result;
 use crate::state::State;
 
+pub(crate) use order_and_failures::{ApplicationHooks, Event};
 pub(crate) use runner::Runner;
-pub(crate) use type_erased::{ApplicationHooks, Event};
 
 /// Lifecycle callbacks that run when the daemon or its cluster changes. Every method does nothing by default. Implement
 /// them as `async fn`:

@@ -129,10 +129,10 @@ pub mod db;
 pub mod changes;
 mod cluster;
 mod events;
-mod health;
 mod hooks;
 mod jobs;
 mod presence;
+mod readiness;
 mod state;
 
 // L4

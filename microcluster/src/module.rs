@@ -12,10 +12,10 @@ use crate::changes::{Feed, Histories, History};
 use crate::db::{Counter, SchemaUpdate};
 use crate::error::Result;
 use crate::extension::Server;
-use crate::health::Check;
 use crate::hooks::{ApplicationHooks, Hooks};
 use crate::jobs::Job;
 use crate::metrics::Metrics;
+use crate::readiness::Check;
 use crate::state::{Measurement, SharedValues, State, UserCleanup};
 
 /// A reusable component of a daemon with its own schema, such as a library shared by several applications. Add it with

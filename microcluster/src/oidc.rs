@@ -3,6 +3,7 @@
 //! A member verifies a token locally with the issuer's public keys. The cluster stores nothing about
 //! these users.
 
+mod claim_mapping;
 #[cfg(feature = "oidc")]
 mod discovery;
 mod issuers_file;
@@ -29,10 +30,11 @@ use key_refresh::KeyRefresher;
 use key_refresh_disabled::KeyRefresher;
 use token_validation::Token;
 
+pub(crate) use claim_mapping::Verified;
 #[cfg(feature = "oidc")]
 pub use discovery::{Discovery, DiscoveryError};
 pub use issuers_file::IssuersError;
-pub(crate) use token_validation::{TokenError, Verified, is_jwt};
+pub(crate) use token_validation::{TokenError, is_jwt};
 
 /// The OpenID Connect (OIDC) issuers whose users may authenticate. The handbook's `doc/sign-in.md`
 /// describes the file format.

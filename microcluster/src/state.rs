@@ -7,7 +7,6 @@ mod lazy_database;
 mod lifecycle;
 mod log_levels;
 mod metrics_collectors;
-mod oidc_users;
 mod shared_values;
 mod user_removal;
 mod versions;
@@ -29,6 +28,7 @@ use crate::db::{Database, Fence};
 use crate::error::Error;
 use crate::fair_share::FairShare;
 use crate::metrics::Metrics;
+use crate::oidc::Issuers;
 use crate::runtimes::Runtimes;
 use crate::state_dir::StateDir;
 use crate::tls::CertificateCell;
@@ -279,7 +279,7 @@ impl State {
 
     /// Looks up the user with this bearer token, checking with the cluster if this member does not know it. Returns
     /// `None` if the token is unknown, revoked or expired. Use this for services that validate the tokens they receive.
-    /// Also accepts tokens from OIDC [`Issuers`](crate::Issuers).
+    /// Also accepts tokens from OIDC [`Issuers`].
     ///
     /// # Errors
     /// 503 while the daemon is not a cluster member, or if it does not know the token and has no quorum.
@@ -295,6 +295,19 @@ impl State {
             };
         };
         Ok(node.users.look_up(kind, fingerprint).await?.map(|credential| credential.user.clone()))
+    }
+
+    /// Whether this daemon trusts any issuer.
+    pub(crate) fn has_issuers(&self) -> bool {
+        self.shared::<Issuers>().is_some()
+    }
+
+    /// The credential that a token of an issuer is. `None` for a token that names no issuer of this daemon.
+    pub(crate) async fn issued_credential(&self, token: &str) -> Result<Option<Arc<Credential>>, Error> {
+        let Some(issuers) = self.shared::<Issuers>() else { return Ok(None) };
+        let node = self.joined_node()?;
+        let user = issuers.verify(token, node.now()).await?;
+        Ok(user.map(|user| Arc::new(Credential::issued(user, token, node.now()))))
     }
 
     /// Returns the value of this type that the application passed to [`crate::Builder::shared`].

@@ -3,6 +3,7 @@
 mod api_server_endpoint;
 mod apiservice;
 mod application_output;
+mod argument_order;
 mod backup;
 mod bench;
 mod certificates;
@@ -17,7 +18,6 @@ mod duration;
 mod envtest;
 mod events;
 mod exit_code;
-mod format_flag;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod handbook_tests;
@@ -225,7 +225,7 @@ impl Command {
 
 /// Runs `microctl` with the arguments of the process.
 pub fn main() -> ExitCode {
-    let Microctl { context, command } = suggestions::parse_from(format_flag::moved(std::env::args_os().collect()));
+    let Microctl { context, command } = suggestions::parse_from(argument_order::moved(std::env::args_os().collect()));
     match command {
         MicroctlCommand::DemoDaemon(daemon) => daemon.main(),
         MicroctlCommand::Daemon(command) => block_on(async { command.run(&context).await }),

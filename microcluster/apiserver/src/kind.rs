@@ -3,7 +3,6 @@
 #[cfg_attr(not(feature = "kube"), allow(dead_code))]
 pub(crate) mod conversion;
 pub(crate) mod crd;
-pub(crate) mod label_selector;
 pub(crate) mod metadata_validation;
 pub(crate) mod pod_warnings;
 pub(crate) mod schema;

@@ -32,8 +32,8 @@ pub use auth::host_cluster::{HostCluster, HostClusterError};
 pub use auth::object_action::Invocation;
 pub use auth::requester::Requester;
 pub use kind::crd::Write;
-pub use kind::label_selector::LabelSelector;
 pub use kind::schema::Schema;
+pub use kind::selector::LabelSelector;
 pub use server::application_kinds::Kinds;
 pub use server::application_routes::by_roles;
 pub use server::builder::ApiServer;
@@ -43,7 +43,7 @@ pub use server::route_permissions::Permissions;
 pub use server::settings::ServerVersion;
 #[cfg(feature = "test-server")]
 pub use server::test_server::{TestServer, TestServerBuilder, TestServerError};
-pub use store::source::Source;
+pub use store::application_source::Source;
 pub use wire::admission_error::Refused;
 pub use wire::field_error::{Cause, FieldError};
 pub use wire::limits::Limits;

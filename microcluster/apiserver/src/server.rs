@@ -1,9 +1,8 @@
 //! Entry points and background tasks: the builder, per-request checks, and the built-in controllers.
 
-pub(crate) mod access;
-pub(crate) mod access_withdrawal;
 pub(crate) mod application_kinds;
 pub(crate) mod application_routes;
+pub(crate) mod auth_chain;
 pub(crate) mod auth_filter;
 pub(crate) mod builder;
 pub(crate) mod daemon_errors;
@@ -20,4 +19,5 @@ pub(crate) mod settings;
 pub(crate) mod status_controller;
 #[cfg(feature = "test-server")]
 pub(crate) mod test_server;
+pub(crate) mod user_removal;
 pub(crate) mod websocket;

@@ -203,7 +203,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::join::Claim;
-    use crate::cluster::join::readmission::RebuildRequest;
+    use crate::cluster::join::rebuild_admission::RebuildRequest;
     use crate::fuzz::{almost, cases};
 
     #[test]

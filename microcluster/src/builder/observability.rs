@@ -8,8 +8,8 @@ use tokio::sync::Semaphore;
 
 use super::Builder;
 use crate::error::Result;
-use crate::health::Check;
 use crate::metrics::Metrics;
+use crate::readiness::Check;
 use crate::state::{CpuProfiler, LogLevels, Measurement, State};
 
 impl Builder {

@@ -9,8 +9,9 @@
 mod absent_members;
 mod coordinator;
 mod feed_triggers;
+mod migration_readiness;
 mod report;
-mod sqlite_switchover;
+mod sqlite_row_reconciliation;
 mod version_compatibility;
 mod versions;
 
@@ -33,6 +34,7 @@ use crate::db::{self, Consistency, Database, Level, ModuleSchemas, SchemaUpdate,
 pub(crate) use absent_members::LeaveOutError;
 pub(crate) use coordinator::keep_upgraded;
 pub(crate) use feed_triggers::keep_feeds;
+pub(crate) use version_compatibility::serves_since;
 pub(super) use version_compatibility::{highest, shown};
 pub(crate) use versions::Versions;
 
@@ -187,7 +189,7 @@ impl Upgrades {
         let _looking = self.looking.lock().await;
         let (view, level) = (self.view().await?, self.local.versions.level());
         let mut standing = view.standing(self.local.id, &level, &self.serves_since);
-        if standing.serves() && sqlite_switchover::has_unchecked_rows(&view, self.local.id, &level) {
+        if standing.serves() && sqlite_row_reconciliation::has_unchecked_rows(&view, self.local.id, &level) {
             standing = Standing::Waits(WaitsForUpgrade::default());
         }
         if standing.serves()

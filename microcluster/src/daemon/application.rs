@@ -10,10 +10,10 @@ use crate::changes::{Feed, Histories};
 use crate::config::Settings;
 use crate::db::{Counter, ModuleSchemas, SchemaUpdate};
 use crate::extension::Server;
-use crate::health::Check;
 use crate::hooks::ApplicationHooks;
 use crate::jobs::Job;
 use crate::module::Module;
+use crate::readiness::Check;
 use crate::state::{DaemonSlot, Measurement, SharedValues};
 
 /// What an application has set with the builder.

@@ -1,8 +1,9 @@
-//! Joins a cluster by executing the steps that `cluster::join` decides on.
+//! Joins a cluster by executing the steps that `resume_or_undo` decides on.
 
 mod handshake_responder;
 mod request_admission;
 mod request_confirmation;
+mod resume_or_undo;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,14 +15,16 @@ use tokio::net::TcpListener;
 use self::handshake_responder::answering;
 use self::request_admission::{Presented, request_admission};
 use self::request_confirmation::request_confirmation;
+use self::resume_or_undo::Outcome;
+pub(super) use self::resume_or_undo::Step;
 use super::CoreShared;
 use super::bootstrap::is_passing;
 use super::hedged_calls::HedgedCalls;
 use super::member_tasks::{Identity, versions};
 use crate::cluster::certificates::CLUSTER;
-use crate::cluster::join::{Claim, JoinRecord, JoinerVersions, Outcome, Step};
+use crate::cluster::join::{Claim, JoinRecord, JoinerVersions};
 use crate::cluster::members;
-use crate::cluster::{HookError, Node, Versions};
+use crate::cluster::{HookError, Node, Versions, serves_since};
 use crate::config::MemberConfig;
 use crate::db::Consistency;
 use crate::error::Chain;
@@ -95,7 +98,7 @@ impl CoreShared {
             extensions,
             secret: token.secret.clone(),
         };
-        let further = JoinerVersions { modules, serves_since: Some(super::member_tasks::serves_since(&self.state)) };
+        let further = JoinerVersions { modules, serves_since: Some(serves_since(self.state.settings())) };
         let joiner = Presented { request: joiner, further };
         let response = request_admission(token, &server.identity(), &joiner, sqlite).await?;
         Ok(JoinRecord {

@@ -1,6 +1,5 @@
 //! The running components of a member: its node, its cluster listener and its background tasks.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,10 +18,11 @@ use crate::cluster::divergence_check::keep_verified;
 use crate::cluster::{
     LocalMember, Node, NodeParts, Peers, Versions, keep_address, keep_certificates, keep_counters, keep_events,
     keep_feeds, keep_fleet, keep_heartbeat, keep_own_certificate, keep_own_row, keep_reconciled, keep_searching,
-    keep_small, keep_time, keep_trust, keep_upgraded, keep_users, removal_found, schema, transfer_if_disk_full,
+    keep_small, keep_time, keep_trust, keep_upgraded, keep_users, removal_found, schema, serves_since,
+    transfer_if_disk_full,
 };
 use crate::config::MemberConfig;
-use crate::db::{Database, Level, Options, RaftState, Timings};
+use crate::db::{Database, Options, RaftState, Timings};
 use crate::jobs::keep_jobs;
 use crate::listener::Listener;
 use crate::oidc::Issuers;
@@ -76,20 +76,6 @@ pub(super) fn versions(state: &State) -> Versions {
     }
 }
 
-/// The lowest level of a cluster in which this daemon serves. API extensions are no reason to wait.
-pub(super) fn serves_since(state: &State) -> Level {
-    let (settings, since) = (state.settings(), &state.settings().serves_since);
-    let module =
-        |(name, version): (&String, &Option<u64>)| (name.clone(), since.modules.get(name).copied().or(*version));
-    Level {
-        internal: schema::SERVED_SINCE,
-        external: since.schema.unwrap_or(settings.schema_external_version),
-        extensions: 0,
-        sqlite: since.sqlite.unwrap_or(settings.sqlite).min(settings.sqlite),
-        modules: settings.modules.iter().map(module).collect::<BTreeMap<_, _>>().into(),
-    }
-}
-
 impl CoreShared {
     /// Opens the database of a node.
     pub(super) async fn open_node(&self, identity: Identity) -> Result<Arc<Node>, InitError> {
@@ -128,7 +114,7 @@ impl CoreShared {
         let parts = |hooks| NodeParts {
             local,
             config,
-            serves_since: serves_since(state),
+            serves_since: serves_since(state.settings()),
             role_flags: state.settings().role_flags,
             pending_timeout: state.settings().pending_timeout,
             external_schema: self.application.schema.clone(),

@@ -13,9 +13,10 @@ use http::Method;
 use microcluster_client::{Address, Backoff, Error, Fingerprint, Name};
 
 use super::hedged_calls::HedgedCalls;
+use super::join::Step;
 use super::{Core, CoreShared};
-use crate::cluster::join::readmission::{Readmission, RebuildRequest};
-use crate::cluster::join::{JoinRecord, Step};
+use crate::cluster::join::JoinRecord;
+use crate::cluster::join::rebuild_admission::{Readmission, RebuildRequest};
 use crate::cluster::{Node, Peers, was_removed};
 use crate::db::offline_recovery::RecoveryId;
 use crate::db::{NodeId, RecoveryGeneration};

@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::LazyConfigAcceptor;
 
 use crate::error::Error;
-use crate::health::Check;
+use crate::readiness::Check;
 use crate::tls::{ClusterResolver, MEMBER_SERVER_NAME};
 use crate::trust_store::Trust;
 

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::type_erased::{ApplicationHooks, Event};
+use super::order_and_failures::{ApplicationHooks, Event};
 use crate::cluster::{HookError, Node, NodeHooks, RoleChanges};
 use crate::state::State;
 use crate::tasks::panic_message;

@@ -1,6 +1,4 @@
-//! Parses a signed JSON Web Token (JWT, RFC 7519) and maps its claims to a user.
-
-use std::collections::BTreeSet;
+//! Parses a signed JSON Web Token (JWT, RFC 7519), and checks its signature, audience and lifetime.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -8,19 +6,17 @@ use http::StatusCode;
 use microcluster_client::{Name, Timestamp};
 use serde_json::Value;
 
+use super::claim_mapping::{self, Verified};
 use super::issuers_file::IssuerSettings;
 use super::jwks::Keys;
 use crate::error::Error;
 
 /// Half of the limit for the headers of a request.
 const TOKEN_BYTES_MAX: usize = 32 << 10;
-const NAME_BYTES_MAX: usize = 255;
 /// A token counts for so many seconds after its end, because the clock of its issuer may be behind.
 const LATE_MAX: i64 = 60;
 /// A token counts so many seconds before its beginning, because the clock of its issuer may be ahead.
 const EARLY_MAX: i64 = 120;
-const GROUPS_OMITTED: &str = "the issuer has omitted this user's groups from the token, because there are too many; \
-    configure it to send only the groups that are assigned to this application";
 
 /// A token that is not checked yet.
 pub(super) struct Token<'a> {
@@ -29,20 +25,6 @@ pub(super) struct Token<'a> {
     signed: &'a str,
     signature: Vec<u8>,
     length: usize,
-}
-
-/// The user of a valid token.
-pub(crate) struct Verified {
-    /// `ISSUER:NAME`.
-    pub name: String,
-    /// The groups at the issuer, each as `ISSUER:GROUP`.
-    pub claimed_groups: Vec<String>,
-    /// The groups of the cluster that the operator gives this user.
-    pub groups: Vec<Name>,
-    /// When the token counts no longer.
-    pub ends_at: Timestamp,
-    /// Why the user may have fewer permissions than expected.
-    pub warning: Option<&'static str>,
 }
 
 /// Why a token is rejected. The texts have settings of the daemon, and nothing of the token.
@@ -127,25 +109,7 @@ impl<'a> Token<'a> {
                 return Err(TokenError::Required { claim: claim.clone() });
             }
         }
-        let is_usable = |name: &&str| (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control);
-        let name = self.claim(&issuer.name_claim).as_str().filter(is_usable);
-        let name = name.ok_or_else(|| TokenError::Claim { claim: issuer.name_claim.clone() })?;
-        // Some issuers leave the claim out, and some write it as a text.
-        let verified = &self.claims["email_verified"];
-        if issuer.name_claim == "email" && !(verified.is_null() || *verified == true || *verified == "true") {
-            return Err(TokenError::Unverified);
-        }
-        let claimed: BTreeSet<&str> = texts(self.claim(&issuer.groups_claim)).filter(is_usable).collect();
-        let given = claimed.iter().filter_map(|group| issuer.groups.get(*group)).chain(issuer.users.get(name));
-        let groups: BTreeSet<&Name> = given.flat_map(|groups| &groups.0).collect();
-        let qualified = |name: &str| format!("{}:{name}", issuer.name);
-        Ok(Verified {
-            name: qualified(name),
-            claimed_groups: claimed.into_iter().map(qualified).collect(),
-            groups: groups.into_iter().cloned().collect(),
-            ends_at,
-            warning: self.omits(&issuer.groups_claim).then_some(GROUPS_OMITTED),
-        })
+        claim_mapping::user(self, issuer, ends_at)
     }
 
     /// Whether this is a security event token (RFC 8417), such as a back-channel logout token. It has the issuer,
@@ -174,13 +138,6 @@ impl<'a> Token<'a> {
         }
     }
 
-    /// Whether the token only points to a claim (OpenID Connect Core, section 5.6.2), as Entra ID's do for a user in
-    /// more than 200 groups.
-    fn omits(&self, claim: &str) -> bool {
-        let is_announced = !self.claims["_claim_names"][claim].is_null() || self.claims["hasgroups"] == true;
-        is_announced && self.claim(claim).is_null()
-    }
-
     /// Returns when the token counts no longer.
     fn check_times(&self, now: Timestamp) -> Result<Timestamp, TokenError> {
         // The cast saturates.
@@ -198,13 +155,13 @@ impl<'a> Token<'a> {
     }
 
     /// A claim by its name, or by a path such as `realm_access.roles`.
-    fn claim(&self, name: &str) -> &Value {
+    pub fn claim(&self, name: &str) -> &Value {
         self.claims.get(name).unwrap_or_else(|| name.split('.').fold(&self.claims, |value, part| &value[part]))
     }
 }
 
 /// The texts of a claim that is a list or a single text.
-fn texts(claim: &Value) -> impl Iterator<Item = &str> {
+pub(super) fn texts(claim: &Value) -> impl Iterator<Item = &str> {
     claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice).iter().filter_map(Value::as_str)
 }
 

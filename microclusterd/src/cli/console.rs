@@ -1,6 +1,7 @@
 //! `microctl console`: serves the web console on a loopback address.
 
 mod access_control;
+mod caller_permissions;
 mod cluster;
 mod credential;
 mod failover;
@@ -9,7 +10,7 @@ mod live;
 mod objects;
 mod peer_user;
 mod response;
-mod session;
+mod security_headers;
 mod sql;
 mod users;
 
@@ -143,7 +144,7 @@ fn open(access: &AccessControl) {
 fn app(console: Arc<Console>, access: Arc<AccessControl>) -> Router {
     let data = Router::new()
         .route("/live", get(live::live_show))
-        .route("/session", get(session::session_show))
+        .route("/session", get(caller_permissions::session_show))
         .route("/machines/{fingerprint}", post(cluster::machine_approve).delete(cluster::machine_reject))
         .route("/members/{name}", delete(cluster::member_remove))
         .route("/tokens", post(cluster::token_add))
@@ -165,4 +166,5 @@ fn app(console: Arc<Console>, access: Arc<AccessControl>) -> Router {
         .with_state(access)
         .merge(inside)
         .layer(middleware::from_fn(access_control::check_host))
+        .layer(middleware::map_response(security_headers::add))
 }

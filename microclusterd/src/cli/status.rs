@@ -1,5 +1,6 @@
 //! `microctl status`: reports cluster health and how to fix any problems.
 
+mod cluster_health;
 mod details;
 pub(super) mod evidence;
 pub(super) mod problems;
@@ -7,19 +8,16 @@ pub(super) mod problems;
 use std::process::exit;
 
 use clap::Args;
-use microcluster_client::{Client, Error, MemberReport, Role, ServerStatus, Timestamp};
+use microcluster_client::{Client, Error, ServerStatus, Timestamp};
 
 use self::details::Details;
 use self::evidence::Survey;
-use self::problems::Problem;
 use super::exit_code::advice;
 use super::output::{Format, Look, Rendered};
 use super::program_name::named;
 
+pub(super) use cluster_health::{headline, verdict};
 pub(super) use details::upgrade;
-
-/// Most problems of an answer, which has ten lines at most.
-const PROBLEMS_MAX: usize = 7;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -75,84 +73,6 @@ impl Arguments {
     }
 }
 
-/// The state of the cluster in one sentence.
-pub(super) fn headline(problems: &[Problem]) -> &'static str {
-    // The worst is the first.
-    match problems.first() {
-        None => "The cluster is healthy.",
-        Some(Problem::NoQuorum { .. }) => "The cluster has no quorum and cannot accept writes:",
-        Some(Problem::NotReached { .. } | Problem::CutOff) => "This member has no quorum and cannot accept writes:",
-        Some(Problem::TooManyFullDisks { .. }) => "The cluster is out of disk space and cannot accept writes:",
-        Some(Problem::NoWrites { .. }) => "The cluster is not accepting writes:",
-        Some(Problem::NoneServes) => "No member can serve requests until the upgrade completes:",
-        Some(Problem::SlowWrite { .. } | Problem::SlowApply { .. }) => "A slow write is delaying other writes:",
-        Some(_) => "The cluster is available but needs attention:",
-    }
-}
-
-/// The answer for a member, in ten lines at most.
-pub(super) fn verdict(survey: &Survey, problems: &[Problem]) -> String {
-    let Survey { report, members, .. } = survey;
-    let status = &report.status;
-    let mut lines = vec![headline(problems).to_owned()];
-    // A reason may have several lines.
-    lines.extend(problems.iter().take(PROBLEMS_MAX).map(|problem| format!("- {problem}").replace('\n', " ")));
-    if problems.len() > PROBLEMS_MAX {
-        lines.push(format!("- … and {} more: microctl status --details", problems.len() - PROBLEMS_MAX));
-    }
-    let is_online = |member: &&MemberReport| member.member.status.is_online();
-    let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
-    // The daemon still names the last leader after the quorum is lost.
-    let has_quorum = !matches!(problems.first(), Some(Problem::NoQuorum { .. }));
-    let leader = status.leader.as_ref().filter(|_| has_quorum);
-    let leader = leader.map_or_else(|| "no leader".to_owned(), |leader| format!("the leader is {}", leader.name));
-    let count = match status.members {
-        1 => "1 member".to_owned(),
-        members => format!("{members} members"),
-    };
-    let seen = match members.len() {
-        0 => String::new(),
-        _ => format!(", {} online, {voters} voting", members.iter().filter(is_online).count()),
-    };
-    let cluster = report.cluster_name.map(|name| format!(" of the cluster {name}")).unwrap_or_default();
-    lines.push(format!("{} is a {}{cluster}; {count}{seen}; {leader}.", status.name, status.role));
-    lines.join("\n") + "\n"
-}
-
 fn without_cluster(status: &ServerStatus, error: &Error) -> String {
     format!("{} is not in a cluster: {error}{}\n", status.name, advice(error))
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-
-    /// What c1 answers as the leader with a quorum, while the three voters have these statuses.
-    fn answer(statuses: [&str; 3]) -> String {
-        let survey = Survey::example("c1", &statuses);
-        verdict(&survey, &problems::of(&survey, Timestamp::now()))
-    }
-
-    #[test]
-    fn members_are_online_during_an_upgrade() {
-        assert!(answer(["UPGRADING", "NEEDS UPGRADE", "UNREACHABLE"]).contains("3 members, 2 online"));
-    }
-
-    #[test]
-    fn a_leader_that_reaches_no_majority_advises_no_removal() {
-        let answer = answer(["ONLINE", "UNREACHABLE", "UNREACHABLE"]);
-        assert!(answer.starts_with("The cluster has no quorum") && !answer.contains("remove"), "{answer}");
-        assert!(answer.ends_with("; no leader.\n"), "{answer}");
-    }
-
-    #[test]
-    fn an_answer_has_ten_lines_at_most() {
-        let survey = Survey::example("c1", &["ONLINE"]);
-        let fails = |number: usize| Problem::Job { name: format!("job{number}"), reason: "first\nsecond".to_owned() };
-        for (count, lines) in [(0, 2), (7, 9), (8, 10), (50, 10)] {
-            let answer = verdict(&survey, &(0..count).map(fails).collect::<Vec<_>>());
-            assert_eq!(answer.lines().count(), lines, "{answer}");
-        }
-    }
 }

@@ -76,6 +76,28 @@ impl Selector {
     }
 }
 
+/// A Kubernetes label selector, such as `tier=gold,!old`.
+#[derive(Clone, Debug, Default)]
+pub struct LabelSelector(Selector);
+
+impl LabelSelector {
+    /// Parses a selector. An empty selector matches everything.
+    ///
+    /// # Errors
+    /// Returns a 400 error if `text` is not a valid selector.
+    pub fn parse(text: &str) -> microcluster::Result<LabelSelector> {
+        let selector = Selector::parse(text, "", &[]);
+        selector.map(LabelSelector).map_err(|failure| microcluster::Error::bad_request(failure.to_string()))
+    }
+
+    /// Returns whether the selector matches `labels`, a JSON object of strings.
+    #[doc(alias = "matches")]
+    #[must_use]
+    pub fn accepts(&self, labels: &Value) -> bool {
+        self.0.accepts_labels(labels)
+    }
+}
+
 #[derive(Default, Deserialize)]
 struct Labelled {
     #[serde(default)]

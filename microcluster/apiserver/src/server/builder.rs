@@ -34,12 +34,12 @@ use crate::server::dispatch::Service;
 use crate::server::endpoint;
 use crate::server::settings::{SERVER, Settings, listen_address};
 use crate::server::{
-    access_withdrawal, application_routes, daemon_errors, garbage_collector, member_tasks, role_controller,
-    status_controller,
+    application_routes, daemon_errors, garbage_collector, member_tasks, role_controller, status_controller,
+    user_removal,
 };
-use crate::store::kinds::{priority_classes, services};
 #[cfg(feature = "kube")]
-use crate::store::source::Source;
+use crate::store::application_source::Source;
+use crate::store::kinds::{priority_classes, services};
 use crate::store::{objects, service_accounts};
 use crate::verb::write::Features;
 #[cfg(feature = "kube")]
@@ -312,7 +312,7 @@ impl From<ApiServer> for Module {
             .endpoint(Endpoint::new("address").get(action(address_show).proxy_target()))
             .endpoint(
                 Endpoint::new("certificates")
-                    .get(action(access_withdrawal::certificates_list).access(Access::group("admins"))),
+                    .get(action(user_removal::certificates_list).access(Access::group("admins"))),
             )
             .endpoint(Endpoint::new("endpoint").get(action(endpoint::endpoint_show).proxy_target()))
             .endpoint(Endpoint::new("kinds").get(kinds_list))
@@ -331,7 +331,7 @@ impl From<ApiServer> for Module {
             .credential_table("apiserver_certificates")
             .access_query(objects::ACCESS)
             .access_query(objects::CERTIFICATE_ACCESS)
-            .on_user_removal(access_withdrawal::withdraw)
+            .on_user_removal(user_removal::withdraw)
             .history(&auth_filter.service.history)
             .shared(auth_filter.clone())
             .part(Arc::new(api.kinds))

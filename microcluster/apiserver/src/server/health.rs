@@ -3,7 +3,7 @@
 use microcluster::axum::http::StatusCode;
 use microcluster::{Caller, State};
 
-use crate::verb::paths;
+use crate::verb::path_listing;
 use crate::wire::request::Parameters;
 use crate::wire::response::ApiResponse;
 
@@ -17,7 +17,7 @@ pub(crate) async fn health(state: &State, caller: &Caller, path: &str, parameter
     let (endpoint, name) = path.split_once('/').unwrap_or((path, ""));
     let mut outcomes = vec![("ping".to_owned(), None)];
     if endpoint != "livez" {
-        outcomes.extend(paths::checks(state).await);
+        outcomes.extend(path_listing::checks(state).await);
     }
     // Reasons can name members and paths, so they are not for all clients.
     if !matches!(caller, Caller::Socket | Caller::Member(_) | Caller::User(_)) {

@@ -15,7 +15,7 @@ use crate::auth::client_ca::ClientCaFile;
 use crate::auth::custom_auth::Check;
 use crate::auth::host_cluster::Host;
 use crate::server::auth_filter::AuthFilter;
-use crate::verb::paths::POST_START_CHECK;
+use crate::verb::path_listing::POST_START_CHECK;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a post-start hook looks whether it can start.

@@ -12,7 +12,7 @@ use time::OffsetDateTime;
 use x509_parser::pem::parse_x509_pem;
 
 use crate::kind::crd::MEMBERS;
-use crate::store::source::{AnySource, Source};
+use crate::store::application_source::{AnySource, Source};
 use crate::wire::object::timestamp;
 
 /// How often watches ask the members.

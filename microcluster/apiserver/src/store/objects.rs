@@ -9,7 +9,7 @@ mod crds;
 mod list;
 mod owner_references;
 mod quota_enforcement;
-mod service_accounts;
+mod service_account_queries;
 mod service_allocations;
 mod storage_versions;
 mod watch_history;
@@ -36,7 +36,7 @@ pub(crate) use computed::{Computed, Writer};
 pub(crate) use list::{Key, Page, Query};
 pub(crate) use owner_references::{Collectable, Dependent, Found, Left};
 pub(crate) use quota_enforcement::{Charge, QUOTAS, Snapshot};
-pub(crate) use service_accounts::{ACCOUNTS, AccountState};
+pub(crate) use service_account_queries::{ACCOUNTS, AccountState};
 pub(crate) use watch_history::{ObjectEvent, TextKey, follow_topics, history, topic};
 pub(crate) use watch_source::Changes;
 

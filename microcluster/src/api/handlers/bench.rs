@@ -4,8 +4,8 @@
 use microcluster_client::Empty;
 
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::error_status::of_given_sql;
 use crate::api::extract::Flags;
+use crate::api::internal_error_mapping::of_given_sql;
 use crate::error::{Error, Result};
 use crate::state::State;
 

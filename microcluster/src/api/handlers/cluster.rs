@@ -14,7 +14,7 @@ use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
 use crate::api::{ListenerKind, go_joiner, leader_forwarding};
 use crate::cluster::fleet::filter::members_where;
-use crate::cluster::join::readmission::{Readmission, RebuildRequest};
+use crate::cluster::join::rebuild_admission::{Readmission, RebuildRequest};
 use crate::cluster::join::{Claim, JoinerVersions};
 use crate::cluster::{ConfirmError, Confirmation, HookRejection, JoinerState, Membership, Peers, Removal, RemoveError};
 use crate::error::{Error, Result};

@@ -15,9 +15,9 @@ use crate::backup::{Backups, Shipping};
 use crate::cluster::member_config::Missing;
 use crate::db::RaftState;
 use crate::error::{Error, Result};
-use crate::health::Health;
 use crate::jobs::{self, Progress};
 use crate::oidc::Issuers;
+use crate::readiness::Health;
 use crate::state::{Lifecycle, LifecycleError, State};
 
 /// Clients of the Go daemon ask for a restart with this flag. Here every change takes effect at once, so the flag is

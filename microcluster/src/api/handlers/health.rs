@@ -6,7 +6,7 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{StatusCode, Uri};
 
 use crate::api::Caller;
-use crate::health::{Health, Outcome};
+use crate::readiness::{Health, Outcome};
 use crate::state::State;
 
 /// GET `/livez`: succeeds as long as the daemon answers at all.

@@ -7,9 +7,9 @@ use crate::backup::{Backups, Shipping};
 use crate::cluster::certificates::Validity;
 use crate::cluster::measure_certificate;
 use crate::error::Error;
-use crate::health::Health;
 use crate::metrics::{self, Metrics, number};
 use crate::oidc::Issuers;
+use crate::readiness::Health;
 use crate::state::{Measurements, State};
 
 /// GET `/core/1.0/metrics`

@@ -14,8 +14,8 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use crate::api::envelope::{ApiResponse, json_response};
-use crate::api::error_status::of_given_sql;
 use crate::api::extract::{Body, Flags};
+use crate::api::internal_error_mapping::of_given_sql;
 use crate::api::sql_access::CallerDatabase;
 use crate::backup::Restores;
 use crate::db::{self, Contents, Database, Statement, Value, WriteForm, written_rows};

@@ -10,7 +10,7 @@ use crate::cluster::hook_calls::{HookCalls, HookError};
 use crate::cluster::join::JoinerVersions;
 use crate::cluster::join::eligibility::{self, Admission, Earlier, Joiner, Rejection, Situation};
 use crate::cluster::join::reachability::{ReachabilityError, check_reachability};
-use crate::cluster::join::tokens;
+use crate::cluster::join::tokens::{self, InvalidToken};
 use crate::cluster::liveness::ClockDifference;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow, NewMember, RowRole};
@@ -91,7 +91,8 @@ impl AdmitError {
     fn depends_on_clock(&self) -> bool {
         matches!(
             self,
-            AdmitError::Certificate(CertificateError::Dates(_)) | AdmitError::Rejected(Rejection::TokenExpired { .. })
+            AdmitError::Certificate(CertificateError::Dates(_))
+                | AdmitError::Rejected(Rejection::Token(InvalidToken::Expired { .. }))
         )
     }
 }

@@ -1,8 +1,9 @@
-//! Decides whether the leader admits a joiner: its token, name, address, certificate and versions.
+//! Decides whether the leader admits a joiner: its name, address and certificate must be unused.
+//! `tokens` checks its token, and `version_check` its versions.
 
 use microcluster_client::{Address, Fingerprint, JoinRequest, MemberLocal, Name, Secret, Timestamp};
 
-use super::tokens::{self, TokenRow};
+use super::tokens::{self, InvalidToken, TokenRow};
 use super::{JoinerVersions, version_check};
 use crate::cluster::members::{MemberRow, RowRole};
 use crate::cluster::upgrade::Versions;
@@ -63,21 +64,8 @@ pub(crate) enum Earlier {
 /// Why the leader does not admit a joiner.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Rejection {
-    #[error(
-        "unknown join token: it was used, revoked, or created before the cluster was recovered; create a new one \
-         with `microctl tokens add {name}` on a member"
-    )]
-    TokenUnknown { name: Name },
-    #[error(
-        "the join token expired at {at}, and it is now {now}; create a new one with `microctl tokens add {name}` \
-         on a member"
-    )]
-    TokenExpired { name: Name, at: Timestamp, now: Timestamp },
-    #[error(
-        "the join token is for the name {token_name}, not for {name}; join with that name, or create a token with \
-         `microctl tokens add {name}` on a member"
-    )]
-    TokenForOther { name: Name, token_name: Name },
+    #[error(transparent)]
+    Token(#[from] InvalidToken),
     #[error(
         "a remote with name \"{name}\" already exists; it is a member: remove it first with `microctl cluster remove \
          {name}`, or join under another name"
@@ -103,14 +91,7 @@ pub(crate) enum Rejection {
 pub(crate) fn admit(situation: &Situation<'_>, joiner: &Joiner) -> Result<Admission, Rejection> {
     let Situation { members, now, .. } = *situation;
     let MemberLocal { name, address, .. } = &joiner.identity;
-    let token = tokens::find(situation.tokens, &joiner.secret);
-    let token = token.ok_or_else(|| Rejection::TokenUnknown { name: name.clone() })?;
-    if token.name != *name {
-        return Err(Rejection::TokenForOther { name: name.clone(), token_name: token.name.clone() });
-    }
-    if token.is_expired(now) {
-        return Err(Rejection::TokenExpired { name: name.clone(), at: token.expires_at, now });
-    }
+    let token = tokens::check(situation.tokens, &joiner.secret, name, now)?;
     let is_earlier_try = |row: &&MemberRow| row.role == RowRole::Pending && row.token_id == Some(token.id);
     for row in members.iter().filter(|row| !is_earlier_try(row)) {
         let member = &row.identity;
@@ -210,15 +191,15 @@ mod tests {
             change(&mut f);
             f.admit().unwrap_err()
         };
-        assert!(matches!(refused(&|f| f.joiner.secret = new_secret()), Rejection::TokenUnknown { .. }));
-        assert!(matches!(refused(&|f| f.joiner.secret = "".into()), Rejection::TokenUnknown { .. }));
+        assert!(matches!(refused(&|f| f.joiner.secret = new_secret()), Rejection::Token(InvalidToken::Unknown { .. })));
+        assert!(matches!(refused(&|f| f.joiner.secret = "".into()), Rejection::Token(InvalidToken::Unknown { .. })));
         assert!(matches!(
             refused(&|f| f.joiner.secret = f.tokens[1].secret.clone()),
-            Rejection::TokenForOther { token_name, .. } if token_name == "c3"
+            Rejection::Token(InvalidToken::ForOther { token_name, .. }) if token_name == "c3"
         ));
         assert!(matches!(
             refused(&|f| f.tokens[0].expires_at = "2020-01-01T00:00:00Z".parse().unwrap()),
-            Rejection::TokenExpired { .. }
+            Rejection::Token(InvalidToken::Expired { .. })
         ));
         assert!(matches!(
             refused(&|f| f.members[0].identity.name = "c2".parse().unwrap()),

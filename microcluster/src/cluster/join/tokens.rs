@@ -1,4 +1,4 @@
-//! The table of unused join tokens.
+//! Join tokens: issues, checks, spends and revokes them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +51,26 @@ pub(crate) enum RevokeError {
     NotFound { name: Name },
     #[error("cannot revoke the join token")]
     Database(#[source] db::Error),
+}
+
+/// Why a joiner's token is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum InvalidToken {
+    #[error(
+        "unknown join token: it was used, revoked, or created before the cluster was recovered; create a new one \
+         with `microctl tokens add {name}` on a member"
+    )]
+    Unknown { name: Name },
+    #[error(
+        "the join token expired at {at}, and it is now {now}; create a new one with `microctl tokens add {name}` \
+         on a member"
+    )]
+    Expired { name: Name, at: Timestamp, now: Timestamp },
+    #[error(
+        "the join token is for the name {token_name}, not for {name}; join with that name, or create a token with \
+         `microctl tokens add {name}` on a member"
+    )]
+    ForOther { name: Name, token_name: Name },
 }
 
 impl TokenRow {
@@ -108,6 +128,23 @@ pub(crate) fn spend(tx: &Transaction<'_>, id: i64) -> Result<(), db::Error> {
 
 fn delete(tx: &Transaction<'_>, id: i64) -> Result<(), db::Error> {
     tx.execute("DELETE FROM core_token_records WHERE id = ?1", [id]).map(|_| ())
+}
+
+/// The token with this secret, if it lets a daemon join as `name` now.
+pub(super) fn check<'a>(
+    tokens: &'a [TokenRow],
+    secret: &Secret,
+    name: &Name,
+    now: Timestamp,
+) -> Result<&'a TokenRow, InvalidToken> {
+    let token = find(tokens, secret).ok_or_else(|| InvalidToken::Unknown { name: name.clone() })?;
+    if token.name != *name {
+        return Err(InvalidToken::ForOther { name: name.clone(), token_name: token.name.clone() });
+    }
+    if token.is_expired(now) {
+        return Err(InvalidToken::Expired { name: name.clone(), at: token.expires_at, now });
+    }
+    Ok(token)
 }
 
 /// The token with this secret. Compares all rows, each in constant time, so that the time reveals neither the secret

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use microcluster_client::Backoff;
 
-use super::sqlite_switchover::LEFT_OUT;
+use super::sqlite_row_reconciliation::LEFT_OUT;
 use super::{Standing, TooOld, Upgrades, Versions, View};
 use crate::cluster::fan_out;
 use crate::cluster::members::{self, MemberRow};

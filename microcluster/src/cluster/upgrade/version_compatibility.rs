@@ -1,4 +1,5 @@
-//! The state of an upgrade and the decisions that follow from it, without I/O.
+//! Decides whether a member's versions let it serve in its cluster. A member with a newer schema or SQLite serves only
+//! if the application declares the cluster's version compatible.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +8,9 @@ use rusqlite::Connection;
 
 use super::absent_members::{self, Absence};
 use super::{Standing, TooOld, WaitsForUpgrade};
-use crate::cluster::members::{self, MemberRow, RowRole};
+use crate::cluster::members::{self, MemberRow};
+use crate::cluster::schema;
+use crate::config::Settings;
 use crate::db::{Level, NodeId, level};
 
 /// The members and the cluster at one log entry.
@@ -28,12 +31,6 @@ impl View {
 
     pub fn row(&self, id: NodeId) -> Option<&MemberRow> {
         self.rows.iter().find(|row| row.id == id)
-    }
-
-    /// The members that an upgrade waits for: all but absent ones, and those that are being removed. Joiners count,
-    /// because they may become members.
-    pub fn counted(&self) -> impl Iterator<Item = &MemberRow> {
-        self.rows.iter().filter(|row| row.role != RowRole::Leaving && !self.absent.contains_key(&row.id))
     }
 
     pub fn absent_by(&self, absence: Absence) -> impl Iterator<Item = &MemberRow> {
@@ -60,33 +57,25 @@ impl View {
         }
     }
 
-    /// The level that the cluster can be upgraded to: the one that all members have, if it is above the cluster's.
-    pub fn due(&self, level: &Level) -> Option<Level> {
-        self.due_among(level, self.counted())
-    }
-
-    fn due_among<'a>(&self, level: &Level, rows: impl Iterator<Item = &'a MemberRow>) -> Option<Level> {
-        // There are no rows during a bootstrap.
-        let common = rows.map(MemberRow::level).reduce(|one, other| one.lowest(&other))?.lowest(level);
-        (self.cluster.is_behind(&common) && !common.is_behind(&self.cluster)).then_some(common)
-    }
-
     /// The other voters with exactly this level.
     pub fn voters_at(&self, level: &Level, self_id: NodeId) -> BTreeSet<NodeId> {
         let has_level = |row: &&MemberRow| row.role.is_full() && row.level().is_same(level);
         let votes = |row: &&MemberRow| row.id != self_id && self.voters.contains(&row.id);
         self.rows.iter().filter(has_level).filter(votes).map(|row| row.id).collect()
     }
+}
 
-    /// The joiners with old versions, if only joiners delay the upgrade.
-    pub fn delaying_joiners(&self, level: &Level) -> Vec<&MemberRow> {
-        let is_joiner = |row: &MemberRow| row.role == RowRole::Pending && !self.voters.contains(&row.id);
-        let without = self.due_among(level, self.counted().filter(|row| !is_joiner(row)));
-        if without == self.due(level) {
-            return Vec::new();
-        }
-        let is_behind = |row: &&MemberRow| without.as_ref().is_some_and(|to| row.level().delays(to, &self.cluster));
-        self.rows.iter().filter(|row| is_joiner(row)).filter(is_behind).collect()
+/// The lowest level of a cluster in which this daemon serves. API extensions are no reason to wait.
+pub(crate) fn serves_since(settings: &Settings) -> Level {
+    let since = &settings.serves_since;
+    let module =
+        |(name, version): (&String, &Option<u64>)| (name.clone(), since.modules.get(name).copied().or(*version));
+    Level {
+        internal: schema::SERVED_SINCE,
+        external: since.schema.unwrap_or(settings.schema_external_version),
+        extensions: 0,
+        sqlite: since.sqlite.unwrap_or(settings.sqlite).min(settings.sqlite),
+        modules: settings.modules.iter().map(module).collect::<BTreeMap<_, _>>().into(),
     }
 }
 
@@ -109,9 +98,8 @@ pub(in crate::cluster) fn highest(rows: &[MemberRow]) -> Level {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 pub(super) mod tests {
-    use RowRole::{Leaving, Pending, Spare, StandBy, Voter};
-
     use super::*;
+    use crate::cluster::members::RowRole::{self, Leaving, StandBy, Voter};
     use crate::cluster::members::tests::row;
 
     pub fn level_of(external: u64) -> Level {
@@ -129,32 +117,6 @@ pub(super) mod tests {
         };
         let (rows, voters) = (members.iter().map(row).collect(), voters.iter().copied().collect());
         View { rows, cluster: level_of(cluster), voters, absent: BTreeMap::new() }
-    }
-
-    #[test]
-    fn the_cluster_is_upgraded_to_what_all_members_have() {
-        let due = |daemon, cluster, members: &[_]| view(cluster, members, &[]).due(&level_of(daemon));
-        assert_eq!(due(2, 1, &[(1, Voter, 2), (2, Voter, 1)]), None);
-        assert_eq!(due(2, 1, &[(1, Voter, 2), (2, Spare, 1)]), None, "spares count too");
-        assert_eq!(due(2, 1, &[(1, Voter, 2), (2, Pending, 1)]), None);
-        assert_eq!(due(2, 1, &[(1, Voter, 2), (2, Leaving, 1)]), Some(level_of(2)));
-        assert_eq!(
-            due(4, 1, &[(1, Voter, 4), (2, Voter, 2), (3, Voter, 3)]),
-            Some(level_of(2)),
-            "the oldest member decides"
-        );
-        assert_eq!(due(1, 1, &[(1, Voter, 2), (2, Voter, 2)]), None, "this leader lacks the updates");
-        assert_eq!(due(2, 2, &[(1, Voter, 2), (2, Voter, 2)]), None);
-        assert_eq!(due(2, 0, &[]), None, "during a bootstrap");
-        assert_eq!(due(2, 2, &[(1, Voter, 2), (2, Voter, 1)]), None, "there are no downgrades");
-    }
-
-    #[test]
-    fn the_upgrade_does_not_wait_for_an_absent_member() {
-        let mut view = view(1, &[(1, Voter, 2), (2, Voter, 2), (3, Voter, 1)], &[]);
-        assert_eq!(view.due(&level_of(2)), None);
-        view.absent.insert(3, Absence::Named);
-        assert_eq!(view.due(&level_of(2)), Some(level_of(2)));
     }
 
     #[test]
@@ -194,17 +156,6 @@ pub(super) mod tests {
         assert_eq!(view.voters_at(&level_of(1), 1), [3].into());
         assert_eq!(view.voters_at(&level_of(1), 3), [].into(), "all other voters are upgraded");
         assert_eq!(view.voters_at(&level_of(2), 1), [2].into());
-    }
-
-    #[test]
-    fn joiners_delay_an_upgrade_when_all_members_are_ready() {
-        let delaying = |members: &[_]| {
-            let view = view(1, members, &[1, 2]);
-            view.delaying_joiners(&level_of(2)).iter().map(|row| row.id).collect::<Vec<_>>()
-        };
-        assert_eq!(delaying(&[(1, Voter, 2), (2, Voter, 2), (3, Pending, 1), (4, Pending, 2)]), [3]);
-        assert_eq!(delaying(&[(1, Voter, 2), (2, Voter, 1), (3, Pending, 1)]), [0; 0], "a member is old too");
-        assert_eq!(delaying(&[(1, Voter, 2), (2, Pending, 1)]), [0; 0], "it votes already");
     }
 
     #[test]

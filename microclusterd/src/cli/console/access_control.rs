@@ -10,9 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use microcluster::axum::extract::{ConnectInfo, Path, Request, State};
-use microcluster::axum::http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, COOKIE, HOST, ORIGIN, REFERRER_POLICY, SET_COOKIE, X_CONTENT_TYPE_OPTIONS,
-};
+use microcluster::axum::http::header::{COOKIE, HOST, ORIGIN, SET_COOKIE};
 use microcluster::axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use microcluster::axum::middleware::Next;
 use microcluster::axum::response::{Html, IntoResponse, Response};
@@ -23,11 +21,6 @@ use crate::cli::program_name::named;
 
 use super::peer_user;
 
-/// Everything comes from this program, and nothing may frame the page or send it elsewhere.
-const POLICY: HeaderValue = HeaderValue::from_static(
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
-     form-action 'none'; frame-ancestors 'none'",
-);
 const COOKIE_NAME: &str = "console";
 
 /// The secrets of one console.
@@ -133,21 +126,13 @@ fn is_from_page(method: &Method, headers: &HeaderMap) -> bool {
     origin && text("sec-fetch-site").is_none_or(|site| matches!(site, "same-origin" | "none"))
 }
 
-/// Rejects requests for other names than those of loopback, and gives each answer the headers that guard the page.
+/// Rejects requests for other names than those of loopback.
 pub(super) async fn check_host(request: Request, next: Next) -> Response {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-    let mut response = match host {
+    match host {
         Some(host) if is_loopback(host) => next.run(request).await,
         _ => refuse("The console accepts only loopback host names."),
-    };
-    let guards = [
-        (CONTENT_SECURITY_POLICY, POLICY),
-        (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
-        (REFERRER_POLICY, HeaderValue::from_static("no-referrer")),
-        (CACHE_CONTROL, HeaderValue::from_static("no-store")),
-    ];
-    response.headers_mut().extend(guards);
-    response
+    }
 }
 
 /// Any port, because the port may be forwarded.

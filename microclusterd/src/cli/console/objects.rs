@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Console;
+use super::caller_permissions::Caller;
 use super::response::ApiResult;
-use super::session::Caller;
 
 /// Most objects of a list.
 const OBJECTS_MAX: i64 = 1_000;

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Console;
+use super::caller_permissions::Caller;
 use super::response::ApiResult;
-use super::session::Caller;
 use crate::cli::sql::{TABLES, is_system_table};
 
 /// Most rows of a result that the page gets.

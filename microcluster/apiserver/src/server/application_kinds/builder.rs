@@ -12,9 +12,9 @@ use crate::auth::object_action::Invocation;
 use crate::auth::object_action::ObjectAction;
 use crate::kind::conversion::Conversions;
 use crate::kind::crd::{self, Builtin, KindVersion, has_names};
-use crate::store::source::AnySource;
+use crate::store::application_source::AnySource;
 #[cfg(feature = "kube")]
-use crate::store::source::Source;
+use crate::store::application_source::Source;
 #[cfg(feature = "kube")]
 use crate::wire::admission_error::Refused;
 use crate::wire::name_syntax::is_dns_label;

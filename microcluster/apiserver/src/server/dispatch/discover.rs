@@ -8,7 +8,7 @@ use crate::auth::requester::Requester;
 use crate::server::settings::reachable_address;
 use crate::verb::kind_snapshot::Catalog;
 use crate::verb::openapi::Format;
-use crate::verb::{discovery, openapi, paths};
+use crate::verb::{discovery, openapi, path_listing};
 use crate::wire::api_error::Result;
 use crate::wire::offload;
 use crate::wire::request::{Form, Path};
@@ -38,7 +38,7 @@ impl Request<'_> {
         };
         offload::announce(answer_bytes).await;
         let document = match (path, self.accept.form) {
-            (Path::Root, _) => Some(json!({"paths": paths::all(self.state, &kinds, &self.service.paths).await})),
+            (Path::Root, _) => Some(json!({"paths": path_listing::all(self.state, &kinds, &self.service.paths).await})),
             (Path::CoreVersions | Path::Groups, Form::Groups(meta)) => {
                 return Ok(aggregated(discovery::aggregated(&kinds, *path == Path::CoreVersions, meta), meta));
             }

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use super::list::{BYTES_MAX, COUNTED_MAX, OBJECTS_MAX};
 use super::{Page, Place, Query, Stored};
 use crate::kind::crd::Write;
-use crate::store::source::AnySource;
+use crate::store::application_source::AnySource;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::json_diff::without_nulls;
 use crate::wire::nesting_limit::readable;

@@ -6,7 +6,7 @@ use http::{HeaderName, StatusCode};
 
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
-use crate::api::error_status::of_given_sql;
+use crate::api::internal_error_mapping::of_given_sql;
 use crate::api::openapi::Describe;
 use crate::cluster::Node;
 use crate::db::{self, Database, KeyReused, Level, QueryResult, SentKey, Statement, WriteForm, WriteOptions};

@@ -1,4 +1,4 @@
-//! Authenticates and authorizes a request. The same code checks it again while it is open.
+//! The authenticators and authorizers, in the order in which they are tried for a new or an open request.
 
 mod reauthorization;
 

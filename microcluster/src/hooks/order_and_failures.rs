@@ -1,4 +1,4 @@
-//! The object-safe form of an application's hooks: a single method that takes an event.
+//! The events that have hooks, the order in which their hooks run, and which failures prevent or undo an event.
 
 use std::collections::BTreeMap;
 use std::fmt;

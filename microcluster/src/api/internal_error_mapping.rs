@@ -9,8 +9,8 @@ use crate::changes::FollowError;
 use crate::cluster::certificates::RenewError;
 use crate::cluster::fleet::filter::FilterError;
 use crate::cluster::join::eligibility::Rejection;
-use crate::cluster::join::readmission::ReadmitError;
-use crate::cluster::join::tokens::{AddError, RevokeError};
+use crate::cluster::join::rebuild_admission::ReadmitError;
+use crate::cluster::join::tokens::{AddError, InvalidToken, RevokeError};
 use crate::cluster::settings::SettingsError;
 use crate::cluster::{
     AdmitError, ConfigError, ConfirmError, GrantError, HeartbeatError, HookError, InstallError, LeaderError,
@@ -92,10 +92,8 @@ impl From<AdmitError> for Error {
             | AdmitError::CertificateName { .. }
             | AdmitError::Unreachable { .. } => Error::bad_request(message),
             AdmitError::Clock { refused, .. } => Error::new(Error::from(*refused).status(), message),
-            AdmitError::Rejected(Rejection::TokenUnknown { .. }) => Error::not_found(message),
-            AdmitError::Rejected(Rejection::TokenExpired { .. } | Rejection::TokenForOther { .. }) => {
-                Error::forbidden(message)
-            }
+            AdmitError::Rejected(Rejection::Token(InvalidToken::Unknown { .. })) => Error::not_found(message),
+            AdmitError::Rejected(Rejection::Token(_)) => Error::forbidden(message),
             AdmitError::InProgress { .. } | AdmitError::Rejected(Rejection::Upgrading) => {
                 Error::unavailable(message).retry_after(10)
             }

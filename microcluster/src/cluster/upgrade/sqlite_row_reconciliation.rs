@@ -1,6 +1,5 @@
-//! Upgrades to another SQLite version. Two versions may store different rows for the same statement, so
-//! a member whose SQLite differs from the cluster's serves only if the application declares the two
-//! compatible, and is not rebuilt if its rows differ.
+//! Makes the rows of all members equal before the cluster changes its SQLite version. Two versions may store different
+//! rows for the same statement, so until then a member whose rows differ is not rebuilt.
 //!
 //! Once all members have the new version, the rows of the member that was upgraded last become
 //! authoritative, because it served longest with the old version. Members whose rows differ are
