@@ -4,22 +4,22 @@
 //! members with one log entry; the members, their certificates and the Raft membership stay. An S3 bucket also
 //! receives the log, which allows point-in-time recovery.
 
-mod archive;
 mod atomic_file;
 #[cfg(feature = "s3")]
 mod bucket;
+mod checksummed_archive;
 mod cluster_identity;
 mod create;
 mod disk_space;
 mod file_retention;
-mod file_verification;
+mod file_version;
 mod import;
+mod offline_check;
 mod restore;
 mod restore_source;
 mod schedule;
 mod schedule_lock;
 mod schema_inference;
-mod schema_version;
 #[cfg(feature = "s3")]
 mod shipping;
 #[cfg(not(feature = "s3"))]
@@ -29,14 +29,14 @@ pub use atomic_file::NewFile;
 #[cfg(feature = "s3")]
 pub use bucket::{BackupBucket, Restorable};
 pub(crate) use create::take;
-pub use file_verification::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};
+pub use file_version::FileVersion;
+pub(crate) use file_version::RestoredFileVersion;
 pub(crate) use import::Import;
 pub use import::copy_sqlite_file;
+pub use offline_check::{BackupError, ValidatedBackup, check_backup, describe_backup, validate_backup};
 pub(crate) use restore::{Credentials, Restores, restore, restore_replaced};
 pub(crate) use schedule::{Backups, keep_backups};
 pub(crate) use schedule_lock::Phase as BackupPhase;
-pub use schema_version::FileVersion;
-pub(crate) use schema_version::RestoredFileVersion;
 #[cfg(feature = "s3")]
 pub(crate) use shipping::Shipping;
 #[cfg(not(feature = "s3"))]

@@ -4,8 +4,8 @@
 //! majority has synced it to disk. Every member applies it exactly once, with the same result. Reads are served by the
 //! local replica. A linearizable read first asks the leader which log index the replica must have applied.
 //!
-//! The submodules are layered, and each uses only those before it: `sql`, `entry`, `log`, `state`, `raft`, `write`,
-//! `rpc_server`, and then `database`, `offline_recovery` and `point_in_time_replay`.
+//! The submodules are layered, and each uses only those before it: `sql`, `entry`, `log`, `state`, `timeouts`, `raft`,
+//! `write`, `rpc_server`, and then `database`, `offline_recovery` and `point_in_time_replay`.
 
 mod database;
 mod entry;
@@ -16,6 +16,7 @@ mod raft;
 mod rpc_server;
 mod sql;
 mod state;
+mod timeouts;
 mod write;
 
 #[cfg(feature = "bench")]
@@ -40,9 +41,9 @@ pub(crate) use entry::{KeyReused, Permissions, RestoreParameters};
 pub(crate) use point_in_time_replay::{Replay, ReplayError};
 pub(crate) use raft::{
     Attempt, LeaderCall, LogHold, NoResponse, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
-    RecoveryGeneration, ResponseTimeout, Timings, Unfit, call_leader,
+    RecoveryGeneration, ResponseTimeout, Unfit, call_leader,
 };
-pub use raft::{RaftState, Status, WriteTimeouts};
+pub use raft::{RaftState, Status};
 pub use rusqlite;
 pub use rusqlite::{TransactionBehavior, params_from_iter};
 pub use sql::TransactionControl;
@@ -56,6 +57,8 @@ pub(crate) use state::corruption::DIVERGENCE_NOTE;
 pub(crate) use state::operation::without_depth_limit;
 pub(crate) use state::restore::{ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, load_sql};
 pub(crate) use state::{Contents, DiskSpace, Level, ModuleVersions, SnapshotError, check_space, level};
+pub(crate) use timeouts::Timings;
+pub use timeouts::WriteTimeouts;
 pub use write::{AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, Transaction};
 pub(crate) use write::{Fence, RevocableWrites, with_client};
 

@@ -1,29 +1,28 @@
-//! The state directory: its lock and file layout.
+//! The state directory: its file layout.
 
+mod exclusive_lock;
 mod files;
 mod reset;
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use rustix::fs::FlockOperation;
 
 use crate::config::MemberConfig;
 use crate::error::Chain;
 
+pub(crate) use exclusive_lock::OpenError;
+use files::stems;
 pub(crate) use files::{
     FileError, MODE_PUBLIC, MODE_SECRET, failed, ignore_missing, read_file, remove_directory, remove_file,
     sync_directory, sync_name, write_file,
 };
-use files::{create_directory, remove_temporary_files, stems};
 pub(crate) use reset::kept_database;
 
-const LOCK: &str = "daemon.lock";
 /// Extension of the file that holds a new key pair until it is in its own files.
 const PENDING: &str = "pair";
 /// Extension of the empty file that marks a key pair of the cluster.
@@ -63,48 +62,7 @@ pub(crate) struct KeyPairPaths {
     pub shared: PathBuf,
 }
 
-/// Why a state directory cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum OpenError {
-    #[error(
-        "the state directory {} is in use by another daemon; stop that one or choose another --state-dir",
-        .path.display()
-    )]
-    Held { path: PathBuf },
-    #[error("cannot use the state directory {}", .path.display())]
-    Io { path: PathBuf, source: io::Error },
-}
-
 impl StateDir {
-    /// Creates the directory if it is missing, locks it, and removes files that a crash has left half written.
-    pub fn open(path: &Path) -> Result<StateDir, OpenError> {
-        let io = |source| OpenError::Io { path: path.into(), source };
-        create_directory(path).map_err(io)?;
-        // Absolute, because the working directory may change.
-        let path = fs::canonicalize(path).map_err(io)?;
-        let io = |source| OpenError::Io { path: path.clone(), source };
-        let lock = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(MODE_SECRET)
-            .open(path.join(LOCK))
-            .map_err(io)?;
-        match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => {}
-            Err(rustix::io::Errno::WOULDBLOCK) => return Err(OpenError::Held { path }),
-            Err(errno) => return Err(io(errno.into())),
-        }
-        let directories = ["truststore", "certificates"].map(|name| path.join(name));
-        for directory in &directories {
-            create_directory(directory).map_err(io)?;
-        }
-        for directory in directories.iter().chain([&path]) {
-            remove_temporary_files(directory).map_err(io)?;
-        }
-        Ok(StateDir { path: Arc::new(path), _lock: Arc::new(lock), key_pairs: Arc::default() })
-    }
-
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -229,6 +187,7 @@ impl StateDir {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;

@@ -37,6 +37,7 @@ const DATABASE_MODULES: &[&[&str]] = &[
     &["entry"],
     &["log"],
     &["state"],
+    &["timeouts"],
     &["raft"],
     &["write"],
     &["rpc_server"],

@@ -4,8 +4,8 @@ mod encryption;
 mod manual_upload;
 mod object_names;
 mod owner;
-mod point_in_time_restore;
-mod restore_points;
+mod point_in_time_download;
+mod point_in_time_selection;
 mod transfer;
 
 use std::fmt;
@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use microcluster_client::Timestamp;
 
-use super::archive::ArchiveError;
-use super::file_verification::BackupError;
+use super::checksummed_archive::ArchiveError;
+use super::offline_check::BackupError;
 use super::restore_source::SourceError;
 use crate::db::ReplayError;
 use crate::error::chain;
@@ -27,8 +27,8 @@ use encryption::{DecryptError, Key, KeyError};
 pub(super) use encryption::{Encryption, Format};
 pub(super) use object_names::{Full, Part, Run, timestamp};
 pub(super) use owner::Owner;
-pub(super) use restore_points::Coverage;
-pub use restore_points::Restorable;
+pub(super) use point_in_time_selection::Coverage;
+pub use point_in_time_selection::Restorable;
 
 /// A location for backups in S3 or an S3-compatible server: `s3://BUCKET/PREFIX`.
 ///

@@ -9,7 +9,7 @@ use http::StatusCode;
 use microcluster_client::BackupDescription;
 use tokio::sync::mpsc;
 
-use super::archive::{self, FORMAT};
+use super::checksummed_archive::{self, FORMAT};
 use super::cluster_identity::Identity;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
@@ -77,7 +77,7 @@ pub(super) fn describe_state(
 impl CreatedBackup {
     /// Writes the backup. Blocks.
     pub fn write<W: Write>(&self, to: W) -> io::Result<W> {
-        archive::write(to, &self.description, self.copy.path())
+        checksummed_archive::write(to, &self.description, self.copy.path())
     }
 
     /// Returns the backup as a stream, and the task that feeds it. An incomplete stream ends with an error.

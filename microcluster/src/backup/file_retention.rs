@@ -10,7 +10,7 @@ use microcluster_client::{BackupDescription, Fingerprint, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::atomic_file::{part_of, remove_left};
-use super::file_verification::describe_backup;
+use super::offline_check::describe_backup;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, sync_name, write_file};
 
 const SUFFIX: &str = ".tar.gz";
@@ -187,7 +187,7 @@ fn is_mounted(dir: &Path) -> io::Result<bool> {
 #[allow(clippy::unwrap_used)]
 pub(super) mod tests {
     use super::*;
-    use crate::backup::archive;
+    use crate::backup::checksummed_archive;
 
     const NOW: &str = "2026-01-04T00:00:00Z";
 
@@ -199,11 +199,15 @@ pub(super) mod tests {
     /// Writes a backup of the cluster of `files`, and returns its path.
     pub fn write(files: &BackupFiles, time: &str) -> PathBuf {
         let (made_at, database) = (time.parse().unwrap(), tempfile::NamedTempFile::new().unwrap());
-        let mut backup =
-            BackupDescription::new(archive::FORMAT, made_at, "c1".parse().unwrap(), files.lineage.certificate);
+        let mut backup = BackupDescription::new(
+            checksummed_archive::FORMAT,
+            made_at,
+            "c1".parse().unwrap(),
+            files.lineage.certificate,
+        );
         backup.owner.clone_from(&files.lineage.owner);
         let path = files.path(made_at);
-        archive::write(fs::File::create(&path).unwrap(), &backup, database.path()).unwrap();
+        checksummed_archive::write(fs::File::create(&path).unwrap(), &backup, database.path()).unwrap();
         path
     }
 

@@ -6,8 +6,8 @@ use rusqlite::backup::{Backup, StepResult};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags, ffi};
 
+use super::file_version::FileVersion;
 use super::restore::{RestoreError, Takeover, Versioning, restore_file};
-use super::schema_version::FileVersion;
 use crate::cluster::Node;
 use crate::state::State;
 

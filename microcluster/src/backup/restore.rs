@@ -1,8 +1,8 @@
 //! Restores the application's tables in a running cluster.
 
 mod credentials;
+mod schema_compatibility;
 
-use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,22 +11,23 @@ use std::time::Duration;
 
 use http::StatusCode;
 use microcluster_client::{BackupDescription, EventKind, RestoreReport};
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::Connection;
 use tokio::sync::Mutex;
 
-use super::archive::ArchiveError;
+use super::checksummed_archive::ArchiveError;
+use super::file_version::{FileVersion, RestoredFileVersion};
 use super::restore_source::{SourceError, unpack};
-use super::schema_inference::{Found, Objects, SchemaError, Versions};
-use super::schema_version::{FileVersion, RestoredFileVersion};
+use super::schema_inference::SchemaError;
 use crate::cluster::{Node, schema};
 use crate::db::{
-    self, ApplicationFileError, Consistency, Counter, Level, ModuleVersions, PreparedFile, RestoreParameters,
-    SnapshotError, SqlFileError, Statement, Value, keep_application_tables, level, without_depth_limit,
+    self, ApplicationFileError, Consistency, Counter, Level, PreparedFile, RestoreParameters, SnapshotError,
+    SqlFileError, Statement, Value, keep_application_tables, level, without_depth_limit,
 };
 use crate::error::{Chain, Error};
 use crate::state::State;
 use crate::tasks::{TaskLost, blocking};
 use credentials::{Access, Replaced, Rows, replace_rows};
+use schema_compatibility::{check_recorded_version, level_of_tables, schema_versions};
 
 pub(crate) use credentials::Credentials;
 
@@ -161,17 +162,6 @@ pub(crate) async fn restore(
     }
 }
 
-/// Rejects a stated version that contradicts the one in a cluster's file.
-fn check_recorded_version(file: &Path, stated: u64) -> Result<(), SchemaError> {
-    // The preparation has the better error message for a file that cannot be read.
-    match Connection::open(file).and_then(|file| level(&file)) {
-        Ok(recorded) if recorded.internal > 0 && recorded.external != stated => {
-            Err(SchemaError::Recorded { version: recorded.external })
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Brings back the tables that the last restore on this member replaced.
 pub(crate) async fn restore_replaced(state: &State, node: &Node) -> Result<RestoreReport, RestoreError> {
     let db = node.system_db.clone();
@@ -278,20 +268,6 @@ pub(super) async fn restore_file(
     Ok(report)
 }
 
-/// The rows of `core_schema` for the tables in the file, and whether the cluster has to migrate these tables.
-fn schema_versions(level: Level, cluster: Level) -> Result<(Vec<(String, u64)>, bool), RestoreError> {
-    let mut lacking = cluster.modules.lacks(&level.modules);
-    lacking.retain(|module| cluster.modules.version(module) == 0);
-    if !lacking.is_empty() {
-        return Err(RestoreError::Module { modules: lacking.join(" and ") });
-    }
-    if cluster.is_behind(&level) {
-        return Err(RestoreError::TooNew { found: level, cluster });
-    }
-    let is_of_application = |kind: &str| kind == "external" || ModuleVersions::is_kind(kind);
-    Ok((level.all_kinds().filter(|(kind, _)| is_of_application(kind)).collect(), !cluster.is_same(&level)))
-}
-
 /// Writes the cluster's current credentials into the file. Also returns the access that the file then grants, and the
 /// access that the cluster grants now.
 async fn keep_credentials(
@@ -346,39 +322,6 @@ fn bounded(mut list: Vec<String>) -> Vec<String> {
 /// Names the member that has the replaced tables.
 fn asked(member: Option<&str>) -> String {
     member.map_or_else(String::new, |member| format!("; the last restore was done by {member}: ask that member"))
-}
-
-/// The level of tables that do not come from a cluster, with warnings about it. It omits the modules whose tables are
-/// missing, so that the cluster applies their migrations.
-async fn level_of_tables(
-    node: &Node,
-    file: PathBuf,
-    cluster: Level,
-    Versioning { version, may_assume }: Versioning,
-) -> Result<(Level, Vec<String>), RestoreError> {
-    let (schema, module_schemas) = (node.upgrades.external_schema.clone(), node.upgrades.module_schemas.clone());
-    let compare = move || -> Result<_, RestoreError> {
-        let file =
-            Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_ONLY).map_err(ApplicationFileError::from)?;
-        let (objects, versions) = (Objects::of(&file).map_err(ApplicationFileError::from)?, Versions::of(&schema));
-        let stated = version.map_or(Ok(None), |version| version.read(&file));
-        let found = match stated.map_err(|e| SchemaError::Unreadable { reason: e.to_string() })? {
-            Some(version) => versions.check(&objects, version)?,
-            None => versions.infer(&objects, cluster.external)?,
-        };
-        let Found { version, lowest } = found;
-        if lowest < version && !may_assume {
-            return Err(SchemaError::Ambiguous { lowest, highest: version }.into());
-        }
-        let mut modules = BTreeMap::new();
-        for (module, version) in cluster.modules.versions() {
-            if Versions::of(module_schemas.get(module).map_or(&[][..], Vec::as_slice)).has_newest(&objects)? {
-                modules.insert(module.to_owned(), Some(version));
-            }
-        }
-        Ok((Level { external: version, modules: modules.into(), ..cluster }, versions.warnings(&objects, &found)))
-    };
-    blocking("schema version", move || without_depth_limit(compare)).await?
 }
 
 /// Records the restore in its own log entry.

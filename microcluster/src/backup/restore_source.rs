@@ -7,7 +7,7 @@ use std::path::Path;
 
 use microcluster_client::BackupDescription;
 
-use super::archive::{self, ArchiveError};
+use super::checksummed_archive::{self, ArchiveError};
 use super::disk_space::Bounded;
 use crate::db::{SnapshotError, SqlFileError, check_space, load_sql};
 
@@ -49,7 +49,7 @@ impl<'a> Kind<'a> {
         if !begin.starts_with(GZIP) {
             return Ok(Kind::plain(&begin, source));
         }
-        let (begin, unzipped) = begun(archive::unzipped(source)).map_err(archive::corrupt)?;
+        let (begin, unzipped) = begun(checksummed_archive::unzipped(source)).map_err(checksummed_archive::corrupt)?;
         match begin.get(TAR.0..).is_some_and(|rest| rest.starts_with(TAR.1)) {
             true => Ok(Kind::Backup(unzipped)),
             false => Ok(Kind::plain(&begin, unzipped)),
@@ -74,7 +74,7 @@ pub(super) fn unpack_kind(source: Kind<'_>, to: &Path) -> Result<Option<BackupDe
         Kind::Empty => Err(SourceError::Empty),
         Kind::Backup(unzipped) => {
             let may_write = |description: &BackupDescription| Ok(check_space(&dir, description.database_bytes)?);
-            archive::read::<SourceError>(unzipped, &mut file()?, may_write).map(Some)
+            checksummed_archive::read::<SourceError>(unzipped, &mut file()?, may_write).map(Some)
         }
         Kind::Sqlite(mut source) => {
             io::copy(&mut source, &mut file()?)?;

@@ -1,5 +1,7 @@
 //! A subscriber to a history. It reads changes from memory, or from the table if it has fallen behind.
 
+mod lag_and_gaps;
+
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
@@ -12,37 +14,7 @@ use super::ring_buffer::{Head, Place};
 use super::topics::Subscription;
 use crate::db::{Database, Error};
 
-/// The reason why a subscriber cannot continue.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum FollowError {
-    /// Some of the next changes are no longer retained.
-    #[error(
-        "the changes after {after} are no longer retained, the oldest one is {oldest}; read the data again, and \
-         resume from its sequence number"
-    )]
-    TooLate {
-        /// The last number that the subscriber has seen.
-        after: i64,
-        /// The number of the oldest change.
-        oldest: i64,
-    },
-    /// The cluster never issued this number: it was restored from an older backup, or the number comes from another
-    /// cluster.
-    #[error(
-        "the cluster has no change {after}, the newest one is {newest}; read the data again, and resume from its \
-         sequence number"
-    )]
-    NeverGiven {
-        /// The last number that the subscriber has seen.
-        after: i64,
-        /// The number of the newest change.
-        newest: i64,
-    },
-    /// The database is unavailable. The subscriber can resume later.
-    #[error(transparent)]
-    Database(#[from] Error),
-}
+pub use lag_and_gaps::FollowError;
 
 /// A subscriber to a history, which yields each change once, in order. Returned by [`History::follow`] and
 /// [`State::feed`](crate::State::feed). It is unrelated to a Raft follower.
@@ -161,33 +133,6 @@ impl<T: Send + Sync + 'static> Follower<T> {
                 Place::Ahead => self.confirm().await?,
             }
         }
-        Ok(())
-    }
-
-    async fn read_page(&mut self) -> Result<(), FollowError> {
-        let page = self.history.page_behind(&self.database, self.after).await?;
-        if page.after > self.after {
-            return Err(FollowError::TooLate { after: self.after, oldest: page.after + 1 });
-        }
-        self.next.extend((self.after + 1..).zip(page.changes.into_iter().map(|(change, _)| change)));
-        if self.next.is_empty() {
-            // The history was replaced a moment ago, and the reader is about to find out.
-            self.changed().await?;
-        }
-        Ok(())
-    }
-
-    /// The reader may be behind this member, and this member behind the one that gave the number. Once it has all that
-    /// was acknowledged before this call, it knows the number, if the cluster does.
-    async fn confirm(&mut self) -> Result<(), FollowError> {
-        if self.history.newest(&self.database).await? < self.after {
-            self.database.linearize().await?;
-            let newest = self.history.newest(&self.database).await?;
-            if newest < self.after {
-                return Err(FollowError::NeverGiven { after: self.after, newest });
-            }
-        }
-        self.is_given = true;
         Ok(())
     }
 

@@ -8,7 +8,6 @@ mod deserialize;
 mod log_chunk;
 mod membership;
 mod migrations;
-mod online_backup;
 mod open;
 mod ping;
 mod read_consistency;
@@ -21,6 +20,7 @@ mod scripts;
 mod session;
 mod stats;
 mod submit;
+mod temporary_copy;
 mod transactions;
 mod vacuum;
 
@@ -34,12 +34,13 @@ use tokio_util::task::TaskTracker;
 
 use super::entry::{Error, Parameters, QueryResult, RecoveryId, Scope, Statement};
 use super::log::LogStore;
-use super::raft::{Consensus, PeerStream, RecoveryGeneration, Status, Timings, WriteTimeouts};
+use super::raft::{Consensus, PeerStream, RecoveryGeneration, Status};
 use super::rpc_server::{self, Service};
 use super::sql::prepare_one;
 use super::state::activity::Kind;
 use super::state::operation::Operation;
 use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Shared, Watch, Writer, level};
+use super::timeouts::{Timings, WriteTimeouts};
 use super::write::{Caller, Fence, Forwarder, Transactions, client};
 use crate::tasks;
 
@@ -49,7 +50,6 @@ pub use deserialize::from_row;
 pub(crate) use log_chunk::LogChunk;
 pub use migrations::SchemaUpdate;
 pub(crate) use migrations::{ModuleSchemas, Upgrade, level_in};
-pub(crate) use online_backup::{CopyError, DatabaseCopy};
 pub use open::OpenError;
 pub use ping::PingError;
 pub use read_consistency::Consistency;
@@ -61,6 +61,7 @@ pub(crate) use schema_check::SchemaCheck;
 pub(crate) use scripts::written_rows;
 pub use session::{Session, SessionError};
 pub(crate) use submit::{SentKey, WriteForm, WriteOptions};
+pub(crate) use temporary_copy::{CopyError, DatabaseCopy};
 pub(crate) use vacuum::StateSize;
 
 /// A handle to the replicated SQLite database. Get one from [`State::database`](crate::State::database); the daemon

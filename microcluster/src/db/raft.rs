@@ -1,13 +1,12 @@
 //! Raft consensus, built on openraft. Only this module holds the openraft handle; higher layers use [`Consensus`].
 //!
+//! openraft decides when an entry is committed, whether logs match, and when a follower needs a snapshot.
 //! `elections`, `check_quorum`, `leadership_transfer`, `leader_log` and `network::direct_replication` add what openraft
 //! 0.9 lacks: PreVote, CheckQuorum, leadership transfer, and replication in parallel with the leader's fsync.
 
 mod adaptive_timeouts;
 mod check_quorum;
 mod connectivity;
-mod consensus;
-mod default_timeouts;
 mod elections;
 mod group_apply;
 mod group_commit;
@@ -19,17 +18,13 @@ mod leadership_transfer;
 pub(crate) mod log_compaction;
 mod membership;
 pub(crate) mod network;
+mod openraft_facade;
 mod options;
 mod read_index;
 mod status;
 
 #[cfg(test)]
 pub(crate) use adaptive_timeouts::Timeouts;
-#[cfg(test)]
-pub(crate) use consensus::APPEND_ENTRIES_MAX;
-pub(crate) use consensus::{Consensus, Start};
-pub(crate) use default_timeouts::Timings;
-pub use default_timeouts::WriteTimeouts;
 pub(crate) use group_commit::GroupCommit;
 pub(crate) use leader_call::{Attempt, LeaderCall, NoResponse, call_leader};
 pub(crate) use leadership_transfer::{Successor, Unfit};
@@ -42,6 +37,9 @@ pub(crate) use network::{
     AtAddress, Call, CallError, CallSlot, Follower, NotTrusted, PROTOCOL, PeerConnector, PeerStream, Peers, Pong,
     RecoveryGeneration, Reply, ResponseTimeout, Route,
 };
+#[cfg(test)]
+pub(crate) use openraft_facade::APPEND_ENTRIES_MAX;
+pub(crate) use openraft_facade::{Consensus, Start};
 pub(crate) use options::Options;
 pub(crate) use read_index::{ReadIndex, is_majority};
 pub use status::{RaftState, Status};

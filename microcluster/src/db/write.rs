@@ -3,15 +3,15 @@
 mod caller;
 mod disk_reserve;
 mod fencing;
-mod leader_forwarding;
-mod optimistic;
+mod forwarder;
+mod legacy_optimistic;
 mod revocation;
 mod sequencer;
 mod transaction;
 
 pub(crate) use caller::{Caller, client, with_client};
 pub(crate) use fencing::Fence;
-pub(crate) use leader_forwarding::{Forwarder, IN_FLIGHT_MAX};
+pub(crate) use forwarder::{Forwarder, IN_FLIGHT_MAX};
 pub(crate) use revocation::RevocableWrites;
 pub(crate) use sequencer::Sequencer;
 pub use transaction::{

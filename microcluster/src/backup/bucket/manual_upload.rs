@@ -11,7 +11,7 @@ use super::object_names::{self, Full};
 use super::owner::OWNER;
 use super::{BackupBucket, BucketError, no_backup};
 use crate::backup::cluster_identity::Identity;
-use crate::backup::file_verification::{BackupError, describe};
+use crate::backup::offline_check::{BackupError, describe};
 use crate::s3::Object;
 
 /// The description is within this many bytes at the start of a backup.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Consistency, Database};
 use crate::db::entry::{Error, Permissions, QueryResult, Statement, Value};
-use crate::db::state::{Read, Reader, read_only_scripts};
+use crate::db::state::{Read, Reader, local_queries};
 
 impl Database {
     /// Returns a handle whose SQL is limited to `permissions`. All members must know SQL permissions.
@@ -34,13 +34,13 @@ impl Database {
         if self.is_read_only() { Err(Permissions::read_only()) } else { Ok(()) }
     }
 
-    /// Runs `sql` on the local replica if it only reads, as [`read_only_scripts::read`] does for an unrestricted
+    /// Runs `sql` on the local replica if it only reads, as [`local_queries::read`] does for an unrestricted
     /// handle.
     pub(super) async fn read_restricted(&self, sql: &str, parameters: Vec<Value>) -> Result<Read, Error> {
         let (permissions, text, is_read_only) = (self.caller.permissions.clone(), sql.to_owned(), self.is_read_only());
         let read = move |reader: &Reader| {
             reader.restricted(permissions.as_ref(), &text, |sql| {
-                match read_only_scripts::read_on(reader, sql, &parameters)? {
+                match local_queries::read_on(reader, sql, &parameters)? {
                     Read::Writes if is_read_only => Err(Permissions::read_only()),
                     read => Ok(read),
                 }

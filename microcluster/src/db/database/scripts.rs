@@ -13,7 +13,7 @@ use super::{Consistency, Database, WriteForm, blocking};
 use crate::db::entry::{Error, QueryResult, Statement, Value, places};
 use crate::db::sql::{Verb, contains, tokens};
 use crate::db::state::operation::Operation;
-use crate::db::state::{Contents, Read, dump, read_only_scripts};
+use crate::db::state::{Contents, Read, dump, local_queries};
 use crate::error::chain;
 
 /// How many chunks of a dump may wait for its reader.
@@ -50,10 +50,8 @@ impl Database {
                 Box::pin(self.read_restricted(sql, values)).await
             } else {
                 let text = sql.to_owned();
-                self.read_sql(sql, move |readers, operation| {
-                    read_only_scripts::read(readers, &text, &values, operation)
-                })
-                .await
+                self.read_sql(sql, move |readers, operation| local_queries::read(readers, &text, &values, operation))
+                    .await
             };
             if let Read::Results(results) = read? {
                 return Ok(results);

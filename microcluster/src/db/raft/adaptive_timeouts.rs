@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::default_timeouts::Timings;
+use crate::db::timeouts::Timings;
 
 /// The part of a round trip that the [`Timings`] already allow for.
 const ROUND_TRIP_COVERED: Duration = Duration::from_millis(25);

@@ -32,7 +32,6 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::adaptive_timeouts::Timeouts;
-use super::default_timeouts::Timings;
 use super::leader_tracking::Leadership;
 use super::network::{Call, Peers, Reply};
 use super::read_index::{Quorum, is_majority};
@@ -41,6 +40,7 @@ use crate::db::entry::{LogId, NOBODY, NodeId, Peer, Vote};
 use crate::db::log::LogStore;
 use crate::db::raft::Raft;
 use crate::db::state::Shared;
+use crate::db::timeouts::Timings;
 
 /// How long votes may take, and how long a candidate blocks other elections on this member.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(5);

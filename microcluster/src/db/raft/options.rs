@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::default_timeouts::Timings;
 use super::network::PeerConnector;
 use crate::db::entry::NodeId;
+use crate::db::timeouts::Timings;
 
 /// The options for opening a database.
 #[derive(Clone)]

@@ -3,8 +3,8 @@
 
 mod check_constraints;
 pub(super) mod clock;
-mod dates;
 mod hazard_detection;
+mod legacy_dates;
 pub(crate) mod math;
 mod string_functions;
 #[cfg(test)]
@@ -21,16 +21,15 @@ use rusqlite::{Connection, Error, Result, ffi};
 use super::authorizer::Rules;
 use super::step_limits::Work;
 use crate::db::entry::{PATTERN_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::db::sql::{Tokens, begins_with, tokens};
 
 pub(crate) use check_constraints::{mend_checks, with_clock_in_checks};
-pub(crate) use dates::can_read_schema;
 pub(crate) use hazard_detection::Hazard;
 pub(super) use hazard_detection::{LARGE_ROWID, Suspects, check_rowids};
+pub(crate) use legacy_dates::can_read_schema;
 pub(super) use string_functions::{Bound, Deadline, install as install_texts};
 
 /// SQLite's date functions, which take modifiers.
-const DATE_FUNCTIONS: &[&str] = &["date", "time", "datetime", "julianday", "unixepoch", "strftime"];
+pub(super) const DATE_FUNCTIONS: &[&str] = &["date", "time", "datetime", "julianday", "unixepoch", "strftime"];
 
 /// The time and the random numbers of a connection's functions.
 #[derive(Debug, Default)]
@@ -138,7 +137,7 @@ pub(crate) fn set_rules(connection: &Connection, environment: &Arc<Environment>,
     }
     let path = connection.path().filter(|path| !path.is_empty());
     if rules < Rules::Bounded && path.map_or(Ok(true), |path| can_read_schema(Path::new(path)))? {
-        dates::install(connection, environment)?;
+        legacy_dates::install(connection, environment)?;
     }
     Ok(())
 }
@@ -157,38 +156,7 @@ fn random_blob(environment: &Environment, context: &Context<'_>) -> Result<Vec<u
     Ok(bytes)
 }
 
-/// Whether a statement defines a table or a trigger that converts time zones. Every row that uses it would be rejected.
-pub(crate) fn names_time_zone(sql: &str) -> bool {
-    let may = begins_with(sql, &["CREATE", "TABLE"])
-        || begins_with(sql, &["CREATE", "TRIGGER"])
-        || begins_with(sql, &["ALTER"]);
-    let mut tokens = tokens(sql);
-    while may && let Some((_, token)) = tokens.next() {
-        let is_called = DATE_FUNCTIONS.iter().any(|name| name.eq_ignore_ascii_case(token));
-        if is_called && has_local_argument(tokens.clone()) {
-            return true;
-        }
-    }
-    false
-}
-
-/// Whether one of the following arguments is 'localtime' or 'utc'.
-fn has_local_argument(tokens: Tokens<'_>) -> bool {
-    let mut depth = 0;
-    for (_, token) in tokens {
-        match token {
-            "(" => depth += 1,
-            ")" => depth -= 1,
-            _ if depth == 1 && is_local(token.trim_matches(['\'', '"']).trim()) => return true,
-            _ => {}
-        }
-        if depth == 0 {
-            break;
-        }
-    }
-    false
-}
-
-fn is_local(text: &str) -> bool {
+/// Whether an argument of a date function converts time zones.
+pub(super) fn is_local(text: &str) -> bool {
     text.eq_ignore_ascii_case("localtime") || text.eq_ignore_ascii_case("utc")
 }

@@ -15,6 +15,7 @@ mod rows;
 mod savepoints;
 mod statements;
 mod temporary;
+pub(super) mod time_zones;
 mod virtual_tables;
 
 use std::borrow::Cow;

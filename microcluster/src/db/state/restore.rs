@@ -10,6 +10,7 @@
 mod connection;
 mod go_daemon;
 mod integrity;
+mod kept_cluster_tables;
 mod prepare;
 mod sql_file;
 #[cfg(test)]
@@ -21,13 +22,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use openraft::EntryPayload;
-use rusqlite::{Connection, OptionalExtension, Row};
+use rusqlite::{Connection, OptionalExtension};
 
 use super::apply::{Applier, ApplyError, is_sound, read_position};
-use super::authorizer::{BOOKKEEPING_PREFIX, SEQUENCES, is_cluster_table};
 use super::deduplication::Sessions;
-use super::determinism::math;
-use super::dump::{columns, rowid_name};
 use super::executor::{cut, is_of_machine};
 use super::reader_pool::open_read_only;
 use super::state_file;
@@ -35,7 +33,7 @@ use crate::db::entry::{
     Batch, Body, CompletedWrite, Counter, DecodeError, Entry, Failure, LogId, Outcome, Request, RestoreParameters,
     Scope, Statement, is_corruption,
 };
-use crate::db::sql::identifier;
+use kept_cluster_tables::take_over;
 
 pub(crate) use prepare::{ApplicationFileError, PreparedFile, keep_application_tables};
 pub(crate) use sql_file::{SqlFileError, load_sql};
@@ -158,72 +156,6 @@ fn position_in(file: &Path) -> Result<Option<LogId>, ApplyError> {
         return Ok(None);
     }
     Ok(read_position(&connection)?.last_applied)
-}
-
-/// Copies the tables of the cluster and of the replication from `present` into `file`, in one transaction.
-fn take_over(file: &Path, present: &Path) -> Result<(), ApplyError> {
-    let new = Connection::open(file)?;
-    // Indexes of the application may use these functions.
-    math::install(&new)?;
-    new.execute_batch("PRAGMA journal_mode = DELETE; PRAGMA synchronous = FULL; PRAGMA foreign_keys = OFF")?;
-    new.execute("ATTACH ?1 AS present", [present.to_string_lossy()])?;
-    // Deferred, because it must not lock the present state for a write.
-    new.execute_batch("BEGIN")?;
-    drop_reserved(&new)?;
-    let sql = "SELECT type, tbl_name, sql FROM present.sqlite_schema WHERE sql NOT NULL
-        ORDER BY CASE type WHEN 'table' THEN 1 WHEN 'index' THEN 2 WHEN 'view' THEN 3 ELSE 4 END, rowid";
-    let object = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
-    let objects =
-        new.prepare(sql)?.query_map([], object)?.collect::<rusqlite::Result<Vec<(String, String, String)>>>()?;
-    for (kind, table, sql) in objects.iter().filter(|(_, table, _)| is_reserved(table)) {
-        new.execute_batch(sql)?;
-        if kind == "table" {
-            copy_rows(&new, table)?;
-        }
-    }
-    copy_sequences(&new)?;
-    new.execute_batch("COMMIT")?;
-    Ok(())
-}
-
-/// Removes all tables of the cluster and of the replication.
-fn drop_reserved(connection: &Connection) -> rusqlite::Result<()> {
-    let sql = "SELECT name FROM main.sqlite_schema WHERE type = 'table'";
-    let names = connection.prepare(sql)?.query_map([], |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
-    let reserved = names.iter().filter(|name| is_reserved(name));
-    reserved.into_iter().try_for_each(|name| connection.execute_batch(&format!("DROP TABLE main.{}", identifier(name))))
-}
-
-fn is_reserved(table: &str) -> bool {
-    is_cluster_table(table) || table.to_ascii_lowercase().starts_with(BOOKKEEPING_PREFIX)
-}
-
-/// Copies all rows of a table with their rowids.
-fn copy_rows(new: &Connection, table: &str) -> rusqlite::Result<()> {
-    let columns = columns(new, table)?;
-    let rowid = rowid_name(new, table, &columns)?.map(str::to_owned);
-    let stored = columns.iter().filter(|column| !column.is_generated).map(|column| identifier(&column.name));
-    let names: Vec<String> = rowid.into_iter().chain(stored).collect();
-    let (table, names) = (identifier(table), names.join(", "));
-    new.execute_batch(&format!("INSERT INTO main.{table} ({names}) SELECT {names} FROM present.{table}"))
-}
-
-/// AUTOINCREMENT must never reuse a number, so each table keeps the higher of its two counters.
-fn copy_sequences(new: &Connection) -> rusqlite::Result<()> {
-    let exists = |schema: &str| {
-        let sql = format!("SELECT EXISTS (SELECT 1 FROM {schema}.sqlite_schema WHERE name = '{SEQUENCES}')");
-        new.query_row(&sql, [], |row| row.get::<_, bool>(0))
-    };
-    if !exists("present")? || !exists("main")? {
-        return Ok(());
-    }
-    new.execute_batch(
-        "UPDATE main.sqlite_sequence SET seq = max(seq, ifnull(
-             (SELECT p.seq FROM present.sqlite_sequence p WHERE p.name = main.sqlite_sequence.name), 0));
-         INSERT INTO main.sqlite_sequence (name, seq) SELECT p.name, p.seq FROM present.sqlite_sequence p
-             WHERE p.name NOT IN (SELECT name FROM main.sqlite_sequence)
-             AND p.name IN (SELECT name FROM main.sqlite_schema WHERE type = 'table')",
-    )
 }
 
 /// The statements to run on the new tables: they record the schema versions, advance the counters, and finish with

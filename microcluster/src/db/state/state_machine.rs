@@ -1,7 +1,7 @@
 //! Implements openraft's state machine traits: applies entries, and builds and installs snapshots.
 
+mod consistent_snapshot;
 mod disk_space;
-mod snapshot;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,8 +18,8 @@ use crate::db::entry::{
     StorageIOError, StoredMembership, TypeConfig,
 };
 
+pub(crate) use consistent_snapshot::{OwnState, PinnedSnapshot, SnapshotError};
 pub(crate) use disk_space::{DiskSpace, check_space, free_bytes, watch_space};
-pub(crate) use snapshot::{OwnState, PinnedSnapshot, SnapshotError};
 
 /// Gets the state of another member that has applied the log up to an index at least, as a file in a folder with its
 /// index. `None` when the database is closed.
@@ -182,7 +182,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
         // The state may have moved on since the sync, but the log may be purged only up to the synced index.
         snapshot.meta.last_log_id = synced.last_applied;
         snapshot.meta.last_membership = synced.membership;
-        snapshot.meta.snapshot_id = snapshot::snapshot_id(snapshot.meta.last_log_id);
+        snapshot.meta.snapshot_id = consistent_snapshot::snapshot_id(snapshot.meta.last_log_id);
         Ok(snapshot)
     }
 }

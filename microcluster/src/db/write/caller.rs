@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::fencing::Fence;
 use crate::db::entry::{Body, Error, Permissions, Scope, Terms};
-use crate::db::raft::WriteTimeouts;
 use crate::db::state::activity::tagged;
+use crate::db::timeouts::WriteTimeouts;
 
 tokio::task_local! {
     static CLIENT: Arc<dyn Display + Send + Sync>;

@@ -2,11 +2,8 @@
 //!
 //! Members that want to run transactions, and the plain writes as a whole, take turns in FIFO order. A turn starts once
 //! the leader has applied its whole log, and makes at most one entry.
-//!
-//! Safety does not depend on a clock. The sequencer proposes nothing while a lease is current, and accepts a member's
-//! transactions only under the current lease. So they directly follow the state that they ran on. They also carry the
-//! term of the lease, and every member rejects them in any other.
 
+mod commit_conflicts;
 mod lock_queue;
 mod task;
 
@@ -14,18 +11,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::disk_reserve::may_use_reserve;
-use crate::db::entry::{
-    Body, Failure, LockCall, LockReply, Outcomes, Request, Scope, Submission, SubmitError, Terms, TransactionGroup,
-    WriteResponse,
-};
+use crate::db::entry::{Body, LockCall, LockReply, Scope, Submission, SubmitError, Terms, WriteResponse};
 use crate::db::raft::Consensus;
 use crate::db::state::operation::TIMEOUT_MAX;
 use crate::db::state::{DiskSpace, Shared, Writer};
-use lock_queue::{Group, Queue};
+use lock_queue::Queue;
 use task::SequencerTask;
 
 /// How many bytes of plain writes may wait or be in flight.
@@ -117,39 +111,6 @@ impl Sequencer {
         grant.await.unwrap_or(Err(NOT_LEADER)).map(LockReply::Granted)
     }
 
-    async fn commit(&self, group: TransactionGroup) -> Result<Outcomes, SubmitError> {
-        let TransactionGroup { lease, mut requests, is_isolated, resent } = group;
-        // From here on, dropping the lease releases the lock.
-        let Some(lease) = self.queue.take_lease(lease) else {
-            return if resent && !requests.is_empty() {
-                self.decide(requests).await
-            } else {
-                Err(SubmitError::Conflict)
-            };
-        };
-        if requests.is_empty() {
-            let term = lease.term;
-            drop(lease);
-            self.consensus.read_index.on_leader().await?;
-            return if self.consensus.term() == term { Ok(Outcomes::default()) } else { Err(SubmitError::Conflict) };
-        }
-        requests.iter().try_for_each(|request| self.check_space(request.scope, &request.body))?;
-        requests.iter_mut().for_each(|request| request.only_in_term = Some(lease.term));
-        let (answers, receivers): (Vec<_>, Vec<_>) = requests.iter().map(|_| oneshot::channel()).unzip();
-        lease.group.send(Group { requests, answers, is_isolated }).map_err(|_| NOT_LEADER)?;
-        outcomes(receivers.into_iter().map(|response| async { response.await.unwrap_or(Err(SubmitError::Lost)) })).await
-    }
-
-    /// Decides the outcome of a resent group through the log. Each request gets its first outcome if it has one.
-    /// Otherwise a conflict is recorded, which also stops a copy that arrives later.
-    async fn decide(&self, requests: Vec<Request>) -> Result<Outcomes, SubmitError> {
-        let decide = |request| {
-            let request = Request { body: Body::Rejected(Failure::Conflict), ..request };
-            self.submit(Submission { request, seen: None, resent: true }, None)
-        };
-        outcomes(requests.into_iter().map(decide)).await
-    }
-
     fn check_leader(&self) -> Result<(), SubmitError> {
         let status = self.consensus.status_watch.borrow();
         if !status.is_leader() || self.consensus.leadership.transferring.load(Ordering::Acquire) {
@@ -166,12 +127,4 @@ impl Sequencer {
             Err(SubmitError::NoRoom)
         }
     }
-}
-
-async fn outcomes(
-    answers: impl Iterator<Item = impl Future<Output = Result<WriteResponse, SubmitError>>>,
-) -> Result<Outcomes, SubmitError> {
-    let answers = futures_util::future::try_join_all(answers).await?;
-    let index = answers.iter().map(|response| response.index).max().unwrap_or_default();
-    Ok(Outcomes { index, outcomes: answers.into_iter().map(|response| response.outcome).collect() })
 }

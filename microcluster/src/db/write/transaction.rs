@@ -28,7 +28,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::caller::Caller;
-use super::leader_forwarding::Forwarder;
+use super::forwarder::Forwarder;
 use crate::db::entry::{Error, Scope};
 use crate::db::state::operation::{Operation, Stopped};
 use crate::db::state::{Level, Shared};

@@ -10,7 +10,7 @@ use super::{Session, SessionError, Step};
 use crate::db::database::{Consistency, WriteForm, WriteOptions};
 use crate::db::entry::{Description, Error, QueryResult, Statement, StatementResult, Value};
 use crate::db::sql::{Verb, contains, unused_temporary};
-use crate::db::state::read_only_scripts::{self, Limits};
+use crate::db::state::local_queries::{self, Limits};
 
 /// The statements of a request, and where the caller's statements are among them.
 struct Request {
@@ -44,8 +44,8 @@ impl Session {
             let (permissions, read) = (self.database.caller.permissions.clone(), Arc::new(statement));
             let (shared, limits) = (Arc::clone(&read), Limits { bytes: bytes_max, rows: self.rows_max });
             let selected = self.database.read_sql(&read.sql, move |readers, operation| {
-                read_only_scripts::with_reader(readers, &shared.sql, operation, |reader| {
-                    read_only_scripts::select(reader, permissions.as_ref(), &shared, limits)
+                local_queries::with_reader(readers, &shared.sql, operation, |reader| {
+                    local_queries::select(reader, permissions.as_ref(), &shared, limits)
                 })
             });
             match selected.await? {
@@ -153,7 +153,7 @@ impl Session {
     pub(super) async fn describe_locally(&self, sql: &str) -> Result<Description, Error> {
         let (permissions, text) = (self.database.caller.permissions.clone(), sql.to_owned());
         let described = self.database.read_sql(sql, move |readers, operation| {
-            readers.with_operation(operation, |reader| read_only_scripts::describe(reader, permissions.as_ref(), &text))
+            readers.with_operation(operation, |reader| local_queries::describe(reader, permissions.as_ref(), &text))
         });
         described.await
     }

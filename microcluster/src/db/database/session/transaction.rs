@@ -8,8 +8,8 @@ use super::{Session, SessionError, Step};
 use crate::db::database::{Consistency, Database};
 use crate::db::entry::{Description, Error, Statement, StatementResult};
 use crate::db::sql::{TransactionControl, Verb};
-use crate::db::state::read_only_scripts::Limits;
-use crate::db::state::{ReadTransaction, Shared, read_only_scripts};
+use crate::db::state::local_queries::Limits;
+use crate::db::state::{ReadTransaction, Shared, local_queries};
 use crate::db::write::AsyncTransaction;
 
 /// The name of the savepoint around a batch. SQL cannot contain it.
@@ -366,9 +366,7 @@ impl Snapshot {
         let (reads, permissions, text) = (Arc::clone(&self.reads), database.caller.permissions.clone(), sql.clone());
         let described = database.read_sql_blocking(&sql, move |readers, operation| {
             let permissions = permissions.as_ref();
-            readers.within(&reads, permissions, operation, |reader| {
-                read_only_scripts::describe(reader, permissions, &text)
-            })
+            readers.within(&reads, permissions, operation, |reader| local_queries::describe(reader, permissions, &text))
         });
         described.await
     }

@@ -5,6 +5,7 @@ use rusqlite::OpenFlags;
 use rusqlite::types::Value;
 
 use super::*;
+use crate::db::state::executor::time_zones::names_time_zone;
 
 const RULES: [Rules; 2] = [Rules::Sqlite, Rules::Bounded];
 

@@ -7,11 +7,10 @@ use rusqlite::{CachedStatement, StatementStatus};
 use super::error_classification::{interrupted, last_rowid};
 use super::rows::{Queried, query};
 use super::virtual_tables::schema_row;
-use super::{Collected, Executor, Stop};
+use super::{Collected, Executor, Stop, time_zones};
 use crate::db::entry::{Body, Failure, QueryResult, RESULT_BYTES_MAX, Request, Scope, Statement, Value};
 use crate::db::sql::{Script, begins_with, lacks_statement, names_last_write, prepare_one, tokens};
 use crate::db::state::authorizer::{NO_LAST_WRITE, Rules};
-use crate::db::state::determinism::names_time_zone;
 use crate::db::state::operation;
 
 /// The result of a statement that does nothing.
@@ -189,12 +188,7 @@ impl Executor {
             self.carry_out(directive, sql)?;
             return Ok(Next::Done);
         }
-        if names_time_zone(sql) {
-            return Err(Stop::refused(
-                "the modifiers 'localtime' and 'utc' are not allowed in a table or a trigger: time zones differ \
-                 between members; store UTC, as CURRENT_TIMESTAMP is, and convert it when you read it",
-            ));
-        }
+        time_zones::check_definition(sql)?;
         if self.request_state.borrow().is_unordered && is_replacing(sql) {
             return Err(Stop::refused("what replaces rows has to follow the foreign keys"));
         }
@@ -252,12 +246,7 @@ impl Executor {
             return Err(Stop::Failure(failure));
         }
         // Also after an error, which may depend on the time zone.
-        if self.environment.is_zone_read() {
-            return Err(Stop::refused(
-                "the modifiers 'localtime' and 'utc' are not allowed in a write: time zones differ between members; \
-                 store UTC, as CURRENT_TIMESTAMP is, and convert it when you read it",
-            ));
-        }
+        time_zones::check_write(&self.environment)?;
         ran
     }
 

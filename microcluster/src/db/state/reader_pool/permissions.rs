@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Reader;
 use crate::db::entry::{Error, Permissions, QueryResult, Scope, Statement};
 use crate::db::sql::Script;
-use crate::db::state::read_only_scripts::read_rows;
+use crate::db::state::local_queries::read_rows;
 
 impl Reader {
     /// Calls `read` with the text to compile for `sql`, under `permissions` if there are any.

@@ -13,8 +13,8 @@ use parking_lot::{Mutex, MutexGuard};
 use super::{Reader, Readers};
 use crate::db::entry::{Error, Permissions, Statement, StatementResult, Value};
 use crate::db::sql::tokens;
+use crate::db::state::local_queries::{Limits, select};
 use crate::db::state::operation::Operation;
-use crate::db::state::read_only_scripts::{Limits, select};
 
 /// How many transactions have a connection at once. Each connection has two file descriptors and a page cache.
 const PINNED_MAX: usize = 128;

@@ -8,7 +8,8 @@ use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 
 use super::connection::{self, Kind, Table, outcome};
-use super::{drop_reserved, go_daemon, integrity, is_reserved, warnings};
+use super::kept_cluster_tables::{drop_reserved, is_reserved};
+use super::{go_daemon, integrity, warnings};
 use crate::db::entry::{Statement, Value, is_corruption};
 use crate::db::sql::identifier;
 use crate::db::state::authorizer::{Rules, SAME_MODULES};

@@ -6,8 +6,8 @@ use super::connection::{Kind, Table, outcome};
 use crate::db::entry::Scope;
 use crate::db::sql::identifier;
 use crate::db::state::authorizer::{Guard, Mode, Rules};
-use crate::db::state::determinism::names_time_zone;
 use crate::db::state::dump::columns;
+use crate::db::state::executor::time_zones::names_time_zone;
 
 /// Returns the warnings, and leaves the file unchanged. `cluster_schema` creates the cluster's own tables, which
 /// views and triggers may read.

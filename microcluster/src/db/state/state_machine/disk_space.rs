@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::snapshot::SnapshotError;
+use super::consistent_snapshot::SnapshotError;
 use crate::aligned_timers::due;
 
 /// A snapshot leaves this many bytes of the disk free, because the logs grow while it is copied. With less, the member

@@ -13,7 +13,7 @@ use super::{NOT_LEADER, Sequencer};
 use crate::db::entry::{Batch, Body, Command, Execution, Failure, Grant, Request, RequestId, SubmitError};
 use crate::db::raft::{GroupCommit, Status};
 use crate::db::state::{Candidate, Level, ResponseSender, Writer};
-use crate::db::write::optimistic::History;
+use crate::db::write::legacy_optimistic::History;
 use crate::error::chain;
 
 /// How often the deadlines of the queue and the lease are checked during a turn.

@@ -4,6 +4,8 @@
 //! committed. Only the recorded writes matter afterwards: a transaction that spoils the connection closes the group,
 //! but does not affect the earlier ones.
 
+mod rollback_on_error;
+
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,14 +15,13 @@ use parking_lot::Mutex;
 
 use super::connection::Session;
 use super::queue::Job;
-use super::run::{self, Access, Run};
-use super::{Body, Returned, Transaction, Transactions};
+use super::run::{self, Access};
+use super::{Returned, Transactions};
 use crate::db::entry::{Error, Seen};
 use crate::db::state::Preemptible;
 use crate::db::state::activity::{Kind, Listing};
 use crate::db::state::operation::{Operation, Stopped};
-use crate::db::write::leader_forwarding::Recorded;
-use crate::db::write::{Caller, optimistic};
+use crate::db::write::forwarder::Recorded;
 use crate::tasks;
 
 /// No further transaction joins a group that has run for this long, so that other members get their turn.
@@ -155,50 +156,6 @@ impl Group {
                 return;
             }
         }
-    }
-
-    /// Runs one transaction in a savepoint. Also returns whether another may follow on the same connection.
-    fn run_job(&self, body: &Body, caller: &Caller, operation: &Arc<Operation>, index: u64) -> (Ran, bool) {
-        let Transactions { shared, forwarder, .. } = &*self.transactions;
-        let failed = |error| Ran { result: Err(error), writes: None, is_isolated: false, seen: None };
-        let started =
-            Run::start(&self.session, shared, operation, caller.scope, caller.permissions.clone(), self.access)
-                .and_then(|run| {
-                    run.with(|connection| Ok(connection.executor.engine_execute("SAVEPOINT job", ())?)).map(|_| run)
-                });
-        let run = match started {
-            Ok(run) => run,
-            Err(error) => return (failed(error), false),
-        };
-        let returned = body(&Transaction::new(&run));
-        let mut ran = if returned.is_ok {
-            // Also fails if a statement has rolled the transaction back and the closure has ignored the error.
-            let checked = run.with(|connection| {
-                connection.executor.finish_closure()?;
-                let writes = run.take_writes().map(|writes| Recorded { body: caller.guard(writes.body), ..writes });
-                writes.as_ref().map(|writes| forwarder.check(writes.scope, &writes.body)).transpose()?;
-                let is_unlocked = self.access == Access::Unlocked;
-                Ok((
-                    writes,
-                    is_unlocked.then(|| optimistic::seen(connection.executor.engine(), index, run.touched.take())),
-                ))
-            });
-            checked.map_or_else(failed, |(writes, seen)| Ran { result: Ok(returned), writes, is_isolated: false, seen })
-        } else {
-            Ran { result: Ok(returned), writes: None, is_isolated: false, seen: None }
-        };
-        ran.is_isolated = ran.writes.is_some() && run.is_isolated.get();
-        let is_reusable = run.with(|connection| {
-            if connection.is_spent || connection.executor.has_deferred_effects() {
-                return Ok(false);
-            }
-            if ran.writes.is_none() {
-                connection.executor.engine_execute("ROLLBACK TO job", ())?;
-            }
-            connection.executor.engine_execute("RELEASE job", ())?;
-            Ok(true)
-        });
-        (ran, is_reusable.unwrap_or(false))
     }
 }
 

@@ -13,7 +13,7 @@ use super::{Body, CLOSURES_MAX, Returned, Transactions, group};
 use crate::db::entry::{Error, Scope};
 use crate::db::state::activity::has_tag;
 use crate::db::write::Caller;
-use crate::db::write::leader_forwarding::BUSY;
+use crate::db::write::forwarder::BUSY;
 
 /// How many transactions may wait.
 const WAITING_MAX: usize = 4_096;

@@ -11,7 +11,7 @@ use crate::db::sql::{Script, TransactionControl, Verb, tokens};
 use crate::db::state::determinism::Hazard;
 use crate::db::state::operation::{Operation, Stopped};
 use crate::db::state::{Analysis, Queried, Shared, run_query};
-use crate::db::write::leader_forwarding::Recorded;
+use crate::db::write::forwarder::Recorded;
 
 /// The size limit of the rows of one query under the write lock.
 const ROWS_BYTES_MAX: usize = 1 << 30;
@@ -23,7 +23,8 @@ pub(super) enum Access {
     ReadOnly,
     /// The member holds the write lock.
     Locked,
-    /// It writes optimistically, and records the tables that it uses: see [`optimistic`](crate::db::write::optimistic).
+    /// It writes optimistically, and records the tables that it uses: see
+    /// [`legacy_optimistic`](crate::db::write::legacy_optimistic).
     Unlocked,
 }
 

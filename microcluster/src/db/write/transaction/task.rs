@@ -13,7 +13,7 @@ use crate::db::entry::{Error, Failure, Outcome, Scope};
 use crate::db::state::operation::Stopped;
 use crate::db::state::{DiskSpace, Level};
 use crate::db::write::disk_reserve::may_use_reserve;
-use crate::db::write::leader_forwarding::{BUSY, Lock};
+use crate::db::write::forwarder::{BUSY, Lock};
 
 /// How long a member may hold the lock while it applies the log. After that it catches up without the lock.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);

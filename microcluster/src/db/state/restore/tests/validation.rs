@@ -3,6 +3,7 @@
 use rusqlite::functions::FunctionFlags;
 
 use super::*;
+use crate::db::state::determinism::math;
 
 /// The table by which a file counts as the state of a cluster.
 const CLUSTER: &str = "CREATE TABLE core_schema(kind TEXT PRIMARY KEY, version INTEGER);";

@@ -5,7 +5,7 @@ use rusqlite::Connection;
 use super::AsyncTransaction;
 use crate::db::entry::{Description, Error, Statement, StatementResult};
 use crate::db::sql::TransactionControl;
-use crate::db::state::read_only_scripts::{Limits, collect};
+use crate::db::state::local_queries::{Limits, collect};
 
 impl AsyncTransaction {
     /// Runs a statement. The limits apply if it only reads.

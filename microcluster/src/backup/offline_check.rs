@@ -6,7 +6,7 @@ use std::path::Path;
 
 use microcluster_client::BackupDescription;
 
-use super::archive::{self, ArchiveError};
+use super::checksummed_archive::{self, ArchiveError};
 use super::restore::{is_disk_full, prepare};
 use super::restore_source::{Kind, SourceError, unpack_kind};
 use crate::db::without_depth_limit;
@@ -62,7 +62,8 @@ pub fn validate_backup(path: &Path, scratch: &Path, progress: impl FnMut(u64)) -
 /// Fails if the file is not a backup, or is corrupt or truncated.
 pub fn check_backup(path: &Path, read: impl FnMut(u64)) -> Result<BackupDescription, BackupError> {
     let archive = open_archive(path, read)?;
-    archive::read::<ArchiveError>(archive, &mut io::sink(), |_| Ok(())).map_err(|error| unusable(path, &error))
+    checksummed_archive::read::<ArchiveError>(archive, &mut io::sink(), |_| Ok(()))
+        .map_err(|error| unusable(path, &error))
 }
 
 /// Reads only the metadata of a backup. Returns `None` for any other file, such as an SQLite database. This function
@@ -89,7 +90,7 @@ fn open_archive<'a>(path: &Path, read: impl FnMut(u64) + 'a) -> Result<Box<dyn R
 /// As [`describe_backup`], for the first bytes of a file.
 pub(super) fn describe(source: impl Read) -> Result<Option<BackupDescription>, SourceError> {
     let Kind::Backup(unzipped) = Kind::of(source)? else { return Ok(None) };
-    Ok(Some(tar_gz::describe(unzipped, archive::DESCRIPTION, archive::FORMAT)?))
+    Ok(Some(tar_gz::describe(unzipped, checksummed_archive::DESCRIPTION, checksummed_archive::FORMAT)?))
 }
 
 fn open(path: &Path) -> Result<File, BackupError> {

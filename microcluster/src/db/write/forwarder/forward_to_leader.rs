@@ -1,4 +1,5 @@
-//! The calls that a member makes to its leader, and how they are retried when the leader changes.
+//! Runs a call here if this member leads, and otherwise forwards it to the leader. Sends it again if the leader changes
+//! or its answer is lost.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
-//! Builds snapshots: a read transaction pins a view of the state, which is copied page by page while writes continue.
+//! Builds the snapshots for Raft and for online backups: a read transaction pins a view of the state, which is copied
+//! page by page while writes continue.
 
 use std::path::Path;
 use std::sync::Arc;

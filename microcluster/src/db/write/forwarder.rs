@@ -1,7 +1,7 @@
-//! Brings requests to the leader: runs them here if this member leads, and otherwise sends them to the leader. Sends a
-//! request again, under the same id, if the leader changes or its answer is lost.
+//! The calls that a member makes to its leader: writes, the write lock and the read index. Each write gets an id that
+//! it keeps when it is sent again.
 
-mod calls;
+mod forward_to_leader;
 mod read_index_batch;
 
 use std::collections::BTreeSet;
@@ -23,8 +23,8 @@ use crate::db::entry::{
 };
 use crate::db::raft::{Peers, ReadIndex, Status};
 use crate::db::state::{DiskSpace, Level, NumberedWrite, Shared};
-pub(super) use calls::BUSY;
-use calls::{Leader, Locking, ReadingIndex, Submitting};
+pub(super) use forward_to_leader::BUSY;
+use forward_to_leader::{Leader, Locking, ReadingIndex, Submitting};
 use read_index_batch::ReadIndexBatch;
 
 /// How many requests of this member may be in flight. The sessions of the replicated state remember as many.
@@ -124,7 +124,8 @@ impl Forwarder {
         self.send(Submission { request, seen: None, resent: true }, self.terms(caller)).await
     }
 
-    /// Has a transaction validated and applied that ran without the write lock: see [`optimistic`](super::optimistic).
+    /// Has a transaction validated and applied that ran without the write lock: see
+    /// [`legacy_optimistic`](super::legacy_optimistic).
     pub async fn submit_unlocked(&self, writes: Recorded, seen: Seen) -> Result<(), Error> {
         let (_ticket, request) = self.number(writes)?;
         self.send(Submission { request, seen: Some(seen), resent: false }, None).await.map(drop)
@@ -161,7 +162,7 @@ impl Forwarder {
     pub async fn lock(&self, deadline: Instant, queue: Duration) -> Result<Lock, Error> {
         match self.ask_leader(Locking { call: LockCall::Acquire { queue }, patience: queue }, deadline).await? {
             (leader, LockReply::Granted(grant)) => Ok(Lock { grant, leader }),
-            _ => Err(calls::wrong_reply()),
+            _ => Err(forward_to_leader::wrong_reply()),
         }
     }
 
@@ -197,7 +198,7 @@ impl Forwarder {
         };
         let call = LockCall::Commit(TransactionGroup { lease: lock.grant.lease, requests, is_isolated, resent: false });
         let (_, reply) = self.ask_leader(Locking { call, patience }, Instant::now() + self.timeout).await?;
-        let LockReply::Committed(committed) = reply else { return Err(calls::wrong_reply()) };
+        let LockReply::Committed(committed) = reply else { return Err(forward_to_leader::wrong_reply()) };
         self.answered.fetch_max(committed.index, Ordering::AcqRel);
         Ok(committed.outcomes)
     }
@@ -297,8 +298,9 @@ mod tests {
     use super::*;
     use crate::db::entry::Vote;
     use crate::db::raft::network::testing;
-    use crate::db::raft::{Call, PeerConnector, PeerStream, WriteTimeouts};
+    use crate::db::raft::{Call, PeerConnector, PeerStream};
     use crate::db::tests::harness::{Cluster, peer};
+    use crate::db::timeouts::WriteTimeouts;
 
     /// A leader that accepts a connection and then reads nothing.
     struct Stuck;

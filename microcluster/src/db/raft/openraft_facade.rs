@@ -14,7 +14,6 @@ use tokio_util::task::TaskTracker;
 
 use super::adaptive_timeouts::Timeouts;
 use super::connectivity::Connectivity;
-use super::default_timeouts::Timings;
 use super::elections::Elections;
 use super::group_apply::GroupApply;
 use super::leader_log::LeaderLog;
@@ -30,6 +29,7 @@ use super::{AppendRequest, Raft, log_compaction};
 use crate::db::entry::{Command, Error, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, Vote};
 use crate::db::log::LogStore;
 use crate::db::state::{Shared, StateMachine};
+use crate::db::timeouts::Timings;
 
 /// The most entries in one call. A follower gets one call per round trip, so this bounds the rate of entries that a
 /// distant follower can keep up with.

@@ -9,12 +9,12 @@ use microcluster_client::{BackupDescription, Timestamp};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::object_names::{Full, Part, milliseconds, timestamp};
-use super::restore_points::Route;
+use super::point_in_time_selection::Route;
 use super::{BackupBucket, BucketError, no_backup};
-use crate::backup::archive;
+use crate::backup::checksummed_archive;
 use crate::backup::create::describe_state;
 use crate::backup::disk_space::Bounded;
-use crate::backup::file_verification::BackupError;
+use crate::backup::offline_check::BackupError;
 use crate::backup::restore_source::{SourceError, unpack};
 use crate::cluster::{members, schema};
 use crate::db::{Replay, ReplayError, level};
@@ -189,8 +189,10 @@ impl RestorePoint {
     /// Applies a segment, and returns whether the target time is reached.
     fn apply(&self, replay: &mut Replay, Downloaded { url, part, zipped }: Downloaded) -> Result<bool, BucketError> {
         let mut entries = Vec::new();
-        if let Err(error) = archive::unzipped(zipped.as_slice()).take(PART_BYTES_MAX).read_to_end(&mut entries) {
-            return Err(BucketError::Unpack { url, source: SourceError::Archive(archive::corrupt(error)) });
+        if let Err(error) =
+            checksummed_archive::unzipped(zipped.as_slice()).take(PART_BYTES_MAX).read_to_end(&mut entries)
+        {
+            return Err(BucketError::Unpack { url, source: SourceError::Archive(checksummed_archive::corrupt(error)) });
         }
         let until_ms = self.until_ms.filter(|until| *until < part.until_ms.saturating_add(PART_LATE_MAX_MS));
         match replay.apply(entries.into(), until_ms) {
@@ -202,7 +204,7 @@ impl RestorePoint {
 
     fn write(&self, description: &BackupDescription, state: &Path, to: &Path) -> io::Result<()> {
         let file = BufWriter::new(Bounded::new(File::create(to)?, Some(self.folder.clone())));
-        archive::write(file, description, state)?.flush()?;
+        checksummed_archive::write(file, description, state)?.flush()?;
         fs::remove_file(state)
     }
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::object_names::{Full, Part, Run, timestamp};
 use super::{BackupBucket, BucketError};
-use crate::backup::file_verification::BackupError;
+use crate::backup::offline_check::BackupError;
 use crate::s3::S3Error;
 
 /// A full backup can be this far ahead of the newest log segment without a gap: the next segment is still to come.

@@ -1,4 +1,4 @@
-//! Online backup: copies the live database to a separate file.
+//! A temporary file with a snapshot of the live database, from which a backup is written.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

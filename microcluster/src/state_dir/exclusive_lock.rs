@@ -1,0 +1,57 @@
+//! One process at a time uses a state directory: a daemon, or an offline recovery or repair.
+
+use std::fs::{self, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustix::fs::FlockOperation;
+
+use super::StateDir;
+use super::files::{MODE_SECRET, create_directory, remove_temporary_files};
+
+const LOCK: &str = "daemon.lock";
+
+/// Why a state directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OpenError {
+    #[error(
+        "the state directory {} is in use by another daemon; stop that one or choose another --state-dir",
+        .path.display()
+    )]
+    Held { path: PathBuf },
+    #[error("cannot use the state directory {}", .path.display())]
+    Io { path: PathBuf, source: io::Error },
+}
+
+impl StateDir {
+    /// Creates the directory if it is missing, locks it, and removes files that a crash has left half written.
+    pub fn open(path: &Path) -> Result<StateDir, OpenError> {
+        let io = |source| OpenError::Io { path: path.into(), source };
+        create_directory(path).map_err(io)?;
+        // Absolute, because the working directory may change.
+        let path = fs::canonicalize(path).map_err(io)?;
+        let io = |source| OpenError::Io { path: path.clone(), source };
+        let lock = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(MODE_SECRET)
+            .open(path.join(LOCK))
+            .map_err(io)?;
+        match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => {}
+            Err(rustix::io::Errno::WOULDBLOCK) => return Err(OpenError::Held { path }),
+            Err(errno) => return Err(io(errno.into())),
+        }
+        let directories = ["truststore", "certificates"].map(|name| path.join(name));
+        for directory in &directories {
+            create_directory(directory).map_err(io)?;
+        }
+        for directory in directories.iter().chain([&path]) {
+            remove_temporary_files(directory).map_err(io)?;
+        }
+        Ok(StateDir { path: Arc::new(path), _lock: Arc::new(lock), key_pairs: Arc::default() })
+    }
+}
