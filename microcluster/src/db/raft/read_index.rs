@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::{RaftMetrics, ServerState};
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -65,7 +66,11 @@ impl ReadIndex {
             return Err(SubmitError::NotLeader { leader: None });
         }
         let (response, receiver) = oneshot::channel();
-        self.waiting.try_send(response).map_err(|_| SubmitError::Busy)?;
+        self.waiting.try_send(response).map_err(|error| match error {
+            TrySendError::Full(_) => SubmitError::Busy,
+            // This member is shutting down. The caller asks the next leader.
+            TrySendError::Closed(_) => SubmitError::NotLeader { leader: None },
+        })?;
         receiver.await.unwrap_or(Err(SubmitError::Lost))
     }
 

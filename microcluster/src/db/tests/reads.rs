@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::harness::{Cluster, address, until};
-use crate::db::entry::{Batch, Body, Request, RequestId, Scope, Vote};
+use crate::db::entry::{Batch, Body, Request, RequestId, Scope, SubmitError, Vote};
 use crate::db::raft::{Call, Follower, Reply};
 use crate::db::{Consistency, NodeId};
 
@@ -28,6 +28,16 @@ async fn linearizable_reads_that_arrive_together_share_a_round_of_the_quorum() {
     }
     let taken = rounds() - before;
     assert!((1..READS as u64 / 4).contains(&taken), "{READS} reads took {taken} rounds");
+}
+
+/// `Busy` would be final, and fail the reads of healthy members.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_shuts_down_sends_reads_to_its_successor() {
+    let mut cluster = Cluster::new(1).await;
+    let db = cluster.db(1);
+    cluster.kill(1).await;
+    let response = db.inner.consensus.read_index.on_leader().await;
+    assert_eq!(response, Err(SubmitError::NotLeader { leader: None }));
 }
 
 /// The follower and the leader are a majority of three voters.
