@@ -192,15 +192,14 @@ async fn a_follower_learns_which_changes_are_gone_and_which_never_were() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_shortens_a_history() {
-    let mut cluster = Cluster::new(3).await;
-    cluster.db(1).execute(TABLE, ()).await.unwrap();
+    let mut cluster = Cluster::with_schema(3, TABLE).await;
     // Each write of the leader deletes a twentieth of this.
     let kept = Kept { changes: 1000, ..Kept::default() };
     let mut members = [1, 2, 3].map(|id| Events::of(cluster.db(id), kept));
     write(&cluster.db(1), 1..1501).await;
     let count = async |database: &Database| {
         let sql = "SELECT count(*) FROM events";
-        let count = database.query_row(crate::db::Consistency::Local, sql, (), |row| row.get::<_, i64>(0));
+        let count = database.query_row(crate::db::Consistency::Linearizable, sql, (), |row| row.get::<_, i64>(0));
         count.await.unwrap().unwrap()
     };
     until("the history is short", || async { (1..=1000).contains(&count(&cluster.db(2)).await) }).await;

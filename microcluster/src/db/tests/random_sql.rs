@@ -173,7 +173,8 @@ impl Writer {
                 Err(
                     Error::Sql { .. } | Error::Constraint { .. } | Error::Refused { .. }
                     // A member is stopping, or the leader changes.
-                    | Error::OutcomeUnknown { .. } | Error::NoQuorum { .. } | Error::ShuttingDown,
+                    | Error::OutcomeUnknown { .. } | Error::NoQuorum { .. } | Error::ShuttingDown
+                    | Error::Cancelled { .. },
                 ) => {}
                 // This member was restarted. Closures of the old handle and the new writer thread do not know each
                 // other.
