@@ -26,6 +26,11 @@ pub(crate) trait LeaderCall {
     /// The leader of this status, if the call can go to it.
     fn leader(&self, status: &Status) -> Option<Self::Leader>;
 
+    /// The deadline after an [`Attempt::NotDone`], if attempts can extend it.
+    fn deadline(&self) -> Option<Instant> {
+        None
+    }
+
     /// Asks the leader. `status` shows when another member leads. `maybe_done` says whether an earlier attempt may have
     /// done it.
     fn attempt(
@@ -76,7 +81,7 @@ pub(crate) async fn call_leader<C: LeaderCall>(
         let Some(leader) = leader else { return Err(NoResponse::ShutDown { maybe_done }) };
         match call.attempt(leader, &mut status, maybe_done).await {
             Attempt::Answered(response) => return Ok(response),
-            Attempt::NotDone(error) => last = Some(error),
+            Attempt::NotDone(error) => (last, deadline) = (Some(error), call.deadline().unwrap_or(deadline)),
             Attempt::MaybeDone { error, deadline: later } => {
                 (maybe_done, last, deadline) = (true, Some(error), later);
             }

@@ -124,6 +124,10 @@ impl<A: LeaderRequest> LeaderCall for Retrying<'_, A> {
         Some(Leader::There(id, status.nodes.get(&id)?.clone()))
     }
 
+    fn deadline(&self) -> Option<Instant> {
+        Some(self.deadline)
+    }
+
     async fn attempt(
         &mut self,
         leader: Leader,
@@ -143,7 +147,7 @@ impl<A: LeaderRequest> LeaderCall for Retrying<'_, A> {
             response = self.forwarder.ask_once(&self.ask, &leader, &is_sent) => match response {
                 Ok(response) => return Attempt::Answered(Ok(response)),
                 Err(failed) => {
-                    let is_failover = matches!(failed, Failed::Disconnected(_) | Failed::NotLeader(_));
+                    let is_failover = !matches!(failed, Failed::NotDone(_) | Failed::Rejected(_));
                     (failed, is_failover)
                 }
             },
@@ -157,9 +161,7 @@ impl<A: LeaderRequest> LeaderCall for Retrying<'_, A> {
         };
         let timeout = self.forwarder.timeout;
         // The time in the queue of a working leader does not count against the failover.
-        let extends =
-            is_failover && !self.is_extended && !self.ask.patience().is_zero() && started.elapsed() > timeout / 2;
-        if extends {
+        if is_failover && !self.is_extended && !self.ask.patience().is_zero() && started.elapsed() > timeout / 2 {
             (self.deadline, self.is_extended) = (Instant::now() + timeout, true);
         }
         let deadline = self.deadline;
@@ -172,8 +174,6 @@ impl<A: LeaderRequest> LeaderCall for Retrying<'_, A> {
                 Attempt::MaybeDone { error, deadline: if is_suspect { Instant::now() } else { deadline } }
             }
             Failed::MaybeDone(error) => Attempt::MaybeDone { error, deadline },
-            // Only this variant carries a new deadline.
-            Failed::NotLeader(error) if extends => Attempt::MaybeDone { error, deadline },
             Failed::Rejected(error) | Failed::NotDone(error) | Failed::NotLeader(error) => Attempt::NotDone(error),
         }
     }
@@ -379,5 +379,74 @@ impl LeaderRequest for ReadingIndex {
 
     fn answer(_: &Leader, reply: Reply) -> Option<Result<u64, SubmitError>> {
         if let Reply::ReadIndex(result) = reply { Some(result) } else { None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::db::tests::harness::{Cluster, DEADLINE};
+
+    /// A write that waits in the first leader's queue until it is past its deadline.
+    struct SlowWrite {
+        first: SubmitError,
+        later: Result<u64, SubmitError>,
+        has_waited: AtomicBool,
+    }
+
+    impl LeaderRequest for SlowWrite {
+        type Response = u64;
+
+        fn changes(&self) -> bool {
+            true
+        }
+
+        fn patience(&self) -> Duration {
+            DEADLINE
+        }
+
+        async fn here(&self, forwarder: &Forwarder) -> Reply {
+            if self.has_waited.swap(true, Ordering::Relaxed) {
+                return Reply::ReadIndex(self.later.clone());
+            }
+            sleep(forwarder.timeout).await;
+            Reply::ReadIndex(Err(self.first.clone()))
+        }
+
+        async fn there(&self, forwarder: &Forwarder, _: NodeId, _: &Peer, _: &AtomicBool) -> Result<Reply, CallError> {
+            Ok(self.here(forwarder).await)
+        }
+
+        fn answer(leader: &Leader, reply: Reply) -> Option<Result<u64, SubmitError>> {
+            ReadingIndex::answer(leader, reply)
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_write_that_has_waited_long_gets_the_response_of_the_next_leader() {
+        let cluster = Cluster::new(1).await;
+        let db = cluster.db(1);
+        let (_sender, status) = watch::channel(db.status());
+        let (forwarder, _task) = Forwarder::new(
+            db.inner.service.sequencer.clone(),
+            db.inner.consensus.read_index.clone(),
+            Arc::clone(&db.inner.consensus.peers),
+            status,
+            Arc::clone(&db.inner.shared),
+            Duration::from_secs(2),
+            CancellationToken::new(),
+        );
+        let lost = SlowWrite { first: SubmitError::Lost, later: Ok(7), has_waited: AtomicBool::new(false) };
+        let first = SubmitError::NotLeader { leader: None };
+        let rejected = SlowWrite { first, later: Err(SubmitError::NoRoom), has_waited: AtomicBool::new(false) };
+        let deadline = Instant::now();
+        let (lost, rejected) =
+            tokio::join!(forwarder.ask_leader(lost, deadline), forwarder.ask_leader(rejected, deadline));
+        assert!(matches!(lost, Ok(7)), "{lost:?}");
+        assert!(matches!(rejected, Err(Error::NoRoom { .. })), "no leader has logged it: {rejected:?}");
     }
 }
