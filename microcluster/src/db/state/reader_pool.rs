@@ -119,6 +119,18 @@ impl Readers {
         self.pool.lock().path.clone()
     }
 
+    /// Calls `open` with the path of the state file, and again if a snapshot, a restore or a vacuum has replaced and
+    /// deleted the file meanwhile. `open` must read from the file, because SQLite opens the write-ahead log only then.
+    pub fn connect<T>(&self, open: impl Fn(&Path) -> T) -> T {
+        loop {
+            let path = self.path();
+            let opened = open(&path);
+            if self.pool.lock().path == path {
+                return opened;
+            }
+        }
+    }
+
     /// Runs `read` on a connection, and interrupts its SQL when it takes longer than `limit`.
     pub fn with<T>(&self, limit: Duration, read: impl FnOnce(&Reader) -> Result<T, Error>) -> Result<T, Error> {
         self.with_operation(&Operation::new(limit), read)
@@ -237,11 +249,11 @@ impl Readers {
     }
 
     fn open(&self) -> Result<Reader, Error> {
-        let (path, generation) = {
-            let pool = self.pool.lock();
-            (pool.path.clone(), pool.generation)
-        };
-        Ok(Reader::open(&path, generation)?)
+        let opened = self.connect(|path| {
+            let generation = self.pool.lock().generation;
+            Reader::open(path, generation)
+        });
+        opened.map_err(Error::from)
     }
 
     fn put_back(&self, reader: Reader) {
@@ -257,6 +269,8 @@ impl Reader {
         // From 3.55 on, SQLite loads no triggers from a file that is opened read-only, and readers also compile writes.
         let mut connection = open_query_only(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
+        // Opens the write-ahead log. An error recurs in the first read, which checks for corruption.
+        connection.execute_batch("PRAGMA schema_version").ok();
         connection.set_prepared_statement_cache_capacity(STATEMENTS_CACHED);
         connection.progress_handler(STEPS_PER_CHECK, Some(operation::should_stop))?;
         determinism::bound_values(&connection)?;
@@ -382,6 +396,31 @@ fn open_query_only(path: &Path, access: OpenFlags) -> rusqlite::Result<Connectio
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connections_work_when_the_file_is_replaced_before_their_first_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let (old, new) = (dir.path().join("old.db"), dir.path().join("new.db"));
+        // Stays open, so that the table is only in the write-ahead log.
+        let writer = Connection::open(&old).unwrap();
+        writer.execute_batch("PRAGMA journal_mode = WAL; CREATE TABLE t AS SELECT 1 AS a").unwrap();
+        Connection::open(&new).unwrap().execute_batch("CREATE TABLE t AS SELECT 2 AS a").unwrap();
+        let readers = Readers::new(old.clone(), watch::Sender::new(None));
+        let before = readers.open().unwrap();
+        let during = readers.connect(|path| {
+            if path == old.as_path() {
+                readers.switch(new.clone());
+                for name in ["old.db", "old.db-wal", "old.db-shm"] {
+                    std::fs::remove_file(dir.path().join(name)).unwrap();
+                }
+            }
+            Reader::open(path, 0)
+        });
+        for (reader, expected) in [(before, 1), (during.unwrap(), 2)] {
+            let found = reader.connection().query_row("SELECT a FROM t", [], |row| row.get::<_, i64>(0));
+            assert_eq!(found.unwrap(), expected);
+        }
+    }
 
     /// The index has an entry for a missing row. A read finds the damage, but a check of the pages alone would not.
     #[tokio::test]

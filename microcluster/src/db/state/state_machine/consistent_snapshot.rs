@@ -88,10 +88,12 @@ pub(crate) struct PinnedSnapshot {
 impl PinnedSnapshot {
     /// Pins the present state.
     pub fn take(readers: &Readers) -> Result<PinnedSnapshot, SnapshotError> {
-        let connection = open_read_only(&readers.path())?;
-        connection.execute_batch("BEGIN")?;
-        let position = read_position(&connection)?;
-        Ok(PinnedSnapshot { connection, position })
+        readers.connect(|path| -> Result<PinnedSnapshot, SnapshotError> {
+            let connection = open_read_only(path)?;
+            connection.execute_batch("BEGIN")?;
+            let position = read_position(&connection)?;
+            Ok(PinnedSnapshot { connection, position })
+        })
     }
 
     /// openraft's description of the snapshot.

@@ -1,7 +1,7 @@
 //! The connections of transactions. Their writes are always rolled back.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -42,7 +42,7 @@ impl Session {
     /// Takes a connection and runs `begin` on it. Returns the log index of the state that it sees.
     pub fn open(&self, connections: &Connections, shared: &Shared, begin: &str) -> Result<u64, Error> {
         let mut slot = self.0.lock();
-        let opened = connections.take(shared.readers.path()).and_then(|connection| {
+        let opened = shared.readers.connect(|path| connections.take(path)).and_then(|connection| {
             // Members that do not know the write lock apply the writes with step limits.
             connection.executor.limit_steps(!shared.has_version(Level::WRITE_LOCK));
             slot.insert(connection).begin(begin)
@@ -65,7 +65,7 @@ impl Session {
 }
 
 impl Connections {
-    fn take(&self, path: PathBuf) -> rusqlite::Result<Connection> {
+    fn take(&self, path: &Path) -> rusqlite::Result<Connection> {
         let mut idle = self.0.lock();
         // After a snapshot, the state is another file. After an upgrade, some rules need another connection.
         idle.retain(|connection| connection.path == path && connection.executor.has_present_rules());
@@ -73,9 +73,10 @@ impl Connections {
             return Ok(connection);
         }
         drop(idle);
-        let executor = Executor::open(&path)?;
+        let executor = Executor::open(path)?;
         // The writes are rolled back, so they need no disk.
         executor.hold_back(true)?;
+        let path = path.to_owned();
         Ok(Connection { executor, path, scope: Scope::User, analyses: HashMap::new(), schema: None, is_spent: false })
     }
 }
