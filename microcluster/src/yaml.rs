@@ -40,14 +40,14 @@ pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
     })
 }
 
-/// Writes one document. A string without line breaks stays on one line, and has quotes only if YAML 1.2 needs them.
+/// Writes one document. A string without line breaks stays on one line. It has quotes if YAML 1.2 or 1.1 needs them:
+/// kubectl and PyYAML follow 1.1, in which `no` is a boolean and `1:30` a number.
 pub fn to_string<T: Serialize + ?Sized>(value: &T) -> Result<String, Error> {
     let write = |prefer_block_scalars: bool| {
         let options = serde_saphyr::ser_options! {
             prefer_block_scalars: prefer_block_scalars,
             folded_wrap_chars: usize::MAX,
-            yaml_12: true,
-            no_lang_directive: true,
+            yaml_12: false,
         };
         serde_saphyr::to_string_with_options(&value, options)
     };
@@ -83,14 +83,15 @@ mod tests {
     #[test]
     fn strings_stay_strings_between_versions() {
         let (long, pem) = (["word"; 40].join(" "), "|\n  -----BEGIN X-----\n  AB\n  -----END X-----");
-        let plain = ["no", "on", "1:30", "10.0.0.1:9000", "0.1.5", "2026-01-02T03:04:05Z", "https://a:1/x", &long];
+        let plain = ["none", "10.0.0.1:9000", "https://a:1/x", &long];
+        let ambiguous = ["no", "On", "y", "1:30", "1_000", "0.1.5", "2026-01-02", "2026-01-02T03:04:05Z", "="];
         let quoted = ["", "null", "~", "123", "007", "1e3", "0o7", "TRUE", "[::1]:9000", "a: b"];
         let mut cases = vec![
-            ("1_000", "1_000".to_owned(), "\"1_000\"".to_owned()),
             ("-----BEGIN X-----\nAB\n-----END X-----\n", pem.to_owned(), pem.to_owned()),
             ("\ta\nb", r#""\ta\nb""#.to_owned(), r#""\ta\nb""#.to_owned()),
         ];
         cases.extend(plain.map(|text| (text, text.to_owned(), text.to_owned())));
+        cases.extend(ambiguous.map(|text| (text, text.to_owned(), format!("\"{text}\""))));
         cases.extend(quoted.map(|text| (text, format!("'{text}'"), format!("\"{text}\""))));
         for (text, released, written) in cases {
             let value = json!({"name": text});
@@ -101,6 +102,7 @@ mod tests {
             }
         }
         assert_eq!(to_string(&json!({"a": [], "b": {}, "c": [null]})).unwrap(), "a: []\nb: {}\nc:\n- null\n");
+        assert_eq!(to_string(&json!({"no": ["off"]})).unwrap(), "\"no\":\n- \"off\"\n");
     }
 
     #[test]
