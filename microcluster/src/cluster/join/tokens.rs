@@ -192,7 +192,7 @@ impl JoinTokens {
     /// The tokens that a new joiner can use, by name.
     pub async fn list(&self) -> Result<Vec<TokenRecord>, db::Error> {
         let mut rows = self.system_db.read(Consistency::Linearizable, unused).await?;
-        let now = Timestamp::now();
+        let now = self.local.now();
         rows.retain(|row| !row.is_expired(now));
         let mut token = self.with_secret(Secret::default()).await?;
         let record = |row: TokenRow| {
