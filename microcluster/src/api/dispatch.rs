@@ -1,9 +1,11 @@
-//! Dispatches requests: finds the route, checks the caller, lifecycle phase and body size, and forwards the request if
-//! another member has to handle it.
+//! Routes a request by its path and method, and gives it an ID, a span and metrics. `request_pipeline` then checks it,
+//! and `handler_execution` runs or forwards it.
+
+mod handler_execution;
+mod request_pipeline;
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -13,41 +15,29 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::header::{ALLOW, UPGRADE};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use hyper::body::Incoming;
 use microcluster_client::{CredentialKind, Fingerprint};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tower::Service;
 use tracing::{Instrument, Span, field};
 
-use super::access_checks::{check, is_on_socket, repeat_check};
-use super::admission_control::{self, Admitted};
-use super::audited_requests::Audited;
-use super::body_limits::{self, BODY_MAX, bound, drain_rejected};
-use super::context::{RequestContext, RequestId, SqlClient};
+use super::access_checks::is_on_socket;
+use super::body_limits::{BODY_MAX, drain_rejected};
+use super::context::{RequestContext, RequestId};
 use super::cors::{self, AllowedOrigin};
-use super::custom_authenticator::Authenticator;
 use super::envelope::log_error;
-use super::leader_forwarding::{self, Outcome};
-use super::member_authentication::find_caller;
 use super::request_metrics::Meter;
-use super::revocation::{Revocation, cut_off_request, while_valid};
-use super::route::{Access, AccessCheck, Connection, Head, ListenerKind, Route, WhileStopping};
+use super::route::{Access, Connection, ListenerKind, Route};
 use super::route_table::{health_routes, table};
-use super::stream_shutdown::{end_when, is_endless};
-use super::target_proxy;
-use super::user_authentication::{self, Authentication};
 use crate::cluster::Credential;
-use crate::db::with_client;
 use crate::error::Error;
-use crate::fair_share::ClientKey;
 use crate::metrics::Gauge;
 use crate::runtimes::Runtimes;
-use crate::state::{LifecycleError, State};
-use crate::tasks::{Tasks, panic_message};
+use crate::state::State;
+use crate::tasks::Tasks;
 
 /// Most requests with a token that are handled at the same time, because any client may send them.
 const TOKEN_REQUESTS_MAX: usize = 64;
@@ -257,150 +247,6 @@ impl PathRoutes {
         }
     }
 
-    async fn check_and_run(&self, route: &Route, context: &mut RequestContext, request: &mut Request) -> Response {
-        let mut unsure = None;
-        let mut signed_in = user_authentication::user_of(context, request);
-        if let Authentication::Issued(token) = signed_in {
-            signed_in = match Box::pin(user_authentication::verify(context, token)).await {
-                Ok(Some(credential)) => Authentication::User(credential),
-                Ok(None) => user_authentication::user_of_cluster(context, request),
-                Err(e) => {
-                    unsure = Some(e);
-                    Authentication::NoUser
-                }
-            };
-        }
-        match signed_in {
-            Authentication::User(credential) => context.user = Some(credential),
-            Authentication::Unknown(shown) if let Some(shown) = user_authentication::to_look_up(route, shown) => {
-                // Boxed, because few requests need it, and it would make the future of every request larger.
-                match Box::pin(user_authentication::look_up(context, shown)).await {
-                    Ok(user) => context.user = user,
-                    Err(e) => unsure = Some(e),
-                }
-            }
-            Authentication::Unknown(_) | Authentication::Issued(_) | Authentication::NoUser => {}
-        }
-        let mut user_check = None;
-        if let Some(authenticator) = Authenticator::of(route, context) {
-            match Box::pin(authenticator.sign_in(context, Head::of(request))).await {
-                Ok(None) => {}
-                Ok(check) => (user_check, unsure) = (check, None),
-                Err(e) => unsure = Some(e),
-            }
-        }
-        context.caller = find_caller(route, context, request.headers_mut()).await;
-        let audited = Audited::begin(route, context, request);
-        let warning = context.user.as_ref().and_then(|credential| credential.warning);
-        let mut response = self.check_and_respond(route, context, request, unsure, user_check).await;
-        if let Some(warning) = warning {
-            user_authentication::add_warning(response.headers_mut(), warning);
-        }
-        if let Some(audited) = audited {
-            audited.end(&response);
-        }
-        response
-    }
-
-    /// `unsure` is why this member cannot tell which user has sent the request, or why it rejects an issuer's token.
-    /// `user_check` repeats the application's own authentication.
-    async fn check_and_respond(
-        &self,
-        route: &Route,
-        context: &mut RequestContext,
-        request: &mut Request,
-        unsure: Option<Error>,
-        user_check: Option<AccessCheck>,
-    ) -> Response {
-        let _permit = match is_reserved(route, &context.state, &context.connection) {
-            true => None,
-            false => match admission_control::on_connection(context).await {
-                Ok(permit) => permit,
-                Err(e) => {
-                    drain_rejected(request, false).await;
-                    return e.into_response();
-                }
-            },
-        };
-        let is_unsure = unsure.is_some();
-        let is_stopped = route.stop == WhileStopping::Rejected && context.state.stopping().is_cancelled();
-        // A stopping leader still serves forwarded requests, because there is no other leader yet.
-        let checked = if is_stopped && !(route.leader && leader_forwarding::is_forwarded(request)) {
-            Err(LifecycleError::ShuttingDown.into())
-        } else {
-            let checked = check(route, context, Head::of(request)).await;
-            // The application's check may have let the client through to a handler that rejects it.
-            unsure.filter(|_| checked.is_err() || route.check.is_some()).map_or(checked, Err)
-        };
-        if let Err(e) = checked {
-            let is_unknown = is_unsure || matches!(e.status(), StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED);
-            drain_rejected(request, !is_unknown).await;
-            return e.into_response();
-        }
-        let changes = *request.method() != Method::GET && *request.method() != Method::HEAD;
-        if route.access == Access::Socket && changes && route.traced {
-            // The span names the user and the process.
-            tracing::info!("received a control socket request to change the daemon or its cluster");
-        }
-        context.body_max = route.body_max;
-        context.forward_timeout = leader_forwarding::timeout(route, context.state.settings().hook_timeout);
-        let unread = bound(request, route.body_max);
-        let revocation = Revocation::of(context, request.headers(), route.detached);
-        // The calls between members are not stopped halfway: a removal consists of such calls.
-        let is_revocable =
-            !route.is_core() || context.user.is_some() || (route.is_for_users() && !is_on_socket(context));
-        if is_revocable {
-            for check in route.check.iter().chain(&user_check) {
-                repeat_check(check, context, Head::of(request), &revocation);
-            }
-            cut_off_request(&revocation, request);
-        }
-        context.revocation = Some(revocation.clone());
-        request.extensions_mut().insert(context.clone());
-        // Boxed, here and below, because few requests need it, and it would make the future of every request larger.
-        let admitted = match route.access {
-            Access::Token => Box::pin(self.take_token_slot(context, request)).await.map(Admitted::Token),
-            _ if route.bounded => {
-                admission_control::request_slot(context, admission_control::client_key(context)).map(Admitted::Share)
-            }
-            _ => Ok(Admitted::Unlimited),
-        };
-        let response = match admitted {
-            Ok(slot) if is_revocable => {
-                while_valid(&revocation, route.detached, Box::pin(run(route, context, request, slot))).await
-            }
-            Ok(slot) => run(route, context, request, slot).await,
-            Err(e) => e.into_response(),
-        };
-        if !revocation.is_revoked() {
-            unread.drain(response.status(), route.body_max).await;
-        }
-        if !is_endless(&response) {
-            return response;
-        }
-        let tasks = context.tasks.clone();
-        end_when(response, async move {
-            tokio::select! {
-                () = tasks.stopping() => {}
-                () = revocation.revoked() => {}
-            }
-        })
-    }
-
-    /// Reads the body before it takes a slot, so that slow clients do not occupy the slots.
-    async fn take_token_slot(
-        &self,
-        context: &RequestContext,
-        request: &mut Request,
-    ) -> Result<OwnedSemaphorePermit, Error> {
-        let body = std::mem::take(request.body_mut());
-        *request.body_mut() = body_limits::read(context, body).await?.into();
-        self.token_slots
-            .clone()
-            .try_acquire_owned()
-            .map_err(|_| Error::unavailable("too many concurrent join requests; try again").retry_after(1))
-    }
-
     /// Answers a method that has no route: OPTIONS with the methods of the path, all others with an error.
     async fn other_method(&self, context: &RequestContext, request: &mut Request) -> Response {
         drain_rejected(request, is_on_socket(context)).await;
@@ -430,67 +276,6 @@ fn span(context: &RequestContext, request: &Request) -> Span {
     )
 }
 
-/// Runs the handler of the route, or forwards the request to the leader or to its target.
-async fn run(route: &Route, context: &RequestContext, request: &mut Request, slot: Admitted) -> Response {
-    let client = slot.client();
-    if route.detached {
-        // The cluster's own operations run to completion, with their hooks, also if they revoke their caller.
-        let revocation = context.revocation.clone().filter(|_| !route.is_core());
-        let (route, state, span) = (route.clone(), context.state.clone(), Span::current());
-        let mut request = std::mem::take(request);
-        let run = async move {
-            let _slot = slot;
-            forward_or_handle(&route, state, client, &mut request).await
-        };
-        let run = Box::pin(run);
-        let run = async move {
-            match revocation {
-                Some(revocation) => revocation.finish(run).await,
-                None => run.await,
-            }
-        };
-        let done = context.tasks.detached("request", run.instrument(span)).await;
-        return done.unwrap_or_else(|lost| Error::from(lost).into_response());
-    }
-    let _slot = slot;
-    // A panic drops all that the handler held, so no half-changed value remains.
-    let run = AssertUnwindSafe(forward_or_handle(route, context.state.clone(), client, request)).catch_unwind();
-    let done = if route.traced {
-        match Box::pin(context.tasks.counted("request", run)).await {
-            Ok(done) => done,
-            Err(lost) => return Error::from(lost).into_response(),
-        }
-    } else {
-        run.await
-    };
-    done.unwrap_or_else(|panic| {
-        tracing::error!(path = &*route.path, panic = panic_message(&*panic), "a handler panicked");
-        Error::internal("internal error; see the daemon's log for details").into_response()
-    })
-}
-
-async fn forward_or_handle(route: &Route, state: State, key: Option<ClientKey>, request: &mut Request) -> Response {
-    if route.leader || route.target {
-        match Box::pin(forward(route, &state, std::mem::take(request))).await {
-            Ok(Outcome::Here(own)) => *request = own,
-            Ok(Outcome::Answered(response)) => return response,
-            Err(e) => return e.into_response(),
-        }
-    }
-    let usual = state.settings().request_timeout.filter(|_| !route.is_core());
-    let client = Arc::new(SqlClient::of(request));
-    let handled = with_client(client, (route.handler)(std::mem::take(request), state));
-    within(route.timeout.or(usual), ClientKey::scope(key, handled)).await
-}
-
-async fn forward(route: &Route, state: &State, request: Request) -> Result<Outcome, Error> {
-    if route.leader {
-        leader_forwarding::to_leader(state, request).await
-    } else {
-        target_proxy::to_target(state, request).await
-    }
-}
-
 /// Users cannot keep the control runtime busy with routes that need authentication.
 fn is_reserved(route: &Route, state: &State, connection: &Connection) -> bool {
     route.reserved
@@ -501,14 +286,6 @@ fn is_reserved(route: &Route, state: &State, connection: &Connection) -> bool {
 
 fn is_member(state: &State, certificate: &Fingerprint) -> bool {
     state.joined_node().is_ok_and(|node| node.trust.is_trusted(certificate))
-}
-
-async fn within(timeout: Option<Duration>, run: impl Future<Output = Response>) -> Response {
-    let Some(timeout) = timeout else { return run.await };
-    tokio::time::timeout(timeout, run).await.unwrap_or_else(|_| {
-        let message = format!("the request timed out after {timeout:?} and was cancelled; its outcome is unknown");
-        Error::timeout(message).into_response()
-    })
 }
 
 async fn unknown_path(meter: Arc<Meter>, mut request: Request) -> Response {
@@ -536,7 +313,7 @@ pub(crate) fn allow_header<'a>(methods: impl Iterator<Item = &'a Method>) -> Hea
 mod tests {
     use axum::body::Bytes;
     use futures_util::future::join_all;
-    use futures_util::stream;
+    use futures_util::{FutureExt, stream};
 
     use super::*;
     use crate::api::Peer;

@@ -1,0 +1,90 @@
+//! Decides where and for how long an admitted request runs: on this member or another, and with or without its client.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::Request;
+use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt;
+use tracing::{Instrument, Span};
+
+use crate::api::admission_control::Admitted;
+use crate::api::context::{RequestContext, SqlClient};
+use crate::api::leader_forwarding::{self, Outcome};
+use crate::api::route::Route;
+use crate::api::target_proxy;
+use crate::db::with_client;
+use crate::error::Error;
+use crate::fair_share::ClientKey;
+use crate::state::State;
+use crate::tasks::panic_message;
+
+/// Runs the handler of the route, or forwards the request to the leader or to its target.
+pub(super) async fn run(route: &Route, context: &RequestContext, request: &mut Request, slot: Admitted) -> Response {
+    let client = slot.client();
+    if route.detached {
+        // The cluster's own operations run to completion, with their hooks, also if they revoke their caller.
+        let revocation = context.revocation.clone().filter(|_| !route.is_core());
+        let (route, state, span) = (route.clone(), context.state.clone(), Span::current());
+        let mut request = std::mem::take(request);
+        let run = async move {
+            let _slot = slot;
+            forward_or_handle(&route, state, client, &mut request).await
+        };
+        let run = Box::pin(run);
+        let run = async move {
+            match revocation {
+                Some(revocation) => revocation.finish(run).await,
+                None => run.await,
+            }
+        };
+        let done = context.tasks.detached("request", run.instrument(span)).await;
+        return done.unwrap_or_else(|lost| Error::from(lost).into_response());
+    }
+    let _slot = slot;
+    // A panic drops all that the handler held, so no half-changed value remains.
+    let run = AssertUnwindSafe(forward_or_handle(route, context.state.clone(), client, request)).catch_unwind();
+    let done = if route.traced {
+        match Box::pin(context.tasks.counted("request", run)).await {
+            Ok(done) => done,
+            Err(lost) => return Error::from(lost).into_response(),
+        }
+    } else {
+        run.await
+    };
+    done.unwrap_or_else(|panic| {
+        tracing::error!(path = &*route.path, panic = panic_message(&*panic), "a handler panicked");
+        Error::internal("internal error; see the daemon's log for details").into_response()
+    })
+}
+
+async fn forward_or_handle(route: &Route, state: State, key: Option<ClientKey>, request: &mut Request) -> Response {
+    if route.leader || route.target {
+        match Box::pin(forward(route, &state, std::mem::take(request))).await {
+            Ok(Outcome::Here(own)) => *request = own,
+            Ok(Outcome::Answered(response)) => return response,
+            Err(e) => return e.into_response(),
+        }
+    }
+    let usual = state.settings().request_timeout.filter(|_| !route.is_core());
+    let client = Arc::new(SqlClient::of(request));
+    let handled = with_client(client, (route.handler)(std::mem::take(request), state));
+    within(route.timeout.or(usual), ClientKey::scope(key, handled)).await
+}
+
+async fn forward(route: &Route, state: &State, request: Request) -> Result<Outcome, Error> {
+    if route.leader {
+        leader_forwarding::to_leader(state, request).await
+    } else {
+        target_proxy::to_target(state, request).await
+    }
+}
+
+async fn within(timeout: Option<Duration>, run: impl Future<Output = Response>) -> Response {
+    let Some(timeout) = timeout else { return run.await };
+    tokio::time::timeout(timeout, run).await.unwrap_or_else(|_| {
+        let message = format!("the request timed out after {timeout:?} and was cancelled; its outcome is unknown");
+        Error::timeout(message).into_response()
+    })
+}

@@ -1,0 +1,176 @@
+//! The order of the steps between a request's route and its handler: authentication, auditing, access checks, body
+//! limits, revocation and admission control.
+
+use axum::extract::Request;
+use axum::response::{IntoResponse, Response};
+use http::{Method, StatusCode};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::handler_execution::run;
+use super::{PathRoutes, is_reserved};
+use crate::api::access_checks::{check, is_on_socket, repeat_check};
+use crate::api::admission_control::{self, Admitted};
+use crate::api::audited_requests::Audited;
+use crate::api::body_limits::{self, bound, drain_rejected};
+use crate::api::context::RequestContext;
+use crate::api::custom_authenticator::Authenticator;
+use crate::api::leader_forwarding;
+use crate::api::member_authentication::find_caller;
+use crate::api::revocation::{Revocation, cut_off_request, while_valid};
+use crate::api::route::{Access, AccessCheck, Head, Route, WhileStopping};
+use crate::api::stream_shutdown::{end_when, is_endless};
+use crate::api::user_authentication::{self, Authentication};
+use crate::error::Error;
+use crate::state::LifecycleError;
+
+// The request and its context are borrowed, because taking them by value makes the future of every request larger.
+impl PathRoutes {
+    pub(super) async fn check_and_run(
+        &self,
+        route: &Route,
+        context: &mut RequestContext,
+        request: &mut Request,
+    ) -> Response {
+        let mut unsure = None;
+        let mut signed_in = user_authentication::user_of(context, request);
+        if let Authentication::Issued(token) = signed_in {
+            signed_in = match Box::pin(user_authentication::verify(context, token)).await {
+                Ok(Some(credential)) => Authentication::User(credential),
+                Ok(None) => user_authentication::user_of_cluster(context, request),
+                Err(e) => {
+                    unsure = Some(e);
+                    Authentication::NoUser
+                }
+            };
+        }
+        match signed_in {
+            Authentication::User(credential) => context.user = Some(credential),
+            Authentication::Unknown(shown) if let Some(shown) = user_authentication::to_look_up(route, shown) => {
+                // Boxed, because few requests need it, and it would make the future of every request larger.
+                match Box::pin(user_authentication::look_up(context, shown)).await {
+                    Ok(user) => context.user = user,
+                    Err(e) => unsure = Some(e),
+                }
+            }
+            Authentication::Unknown(_) | Authentication::Issued(_) | Authentication::NoUser => {}
+        }
+        let mut user_check = None;
+        if let Some(authenticator) = Authenticator::of(route, context) {
+            match Box::pin(authenticator.sign_in(context, Head::of(request))).await {
+                Ok(None) => {}
+                Ok(check) => (user_check, unsure) = (check, None),
+                Err(e) => unsure = Some(e),
+            }
+        }
+        context.caller = find_caller(route, context, request.headers_mut()).await;
+        let audited = Audited::begin(route, context, request);
+        let warning = context.user.as_ref().and_then(|credential| credential.warning);
+        let mut response = self.check_and_respond(route, context, request, unsure, user_check).await;
+        if let Some(warning) = warning {
+            user_authentication::add_warning(response.headers_mut(), warning);
+        }
+        if let Some(audited) = audited {
+            audited.end(&response);
+        }
+        response
+    }
+
+    /// `unsure` is why this member cannot tell which user has sent the request, or why it rejects an issuer's token.
+    /// `user_check` repeats the application's own authentication.
+    async fn check_and_respond(
+        &self,
+        route: &Route,
+        context: &mut RequestContext,
+        request: &mut Request,
+        unsure: Option<Error>,
+        user_check: Option<AccessCheck>,
+    ) -> Response {
+        let _permit = match is_reserved(route, &context.state, &context.connection) {
+            true => None,
+            false => match admission_control::on_connection(context).await {
+                Ok(permit) => permit,
+                Err(e) => {
+                    drain_rejected(request, false).await;
+                    return e.into_response();
+                }
+            },
+        };
+        let is_unsure = unsure.is_some();
+        let is_stopped = route.stop == WhileStopping::Rejected && context.state.stopping().is_cancelled();
+        // A stopping leader still serves forwarded requests, because there is no other leader yet.
+        let checked = if is_stopped && !(route.leader && leader_forwarding::is_forwarded(request)) {
+            Err(LifecycleError::ShuttingDown.into())
+        } else {
+            let checked = check(route, context, Head::of(request)).await;
+            // The application's check may have let the client through to a handler that rejects it.
+            unsure.filter(|_| checked.is_err() || route.check.is_some()).map_or(checked, Err)
+        };
+        if let Err(e) = checked {
+            let is_unknown = is_unsure || matches!(e.status(), StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED);
+            drain_rejected(request, !is_unknown).await;
+            return e.into_response();
+        }
+        let changes = *request.method() != Method::GET && *request.method() != Method::HEAD;
+        if route.access == Access::Socket && changes && route.traced {
+            // The span names the user and the process.
+            tracing::info!("received a control socket request to change the daemon or its cluster");
+        }
+        context.body_max = route.body_max;
+        context.forward_timeout = leader_forwarding::timeout(route, context.state.settings().hook_timeout);
+        let unread = bound(request, route.body_max);
+        let revocation = Revocation::of(context, request.headers(), route.detached);
+        // The calls between members are not stopped halfway: a removal consists of such calls.
+        let is_revocable =
+            !route.is_core() || context.user.is_some() || (route.is_for_users() && !is_on_socket(context));
+        if is_revocable {
+            for check in route.check.iter().chain(&user_check) {
+                repeat_check(check, context, Head::of(request), &revocation);
+            }
+            cut_off_request(&revocation, request);
+        }
+        context.revocation = Some(revocation.clone());
+        request.extensions_mut().insert(context.clone());
+        // Boxed, here and below, because few requests need it, and it would make the future of every request larger.
+        let admitted = match route.access {
+            Access::Token => Box::pin(self.take_token_slot(context, request)).await.map(Admitted::Token),
+            _ if route.bounded => {
+                admission_control::request_slot(context, admission_control::client_key(context)).map(Admitted::Share)
+            }
+            _ => Ok(Admitted::Unlimited),
+        };
+        let response = match admitted {
+            Ok(slot) if is_revocable => {
+                while_valid(&revocation, route.detached, Box::pin(run(route, context, request, slot))).await
+            }
+            Ok(slot) => run(route, context, request, slot).await,
+            Err(e) => e.into_response(),
+        };
+        if !revocation.is_revoked() {
+            unread.drain(response.status(), route.body_max).await;
+        }
+        if !is_endless(&response) {
+            return response;
+        }
+        let tasks = context.tasks.clone();
+        end_when(response, async move {
+            tokio::select! {
+                () = tasks.stopping() => {}
+                () = revocation.revoked() => {}
+            }
+        })
+    }
+
+    /// Reads the body before it takes a slot, so that slow clients do not occupy the slots.
+    async fn take_token_slot(
+        &self,
+        context: &RequestContext,
+        request: &mut Request,
+    ) -> Result<OwnedSemaphorePermit, Error> {
+        let body = std::mem::take(request.body_mut());
+        *request.body_mut() = body_limits::read(context, body).await?.into();
+        self.token_slots
+            .clone()
+            .try_acquire_owned()
+            .map_err(|_| Error::unavailable("too many concurrent join requests; try again").retry_after(1))
+    }
+}
