@@ -8,7 +8,7 @@ use crate::kind::crd::Kind;
 use crate::store::objects::{Condition, Freshness, Left, NAMESPACES, Place, Store};
 use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::wire::name_syntax::is_dns_label;
-use crate::wire::object::{is_deleting, map, name, now, uid};
+use crate::wire::object::{is_deleting, map, name, now, timestamp, uid};
 use crate::{Cause, FieldError};
 
 /// Namespaces that clients rely on.
@@ -32,7 +32,8 @@ pub(crate) async fn provide(store: &Store, subject: Subject, namespace: &str, is
     }
     if !is_dry {
         let (uid, mut object) = (uid(), plain(namespace));
-        (object["metadata"]["uid"], object["metadata"]["creationTimestamp"]) = (uid.as_str().into(), now().into());
+        object["metadata"]["uid"] = uid.as_str().into();
+        object["metadata"]["creationTimestamp"] = timestamp(store.now()).into();
         // Another member may be quicker.
         store.create(place, &uid, object.to_string(), Condition::None).await?;
     }

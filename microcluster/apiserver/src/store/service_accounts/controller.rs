@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::root_ca;
 use crate::store::objects::{ACCOUNTS, Condition, Place, Store};
 use crate::wire::api_error::Result;
-use crate::wire::object::{now, uid};
+use crate::wire::object::{timestamp, uid};
 
 const DEFAULT: &str = "default";
 /// Between two looks for new namespaces.
@@ -40,10 +40,10 @@ where
 
 async fn create_missing(store: &Store) -> Result<()> {
     for namespace in store.namespaces_without(DEFAULT).await? {
-        let uid = uid();
+        let (uid, now) = (uid(), timestamp(store.now()));
         let account = json!({
             "apiVersion": "v1", "kind": "ServiceAccount",
-            "metadata": {"name": DEFAULT, "namespace": namespace, "uid": uid, "creationTimestamp": now()},
+            "metadata": {"name": DEFAULT, "namespace": namespace, "uid": uid, "creationTimestamp": now},
         });
         // The namespace may be gone, or a client was quicker.
         let place = Place { resource: ACCOUNTS, namespace: &namespace, name: DEFAULT };

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::store::objects::{Condition, Freshness, Place, Store};
 use crate::wire::api_error::Result;
-use crate::wire::object::{is_deleting, now, uid};
+use crate::wire::object::{is_deleting, timestamp, uid};
 
 const MAP: &str = "kube-root-ca.crt";
 const FIELD: &str = "ca.crt";
@@ -22,12 +22,12 @@ pub(super) async fn provide(store: &Store, certificate: &str) -> Result<()> {
             store.replace(place, stored.version, is_deleting(&map), map.to_string()).await?;
             continue;
         }
-        let uid = uid();
+        let (uid, now) = (uid(), timestamp(store.now()));
         let description = "The certificate of the cluster, for clients of the API server";
         let map = json!({
             "apiVersion": "v1", "kind": "ConfigMap", "data": data,
             "metadata": {
-                "name": MAP, "namespace": namespace, "uid": uid, "creationTimestamp": now(),
+                "name": MAP, "namespace": namespace, "uid": uid, "creationTimestamp": now,
                 "annotations": {"kubernetes.io/description": description},
             },
         });
