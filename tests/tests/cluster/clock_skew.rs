@@ -134,7 +134,9 @@ async fn wrong_clocks_delete_nothing_and_date_nothing() {
         let credentials: Vec<_> = users.iter().flat_map(|user| &user.credentials).collect();
         assert!(users.iter().all(|user| !user.credentials.is_empty()), "{users:?}");
         assert!(credentials.iter().all(|credential| is_soon(credential.expires_at, 30)), "{users:?}");
-        assert!(client.tokens().await.unwrap().iter().all(|token| is_soon(token.expires_at, 3)));
+        let tokens = client.tokens().await.unwrap();
+        assert!(tokens.iter().any(|token| token.name == join.name), "{tokens:?}");
+        assert!(tokens.iter().all(|token| is_soon(token.expires_at, 3)), "{tokens:?}");
         let ticket = TicketRequest::new(format!("t{index}").parse().unwrap()).expire_after(DAY * 3);
         client.add_ticket(&ticket).await.unwrap();
         assert!(client.tickets().await.unwrap().iter().all(|ticket| is_soon(ticket.expires_at, 3)));

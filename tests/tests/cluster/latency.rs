@@ -1,5 +1,5 @@
-//! Latency of a bootstrap, a join, a member list and a restart. The limits are those for an idle machine, multiplied by
-//! a factor for an unoptimised build on a busy machine. The test prints the measured times.
+//! Latency of a bootstrap, a join, a member list and a restart. The limits are those of a release build, multiplied by
+//! a factor for an unoptimised build. The test prints the measured times.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use microcluster_client::Role;
 
 /// How often each operation is measured. The shortest time counts, because a busy machine delays single rounds.
 const ROUNDS: usize = 3;
-/// How much longer an operation may take here than on an idle machine.
+/// How much longer an operation may take in an unoptimised build.
 const FACTOR: u32 = 10;
 
 const BOOTSTRAP: Duration = Duration::from_millis(100);
@@ -19,6 +19,7 @@ const START: Duration = Duration::from_millis(150);
 const LIST: Duration = Duration::from_millis(15);
 
 #[tokio::test]
+#[ignore = "needs an idle machine; run it with --ignored --nocapture"]
 async fn bootstrap_join_list_and_restart_are_fast() {
     let mut best = [Duration::MAX; 4];
     for _ in 0..ROUNDS {
@@ -59,7 +60,7 @@ async fn bootstrap_join_list_and_restart_are_fast() {
         ("a start with data", best[2], START),
         ("a list of three members", best[3], LIST),
     ] {
-        println!("{what}: {time:?}, at most {bound:?} on an idle machine");
+        println!("{what}: {time:?}, at most {bound:?} in a release build");
         assert!(time <= bound * FACTOR, "{what} takes {time:?}");
     }
 }

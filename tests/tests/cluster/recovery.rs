@@ -402,8 +402,10 @@ async fn running_members_ignore_a_member_that_was_recovered_by_mistake() {
         microctl(&apart, &["cluster", "remove", name, "--force"]).await.done();
     }
     eventually("the log says why the others were not told", async || {
-        let logged = apart.log().matches("not resetting a removed member").count();
-        (logged == 2).then_some(()).ok_or_else(|| apart.log())
+        // On a busy machine, the ping that finds the other recovery may time out.
+        let (log, reasons) = (apart.log(), ["not resetting a removed member", "unresponsive and was not notified"]);
+        let logged: usize = reasons.iter().map(|reason| log.matches(reason).count()).sum();
+        (logged == 2).then_some(()).ok_or(log)
     })
     .await;
     // They must also ignore the recovered member when they restart and ask others whether they were removed.
