@@ -394,7 +394,12 @@ async fn running_members_ignore_a_member_that_was_recovered_by_mistake() {
     apart.sql("INSERT INTO t VALUES (9)").await;
 
     for (from, to) in [(&apart, "c1"), (&cluster.members[0], "c3")] {
-        let refused = from.client().target(to.parse().unwrap()).daemon_status().await.unwrap_err();
+        // On a busy machine, the handshake may time out first.
+        let refused = eventually(&format!("{to} rejects the request"), async || {
+            let error = from.client().target(to.parse().unwrap()).daemon_status().await.unwrap_err();
+            if error.code() == Some(503) { Err(error.to_string()) } else { Ok(error) }
+        })
+        .await;
         assert_eq!(refused.code(), Some(412), "{to}: {refused}");
         assert!(refused.to_string().contains("another recovery"), "{refused}");
     }
