@@ -102,6 +102,7 @@ mod error;
 mod fair_share;
 #[cfg(test)]
 mod fuzz;
+mod memory_budget;
 mod memory_release;
 mod metrics;
 mod runtimes;

@@ -15,6 +15,7 @@ const LAYERS: &[&[&str]] = &[
         "error",
         "fair_share",
         "fuzz",
+        "memory_budget",
         "memory_release",
         "metrics",
         "runtimes",
@@ -51,6 +52,7 @@ const API_SERVER_MODULES: &[&[&str]] = &[&["wire"], &["kind"], &["auth"], &["sto
 /// Modules of one layer that use each other, as (user, used). The other direction would be a loop.
 const SIBLINGS: &[(&str, &str)] = &[
     ("config", "yaml"),
+    ("memory_budget", "fair_share"),
     ("memory_release", "aligned_timers"),
     ("memory_release", "tasks"),
     ("oidc", "state_dir"),

@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 mod apply;
 pub(crate) mod authorizer;
+mod budgets;
 pub(crate) mod corruption;
 mod deduplication;
 pub(crate) mod determinism;
@@ -34,6 +35,7 @@ pub(crate) use apply::{
     Applier, ApplyError, Candidate, Position, put_position, read_applied_index, read_position, rules,
 };
 pub(crate) use authorizer::SEQUENCES;
+pub(crate) use budgets::Budgets;
 pub(crate) use corruption::{Standing, means_corruption};
 pub(crate) use deduplication::NumberedWrite;
 pub(crate) use determinism::can_read_schema;

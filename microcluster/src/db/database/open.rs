@@ -16,7 +16,7 @@ use crate::db::raft::{Consensus, Options, Start};
 use crate::db::rpc_server::Service;
 use crate::db::state::activity::SHUTDOWN_GRACE;
 use crate::db::state::{
-    Level, ReadScheduler, Standing, StateMachine, corruption, means_corruption, state_file, watch_space,
+    Budgets, Level, ReadScheduler, Standing, StateMachine, corruption, means_corruption, state_file, watch_space,
 };
 use crate::db::write::{Caller, Forwarder, Sequencer, Transactions};
 use crate::error::chain;
@@ -70,9 +70,9 @@ impl Database {
     /// # Errors
     /// [`OpenError`] names the file and the cause. Then nothing is changed.
     pub(crate) async fn open(options: Options) -> Result<Database, OpenError> {
-        let Options { dir, node_id, is_member, connector, internal_schema, timings, runtime } = options;
+        let Options { dir, node_id, is_member, connector, internal_schema, timings, budgets, runtime } = options;
         let folder = dir.clone();
-        let (log, state_machine) = tokio::task::spawn_blocking(move || open_files(dir, node_id, is_member))
+        let (log, state_machine) = tokio::task::spawn_blocking(move || open_files(dir, node_id, is_member, budgets))
             .await
             .map_err(|error| OpenError::Raft(error.to_string()))??;
         let (shared, writer) = (Arc::clone(state_machine.shared()), Arc::clone(state_machine.writer()));
@@ -167,7 +167,12 @@ impl Database {
 }
 
 /// The log and the state.
-fn open_files(dir: PathBuf, node_id: NodeId, is_member: bool) -> Result<(LogStore, StateMachine), OpenError> {
+fn open_files(
+    dir: PathBuf,
+    node_id: NodeId,
+    is_member: bool,
+    budgets: Budgets,
+) -> Result<(LogStore, StateMachine), OpenError> {
     let folder = |source| OpenError::Folder { dir: dir.clone(), source };
     let corrupt = |message| OpenError::Damaged { dir: dir.clone(), message };
     let state_dir = dir.join("state");
@@ -181,7 +186,7 @@ fn open_files(dir: PathBuf, node_id: NodeId, is_member: bool) -> Result<(LogStor
         LogError::Corrupt { .. } => corrupt(chain(&error)),
         _ => OpenError::Log { dir: dir.clone(), message: chain(&error) },
     })?;
-    let state_machine = StateMachine::open(&state_dir).map_err(|error| match means_corruption(&error) {
+    let state_machine = StateMachine::open(&state_dir, budgets).map_err(|error| match means_corruption(&error) {
         true => corrupt(chain(&error)),
         false => OpenError::State { dir: dir.clone(), message: chain(&error) },
     })?;

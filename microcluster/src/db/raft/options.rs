@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::network::PeerConnector;
 use crate::db::entry::NodeId;
+use crate::db::state::Budgets;
 use crate::db::timeouts::Timings;
 
 /// The options for opening a database.
@@ -21,6 +22,7 @@ pub struct Options {
     /// The migrations of the cluster's internal tables: an append-only list of SQL scripts, applied at bootstrap.
     pub internal_schema: Vec<&'static str>,
     pub timings: Timings,
+    pub budgets: Budgets,
     /// The runtime for Raft and its connections.
     pub runtime: tokio::runtime::Handle,
 }

@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use openraft::storage::RaftStateMachine;
 use openraft::{AnyError, ErrorSubject, ErrorVerb, OptionalSend, RaftSnapshotBuilder};
 
+use super::budgets::Budgets;
 use super::writer::{Shared, Writer, WriterError};
 use crate::db::entry::{
     Applied, Entry, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, SnapshotMeta, StorageError,
@@ -38,8 +39,8 @@ pub(crate) struct StateMachine {
 
 impl StateMachine {
     /// Opens the state in `dir` and starts its writer thread. Blocks.
-    pub fn open(dir: &Path) -> Result<StateMachine, WriterError> {
-        let (writer, shared, position) = Writer::start(dir)?;
+    pub fn open(dir: &Path, budgets: Budgets) -> Result<StateMachine, WriterError> {
+        let (writer, shared, position) = Writer::start(dir, budgets)?;
         let applied_at_start = position.last_applied;
         Ok(StateMachine {
             writer: Arc::new(writer),

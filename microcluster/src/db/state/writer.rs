@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::activity::{Activity, Kind};
 use super::apply::{Applier, ApplyError, Candidate, Position};
+use super::budgets::Budgets;
 use super::corruption::means_corruption;
 use super::digest::{Digest, Digests};
 use super::file_lock::FileLock;
@@ -38,6 +39,7 @@ const VERSION_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the writer thread shares with the rest of the database.
 pub(crate) struct Shared {
+    pub budgets: Budgets,
     pub waiters: Waiters,
     pub readers: Readers,
     pub gate: FileLock,
@@ -147,7 +149,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Opens the state in `dir` and starts the thread.
-    pub fn start(dir: &Path) -> Result<(Writer, Arc<Shared>, Position), WriterError> {
+    pub fn start(dir: &Path, budgets: Budgets) -> Result<(Writer, Arc<Shared>, Position), WriterError> {
         let path = state_file::current(dir)?;
         state_file::remove_others(dir)?;
         let mut applier = Applier::open(&path)?;
@@ -158,6 +160,7 @@ impl Writer {
         let applied = position.last_applied.map_or(0, |log_id| log_id.index);
         let corruption = watch::Sender::new(None);
         let shared = Arc::new(Shared {
+            budgets,
             waiters: Waiters::default(),
             readers: Readers::new(path.clone(), corruption.clone()),
             gate: FileLock::default(),

@@ -203,6 +203,7 @@ impl Cluster {
             node_id: id,
             connector: Arc::new(Connector { from: address(id), net: Arc::clone(&self.net) }),
             internal_schema,
+            budgets: Default::default(),
             timings: Timings {
                 request: Duration::from_secs(6),
                 // On a busy machine, a test may pause for longer than the default.
