@@ -29,7 +29,16 @@ struct PointInTime {
 
 #[tokio::test]
 async fn bucket_of_0_1_2_restores_to_each_point_in_time() {
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released/38a733a");
+    restore_each_point_in_time("38a733a").await;
+}
+
+#[tokio::test]
+async fn bucket_of_0_1_6_restores_to_each_point_in_time() {
+    restore_each_point_in_time("776816e").await;
+}
+
+async fn restore_each_point_in_time(commit: &str) {
+    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(commit);
     let read = |file: &str| fs::read(released.join(file)).unwrap();
     let Manifest { moments } = serde_json::from_slice(&read("manifest.json")).unwrap();
     let objects: BTreeMap<String, String> = serde_json::from_slice(&read("bucket.json")).unwrap();

@@ -87,6 +87,14 @@ async fn state_of_0_1_2_opens_completely() {
     }
 }
 
+/// This state also has a user's SQL permissions, and a log whose writes ran before they were logged.
+#[tokio::test]
+async fn state_of_0_1_6_opens_completely() {
+    if !ran_in_own_network("manifest::state_of_0_1_6_opens_completely") {
+        open_state("776816e").await;
+    }
+}
+
 /// The state has three members, and one member of each of the examples `kv`, `inventory`, `minik8s` and `hypercloud`.
 /// All were killed with SIGKILL.
 async fn open_state(commit: &str) {
