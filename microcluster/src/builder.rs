@@ -1,6 +1,7 @@
 //! The builder with which an application configures and starts its daemon.
 
 mod authentication;
+mod budgets;
 mod embedding;
 mod jobs;
 mod observability;
@@ -371,6 +372,9 @@ mod tests {
                 builder().serves_schema_since(2),
                 "Builder::serves_schema_since(2) names more than the 1 schema migrations",
             ),
+            (builder().memory_budget(256), "(Builder::memory_budget) is 256 bytes"),
+            (builder().temp_file_limit(0), "set at least 1MiB"),
+            (builder().wal_limit((8 << 20) - 1), "--wal-limit"),
             (builder().module(Module::new("m").serves_schema_since(1)), "0 schema migrations of the module m"),
         ] {
             let rejected = twice.start().await.map(|_| ()).unwrap_err().to_string();

@@ -1,6 +1,7 @@
 //! Typed daemon configuration: the application's settings and the contents of `daemon.yaml`.
 
 mod backup_schedule;
+mod budget_sizes;
 mod defaults;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::yaml;
 
 pub use backup_schedule::BackupSchedule;
+pub(crate) use budget_sizes::BudgetSizes;
 
 /// API extensions of the daemon itself: features beyond the endpoints that clients may rely on.
 const EXTENSIONS_INTERNAL: [&str; 2] = ["internal:runtime_extension_v1", "internal:rename_core_endpoints"];
@@ -100,6 +102,7 @@ pub(crate) struct Settings {
     pub allow_plain_http: bool,
     /// Requests to the application and of SQL that are handled at the same time.
     pub requests_max: usize,
+    pub budgets: BudgetSizes,
     /// How long a request to the application may take until its answer begins, unless its action has a timeout.
     pub request_timeout: Option<Duration>,
     /// How long a stopping daemon lets requests go on.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::fair_share::ClientKey;
+use crate::metrics::{Metrics, number};
 
 /// The default budget is half of the available memory, and at most this.
 const DEFAULT_BYTES_MAX: usize = 1 << 30;
@@ -33,6 +34,8 @@ struct Pool {
 #[derive(Debug, Default)]
 struct Usage {
     total: usize,
+    /// How many charges did not fit.
+    rejections: u64,
     by_client: HashMap<Option<ClientKey>, usize>,
 }
 
@@ -75,6 +78,15 @@ impl MemoryBudget {
         self.0.usage.lock().total
     }
 
+    pub fn measure(&self, into: &Metrics) {
+        let gauge = |name, help, bytes: usize| into.gauge(name, help).set(number(bytes as u64));
+        gauge("microcluster_memory_budget_bytes", "Memory that requests may use", self.limit());
+        gauge("microcluster_memory_budget_used_bytes", "Memory that requests are using", self.used());
+        let rejections = self.0.usage.lock().rejections;
+        into.counter("microcluster_memory_budget_rejections_total", "Allocations that the memory budget has rejected")
+            .add(number(rejections));
+    }
+
     /// An empty charge for `client`.
     pub fn charge(&self, client: Option<ClientKey>) -> Charge {
         Charge { budget: self.clone(), client, bytes: 0 }
@@ -101,6 +113,7 @@ impl Charge {
         let mut usage = self.budget.0.usage.lock();
         let held = usage.by_client.get(&self.client).copied().unwrap_or(0);
         if bytes > 0 && held.saturating_add(bytes) > self.budget.share(self.client, usage.total - held) {
+            usage.rejections += 1;
             let (share, limit) = (self.budget.share(self.client, 0), self.budget.limit());
             return Err(OverBudget { share, limit, is_temporary: self.bytes.saturating_add(bytes) <= share });
         }

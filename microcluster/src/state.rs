@@ -24,7 +24,7 @@ use crate::audit::AuditLog;
 use crate::changes::{FeedChange, Feeds, Follower};
 use crate::cluster::{Credential, Node, User};
 use crate::config::Settings;
-use crate::db::{Database, Fence};
+use crate::db::{Budgets, Database, Fence};
 use crate::error::Error;
 use crate::fair_share::FairShare;
 use crate::metrics::Metrics;
@@ -86,6 +86,8 @@ struct Shared {
     audit: Option<AuditLog>,
     /// A place for each request to the application and of SQL.
     request_slots: FairShare,
+    /// Outlives the database, which a reset or a rebuild opens again.
+    budgets: Budgets,
     /// Cancelled when the hook `on_start` is done.
     started: CancellationToken,
     /// Cancelled when the daemon begins to stop.
@@ -104,6 +106,7 @@ impl State {
     ) -> State {
         let shared = Shared {
             request_slots: FairShare::new(settings.requests_max),
+            budgets: Budgets::of(settings.budgets),
             settings,
             values,
             roots,
@@ -394,6 +397,10 @@ impl State {
     /// The path prefixes of the APIs.
     pub(crate) fn roots(&self) -> &BTreeSet<String> {
         &self.0.roots
+    }
+
+    pub(crate) fn budgets(&self) -> &Budgets {
+        &self.0.budgets
     }
 
     /// Limits the concurrent requests on all listeners together.

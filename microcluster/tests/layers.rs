@@ -53,6 +53,7 @@ const API_SERVER_MODULES: &[&[&str]] = &[&["wire"], &["kind"], &["auth"], &["sto
 const SIBLINGS: &[(&str, &str)] = &[
     ("config", "yaml"),
     ("memory_budget", "fair_share"),
+    ("memory_budget", "metrics"),
     ("memory_release", "aligned_timers"),
     ("memory_release", "tasks"),
     ("oidc", "state_dir"),

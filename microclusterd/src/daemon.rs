@@ -8,6 +8,7 @@ mod log;
 mod profiler;
 #[cfg(feature = "apiserver")]
 mod reference;
+mod size;
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -95,6 +96,17 @@ pub struct Options {
     /// Maximum number of concurrent requests; further requests are rejected with 429 [default: 4096]
     #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_REQUESTS")]
     requests: Option<usize>,
+    /// Memory that all requests together may use [default: half of the available memory, at most 1GiB]
+    ///
+    /// The available memory is the lowest of the machine's, the cgroup's limit and the resource limits.
+    #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_MEMORY_BUDGET", value_parser = size::parse)]
+    memory_budget: Option<u64>,
+    /// Maximum total size of the temporary files for sorts and index builds [default: 16GiB]
+    #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_TEMP_FILE_LIMIT", value_parser = size::parse)]
+    temp_file_limit: Option<u64>,
+    /// Size of the write-ahead log from which the reads that keep it from shrinking are stopped [default: 128MiB]
+    #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_WAL_LIMIT", value_parser = size::parse)]
+    wal_limit: Option<u64>,
     /// Maximum time until an application route starts its response [default: no limit]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_REQUEST_TIMEOUT", value_parser = parse_duration)]
     request_timeout: Option<Duration>,
@@ -199,6 +211,9 @@ impl Options {
         builder = self.health_listen.iter().map(Address::to_string).fold(builder, Builder::health_listen);
         builder = self.audit_log.into_iter().fold(builder, Builder::audit_log);
         builder = self.requests.into_iter().fold(builder, Builder::requests_max);
+        builder = self.memory_budget.into_iter().fold(builder, Builder::memory_budget);
+        builder = self.temp_file_limit.into_iter().fold(builder, Builder::temp_file_limit);
+        builder = self.wal_limit.into_iter().fold(builder, Builder::wal_limit);
         builder = self.request_timeout.into_iter().fold(builder, Builder::request_timeout);
         if let Some(path) = self.issuers {
             builder = builder.issuers(Issuers::read(path)?);

@@ -90,7 +90,7 @@ impl CoreShared {
             connector: Arc::new(peers.clone()),
             internal_schema: schema::INTERNAL.to_vec(),
             timings: Timings { writes: self.application.write_timeouts, ..Timings::default() },
-            budgets: crate::db::Budgets::default(),
+            budgets: state.budgets().clone(),
             runtime: state.runtimes().raft,
         };
         // In a task of its own, because Raft keeps the span in which it is opened, and outlives the request that opens

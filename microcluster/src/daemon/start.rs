@@ -44,6 +44,7 @@ use crate::trust_store::Trust;
 pub(super) async fn start(application: Application) -> Result<Handle, StartError> {
     raise_files_max();
     application.check_lists()?;
+    application.settings.budgets.check().map_err(StartError::invalid)?;
     auto_init::cluster_address(&application.settings.unattended)?;
     let application = application.with_modules()?;
     jobs::check(&application.jobs).map_err(StartError::invalid)?;

@@ -1,0 +1,35 @@
+//! Builder methods for the memory and disk space that requests may use.
+
+use super::Builder;
+
+impl Builder {
+    /// Sets how many bytes of memory all requests together may use on this member. Default: half of the memory that the
+    /// machine, the cgroup and the resource limits allow, at most 1 GiB. Startup fails below 32 MiB.
+    ///
+    /// ```
+    /// let daemon = microcluster::Daemon::builder("/var/lib/myapp").memory_budget(256 << 20);
+    /// ```
+    ///
+    /// The budget counts request bodies, SQLite's allocations, rows, open transactions and unsent responses. One client
+    /// gets at most 7/16 of it. A request beyond that fails with 507, or with 429 or 503 if a retry can succeed. The
+    /// process needs more than the budget: for its code, caches, Raft, and the application's own data.
+    #[doc(alias = "memory_limit")]
+    pub fn memory_budget(mut self, bytes: u64) -> Self {
+        self.application.settings.budgets.memory = Some(bytes);
+        self
+    }
+
+    /// Sets how many bytes the temporary files of all statements together may have on this member. SQLite uses them for
+    /// large sorts and index builds. A statement beyond the limit fails. Default: 16 GiB. Startup fails below 1 MiB.
+    pub fn temp_file_limit(mut self, bytes: u64) -> Self {
+        self.application.settings.budgets.temp_files = Some(bytes);
+        self
+    }
+
+    /// Sets the size in bytes of SQLite's write-ahead log from which this member stops the reads that keep the log from
+    /// shrinking. Default: 128 MiB. Startup fails below 8 MiB.
+    pub fn wal_limit(mut self, bytes: u64) -> Self {
+        self.application.settings.budgets.wal = Some(bytes);
+        self
+    }
+}

@@ -1,0 +1,33 @@
+//! The sizes that the application or the operator has set for a member's budgets.
+
+/// In bytes; `None` selects the default.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BudgetSizes {
+    pub memory: Option<u64>,
+    pub temp_files: Option<u64>,
+    pub wal: Option<u64>,
+}
+
+/// A budget with which ordinary requests would fail.
+#[derive(Debug, thiserror::Error)]
+#[error("{setting} is {bytes} bytes, too little for ordinary requests; set at least {least_mib}MiB")]
+pub(crate) struct BudgetTooSmall {
+    setting: &'static str,
+    bytes: u64,
+    least_mib: u64,
+}
+
+impl BudgetSizes {
+    pub fn check(&self) -> Result<(), BudgetTooSmall> {
+        for (setting, size, least_mib) in [
+            ("--memory-budget (Builder::memory_budget)", self.memory, 32),
+            ("--temp-file-limit (Builder::temp_file_limit)", self.temp_files, 1),
+            ("--wal-limit (Builder::wal_limit)", self.wal, 8),
+        ] {
+            if let Some(bytes) = size.filter(|bytes| *bytes < least_mib << 20) {
+                return Err(BudgetTooSmall { setting, bytes, least_mib });
+            }
+        }
+        Ok(())
+    }
+}
